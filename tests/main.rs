@@ -1,4 +1,4 @@
-//! Integration tests: one binary, so that its tests share one database server of each kind.
+//! Integration tests. They form one binary, so that they share one database server of each kind.
 
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 

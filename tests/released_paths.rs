@@ -3,7 +3,7 @@
 
 #![allow(unused_imports, deprecated, reason = "the imports are the test")]
 
-/// Gives each import a scope of its own, since names repeat.
+/// Gives each import its own scope, because names repeat.
 macro_rules! import {
     ($($($module:ident)::+ => $($name:ident)+;)+) => {
         $(const _: () = { use $($module)::+::{$($name),+}; };)+

@@ -1,4 +1,4 @@
-//! Election through a real etcd, and all that can become of it: traffic never notices.
+//! Leader election through a real etcd. No etcd failure affects client traffic.
 
 use super::load::{Clients, judge};
 use crate::e2e::load::check;
@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// etcd grants no shorter lease.
+/// The shortest lease that etcd grants.
 const LEASE: Duration = Duration::from_secs(2);
 
 fn setup(place: &Place, etcd: &Etcd) -> Setup {
@@ -30,7 +30,7 @@ async fn three(place: &Place, etcd: &Etcd) -> Nodes {
     nodes
 }
 
-/// The leader's key and its lease; none where nobody leads.
+/// The value and lease of the leader key, or `None` if there is no leader.
 async fn key(etcd: &Etcd) -> Option<(String, i64)> {
     let found =
         etcd.client().await.get("quokka/", Some(GetOptions::new().with_prefix())).await.unwrap();
@@ -38,7 +38,7 @@ async fn key(etcd: &Etcd) -> Option<(String, i64)> {
     Some((kv.value_str().unwrap().to_owned(), kv.lease()))
 }
 
-/// Waits until the leader that the nodes see is the one that etcd names.
+/// Waits until the nodes and etcd agree on the leader.
 async fn one_leader(nodes: &Nodes, etcd: &Etcd, numbers: &[usize]) -> usize {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
@@ -53,7 +53,7 @@ async fn one_leader(nodes: &Nodes, etcd: &Etcd, numbers: &[usize]) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaders_follow_one_another() {
+async fn a_new_leader_is_elected_when_the_leader_is_lost() {
     let (Some(place), Some(etcd)) = (Place::on(Engine::MariaDb).await, Etcd::start().await) else {
         return;
     };
@@ -67,20 +67,20 @@ async fn leaders_follow_one_another() {
     nodes.kill(first);
     let second = one_leader(&nodes, &etcd, &nodes.others(first)).await;
     println!(
-        "the leader was killed: another one, and its shards re-owned, after {:?}",
+        "new leader elected and shards reassigned {:?} after the leader was killed",
         since.elapsed()
     );
     assert_ne!(first, second);
     nodes.restart(first).await;
     nodes.agree(&nodes.all()).await;
 
-    // The leader's lease is revoked: somebody leads again, with a key.
+    // Revoke the leader's lease. A leader is elected again, and holds the key.
     let (_, lease) = key(&etcd).await.unwrap();
     etcd.client().await.lease_revoke(lease).await.unwrap();
     let third = one_leader(&nodes, &etcd, &nodes.all()).await;
 
-    // All other leases are revoked, and then the leader is killed: nobody waits for an office that
-    // it can no longer take.
+    // Revoke all other leases, then kill the leader. The other nodes must not keep waiting to be
+    // elected with a revoked lease.
     let (_, kept) = key(&etcd).await.unwrap();
     for lease in etcd.client().await.leases().await.unwrap().leases() {
         if lease.id() != kept {
@@ -92,7 +92,7 @@ async fn leaders_follow_one_another() {
     nodes.restart(third).await;
     nodes.agree(&nodes.all()).await;
 
-    // A leader that leaves lays its office down.
+    // A leader that shuts down resigns.
     let fourth = one_leader(&nodes, &etcd, &nodes.all()).await;
     assert!(nodes.stop(fourth).await.0.success());
     assert!(key(&etcd).await.is_none_or(|(member, _)| !member.contains(&format!("\"n{fourth}\""))));
@@ -108,19 +108,19 @@ fn second_alive(nodes: &Nodes) -> usize {
     nodes.nodes.iter().position(|node| node.server.is_some()).unwrap()
 }
 
-/// Lines of the log that are about the leader or etcd.
-fn told(nodes: &Nodes) -> usize {
+/// Counts the log lines about the leader or etcd.
+fn election_log_lines(nodes: &Nodes) -> usize {
     nodes
         .logs()
         .lines()
         .filter(|line| {
-            line.contains("etcd") || line.contains("heartbeat") || line.contains("leads")
+            line.contains("etcd") || line.contains("heartbeat") || line.contains("cluster leader")
         })
         .count()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn traffic_never_notices_what_becomes_of_etcd() {
+async fn etcd_outages_do_not_affect_traffic() {
     let (Some(place), Some(mut etcd)) = (Place::on(Engine::MySql).await, Etcd::start().await)
     else {
         return;
@@ -128,9 +128,9 @@ async fn traffic_never_notices_what_becomes_of_etcd() {
     let nodes = three(&place, &etcd).await;
     let clients = Clients::start("gone", &nodes.bases(), 8, 6);
     clients.more(50).await;
-    let before = told(&nodes);
+    let before = election_log_lines(&nodes);
 
-    // Paused for three leases.
+    // Pause etcd for three lease periods.
     etcd.signal(Signal::STOP);
     tokio::time::sleep(3 * LEASE).await;
     clients.more(50).await;
@@ -143,20 +143,20 @@ async fn traffic_never_notices_what_becomes_of_etcd() {
     etcd.signal(Signal::CONT);
     one_leader(&nodes, &etcd, &nodes.all()).await;
 
-    // Killed, away for two leases, and started again on its data.
+    // Kill etcd, and restart it on its data after two lease periods.
     etcd.kill();
     tokio::time::sleep(2 * LEASE).await;
     clients.more(50).await;
     etcd.restart().await;
     one_leader(&nodes, &etcd, &nodes.all()).await;
 
-    // Killed and wiped.
+    // Kill etcd, and restart it without its data.
     let epoch = nodes.status(0).await.unwrap().epoch;
     etcd.kill();
     etcd.wipe();
     etcd.restart().await;
     one_leader(&nodes, &etcd, &nodes.all()).await;
-    assert!(nodes.status(0).await.unwrap().epoch >= epoch, "maps never go back");
+    assert!(nodes.status(0).await.unwrap().epoch >= epoch, "the epoch must not decrease");
 
     clients.more(50).await;
     let (deposits, calls) = clients.finish().await;
@@ -167,12 +167,12 @@ async fn traffic_never_notices_what_becomes_of_etcd() {
     );
     println!("slowest call: {:?}", judge(&calls, &[]));
     check(&nodes.bases()[0], &deposits).await;
-    let lines = told(&nodes) - before;
+    let lines = election_log_lines(&nodes) - before;
     assert!(lines <= 60, "{lines} lines for three outages on three nodes:\n{}", nodes.logs());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn etcd_may_ask_for_a_password() {
+async fn etcd_password_is_used_and_never_logged() {
     let (Some(place), Some(etcd)) = (Place::on(Engine::MariaDb).await, Etcd::start().await) else {
         return;
     };
@@ -185,7 +185,7 @@ async fn etcd_may_ask_for_a_password() {
             .await;
     nodes.agree(&[0, 1]).await;
     let deadline = Instant::now() + Duration::from_secs(30);
-    while !nodes.server(2).log().contains("etcd elects no leader now") {
+    while !nodes.server(2).log().contains("leader election through etcd failed") {
         assert!(Instant::now() < deadline, "{}", nodes.logs());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -1,6 +1,6 @@
-//! Nodes that die, hang, leave and come back, networks and databases that are away, under clients
-//! that try again elsewhere: nothing that was answered is lost, nothing happens twice, and nodes
-//! that are well serve on.
+//! Node crashes, pauses and restarts, network partitions and database outages, while clients retry
+//! on other nodes. No acknowledged command is lost, none is applied twice, and healthy nodes keep
+//! serving.
 
 use super::load::{Clients, judge};
 use crate::e2e::load::check;
@@ -12,33 +12,34 @@ use crate::support::wire::Network;
 use rustix::process::Signal;
 use std::time::Duration;
 
-/// The parts that a node can play.
+/// The role of a node with respect to an entity.
 #[derive(Debug, Clone, Copy)]
-enum Part {
+enum Role {
     Owner,
     Leader,
     Bystander,
 }
 
-const PARTS: [Part; 3] = [Part::Owner, Part::Leader, Part::Bystander];
+const ROLES: [Role; 3] = [Role::Owner, Role::Leader, Role::Bystander];
 
-/// The node that plays a part with respect to an entity.
-async fn playing(nodes: &Nodes, part: Part, entity: &str) -> usize {
+/// Returns the node that has this role for `entity`.
+async fn node_with_role(nodes: &Nodes, part: Role, entity: &str) -> usize {
     let (owner, leader) = (nodes.owner(entity, 0).await, nodes.leader(0).await);
     match part {
-        Part::Owner => owner,
-        Part::Leader => leader,
-        Part::Bystander => {
+        Role::Owner => owner,
+        Role::Leader => leader,
+        Role::Bystander => {
             nodes.all().into_iter().find(|node| *node != owner && *node != leader).unwrap()
         }
     }
 }
 
-/// Shards have new owners within two heartbeat time-outs; how long it takes is printed, and only a
-/// far larger time fails: the machine is shared.
-fn show(what: &str, part: Part, reowned: Duration, slowest: Duration) {
+/// Prints how long the reassignment of shards took. It should take at most two heartbeat timeouts,
+/// but the assertion allows much more because the machine is shared.
+fn show(what: &str, part: Role, reowned: Duration, slowest: Duration) {
     println!(
-        "{what} {part:?}: shards re-owned after {reowned:?} (two time-outs: {:?}), slowest call to the others {slowest:?}",
+        "{what} {part:?}: shards reassigned after {reowned:?} (two timeouts: {:?}), \
+         slowest call to other nodes {slowest:?}",
         2 * HEARTBEAT_TIMEOUT
     );
     assert!(reowned < 6 * HEARTBEAT_TIMEOUT, "{reowned:?}");
@@ -47,9 +48,9 @@ fn show(what: &str, part: Part, reowned: Duration, slowest: Duration) {
 async fn nodes_are_killed(place: Place) {
     let mut nodes = Nodes::elected(&place, 3).await;
     nodes.agree(&nodes.all()).await;
-    for (number, part) in PARTS.into_iter().enumerate() {
+    for (number, part) in ROLES.into_iter().enumerate() {
         let name = format!("k{number}-");
-        let victim = playing(&nodes, part, &format!("{name}0")).await;
+        let victim = node_with_role(&nodes, part, &format!("{name}0")).await;
         let clients = Clients::start(&name, &nodes.bases(), 12, 3);
         clients.more(100).await;
         nodes.kill(victim);
@@ -65,7 +66,7 @@ async fn nodes_are_killed(place: Place) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_node_costs_no_answer() {
+async fn a_killed_node_loses_no_command() {
     if let Some(place) = Place::on(Engine::MariaDb).await {
         nodes_are_killed(place).await;
     }
@@ -74,9 +75,9 @@ async fn a_killed_node_costs_no_answer() {
 async fn nodes_are_paused(place: Place) {
     let nodes = Nodes::elected(&place, 3).await;
     nodes.agree(&nodes.all()).await;
-    for (number, part) in PARTS.into_iter().enumerate() {
+    for (number, part) in ROLES.into_iter().enumerate() {
         let name = format!("p{number}-");
-        let victim = playing(&nodes, part, &format!("{name}0")).await;
+        let victim = node_with_role(&nodes, part, &format!("{name}0")).await;
         let clients = Clients::start(&name, &nodes.bases(), 12, 3);
         clients.more(100).await;
         nodes.signal(victim, Signal::STOP);
@@ -92,14 +93,13 @@ async fn nodes_are_paused(place: Place) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_paused_node_costs_no_answer_and_wakes_up_to_the_truth() {
+async fn a_paused_node_loses_no_command_and_resumes_with_current_state() {
     if let Some(place) = Place::on(Engine::MySql).await {
         nodes_are_paused(place).await;
     }
 }
 
-/// All nodes are started anew, one after another, while clients send: only connections to the node
-/// that is down fail.
+/// Restarts the nodes one at a time under load. Only connections to the stopped node fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_restart_fails_no_request() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
@@ -109,7 +109,7 @@ async fn a_rolling_restart_fails_no_request() {
     clients.more(100).await;
     for victim in nodes.all() {
         let (status, took) = nodes.stop(victim).await;
-        println!("n{victim} left within {took:?}");
+        println!("n{victim} shut down in {took:?}");
         assert!(status.success() && took < Duration::from_secs(10), "{status} after {took:?}");
         clients.more(50).await;
         nodes.agree(&nodes.others(victim)).await;
@@ -122,7 +122,7 @@ async fn a_rolling_restart_fails_no_request() {
         calls.iter().filter(|call| !matches!(call.status, Some(200) | None)).collect();
     assert!(told.iter().all(|call| call.status == Some(503) && call.has_retry_after), "{told:?}");
     println!(
-        "{} calls, {} of them told to try again, {} met a node that was down",
+        "{} calls, of which {} got 503 and {} went to a stopped node",
         calls.len(),
         told.len(),
         calls.iter().filter(|call| call.status.is_none()).count()
@@ -130,10 +130,10 @@ async fn a_rolling_restart_fails_no_request() {
     check(&nodes.nodes[0].base, &deposits).await;
 }
 
-/// The network between two nodes is cut, in both directions, one way only, by refusal and by
-/// silence; both still reach the database.
+/// Partitions two nodes in both directions or in one, by refusing connections or by dropping
+/// traffic. Both nodes still reach the database.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cut_between_nodes_costs_no_answer() {
+async fn a_network_partition_loses_no_command() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let nodes = Nodes::elected(&place, 2).await;
     nodes.agree(&nodes.all()).await;
@@ -150,7 +150,7 @@ async fn a_cut_between_nodes_costs_no_answer() {
         clients.more(100).await;
         cut.iter().for_each(|node| nodes.nodes[*node].wire.set(network));
         clients.more(150).await;
-        // Long enough for the leader to miss the other one.
+        // Long enough for the leader to time out the other node.
         tokio::time::sleep(2 * HEARTBEAT_TIMEOUT).await;
         clients.more(150).await;
         cut.iter().for_each(|node| nodes.nodes[*node].wire.set(Network::Whole));
@@ -163,9 +163,9 @@ async fn a_cut_between_nodes_costs_no_answer() {
     }
 }
 
-/// One node is cut off from the database: the others serve on, and take its shards.
+/// One node loses its database connection. The others keep serving, and take over its shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_its_database_costs_no_answer_of_the_others() {
+async fn other_nodes_keep_serving_when_one_loses_the_database() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let Place::Server(database) = &place else { return };
     let proxy = Proxy::start(database.server().port()).await;
@@ -190,13 +190,13 @@ async fn a_node_without_its_database_costs_no_answer_of_the_others() {
         let (deposits, calls) = clients.finish().await;
         let slowest = judge(&calls, &[]);
         println!(
-            "{fault:?}: shards re-owned after {reowned:?}, slowest call to the others {slowest:?}"
+            "{fault:?}: shards reassigned after {reowned:?}, slowest call elsewhere {slowest:?}"
         );
         check(&nodes.nodes[2].base, &deposits).await;
     }
 }
 
-/// Makes the wall clocks of processes lie; none where it is not installed.
+/// The path of libfaketime, which shifts a process's wall clock. `None` if it is not installed.
 pub fn library() -> Option<&'static str> {
     const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
     if std::path::Path::new(LIBRARY).is_file() {
@@ -210,10 +210,9 @@ pub fn library() -> Option<&'static str> {
     None
 }
 
-/// Clocks decide nothing: nodes whose clocks are ten minutes apart elect, hand out shards and serve
-/// as others do.
+/// Nodes whose clocks are ten minutes apart elect a leader, assign shards and serve as usual.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shifted_clocks_change_nothing() {
+async fn clock_skew_has_no_effect() {
     let (Some(place), Some(library)) = (Place::on(Engine::MySql).await, library()) else { return };
     let setup = |shift: &str| {
         let mut setup = place.setup().set("cluster.topology", "elected");
@@ -239,16 +238,16 @@ async fn shifted_clocks_change_nothing() {
     check(&nodes.nodes[0].base, &deposits).await;
 }
 
-/// Nor do clocks that are set while nodes run, to and fro, the leader's and then everybody's: no
-/// request fails.
+/// No request fails when clocks jump forward and backward at run time, first on the leader and then
+/// on all nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clocks_that_are_set_change_nothing() {
+async fn clock_jumps_have_no_effect() {
     let (Some(place), Some(library)) = (Place::on(Engine::MariaDb).await, library()) else {
         return;
     };
     let folder = tempfile::tempdir().unwrap();
     let clock = |node: usize| folder.path().join(format!("clock-{node}"));
-    // In one step, so that no process reads half of it.
+    // Replace the file atomically, so that no process reads a partial one.
     let set = |node: usize, shift: &str| {
         std::fs::write(folder.path().join("new"), shift).unwrap();
         std::fs::rename(folder.path().join("new"), clock(node)).unwrap();
@@ -292,7 +291,7 @@ async fn clocks_that_are_set_change_nothing() {
     );
     judge(&calls, &[]);
     check(&nodes.bases()[0], &deposits).await;
-    // The clocks were really set: those of answers say so.
+    // The `Date` headers confirm that the clocks really change.
     set(leader, "+60d");
     let month = |date: &str| date.split(' ').nth(2).unwrap().to_owned();
     let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
@@ -317,10 +316,9 @@ async fn clocks_that_are_set_change_nothing() {
     }
 }
 
-/// What cannot be asked cannot be trusted: nothing in the cluster's code reads a clock that can be
-/// set, its own or another node's.
+/// Wall clocks cannot be trusted, so the cluster code reads neither its own nor another node's.
 #[test]
-fn the_cluster_reads_no_clock_that_can_be_set() {
+fn the_cluster_code_reads_no_wall_clock() {
     let mut folders =
         vec![std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/engine/src/cluster")];
     let mut files = 0;

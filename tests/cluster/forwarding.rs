@@ -1,4 +1,4 @@
-//! What clients see of a request that is passed on: the owner's answer, and who gave it.
+//! Forwarded requests: the client gets the owner's response, with headers that name the nodes.
 
 use crate::e2e::load::history;
 use crate::support::cluster::Nodes;
@@ -11,7 +11,7 @@ use serde_json::Value;
 use std::collections::HashMap;
 use std::process::Command;
 
-/// Answers that differ only in who is named are the same.
+/// Removes the parts of a response that vary by node or request, so that it can be compared.
 fn without_names(reply: &Reply) -> (u16, Vec<(String, String)>, String) {
     let named = ["quokka-handled-by", "quokka-forwarded", "request-id", "date", "content-length"];
     let mut headers: Vec<(String, String)> = reply
@@ -29,7 +29,7 @@ fn without_names(reply: &Reply) -> (u16, Vec<(String, String)>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_that_was_passed_on_is_the_owners_own() {
+async fn a_forwarded_request_gets_the_owners_response() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let nodes = Nodes::elected(&place, 2).await;
     nodes.agree(&nodes.all()).await;
@@ -47,7 +47,7 @@ async fn an_answer_that_was_passed_on_is_the_owners_own() {
                 .header("traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"),
         )
     };
-    // Who owns the entity handles it, and says so.
+    // The entity's owner handles the command, and a header names it.
     let opened = call(&here, "open", "o", "{\"amount\":5}").await.unwrap();
     assert_eq!(
         (opened.status, opened.header("quokka-handled-by")),
@@ -64,7 +64,7 @@ async fn an_answer_that_was_passed_on_is_the_owners_own() {
         ),
         (Some("\"1\""), Some("o"), None)
     );
-    // Replays, rejections and failures of every kind are told as the owner tells them.
+    // Replays, rejections and all kinds of failure look the same as at the owner.
     for (command, id, request) in [
         ("open", "o", "{\"amount\":5}"),
         ("open", "o2", ""),
@@ -81,7 +81,7 @@ async fn an_answer_that_was_passed_on_is_the_owners_own() {
         );
         let (mut passed_on, own_words) = (without_names(&passed), without_names(&own));
         if (command, id, request) == ("charge", "c", "{\"amount\":500}") {
-            // The first of the two made the event, the other one is a replay of it.
+            // The first request created the event, and the second is a replay.
             passed_on.1.retain(|(name, _)| name != "idempotency-replayed");
             assert_eq!((passed_on.0, &passed_on.2), (own_words.0, &own_words.2));
             continue;
@@ -93,7 +93,7 @@ async fn an_answer_that_was_passed_on_is_the_owners_own() {
         .header("if-match", "\"77\"")
         .header("content-type", "application/json");
     assert_eq!(send(stale.body("{\"amount\":1}")).await.unwrap().told(), "412 version-mismatch");
-    // What a command was answered is asked of the owner, too; reads come from the database.
+    // Command lookups also go to the owner. Reads come from the database.
     let looked_up = get(&client, &here, "/v1/entities/account/passed/commands/o").await.unwrap();
     assert_eq!((looked_up.status, &looked_up.body), (200, &opened.body));
     assert_eq!(
@@ -104,7 +104,7 @@ async fn an_answer_that_was_passed_on_is_the_owners_own() {
         get(&client, &here, "/v1/entities/account/passed").await.unwrap().header("etag"),
         Some("\"2\"")
     );
-    // An entity whose id the server makes goes to its owner, and its retry to the same entity.
+    // A command with a generated entity id goes to the owner, and its retry to the same entity.
     let (first, again) = (
         post(&client, &here, "account/open", "new-1", "").await.unwrap(),
         post(&client, &there, "account/open", "new-1", "").await.unwrap(),
@@ -117,10 +117,10 @@ async fn an_answer_that_was_passed_on_is_the_owners_own() {
     assert_eq!(nodes.metric(owner, "quokka_shards_owned").await, 32.0);
 }
 
-/// A request that a node has passed on is handled where it lands. Whoever merely says so is a
-/// client as any other; and what only nodes may ask needs a proof.
+/// A request that a node has forwarded is handled where it arrives. Without the cluster proof,
+/// `Quokka-Forwarded` is ignored and the routes between nodes return 403.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn forward_once_a_request_that_was_passed_on_stays() {
+async fn forward_once_a_forwarded_request_is_not_forwarded_again() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let nodes = Nodes::elected(&place, 2).await;
     nodes.agree(&nodes.all()).await;
@@ -163,7 +163,7 @@ async fn forward_once_a_request_that_was_passed_on_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn operators_see_who_owns_what() {
+async fn cluster_status_shows_the_leader_and_shard_owners() {
     let Some(place) = Place::on(Engine::MySql).await else { return };
     let nodes = Nodes::elected(&place, 3).await;
     nodes.agree(&nodes.all()).await;
@@ -198,7 +198,7 @@ async fn operators_see_who_owns_what() {
     let table = String::from_utf8(shown.stdout).unwrap();
     assert!(
         shown.status.success()
-            && table.contains("leads, map ")
+            && table.contains(", shard map ")
             && (0..3).all(|node| table.contains(&format!("n{node} "))),
         "{table}"
     );
@@ -208,15 +208,16 @@ async fn operators_see_who_owns_what() {
         .unwrap();
     assert!(
         !nobody.status.success()
-            && String::from_utf8_lossy(&nobody.stderr).contains("cannot ask http://127.0.0.1:1"),
+            && String::from_utf8_lossy(&nobody.stderr)
+                .contains("request to http://127.0.0.1:1 failed"),
         "{nobody:?}"
     );
 }
 
-/// Lines of many entities through one node of three, whose neighbour dies on the way: every line is
-/// answered, in order, once.
+/// Sends a bulk request for many entities to one of three nodes, and kills another node halfway.
+/// Every line gets exactly one result, in order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lines_are_split_by_owner_and_answered_in_order() {
+async fn bulk_lines_are_split_by_owner_and_results_stay_in_order() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let mut nodes = Nodes::elected(&place, 3).await;
     nodes.agree(&nodes.all()).await;
@@ -260,7 +261,7 @@ async fn lines_are_split_by_owner_and_answered_in_order() {
         assert_eq!(
             answer["version"].as_u64(),
             Some(*version),
-            "the lines of one entity are handled in their order: {answer}"
+            "the lines of an entity must be handled in order: {answer}"
         );
     }
     let client = client();

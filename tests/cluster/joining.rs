@@ -1,5 +1,5 @@
-//! Settings with which a node cannot be part of its cluster: it says which one is wrong, and does
-//! not go on. Nodes that are well never notice.
+//! Settings that prevent a node from joining its cluster. The node names the wrong setting and
+//! exits. Healthy nodes are not affected.
 
 use crate::support::cluster::{HEARTBEAT, Nodes};
 use crate::support::place::Place;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
-/// A node beside those of [`Nodes`].
+/// A node in addition to those of [`Nodes`].
 fn newcomer(place: &Place, name: &str) -> Setup {
     let heartbeat = format!("{}ms", HEARTBEAT.as_millis());
     place
@@ -22,7 +22,7 @@ fn newcomer(place: &Place, name: &str) -> Setup {
         .set("cluster.heartbeat", &heartbeat)
 }
 
-/// One that looks for itself for three seconds only.
+/// A new node that tries to reach its own address for only three seconds.
 fn hasty(place: &Place, name: &str) -> Setup {
     newcomer(place, name).set("cluster.heartbeat", "50ms")
 }
@@ -31,7 +31,7 @@ async fn start(setup: Setup) -> Result<Server, String> {
     tokio::task::spawn_blocking(move || setup.try_start()).await.unwrap()
 }
 
-/// The node says that it does not start, or ends soon after; what it says last.
+/// Expects the node to fail at startup or soon after, and returns its last error message.
 async fn refused(setup: Setup) -> String {
     let log = match start(setup).await {
         Ok(server) => {
@@ -44,28 +44,28 @@ async fn refused(setup: Setup) -> String {
     let last = log
         .lines()
         .rfind(|line| line.starts_with("quokka: "))
-        .unwrap_or_else(|| panic!("it does not say why it ends:\n{log}"));
+        .unwrap_or_else(|| panic!("the node exited without an error message:\n{log}"));
     last.to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_live_node_of_one_name_is_refused() {
+async fn a_duplicate_node_name_is_rejected() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let nodes = Nodes::elected(&place, 2).await;
     nodes.agree(&nodes.all()).await;
-    // Neither the leader's name nor another node's can be had.
+    // Neither the leader's name nor another node's name can be reused.
     for name in ["n0", "n1"] {
         let told = refused(newcomer(&place, name)).await;
         assert!(
             told.contains(
-                "cluster.node: another node of the same name is alive at http://127.0.0.1:"
+                "cluster.node: another node with the same name is running at http://127.0.0.1:"
             ),
             "{told}"
         );
     }
     nodes.agree(&nodes.all()).await;
-    assert!(!nodes.logs().contains("does not take this node"), "{}", nodes.logs());
-    // A name of its own is all that it needs.
+    assert!(!nodes.logs().contains("the leader rejected this node"), "{}", nodes.logs());
+    // With a unique name, the node joins.
     let third = start(newcomer(&place, "n2")).await.unwrap();
     let deadline = Instant::now() + Duration::from_secs(30);
     while !nodes.status(0).await.is_some_and(|status| {
@@ -76,13 +76,13 @@ async fn a_second_live_node_of_one_name_is_refused() {
     }
 }
 
-/// A node that crashed comes back under its name, at its address or at another one, before the
-/// others have even missed it.
+/// A crashed node rejoins under its name, at the same or a new address, before the others have
+/// timed it out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_crashed_is_back_under_its_name_at_once() {
+async fn a_crashed_node_rejoins_immediately_under_its_name() {
     let Some(place) = Place::on(Engine::MySql).await else { return };
     let setup = || place.setup().set("cluster.topology", "elected");
-    // Past the wires: where a process has died its port refuses connections.
+    // Bypass the proxies, so that the port of a dead process refuses connections.
     let direct = |setup: Setup| {
         let url = format!("http://{}", setup.listen);
         setup.set("cluster.advertise", &url)
@@ -103,7 +103,8 @@ async fn a_node_that_crashed_is_back_under_its_name_at_once() {
         nodes.agree(&nodes.all()).await;
         let log = nodes.server(victim).log();
         assert!(
-            !log.contains("does not take this node") && !log.contains("does not join its cluster"),
+            !log.contains("the leader rejected this node")
+                && !log.contains("cannot join the cluster"),
             "{log}"
         );
         let base = &nodes.nodes[victim].base;
@@ -129,7 +130,7 @@ async fn a_node_that_crashed_is_back_under_its_name_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_address_that_is_not_the_nodes_own_is_refused() {
+async fn an_address_that_does_not_lead_to_the_node_is_rejected() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let nodes = Nodes::elected(&place, 1).await;
     nodes.agree(&[0]).await;
@@ -138,13 +139,14 @@ async fn an_address_that_is_not_the_nodes_own_is_refused() {
         [&dead, &other].map(|url| refused(hasty(&place, "n1").set("cluster.advertise", url)));
     let (nobody, another) = tokio::join!(nobody, another);
     let expected =
-        format!("cluster.advertise: this node cannot be reached at {dead}: nothing listens there");
+        format!("cluster.advertise: this node cannot be reached at {dead}: connection refused");
     assert!(nobody.contains(&expected), "{nobody}");
     let expected = format!(
-        "cluster.advertise: this node cannot be reached at {other}: another process answers there, as the node n0"
+        "cluster.advertise: this node cannot be reached at {other}: \
+         a different process responds at that URL, as node n0"
     );
     assert!(another.contains(&expected), "{another}");
-    // The same in a list: two processes take themselves for the same node of it.
+    // The same with a static topology: two processes claim the same entry of the node list.
     let (listen, second) =
         (format!("127.0.0.1:{}", port::free()), format!("http://127.0.0.1:{}", port::free()));
     let list = format!(
@@ -155,15 +157,15 @@ async fn an_address_that_is_not_the_nodes_own_is_refused() {
     let _first = start(Setup { listen: listen.clone(), ..listed() }).await.unwrap();
     let told = refused(listed()).await;
     let expected = format!(
-        "cluster.nodes: this node cannot be reached at http://{listen}: another process answers there, as the node n1"
+        "cluster.nodes: this node cannot be reached at http://{listen}: \
+         a different process responds at that URL, as node n1"
     );
     assert!(told.contains(&expected), "{told}");
 }
 
-/// An address that the node itself can reach and its leader cannot, as that of a loopback device,
-/// or one behind a firewall.
+/// The node can reach its address but the leader cannot, as with a loopback address or a firewall.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_address_that_only_the_node_itself_can_reach_is_refused() {
+async fn an_address_that_the_leader_cannot_reach_is_rejected() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let nodes = Nodes::elected(&place, 1).await;
     nodes.agree(&[0]).await;
@@ -175,8 +177,7 @@ async fn an_address_that_only_the_node_itself_can_reach_is_refused() {
         ..newcomer(&place, "n1").set("cluster.advertise", &advertise)
     };
     let opened = async {
-        // Whoever comes first is the node, which looks for itself; the port stands for nothing to
-        // everybody else.
+        // The first connection is the node checking its own address. All later ones are dropped.
         let (mut inside, _) = door.accept().await.unwrap();
         let mut node = TcpStream::connect(&listen).await.unwrap();
         let _ = tokio::io::copy_bidirectional(&mut inside, &mut node).await;
@@ -195,10 +196,10 @@ async fn an_address_that_only_the_node_itself_can_reach_is_refused() {
     nodes.agree(&[0]).await;
 }
 
-/// Once it was taken, a node that its leader hears and cannot reach any more serves on, owns
-/// nothing, says so, and is back when that is mended.
+/// If the leader gets a member's heartbeats but can no longer reach it, the member logs this and
+/// keeps serving without shards. It gets shards again once it is reachable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_cannot_be_reached_any_more_serves_on_without_shards() {
+async fn an_unreachable_node_keeps_serving_without_shards() {
     let Some(place) = Place::on(Engine::MySql).await else { return };
     let nodes = Nodes::elected(&place, 3).await;
     nodes.agree(&nodes.all()).await;
@@ -207,15 +208,17 @@ async fn a_node_that_cannot_be_reached_any_more_serves_on_without_shards() {
     nodes.nodes[cut].wire.set(Network::Refused);
     nodes.agree(&nodes.others(cut)).await;
     let deadline = Instant::now() + Duration::from_secs(30);
-    while !nodes.server(cut).log().contains(
-        "the leader cannot reach this node any more: it owns no shards until that is mended",
-    ) {
+    while !nodes
+        .server(cut)
+        .log()
+        .contains("the leader can no longer reach this node; it owns no shards until this is fixed")
+    {
         assert!(Instant::now() < deadline, "{}", nodes.logs());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     nodes
         .server(leader)
-        .has_logged("a node is heard and cannot be reached at its cluster.advertise")
+        .has_logged("node sends heartbeats but is unreachable at its cluster.advertise")
         .await;
     for seen_by in [leader, cut] {
         let status = nodes.status(seen_by).await.unwrap();
@@ -238,7 +241,7 @@ async fn a_node_that_cannot_be_reached_any_more_serves_on_without_shards() {
         .unwrap();
     assert!(
         String::from_utf8_lossy(&shown.stdout)
-            .contains(&format!("the leader hears n{cut} but cannot reach it")),
+            .contains(&format!("the leader gets heartbeats from n{cut} but cannot reach it")),
         "{shown:?}"
     );
     let client = client();
@@ -258,9 +261,9 @@ async fn a_node_that_cannot_be_reached_any_more_serves_on_without_shards() {
     nodes.agree(&nodes.all()).await;
 }
 
-/// A network that takes a while to know a new node, as those of containers do, keeps nobody out.
+/// A node can join even if its address takes a while to become reachable, as in container networks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_address_that_works_only_after_a_while_is_waited_for() {
+async fn a_node_waits_for_its_address_to_become_reachable() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let port = port::free();
     let wire = Wire::to(port).await;
@@ -269,7 +272,7 @@ async fn an_address_that_works_only_after_a_while_is_waited_for() {
         .set("cluster.heartbeat", "1s")
         .set("cluster.advertise", &format!("http://127.0.0.1:{}", wire.port()));
     let started = tokio::spawn(start(Setup { listen: format!("127.0.0.1:{port}"), ..setup }));
-    // It serves meanwhile, so that whatever waits for it to be ready finds it so.
+    // The node serves in the meantime, so that readiness probes succeed.
     let (client, base, deadline) =
         (client(), format!("http://127.0.0.1:{port}"), Instant::now() + Duration::from_secs(30));
     while client.get(format!("{base}/health/ready")).send().await.is_err() {
@@ -283,29 +286,29 @@ async fn an_address_that_works_only_after_a_while_is_waited_for() {
     assert!(!started.is_finished());
     wire.set(Network::Whole);
     let server = started.await.unwrap().unwrap();
-    server.has_logged("this node does not join its cluster yet").await;
-    while server.log().lines().all(|line| !line.contains("shards are dealt out anew")) {
+    server.has_logged("cannot join the cluster yet").await;
+    while server.log().lines().all(|line| !line.contains("shards reassigned")) {
         assert!(Instant::now() < deadline, "{}", server.log());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// What shows without a network is found by `quokka check` and by `quokka serve` alike.
+/// Both `quokka check` and `quokka serve` report the errors that can be found without a network.
 #[test]
-fn settings_that_cannot_work_are_found_without_a_network() {
+fn invalid_cluster_settings_are_reported_without_a_network() {
     let node =
         |name: &str, port: u16| format!("{{ id = \"{name}\", url = \"http://10.0.0.1:{port}\" }}");
     for (settings, expected) in [
         (
             vec![("TOPOLOGY", "static".to_owned()), ("NODES", format!("[{}]", node("a", 1)))],
-            "cluster.nodes (from all layers together): does not name this node",
+            "cluster.nodes (from all layers together): does not list this node",
         ),
         (
             vec![
                 ("TOPOLOGY", "static".to_owned()),
                 ("NODES", format!("[{}, {}]", node("me", 1), node("me", 2))),
             ],
-            "cluster.nodes (from all layers together): names me twice",
+            "cluster.nodes (from all layers together): lists me twice",
         ),
         (
             vec![

@@ -1,5 +1,5 @@
-//! Clients of a cluster: each sends its command to one node, and where that gives no answer, the
-//! same command id to the next.
+//! Clients of a cluster. Each sends a command to one node, and if that fails, retries it on the
+//! next node with the same command id.
 
 use crate::e2e::load::Deposit;
 use crate::support::quokka::post;
@@ -9,14 +9,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a client waits for one node before it tries the next.
-const PATIENCE: Duration = Duration::from_secs(5);
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One try of a command.
+/// One attempt of a command.
 #[derive(Debug, Clone)]
 pub struct Call {
-    /// Which node was asked.
+    /// The node that the request was sent to.
     pub node: usize,
-    /// What it answered; none where the connection broke, or nothing came in time.
+    /// The response status, or `None` after a broken connection or a timeout.
     pub status: Option<u16>,
     pub has_retry_after: bool,
     pub took: Duration,
@@ -31,8 +31,8 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Starts clients that deposit to `entities` entities whose ids start with `name`; each starts
-    /// at another node.
+    /// Starts clients that deposit to `entities` entities whose ids start with `name`. Each client
+    /// starts at a different node.
     pub fn start(name: &str, bases: &[String], clients: usize, entities: usize) -> Clients {
         let (stop, answered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let start = |number: usize| {
@@ -45,7 +45,7 @@ impl Clients {
         Clients { clients: (0..clients).map(start).collect(), stop, answered }
     }
 
-    /// Waits until so many more commands are answered.
+    /// Waits until `count` more commands are acknowledged.
     pub async fn more(&self, count: usize) {
         let (target, deadline) = (
             self.answered.load(Ordering::Relaxed) + count,
@@ -54,13 +54,13 @@ impl Clients {
         while self.answered.load(Ordering::Relaxed) < target {
             assert!(
                 Instant::now() < deadline,
-                "{count} commands were not answered within a minute"
+                "{count} commands were not acknowledged within a minute"
             );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Lets every client finish the command it is at.
+    /// Stops each client after its current command.
     pub async fn finish(self) -> (Vec<Deposit>, Vec<Call>) {
         self.stop.store(true, Ordering::Relaxed);
         let (mut deposits, mut calls) = (Vec::new(), Vec::new());
@@ -81,7 +81,7 @@ async fn run(
     stop: &AtomicBool,
     answered: &AtomicUsize,
 ) -> (Vec<Deposit>, Vec<Call>) {
-    let client = reqwest::Client::builder().timeout(PATIENCE).build().unwrap();
+    let client = reqwest::Client::builder().timeout(NODE_TIMEOUT).build().unwrap();
     let (mut deposits, mut calls, mut node) = (Vec::new(), Vec::new(), number % bases.len());
     for step in 0.. {
         if stop.load(Ordering::Relaxed) {
@@ -117,7 +117,7 @@ async fn run(
             }
             assert!(
                 Instant::now() < deadline,
-                "{command_id} on {entity} found no answer within a minute: {status:?} {body}"
+                "{command_id} on {entity} did not succeed within a minute: {status:?} {body}"
             );
             node = (node + 1) % bases.len();
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -130,16 +130,16 @@ async fn run(
     (deposits, calls)
 }
 
-/// What nodes that are well may tell clients: an answer, or 503 and when to try again; and never
-/// after more than three seconds.
+/// Asserts that healthy nodes returned only 200, or 503 with `Retry-After`, and always within three
+/// seconds. Returns the longest latency.
 pub fn judge(calls: &[Call], faulty: &[usize]) -> Duration {
     let well = || calls.iter().filter(|call| !faulty.contains(&call.node));
     for call in well() {
         let is_fine =
             matches!((call.status, call.has_retry_after), (Some(200), _) | (Some(503), true));
-        assert!(is_fine, "a node that is well answered {call:?}: {}", call.body);
+        assert!(is_fine, "a healthy node returned {call:?}: {}", call.body);
     }
     let slowest = well().map(|call| call.took).max().unwrap_or_default();
-    assert!(slowest < Duration::from_secs(3), "a call to a node that is well took {slowest:?}");
+    assert!(slowest < Duration::from_secs(3), "a call to a healthy node took {slowest:?}");
     slowest
 }

@@ -1,4 +1,4 @@
-//! Several nodes on one database, and what may happen to them.
+//! Several nodes on one database: election, forwarding and faults.
 
 #[cfg(feature = "etcd")]
 mod etcd;

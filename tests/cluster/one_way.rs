@@ -1,6 +1,6 @@
-//! Networks that are cut in one direction: between two nodes, between a node and its database,
-//! between a node and etcd. What is asked still arrives and its answer does not, or the other way
-//! round. Whatever was answered is in the history once.
+//! One-way network partitions between two nodes, a node and its database, or a node and etcd.
+//! Either the requests or the responses are lost. Every acknowledged command is in the history
+//! exactly once.
 
 use super::load::{Clients, judge};
 use crate::e2e::load::check;
@@ -11,7 +11,7 @@ use crate::support::wire::{Network, Wire};
 
 const ONE_WAY: [Network; 2] = [Network::NothingArrives, Network::NothingReturns];
 
-/// Traffic while a network is cut, long enough for the cut to be noticed, and after it is mended.
+/// Sends traffic during a partition that lasts long enough to be detected, and after it heals.
 async fn traffic(nodes: &Nodes, name: &str, through: &[usize], wire: &Wire, network: Network) {
     let bases: Vec<String> = through.iter().map(|number| nodes.bases()[*number].clone()).collect();
     let clients = Clients::start(name, &bases, 8, 8);
@@ -28,8 +28,8 @@ async fn traffic(nodes: &Nodes, name: &str, through: &[usize], wire: &Wire, netw
     check(&bases[0], &deposits).await;
 }
 
-/// A cut between two nodes, on the connections that the other one made to this one: its commands
-/// and heartbeats do not arrive, or are not answered.
+/// Partitions the incoming connections of one node. The other node's commands and heartbeats are
+/// lost, or their responses are.
 async fn between_nodes(victim_leads: bool) {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let nodes = Nodes::elected(&place, 2).await;
@@ -43,19 +43,19 @@ async fn between_nodes(victim_leads: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_hears_or_is_heard_only_costs_no_answer() {
+async fn a_one_way_partition_of_the_leader_loses_no_command() {
     between_nodes(true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_hears_or_is_heard_only_costs_no_answer() {
+async fn a_one_way_partition_of_another_node_loses_no_command() {
     between_nodes(false).await;
 }
 
-/// What a node asks of its database arrives and happens there, and its answers are lost; or nothing
-/// arrives. The node's shards go to the others.
+/// Either a node's statements run but their results are lost, or the statements do not arrive. Its
+/// shards move to the other nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_that_hears_or_is_heard_only_costs_no_answer_of_the_others() {
+async fn a_one_way_partition_from_the_database_does_not_affect_other_nodes() {
     let Some(place) = Place::on(Engine::MySql).await else { return };
     let Place::Server(database) = &place else { return };
     let wire = Wire::to(database.server().port()).await;
@@ -76,11 +76,11 @@ async fn a_database_that_hears_or_is_heard_only_costs_no_answer_of_the_others() 
     }
 }
 
-/// etcd hears the leader and cannot tell it, or the other way round: another node leads, and
-/// traffic never notices.
+/// The leader's requests to etcd are lost, or the responses are. Another node becomes the leader,
+/// and traffic is not affected.
 #[cfg(feature = "etcd")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_etcd_that_hears_or_is_heard_only_costs_no_answer() {
+async fn a_one_way_partition_from_etcd_loses_no_command() {
     use crate::support::etcd::Etcd;
     let (Some(place), Some(etcd)) = (Place::on(Engine::MariaDb).await, Etcd::start().await) else {
         return;

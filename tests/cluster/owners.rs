@@ -1,4 +1,4 @@
-//! Two nodes that both own an entity, or each believe that the other does: only the keys decide.
+//! Two nodes that disagree about who owns an entity. The unique keys keep the result correct.
 
 use super::load::{Clients, judge};
 use crate::e2e::load::{check, history};
@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use std::time::Duration;
 
-/// A list of nodes as an environment variable takes it.
+/// Formats a node list for an environment variable.
 fn list(nodes: &[(usize, &String)]) -> String {
     let entries: Vec<String> = nodes
         .iter()
@@ -20,8 +20,8 @@ fn list(nodes: &[(usize, &String)]) -> String {
     format!("[{}]", entries.join(", "))
 }
 
-/// Two nodes each of which owns everything, if one asks it.
-async fn two_that_say_mine(place: &Place) -> Nodes {
+/// Two nodes that each claim all shards.
+async fn two_that_claim_all(place: &Place) -> Nodes {
     two_owners(place.setup()).await
 }
 
@@ -33,15 +33,15 @@ pub async fn two_owners(setup: Setup) -> Nodes {
     .await
 }
 
-/// Two nodes that know each other under different names, so that of every other shard, each says
-/// that the other one owns it.
-async fn two_that_say_yours(place: &Place) -> Nodes {
+/// Two nodes that know each other under different names, so that each considers the other the owner
+/// of every second shard.
+async fn two_that_point_at_each_other(place: &Place) -> Nodes {
     let setups = vec![
         place.setup().set("cluster.topology", "static"),
         place.setup().set("cluster.topology", "static"),
     ];
     Nodes::start_knowing(setups, |number, setup, urls| {
-        // Shards are dealt out in the order of names, and the second node calls the first one n2.
+        // Shards are assigned in name order, and the second node knows the first one as n2.
         setup.set(
             "cluster.nodes",
             &list(&[(number, &urls[number]), (number + 1, &urls[1 - number])]),
@@ -50,15 +50,15 @@ async fn two_that_say_yours(place: &Place) -> Nodes {
     .await
 }
 
-/// An entity in a shard of an odd number.
+/// Returns an entity id in an odd-numbered shard.
 fn in_an_odd_shard() -> String {
     let shards = ShardCount::new(64).unwrap();
     let is_odd = |name: &String| shards.shard_of(&EntityId::new(name, 64).unwrap()).0 % 2 == 1;
     (0..).map(|number| format!("contested-{number}")).find(is_odd).unwrap()
 }
 
-/// 64 clients on one entity, through both nodes: every command takes one version, and no client
-/// sees an error.
+/// Runs 64 clients on one entity through both nodes. Every command gets its own version, and no
+/// client sees an error.
 async fn one_entity(nodes: &Nodes, entity: &str) {
     let path = format!("account/{entity}");
     let each = if std::env::var_os("TEST_LONG").is_some() { 1000 } else { 60 };
@@ -94,8 +94,8 @@ async fn one_entity(nodes: &Nodes, entity: &str) {
     );
 }
 
-async fn each_says_the_other(place: Place) {
-    let nodes = two_that_say_yours(&place).await;
+async fn each_forwards_to_the_other(place: Place) {
+    let nodes = two_that_point_at_each_other(&place).await;
     one_entity(&nodes, &in_an_odd_shard()).await;
     assert!(
         nodes.metric(0, "quokka_forwarded_total").await > 0.0
@@ -103,21 +103,24 @@ async fn each_says_the_other(place: Place) {
     );
 }
 
-on_each_engine!(forward_once_two_nodes_that_each_say_the_other_owns_it, each_says_the_other);
+on_each_engine!(
+    forward_once_when_each_node_considers_the_other_the_owner,
+    each_forwards_to_the_other
+);
 
-async fn each_says_mine(place: Place) {
-    let nodes = two_that_say_mine(&place).await;
+async fn each_claims_ownership(place: Place) {
+    let nodes = two_that_claim_all(&place).await;
     one_entity(&nodes, "contested").await;
     assert_eq!(nodes.metric(0, "quokka_forwarded_total").await, 0.0);
 }
 
-on_each_engine!(keys_decide_two_nodes_that_both_say_mine, each_says_mine);
+on_each_engine!(keys_decide_when_both_nodes_claim_ownership, each_claims_ownership);
 
-/// Two requests in a row through a balancer that alternates: no conflict is ever visible.
+/// Consecutive requests through a round-robin load balancer never expose a conflict.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quick_requests_through_a_balancer_see_no_conflict() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let nodes = two_that_say_mine(&place).await;
+    let nodes = two_that_claim_all(&place).await;
     let client = client();
     for pair in 0..200_u64 {
         for half in 0..2 {
@@ -141,10 +144,10 @@ async fn quick_requests_through_a_balancer_see_no_conflict() {
     }
 }
 
-/// An owner that was paused while others wrote on wakes up: it answers no old state, and its
-/// commands run on the true one.
+/// An owner resumes after a pause during which another node wrote. Its reads and commands see the
+/// current state, never a stale one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_owner_that_wakes_up_reads_and_writes_the_truth() {
+async fn a_resumed_owner_reads_and_writes_the_current_state() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let nodes = Nodes::elected(&place, 2).await;
     nodes.agree(&nodes.all()).await;
@@ -183,8 +186,8 @@ async fn an_owner_that_wakes_up_reads_and_writes_the_truth() {
     );
 }
 
-/// Ownership moves back and forth under clients that send many commands of few entities: nothing is
-/// lost, doubled or out of order.
+/// Ownership moves back and forth while clients send many commands to a few entities. No command is
+/// lost, duplicated or reordered.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shards_that_move_under_load_lose_nothing() {
     let Some(place) = Place::on(Engine::MySql).await else { return };
@@ -204,9 +207,9 @@ async fn shards_that_move_under_load_lose_nothing() {
     check(&nodes.nodes[1].base, &deposits).await;
 }
 
-/// A node with newer handlers writes a member that the older handlers' closed schema does not know.
+/// A node with newer handlers writes a field that the older handlers' closed schema does not allow.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn handlers_of_two_versions_name_what_does_not_fit() {
+async fn a_state_that_older_handlers_do_not_allow_fails_only_its_entity() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let handlers = |state: &str, assign: &str| {
         let folder = tempfile::tempdir().unwrap();
@@ -246,8 +249,8 @@ async fn handlers_of_two_versions_name_what_does_not_fit() {
     );
     assert_eq!(add(0, "other", "1").await.status, 200);
     assert_eq!(add(1, "shared", "2").await.json()["version"], Value::from(2));
-    // Back to the older version alone: the entity still says why, the others work, and the newer
-    // one finds it whole.
+    // With only the older version running, that entity still fails and the others work. The newer
+    // version later finds it intact.
     nodes.kill(1);
     assert_eq!(add_again(&client, &nodes.bases()[0], "shared", "3").await, "500 state-invalid");
     assert_eq!(add_again(&client, &nodes.bases()[0], "other", "2").await, "200");

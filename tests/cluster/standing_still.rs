@@ -1,5 +1,4 @@
-//! Owners that stand still while they hold commands of others and wake up later, and owners whose
-//! commands fail.
+//! Owners that are paused while they hold forwarded commands, and commands that fail at the owner.
 
 use crate::e2e::load::history;
 use crate::support::cluster::Nodes;
@@ -11,9 +10,9 @@ use serde_json::Value;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Many commands of one entity stream through a node to their owner, which stands still in the
-/// middle and wakes up before the end: what it held was handled meanwhile by the node that passed
-/// it on, and nothing of it happens again.
+/// Streams many commands for one entity through a node to the owner, which is paused partway and
+/// resumed before the end. The forwarding node handles the commands that the owner held, and none
+/// is applied twice.
 async fn a_stream(place: Place) {
     let nodes = Nodes::elected(&place, 2).await;
     nodes.agree(&nodes.all()).await;
@@ -41,10 +40,10 @@ async fn a_stream(place: Place) {
             nodes.signal(owner, Signal::STOP);
         }
         if number == 2 * lines / 3 {
-            // What the owner holds is handled here before it wakes up.
+            // Wait for the forwarding node to fall back to local handling before the owner resumes.
             let deadline = Instant::now() + Duration::from_secs(30);
             while nodes.metric(1 - owner, "quokka_forward_fallbacks_total").await == handed_back {
-                assert!(Instant::now() < deadline, "nothing is handed back:\n{}", nodes.logs());
+                assert!(Instant::now() < deadline, "no fallback happened:\n{}", nodes.logs());
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
             nodes.signal(owner, Signal::CONT);
@@ -65,8 +64,7 @@ async fn a_stream(place: Place) {
             "{answer}"
         );
     }
-    // Whatever the owner still did with what it held, it did by the time at which it owns its
-    // shards again and answers.
+    // Once the owner has its shards again and responds, it has finished with the commands it held.
     nodes.agree(&nodes.all()).await;
     let client = client();
     for (number, base) in nodes.bases().iter().enumerate() {
@@ -93,25 +91,25 @@ async fn a_stream(place: Place) {
     );
 }
 
-// Not on SQLite: there a process that stands still may hold the lock of the one file.
+// Not on SQLite, where a paused process may hold the lock on the database file.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_whose_owner_stands_still_and_wakes_is_answered_once_and_in_order_mariadb() {
+async fn a_stream_is_applied_once_and_in_order_despite_a_paused_owner_mariadb() {
     if let Some(place) = Place::on(Engine::MariaDb).await {
         a_stream(place).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_whose_owner_stands_still_and_wakes_is_answered_once_and_in_order_mysql() {
+async fn a_stream_is_applied_once_and_in_order_despite_a_paused_owner_mysql() {
     if let Some(place) = Place::on(Engine::MySql).await {
         a_stream(place).await;
     }
 }
 
-/// A command that fails at its owner is told to the client as what it is, and both nodes log it
-/// with the trace of the client's request.
+/// If a command fails at its owner, the client gets that error, and both nodes log it with the
+/// request's trace id.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_owners_failure_is_told_with_its_trace() {
+async fn a_failure_at_the_owner_is_returned_and_logged_with_its_trace_id() {
     const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let folder = tempfile::tempdir().unwrap();
@@ -161,10 +159,10 @@ async fn an_owners_failure_is_told_with_its_trace() {
                 .collect()
         };
         while lines().is_empty() {
-            assert!(Instant::now() < deadline, "n{node} does not tell why:\n{}", nodes.logs());
+            assert!(Instant::now() < deadline, "n{node} did not log the error:\n{}", nodes.logs());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        // Once on each, with what the command is found by.
+        // Each node logs it once, with the entity and the command id.
         let told = lines();
         assert!(
             told.len() == 1 && told[0].contains("faulty/patient") && told[0].contains("command_id"),

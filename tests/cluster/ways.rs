@@ -1,5 +1,5 @@
-//! Commands whose way changes under them, because their owner falls silent, dies or comes back: one
-//! connection's commands keep their order, and nobody is held up by somebody else who is slow.
+//! Commands whose route changes because their owner stops responding, dies or returns. The commands
+//! of one connection keep their order, and a slow client does not delay others.
 
 use crate::e2e::load::history;
 use crate::support::cluster::Nodes;
@@ -11,8 +11,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-/// Waits until whoever sends an entity's commands is stuck: commands of others follow one another
-/// there with nothing in between. The entity's version then.
+/// Waits until the client that streams an entity's commands is blocked, which shows as probe
+/// commands getting consecutive versions. Returns the entity's version at that point.
 async fn stuck(base: &str, entity: &str) -> u64 {
     let (client, deadline) = (client(), Instant::now() + Duration::from_secs(60));
     let (mut version, mut alone) = (0, 0);
@@ -20,9 +20,9 @@ async fn stuck(base: &str, entity: &str) -> u64 {
         let reply = post(&client, base, &format!("{entity}/pad"), &format!("probe-{number}"), "")
             .await
             .unwrap();
-        assert!(Instant::now() < deadline, "{entity} does not come to rest: {:.300}", reply.body);
+        assert!(Instant::now() < deadline, "{entity} keeps changing: {:.300}", reply.body);
         if ["503 overloaded", "504 outcome-unknown"].contains(&reply.told().as_str()) {
-            // Too many of the other's commands are before it, at the speed of this machine.
+            // On a slow machine, too many of the other client's commands are queued ahead.
             continue;
         }
         assert_eq!(reply.status, 200, "{:.300}", reply.body);
@@ -38,11 +38,11 @@ async fn stuck(base: &str, entity: &str) -> u64 {
     version
 }
 
-/// A client sends many lines and reads none of their answers; the owner of their entity dies. The
-/// commands of others for that entity take their new way at once: they wait for the commands before
-/// them, not for a client to read what it was answered.
+/// A client sends many lines without reading the results, and the entity's owner dies. Other
+/// clients' commands for that entity are rerouted immediately. They wait for earlier commands, but
+/// not for the first client to read its results.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_reads_no_answers_holds_up_nobody_when_an_owner_dies() {
+async fn a_client_that_does_not_read_blocks_no_others_when_an_owner_dies() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(
@@ -62,7 +62,7 @@ async fn a_client_that_reads_no_answers_holds_up_nobody_when_an_owner_dies() {
     nodes.agree(&nodes.all()).await;
     let owner = nodes.owner("slow", 0).await;
     let here = nodes.bases()[1 - owner].clone();
-    // More than the server lets wait for their answers (4096).
+    // More than the server's limit of 4096 pending results.
     let lines = 8000;
     let stream = TcpStream::connect(here.trim_start_matches("http://")).await.unwrap();
     let (_unread, mut writer) = stream.into_split();
@@ -72,15 +72,15 @@ async fn a_client_that_reads_no_answers_holds_up_nobody_when_an_owner_dies() {
         "POST /v1/commands HTTP/1.1\r\nHost: quokka\r\nContent-Type: application/x-ndjson\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n",
         body.len()
     );
-    // A body of unknown length: the server stops reading it while its answers are not read. Of one
-    // with Content-Length it would keep the answers aside.
+    // The server stops reading a chunked body while its results are unread. With Content-Length, it
+    // would buffer the results instead.
     let sending = tokio::spawn(async move {
         writer.write_all(head.as_bytes()).await.unwrap();
         let _ = writer.write_all(body.as_bytes()).await;
         std::future::pending::<()>().await;
     });
     let before = stuck(&here, "pad/slow").await;
-    assert!(before < lines, "the client's unread answers fit into the buffers of the network");
+    assert!(before < lines, "the unread results must not fit into the socket buffers");
     nodes.kill(owner);
     let client = client();
     for number in 0..3 {

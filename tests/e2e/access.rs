@@ -1,4 +1,4 @@
-//! Who may ask: tokens as operators make them, hand them out and take them back.
+//! Access control: creating, using and revoking tokens.
 
 mod jwt;
 
@@ -10,7 +10,7 @@ use serde_json::json;
 use std::process::Command;
 use std::time::Duration;
 
-/// The token that the program makes, and the section of the configuration that lets it in.
+/// Runs `quokka token new`. Returns the token and its configuration section.
 pub fn new_token(name: &str, role: &str) -> (String, String) {
     let made = Command::new(env!("CARGO_BIN_EXE_quokka"))
         .args(["token", "new", name, "--role", role])
@@ -20,12 +20,12 @@ pub fn new_token(name: &str, role: &str) -> (String, String) {
     let (section, told) =
         (String::from_utf8(made.stdout).unwrap(), String::from_utf8(made.stderr).unwrap());
     let token = told.split_whitespace().find(|word| word.starts_with("qk_")).unwrap().to_owned();
-    assert!(!section.contains(&token), "the configuration holds no secret");
+    assert!(!section.contains(&token), "the configuration must not contain the token");
     (token, section)
 }
 
 #[tokio::test]
-async fn tokens_let_in_until_they_are_taken_back() {
+async fn tokens_grant_access_until_they_are_revoked() {
     let Some(place) = Place::sqlite() else { return };
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("quokka.toml");
@@ -47,7 +47,7 @@ async fn tokens_let_in_until_they_are_taken_back() {
     assert_eq!(send(as_caller(&shop, "/metrics")).await.unwrap().told(), "403 forbidden");
     assert_eq!(send(as_caller(&admin, "/metrics")).await.unwrap().status, 200);
 
-    // Operators show theirs, too.
+    // The CLI needs a token too.
     for (shown, is_fine) in [(&admin, true), (&shop, false)] {
         for arguments in [&["cluster"][..], &["view", "list"], &["archive", "list"]] {
             let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
@@ -71,9 +71,9 @@ async fn tokens_let_in_until_they_are_taken_back() {
     let (mut of_shop, mut of_admin) = (follow(&shop).await, follow(&admin).await);
     std::fs::write(&file, &admin_section).unwrap();
     server.signal(Signal::HUP);
-    // It ends, and nothing else comes.
+    // The revoked caller's stream ends without further events.
     while let Some(more) = of_shop.next().await {
-        assert!(more.unwrap().starts_with(b":"), "nothing has happened");
+        assert!(more.unwrap().starts_with(b":"), "only comments are expected");
     }
     assert_eq!(send(as_caller(&shop, "/v1/entities/account")).await.unwrap().status, 401);
     let charged = client
@@ -85,15 +85,15 @@ async fn tokens_let_in_until_they_are_taken_back() {
     let sent_by = &history["events"][0]["caller"];
     assert_eq!(*sent_by, json!({"subject": "admin", "roles": ["admin"], "claims": {}}));
     let event = tokio::time::timeout(Duration::from_secs(30), of_admin.next()).await;
-    assert!(event.unwrap().unwrap().unwrap().starts_with(b"id:"), "the other one goes on");
+    assert!(event.unwrap().unwrap().unwrap().starts_with(b"id:"), "the other stream continues");
 
     let erase = client.delete(format!("{base}/v1/entities/account/a")).bearer_auth(&admin);
     assert_eq!(send(erase).await.unwrap().status, 200);
     server.has_logged("audit caller=\"admin\" method=DELETE path=\"/v1/entities/account/a\"").await;
 
-    // Whatever is wrong with the file, nobody gets in by that.
+    // An invalid configuration file never turns authentication off.
     for (broken, reason) in [
-        ("", "auth.tokens: names nobody any more"),
+        ("", "auth.tokens: no callers are configured any more"),
         ("[auth.tokens.admin]\nsha256 = 5", "auth.tokens (from"),
         ("oops", "expected"),
     ] {
@@ -106,27 +106,27 @@ async fn tokens_let_in_until_they_are_taken_back() {
 }
 
 #[tokio::test]
-async fn a_new_database_is_not_served_to_everybody_beyond_this_machine() {
+async fn a_new_database_is_not_exposed_without_authentication() {
     let Some(place) = Place::sqlite() else { return };
     let mut everywhere = place.setup();
     everywhere.listen = "0.0.0.0:0".into();
-    let Err(log) = everywhere.try_start() else { panic!("it serves everybody") };
+    let Err(log) = everywhere.try_start() else { panic!("the server started without auth") };
     assert!(log.contains("quokka token new admin --role admin >> quokka.toml"), "{log}");
-    let Err(_) = everywhere.try_start() else { panic!("it serves everybody the second time") };
+    let Err(_) = everywhere.try_start() else { panic!("the second start succeeded without auth") };
 
-    // Whoever means it may have it.
+    // Open access can be allowed explicitly.
     let meant = everywhere.clone().set("auth.allow_open", "true").start();
-    assert!(!meant.log().contains("everybody who reaches this server may read"));
+    assert!(!meant.log().contains("any client that reaches this server can read"));
     drop(meant);
-    // A database that was used before is served as ever, with a warning.
+    // A database that was used before is still served, with a warning.
     let used = everywhere.start();
-    used.has_logged("everybody who reaches this server may read, change and erase everything")
+    used.has_logged("any client that reaches this server can read, change and erase all data")
         .await;
 }
 
-/// As the image starts it: with a token that is printed once, and the same after a restart.
+/// The image's entrypoint creates a token, prints it once, and keeps it across restarts.
 #[tokio::test]
-async fn a_container_makes_its_first_token_itself() {
+async fn a_container_creates_its_first_token() {
     let folder = tempfile::tempdir().unwrap();
     let script = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/entrypoint.sh");
     let program = std::path::Path::new(env!("CARGO_BIN_EXE_quokka")).parent().unwrap();
@@ -152,11 +152,11 @@ async fn a_container_makes_its_first_token_itself() {
     assert!(!second.log().contains("qk_"));
     assert_eq!(ask(&second.base).await, (200, 401));
     drop(second);
-    assert_eq!(ask(&start(Some("true")).base).await, (200, 200), "somebody has decided otherwise");
+    assert_eq!(ask(&start(Some("true")).base).await, (200, 200), "auth.allow_open is set");
 }
 
 #[tokio::test]
-async fn nobody_gets_more_than_its_share() {
+async fn callers_are_rate_limited() {
     let Some(place) = Place::sqlite() else { return };
     let server = place.setup().set("limits.caller_rate", "20").start();
     let client = client();
@@ -172,7 +172,7 @@ async fn nobody_gets_more_than_its_share() {
     assert_eq!(refused.told(), "429 rate-limited");
     let wait: u64 = refused.header("retry-after").unwrap().parse().unwrap();
     assert!((1..=60).contains(&wait), "{wait}");
-    // A stream is slowed down, and comes to its end.
+    // A bulk stream is throttled instead, and completes.
     let lines = vec![command; 50].join("\n");
     let stream = client
         .post(format!("{}/v1/commands", server.base))
@@ -184,7 +184,7 @@ async fn nobody_gets_more_than_its_share() {
 }
 
 #[tokio::test]
-async fn operators_may_have_an_address_of_their_own() {
+async fn admin_routes_can_have_a_separate_address() {
     let Some(place) = Place::sqlite() else { return };
     let operators = format!("127.0.0.1:{}", crate::support::port::free());
     let server = place.setup().set("admin.listen", &operators).start();
@@ -206,7 +206,7 @@ async fn operators_may_have_an_address_of_their_own() {
 }
 
 #[test]
-fn rules_that_allow_nothing_are_named_by_check() {
+fn check_reports_access_rules_that_allow_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("quokka.toml");
     let rules = r#"["command:account.*", "read:acount", "command:account.chrge", "view:owners"]"#;

@@ -1,5 +1,5 @@
-//! How many events share a statement, where statements may be small (`max_allowed_packet` of 4 MiB)
-//! and where the engine has its own defaults.
+//! How events are batched into statements, with a `max_allowed_packet` of 4 MiB and with the
+//! engine's defaults.
 
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post, send};
@@ -7,8 +7,8 @@ use crate::support::server::{Engine, Settings};
 use serde_json::{Value, json};
 
 const COMMANDS: usize = 2000;
-/// Events share statements where commands come faster than statements end; a batch of one event
-/// would show as a mean of 1.
+/// Events share a statement if commands arrive faster than statements finish. Without batching, the
+/// mean would be 1.
 const MEAN_ROWS_MIN: f64 = 8.0;
 
 /// The sum and the count of the histogram `quokka_batch_rows`.
@@ -53,9 +53,8 @@ async fn hot_entities_share_statements(place: Place) {
     );
 }
 
-/// Texts that nearly fill a statement of 4 MiB by themselves, and take twice their length once they
-/// are escaped: batches that are too large as a whole are written in parts, every command is
-/// answered, and nothing is lost.
+/// Each string doubles in length when escaped, and nearly fills a 4 MiB statement. Oversized
+/// batches are written in parts, every command succeeds, and nothing is lost.
 async fn events_too_large_to_share_a_statement_are_written_one_by_one(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(
@@ -63,7 +62,7 @@ async fn events_too_large_to_share_a_statement_are_written_one_by_one(place: Pla
         "export const commands = { put: { creates: \"if-missing\", handle(state, request) { state.text = request.text; return 1 } } };",
     )
     .unwrap();
-    // Some 25 MB go through one entity here, on machines of any speed.
+    // About 25 MB go through one entity, which takes a while on a slow machine.
     let server = place.setup().entities(folder.path()).set("commands.timeout", "60s").start();
     let text = r#"'\""#.repeat(180_000);
     let (client, base) = (client(), server.base.as_str());

@@ -1,18 +1,18 @@
-//! Many commands in one request: streamed both ways, in order, one bad line alone.
+//! Bulk requests: both directions are streamed, order is kept, and a bad line fails on its own.
 
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Server, client, get};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 
-/// POSTs lines as a stream and hands every answer on as it comes.
+/// POSTs the lines as a stream, and calls `each` with every result as it arrives.
 async fn stream(
     server: &Server,
     lines: impl futures_util::Stream<Item = String> + Send + 'static,
     mut each: impl FnMut(Value),
 ) {
     let body = reqwest::Body::wrap_stream(lines.map(Ok::<_, std::io::Error>));
-    // However slow the machine: the stream ends when it ends.
+    // This client has no timeout, because the machine may be slow.
     let client = reqwest::Client::new();
     let request = client
         .post(format!("{}/v1/commands", server.base))
@@ -36,7 +36,7 @@ async fn stream(
             each(serde_json::from_slice(line).unwrap());
         }
     }
-    assert!(rest.is_empty(), "the last answer ends with a newline");
+    assert!(rest.is_empty(), "the last result must end with a newline");
 }
 
 fn deposit(entity: &str, id: usize) -> String {
@@ -85,22 +85,22 @@ async fn lines(place: Place) {
 
 on_each_engine!(one_bad_line_fails_alone, lines);
 
-/// Far more lines than are under way at once, and more answers than any buffer should hold.
+/// Far more lines than can be in flight, and more results than any buffer should hold.
 const LINES: usize = 60_000;
-/// What the server may grow by while they pass.
+/// The most that the server's memory may grow during the stream.
 const GROWTH_MAX: u64 = 150_000_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bounded_a_long_stream_passes_in_constant_memory() {
-    // Memory for states and answers is bounded by a setting of its own; here it must not hide
-    // growth.
+async fn bounded_a_long_stream_uses_constant_memory() {
+    // The cache of states and responses has its own limit. Keep it small, so that it cannot hide
+    // other growth.
     let place = Place::sqlite().unwrap();
     let server = place.setup().set("commands.cache_max", "4 MiB").start();
     let before = server.memory();
     let pad = "x".repeat(4000);
     let sent = futures_util::stream::iter(0..LINES).map(move |number| {
         let request = json!({ "amount": 1 });
-        // Spaces between the members are sent and read, and are no part of the command.
+        // The padding is sent and parsed, but is not part of the command.
         let line = json!({ "entity_type": "account", "entity_id": format!("s{}", number % 7), "command": "deposit", "command_id": number.to_string(), "request": request });
         line.to_string().replacen('{', &format!("{{{}", " ".repeat(pad.len())), 1) + "\n"
     });

@@ -1,5 +1,5 @@
-//! Clients that send all lines before they read any answer, and clients that read none: nobody
-//! hangs, nothing piles up, and nothing stops without a word.
+//! Bulk clients that send all lines before reading any result, or never read. Nothing deadlocks,
+//! memory stays bounded, and the server never stops a request without an error.
 
 use crate::support::place::Place;
 use crate::support::quokka::{Server, client, get};
@@ -10,20 +10,19 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 
-/// Enough that the answers fill every buffer between server and client; `TEST_LONG=1` sends more.
+/// Enough lines for the results to fill all buffers on the way. `TEST_LONG=1` sends more.
 fn many() -> usize {
     if std::env::var_os("TEST_LONG").is_some() { 200_000 } else { 60_000 }
 }
 const ENTITIES: usize = 7;
-/// What a server may grow by while it keeps answers.
+/// The most that the server's memory may grow while it buffers results.
 const GROWTH_MAX: u64 = 150_000_000;
-/// A client that cannot write for so long is being slowed down.
+/// A client that cannot write for this long is under backpressure.
 const STALL: Duration = Duration::from_secs(2);
-/// How long anything may hang before a test gives up.
+/// How long a test waits before it reports a hang.
 const HANG: Duration = Duration::from_secs(300);
 
-/// Reads a body from a file and sends it whole before it reads the answer, as most HTTP libraries
-/// do.
+/// Sends a whole file before reading the response, as most HTTP libraries do.
 const PYTHON: &str = r#"
 import http.client, socket, sys
 body, headers = open(sys.argv[2], "rb").read(), {"Content-Type": "application/x-ndjson"}
@@ -52,7 +51,7 @@ fn deposits(numbers: std::ops::Range<usize>) -> String {
         .collect()
 }
 
-/// Runs a client to its end and gives back what it was answered.
+/// Runs a client to completion and returns the response body.
 async fn run(mut command: Command) -> String {
     let output =
         tokio::task::spawn_blocking(move || command.stderr(Stdio::inherit()).output().unwrap());
@@ -88,7 +87,7 @@ fn curl(server: &Server, body: &std::path::Path) -> Command {
     command
 }
 
-/// Each of the lines was handled in its order, and only those.
+/// Asserts that exactly these lines were handled, in order.
 fn check(answers: &[Value], first: usize) {
     for (number, answer) in (first..).zip(answers) {
         assert_eq!(
@@ -121,7 +120,7 @@ async fn versions(server: &Server) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bounded_clients_that_write_everything_before_they_read_get_every_answer() {
+async fn bounded_clients_that_write_everything_before_reading_get_every_result() {
     let place = Place::sqlite().unwrap();
     let server = place.setup().set("commands.cache_max", "4 MiB").start();
     let before = server.memory();
@@ -139,12 +138,12 @@ async fn bounded_clients_that_write_everything_before_they_read_get_every_answer
     assert_eq!(versions(&server).await, 2 * many());
 }
 
-/// Beyond the limit one line says so; those before it are answered and happened, none from it on
-/// did, and what is sent again from there on happens.
-async fn told_where_it_stops(server: Server, python: fn(&Server, &std::path::Path) -> Command) {
+/// At the limit, the last line reports an error. All earlier lines were applied and have results,
+/// no later line was applied, and the client can resume from there.
+async fn reports_where_it_stops(server: Server, python: fn(&Server, &std::path::Path) -> Command) {
     let folder = tempfile::tempdir().unwrap();
     let body = folder.path().join("lines");
-    // Lines so long that the buffers of the connection do not hold the rest of them.
+    // Pad the lines, so that the rest of them does not fit into the socket buffers.
     std::fs::write(&body, deposits(0..60_000).replace('{', &format!("{{{}", " ".repeat(500))))
         .unwrap();
     let answers = parse(&run(python(&server, &body)).await);
@@ -159,7 +158,7 @@ async fn told_where_it_stops(server: Server, python: fn(&Server, &std::path::Pat
     );
     assert!(last["detail"].as_str().unwrap().contains("limits.bulk_spill_max"), "{last}");
     assert_eq!(versions(&server).await, done);
-    // What was taken is free again, so the next request goes as far.
+    // The buffer was released, so the next request can use it.
     let more = done + 2000;
     std::fs::write(&body, deposits(done..more)).unwrap();
     let answers = parse(&run(python(&server, &body)).await);
@@ -168,29 +167,33 @@ async fn told_where_it_stops(server: Server, python: fn(&Server, &std::path::Pat
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bounded_answers_beyond_the_limit_are_told_in_one_line() {
+async fn bounded_exceeding_the_spill_limit_is_reported_in_one_line() {
     let place = Place::sqlite().unwrap();
-    told_where_it_stops(place.setup().set("limits.bulk_spill_max", "1 MiB").start(), python).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bounded_a_chunked_client_that_never_reads_is_told_where_it_stops() {
-    let place = Place::sqlite().unwrap();
-    told_where_it_stops(place.setup().set("limits.idle_timeout", "6s").start(), python_in_chunks)
+    reports_where_it_stops(place.setup().set("limits.bulk_spill_max", "1 MiB").start(), python)
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_may_write_no_temporary_file_says_where_it_stops() {
+async fn bounded_a_chunked_client_that_never_reads_gets_a_final_error_line() {
+    let place = Place::sqlite().unwrap();
+    reports_where_it_stops(
+        place.setup().set("limits.idle_timeout", "6s").start(),
+        python_in_chunks,
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_without_a_temporary_directory_reports_where_it_stops() {
     let place = Place::sqlite().unwrap();
     let mut setup = place.setup();
     setup.settings.push(("TMPDIR".into(), "/nowhere".into()));
-    told_where_it_stops(setup.start(), python).await;
+    reports_where_it_stops(setup.start(), python).await;
 }
 
-/// What a client sent while the server stood still was sent in time.
+/// Data that a client sends while the server is suspended counts as sent in time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_is_not_given_up_because_the_server_was_suspended() {
+async fn a_suspended_server_does_not_time_out_its_clients() {
     let place = Place::sqlite().unwrap();
     let server = place.setup().set("limits.idle_timeout", "1s").start();
     let mut stream =
@@ -205,26 +208,26 @@ async fn a_client_is_not_given_up_because_the_server_was_suspended() {
         }
         stream.write_all(format!("{:x}\r\n{line}\r\n", line.len()).as_bytes()).await.unwrap();
         server.signal(Signal::CONT);
-        // It reads this line before it is stopped again.
+        // Let the server read this line before it is suspended again.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     stream.write_all(b"0\r\n\r\n").await.unwrap();
     let mut answer = String::new();
     tokio::time::timeout(HANG, stream.read_to_string(&mut answer))
         .await
-        .expect("the answer never ends")
+        .expect("the response never ends")
         .unwrap();
     let answers = parse(&unchunked(answer.split_once("\r\n\r\n").unwrap().1));
     assert_eq!(answers.len(), 4, "{answers:?}");
     check(&answers, 0);
 }
 
-/// Lines that are no commands: cheap to answer, so that answers pile up as fast as they can.
+/// Malformed lines. They are cheap to handle, so results accumulate as fast as possible.
 fn nonsense(count: usize) -> Vec<u8> {
     [&[b'x'; 100][..], b"\n"].concat().repeat(count)
 }
 
-/// Every line has its answer, which names it.
+/// Asserts that every line has a result with its line number.
 fn check_nonsense(answers: &str, count: usize) {
     let answers = parse(answers);
     for (number, answer) in (1..).zip(&answers) {
@@ -238,7 +241,7 @@ fn check_nonsense(answers: &str, count: usize) {
 }
 
 const OFFERED: usize = 96 << 20;
-/// What the buffers of a connection hold, and what the server takes before it waits for its client.
+/// The socket buffers, plus what the server reads before it applies backpressure.
 const TAKEN_MAX: usize = 72 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -262,9 +265,9 @@ async fn bounded_a_chunked_client_that_does_not_read_is_slowed_down() {
             Err(_) => is_stalled = true,
         }
     }
-    assert!(is_stalled && sent < TAKEN_MAX, "{sent} bytes were taken");
+    assert!(is_stalled && sent < TAKEN_MAX, "the server accepted {sent} bytes");
     assert!(server.memory() < before + GROWTH_MAX);
-    // Once it reads, it gets every answer.
+    // Once the client reads, it gets every result.
     let (mut reader, mut writer) = stream.into_split();
     let rest = match sent % chunk.len() {
         0 => b"0\r\n\r\n".to_vec(),
@@ -275,14 +278,14 @@ async fn bounded_a_chunked_client_that_does_not_read_is_slowed_down() {
     let mut answer = Vec::new();
     tokio::time::timeout(HANG, reader.read_to_end(&mut answer))
         .await
-        .expect("the answer never ends")
+        .expect("the response never ends")
         .unwrap();
     drop(writing.await.unwrap().unwrap());
     let answer = String::from_utf8(answer).unwrap();
     check_nonsense(&unchunked(answer.split_once("\r\n\r\n").unwrap().1), count);
 }
 
-/// The content of a chunked body that must be whole.
+/// Decodes a chunked body, which must be complete.
 fn unchunked(mut body: &str) -> String {
     let mut content = String::new();
     loop {
@@ -296,8 +299,8 @@ fn unchunked(mut body: &str) -> String {
     }
 }
 
-/// Sends lines over HTTP/2 until the server takes no more for a while; gives back how many bytes
-/// were sent, and the answer, of which nothing is read yet.
+/// Sends lines over HTTP/2 until all are sent or the stream stalls. Returns the number of bytes
+/// sent, the unread response, and the request stream.
 async fn send_over_http2(
     server: &Server,
     lines: usize,
@@ -335,7 +338,7 @@ async fn send_over_http2(
 async fn read_over_http2(mut answer: h2::RecvStream) -> String {
     let mut read = Vec::new();
     while let Some(data) =
-        tokio::time::timeout(HANG, answer.data()).await.expect("the answer never ends")
+        tokio::time::timeout(HANG, answer.data()).await.expect("the response never ends")
     {
         let data = data.unwrap();
         answer.flow_control().release_capacity(data.len()).unwrap();
@@ -345,13 +348,13 @@ async fn read_over_http2(mut answer: h2::RecvStream) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bounded_http2_slows_a_stream_down_and_takes_a_body_of_known_length_whole() {
+async fn bounded_http2_throttles_a_stream_and_reads_all_of_a_body_of_known_length() {
     let place = Place::sqlite().unwrap();
     let server = place.setup().start();
     let whole = nonsense(80_000).len();
     let (sent, answer, mut sending) = send_over_http2(&server, 80_000, None).await;
-    assert!(sent < whole / 2, "{sent} bytes were taken");
-    // The lines that were begun come to their end.
+    assert!(sent < whole / 2, "the server accepted {sent} bytes");
+    // Finish the partially sent line.
     let last = nonsense(1)[sent % 101..].to_vec();
     let reading = tokio::spawn(read_over_http2(answer));
     sending.send_data(last.into(), true).unwrap();
@@ -361,7 +364,7 @@ async fn bounded_http2_slows_a_stream_down_and_takes_a_body_of_known_length_whol
     check_nonsense(&read_over_http2(answer).await, 80_000);
 }
 
-/// nginx sends no more of a request once it has the head of the response.
+/// nginx stops sending a request once it has received the response headers.
 #[tokio::test]
 async fn over_http_1_0_the_response_begins_after_the_whole_body() {
     let Some(place) = Place::sqlite() else { return };

@@ -1,5 +1,5 @@
-//! Bundles that are refused, slow, or reuse command ids: what is told, and that others notice
-//! nothing.
+//! Bundles that are rejected, are slow, or reuse command ids. Each gets the right error, and other
+//! clients are not affected.
 
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Reply, client, get, post, send};
@@ -38,8 +38,8 @@ async fn bundle(client: &reqwest::Client, base: &str, commands: &[Value]) -> Rep
     .unwrap()
 }
 
-/// A bundle whose handlers run far longer than its time limit is told so, and nothing of it is
-/// there. Meanwhile commands of its entities are answered.
+/// A bundle whose handlers exceed its time limit fails with `bundle-timeout` and has no effect.
+/// Meanwhile, single commands on its entities succeed.
 async fn too_slow(place: Place) {
     let folder = module();
     let server = place
@@ -52,7 +52,7 @@ async fn too_slow(place: Place) {
     let slow: Vec<Value> = (0..200)
         .map(|number| tally(["a", "b"][number % 2], "spin", &format!("s{number}"), Value::Null))
         .collect();
-    // Nothing runs after a refusal.
+    // Nothing runs after a rejection.
     let mut refused = vec![tally("a", "refuse", "r", Value::Null)];
     refused.extend_from_slice(&slow);
     let reply = bundle(&client, &base, &refused).await;
@@ -82,7 +82,7 @@ async fn too_slow(place: Place) {
         reply.body
     );
     assert_eq!(reply.json()["limit_ms"], 2000);
-    assert!(answered >= 5, "only {answered} commands were answered beside the bundle");
+    assert!(answered >= 5, "only {answered} commands completed during the bundle");
     let state = get(&client, &base, "/v1/entities/tally/a").await.unwrap().json();
     assert_eq!((&state["version"], &state["state"]["sum"]), (&json!(answered), &json!(answered)));
     assert_eq!(
@@ -95,10 +95,10 @@ async fn too_slow(place: Place) {
     );
 }
 
-on_each_engine!(a_bundle_that_is_too_slow_is_told_so_and_holds_up_nobody, too_slow);
+on_each_engine!(a_slow_bundle_times_out_without_blocking_other_commands, too_slow);
 
-/// Slow bundles, more of them than there are processes for handlers, leave those processes to
-/// others between their calls.
+/// Slow bundles release the handler processes between commands, even if there are more bundles than
+/// processes.
 async fn many_slow(place: Place) {
     let folder = module();
     let server = place
@@ -134,15 +134,15 @@ async fn many_slow(place: Place) {
     }
     assert!(
         running.iter().all(|bundle| !bundle.is_finished()),
-        "the commands were answered beside the bundles, not after them"
+        "the commands must complete while the bundles are still running"
     );
     running.iter().for_each(tokio::task::JoinHandle::abort);
 }
 
 on_each_engine!(slow_bundles_leave_handler_processes_to_others, many_slow);
 
-/// With `commands.reuse = "refuse"`, a bundle that uses recorded ids for something else is refused,
-/// and says which.
+/// With `commands.reuse = "refuse"`, a bundle that reuses a recorded id for a different request is
+/// rejected, and the error identifies the command.
 async fn reused(place: Place) {
     let folder = module();
     let server = place.setup().entities(folder.path()).set("commands.reuse", "refuse").start();
@@ -172,9 +172,9 @@ async fn reused(place: Place) {
     );
 }
 
-on_each_engine!(a_bundle_that_reuses_ids_is_refused_where_the_operator_wants_it, reused);
+on_each_engine!(a_bundle_that_reuses_ids_is_rejected_if_configured, reused);
 
-/// A request may nest a hundred levels deep, however it is sent.
+/// A request may be nested 100 levels deep, whether it is sent alone, in bulk or in a bundle.
 async fn nested(place: Place) {
     let folder = module();
     let server = place.setup().entities(folder.path()).start();
@@ -223,4 +223,4 @@ async fn nested(place: Place) {
     }
 }
 
-on_each_engine!(nesting_counts_from_the_request, nested);
+on_each_engine!(nesting_depth_is_counted_from_the_request, nested);

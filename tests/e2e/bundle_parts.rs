@@ -1,5 +1,5 @@
-//! Events of a bundle say so in histories and in the feed, so that a follower knows when it has the
-//! whole of it.
+//! Events name their bundle in histories and in the feed, so that a consumer can tell when it has
+//! received the whole bundle.
 
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{client, get, post, send};
@@ -22,7 +22,7 @@ async fn follow(place: Place) {
     ];
     for commands in &bundles {
         let body = json!({ "commands": commands }).to_string();
-        // Sent again it is no other bundle.
+        // A retry does not create a second bundle.
         for server in &servers {
             let request = client
                 .post(format!("{}/v1/bundles", server.base))
@@ -38,8 +38,7 @@ async fn follow(place: Place) {
             .status,
         200
     );
-    // What a follower does: it collects the events of each bundle until it has as many as the
-    // bundle has.
+    // Like a consumer, collect the events of each bundle until their number equals its size.
     let mut since = String::new();
     let mut events: Vec<Value> = Vec::new();
     loop {
@@ -75,7 +74,7 @@ async fn follow(place: Place) {
     for event in events.iter().filter(|event| event.get("bundle").is_some()) {
         let bundle = &event["bundle"];
         let bundle_parts = &parts[bundle["id"].as_str().unwrap()];
-        assert_eq!(bundle["size"].as_u64(), Some(bundle_parts.len() as u64), "it is whole");
+        assert_eq!(bundle["size"].as_u64(), Some(bundle_parts.len() as u64), "incomplete bundle");
         let commands =
             bundles.iter().find(|commands| commands.len() == bundle_parts.len()).unwrap();
         for (index, command) in commands.iter().enumerate() {
@@ -84,7 +83,7 @@ async fn follow(place: Place) {
             assert_eq!(bundle_parts[&(index as u64)], expected);
         }
     }
-    // A history says the same.
+    // The history has the same fields.
     let history = get(&client, base, "/v1/entities/account/alice/events").await.unwrap().json();
     let told: Vec<(u64, &Value)> = history["events"]
         .as_array()
@@ -104,4 +103,4 @@ async fn follow(place: Place) {
     assert_eq!(sizes, HashSet::from([Some(4), Some(2), None]));
 }
 
-on_each_engine!(a_follower_can_tell_when_it_has_the_whole_of_a_bundle, follow, on_vitess);
+on_each_engine!(a_consumer_can_tell_when_a_bundle_is_complete, follow, on_vitess);

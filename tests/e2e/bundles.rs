@@ -1,4 +1,4 @@
-//! Bundles: all or nothing across entities, types and shards, once, whatever dies on the way.
+//! Bundles are atomic across entities, types and shards, and apply exactly once despite crashes.
 
 use super::load::history;
 use crate::support::place::{Place, alone_on_both, on_each_engine};
@@ -45,11 +45,11 @@ async fn balance(client: &reqwest::Client, base: &str, id: &str) -> Option<i64> 
     get(client, base, &format!("/v1/entities/account/{id}")).await.unwrap().json()["state"]["balance"].as_i64()
 }
 
-async fn all_or_nothing(place: Place) {
+async fn atomicity(place: Place) {
     let server = place.setup().start();
     let other = place.setup().start();
     let (client, base) = (client(), server.base.as_str());
-    // Two types, several shards, and commands that see what those before them did.
+    // Two types, several shards, and commands that see the effects of earlier ones.
     let opening = [
         account("alice", "open", "o", 100),
         account("bob", "open", "o", 0),
@@ -76,7 +76,7 @@ async fn all_or_nothing(place: Place) {
     // Each command is recorded as if it had been sent alone.
     let alone = get(&client, base, "/v1/entities/account/alice/commands/t-1").await.unwrap().json();
     assert_eq!(alone, results[3]);
-    // Sent again, here and elsewhere: the same bytes.
+    // A retry gets the same bytes from this server and from another.
     for server in [&server, &other] {
         let again = bundle(&client, &server.base, &opening).await.unwrap();
         assert_eq!(
@@ -84,7 +84,7 @@ async fn all_or_nothing(place: Place) {
             (200, Some("true"), &first.body)
         );
     }
-    // One that is refused takes the others along, and its ids stay free.
+    // One rejected command aborts the whole bundle, and its command ids remain unused.
     let too_much = [account("alice", "charge", "t-2", 500), account("bob", "deposit", "t-2", 500)];
     let last_fails = [account("bob", "deposit", "t-3", 5), account("alice", "charge", "t-3", 500)];
     for (commands, index) in [(&too_much, 0), (&last_fails, 1)] {
@@ -110,7 +110,7 @@ async fn all_or_nothing(place: Place) {
     );
     let smaller = [account("bob", "deposit", "t-3", 5), account("alice", "charge", "t-3", 5)];
     assert_eq!(bundle(&client, base, &smaller).await.unwrap().status, 200);
-    // Every kind of failure names its command.
+    // Every kind of failure identifies its command.
     for (commands, index, code) in [
         (
             vec![account("alice", "deposit", "x", 1), account("nobody", "charge", "x", 1)],
@@ -153,14 +153,14 @@ async fn all_or_nothing(place: Place) {
         assert_eq!(told, (Some("bundle-rejected"), Some(index), Some(code)), "{body}");
     }
     assert_eq!(balance(&client, base, "alice").await, Some(65));
-    // What is no bundle at all.
+    // Invalid bundles.
     let twice = [account("alice", "deposit", "x", 1), account("alice", "deposit", "x", 1)];
     assert_eq!(bundle(&client, base, &twice).await.unwrap().told(), "400 invalid-request");
     assert_eq!(bundle(&client, base, &[]).await.unwrap().told(), "400 invalid-request");
     let many: Vec<Value> =
         (0..1001).map(|number| account("alice", "deposit", &format!("m{number}"), 1)).collect();
     assert_eq!(bundle(&client, base, &many).await.unwrap().told(), "413 request-too-large");
-    // A thousand commands are one bundle, on one entity and on many.
+    // A bundle can have 1,000 commands, on one entity or on many.
     assert_eq!(bundle(&client, base, &many[..1000]).await.unwrap().status, 200);
     let spread: Vec<Value> =
         (0..1000).map(|number| account(&format!("s{number}"), "open", "o", 1)).collect();
@@ -173,11 +173,11 @@ async fn all_or_nothing(place: Place) {
         (balance(&client, base, "alice").await, balance(&client, base, "s999").await),
         (Some(1065), Some(1))
     );
-    // An id may be left out; the server makes one, and none of it can be told from a new bundle.
+    // The server generates an omitted id. A retry is then indistinguishable from a new bundle.
     let mut fresh = account("alice", "deposit", "", 1);
     fresh.as_object_mut().unwrap().remove("command_id");
     assert_eq!(bundle(&client, base, std::slice::from_ref(&fresh)).await.unwrap().status, 200);
-    // The header of single commands is not mistaken for an id of the whole.
+    // `Idempotency-Key` is not mistaken for an id of the whole bundle.
     let with_key = client
         .post(format!("{base}/v1/bundles"))
         .header("idempotency-key", "all")
@@ -189,7 +189,7 @@ async fn all_or_nothing(place: Place) {
         "{}",
         refused.body
     );
-    // With some of the ids, it could not be answered as before when it is sent again.
+    // If only some commands have ids, a retry could not get the original response.
     let some = bundle(&client, base, &[account("bob", "deposit", "some", 1), fresh]).await.unwrap();
     assert_eq!(
         (some.told().as_str(), some.json()["index"].as_u64()),
@@ -199,10 +199,10 @@ async fn all_or_nothing(place: Place) {
     );
 }
 
-on_each_engine!(bundles_happen_as_a_whole_or_not_at_all, all_or_nothing, on_vitess);
+on_each_engine!(bundles_are_atomic, atomicity, on_vitess);
 
-/// Money that moves in bundles between a few accounts, beside single commands on the same ones,
-/// through two servers: nobody hears an error, and none is lost or made.
+/// Transfers money between a few accounts in bundles through two servers, concurrently with single
+/// commands on the same accounts. No request fails, and the total is preserved.
 async fn transfers(place: Place) {
     let servers = [place.setup().start(), place.setup().start()];
     let client = client();
@@ -261,7 +261,7 @@ async fn transfers(place: Place) {
 
 on_each_engine!(bundles_and_single_commands_share_entities_without_an_error, transfers, on_vitess);
 
-/// Clients that move money in bundles and send each again until it is answered.
+/// Clients that move money in bundles, and retry each bundle until it succeeds.
 struct Movers {
     clients: Vec<tokio::task::JoinHandle<Vec<(String, String)>>>,
     stop: Arc<AtomicBool>,
@@ -304,7 +304,7 @@ impl Movers {
                         }
                         assert!(
                             tokio::time::Instant::now() < deadline,
-                            "{id} found no answer within a minute"
+                            "{id} did not succeed within a minute"
                         );
                     };
                     moved.fetch_add(1, Ordering::Relaxed);
@@ -321,15 +321,15 @@ impl Movers {
         while self.moved.load(Ordering::Relaxed) < moved {
             assert!(
                 tokio::time::Instant::now() < deadline,
-                "only {} of {moved} bundles were answered",
+                "only {} of {moved} bundles succeeded",
                 self.moved.load(Ordering::Relaxed)
             );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Lets every client finish; then each bundle is there once and whole, and its answer is still
-    /// the same.
+    /// Stops the clients. Asserts that each bundle was recorded completely and exactly once, and
+    /// that a retry gets the original response.
     async fn finish(self, base: &str) {
         self.stop.store(true, Ordering::Relaxed);
         let client = client();
@@ -358,7 +358,7 @@ impl Movers {
             let packet: Value = serde_json::from_str(body).unwrap();
             assert_eq!(packet["results"][1]["entity_id"], format!("p{id}"));
         }
-        assert_eq!(recorded.len(), answered.len(), "nothing is there that no client was told");
+        assert_eq!(recorded.len(), answered.len(), "only acknowledged bundles may be recorded");
         for (id, body) in answered.iter().rev().take(5) {
             let number: usize = id.split('-').next().unwrap().parse().unwrap();
             let commands = [
@@ -391,7 +391,7 @@ async fn kill_the_server(place: Place) {
     movers.finish(&server.base).await;
 }
 
-on_each_engine!(a_killed_server_leaves_bundles_whole, kill_the_server, on_vitess);
+on_each_engine!(bundles_stay_atomic_when_the_server_is_killed, kill_the_server, on_vitess);
 
 async fn kill_the_database(database: Database) {
     let server = Setup::on(database.url()).start();
@@ -405,10 +405,10 @@ async fn kill_the_database(database: Database) {
     movers.finish(&server.base).await;
 }
 
-alone_on_both! { a_killed_database_leaves_bundles_whole: kill_the_database; }
+alone_on_both! { bundles_stay_atomic_when_the_database_is_killed: kill_the_database; }
 
-/// The connection breaks before, inside and after the call: each bundle happens once.
-async fn lose_answers(engine: Engine) {
+/// The connection breaks before, during and after the append. Each bundle applies exactly once.
+async fn lose_responses(engine: Engine) {
     let Some(database) = engine.database().await else { return };
     let proxy = Proxy::start(database.server().port()).await;
     let server = Setup::on(&database.url_through(proxy.port()))
@@ -436,17 +436,17 @@ async fn lose_answers(engine: Engine) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lost_answers_of_mariadb_leave_bundles_whole() {
-    lose_answers(Engine::MariaDb).await;
+async fn bundles_stay_atomic_when_connections_break_on_mariadb() {
+    lose_responses(Engine::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lost_answers_of_mysql_leave_bundles_whole() {
-    lose_answers(Engine::MySql).await;
+async fn bundles_stay_atomic_when_connections_break_on_mysql() {
+    lose_responses(Engine::MySql).await;
 }
 
-/// A server that is frozen in the middle of its bundles holds no lock: another one goes on at once
-/// on the same entities.
+/// A server that is paused in the middle of its bundles holds no lock, so another server can write
+/// to the same entities immediately.
 async fn freeze(engine: Engine) {
     let Some(database) = engine.database().await else { return };
     let (frozen, other) = (Setup::on(database.url()).start(), Setup::on(database.url()).start());
@@ -475,9 +475,9 @@ async fn freeze(engine: Engine) {
         }
         frozen.signal(Signal::CONT);
     }
-    println!("slowest bundle beside a frozen writer: {slowest:?}");
-    // A held lock would last until the session's time-out of a minute, or the lock wait's of five
-    // seconds.
+    println!("slowest bundle while a writer was paused: {slowest:?}");
+    // A held lock would block until the session timeout (a minute) or the lock wait timeout (five
+    // seconds).
     assert!(slowest < Duration::from_secs(4), "{slowest:?}");
     drop(other);
     movers.stop.store(true, Ordering::Relaxed);
@@ -487,17 +487,17 @@ async fn freeze(engine: Engine) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_writer_of_bundles_delays_nobody_on_mariadb() {
+async fn a_paused_bundle_writer_blocks_no_other_on_mariadb() {
     freeze(Engine::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_writer_of_bundles_delays_nobody_on_mysql() {
+async fn a_paused_bundle_writer_blocks_no_other_on_mysql() {
     freeze(Engine::MySql).await;
 }
 
-/// A bundle with an entity that many clients aim at gets through.
-async fn beside_a_hot_entity(place: Place) {
+/// A bundle succeeds even if many clients are writing to one of its entities.
+async fn with_a_hot_entity(place: Place) {
     let server: Server = place.setup().start();
     let targets = Arc::new(vec![server.base.clone()]);
     let load = super::load::Load::start("hot", &targets, 32, 1);
@@ -519,16 +519,16 @@ async fn beside_a_hot_entity(place: Place) {
     );
 }
 
-on_each_engine!(a_bundle_with_a_hot_entity_gets_through, beside_a_hot_entity, on_vitess);
+on_each_engine!(a_bundle_with_a_hot_entity_succeeds, with_a_hot_entity, on_vitess);
 
-/// A stranger's transaction that holds one partition makes a bundle wait that needs it; the other
-/// partitions of that bundle hardly notice.
-async fn beside_a_stranger(engine: Engine) {
+/// An external transaction locks one partition, so a bundle that needs it waits. The bundle's other
+/// partitions are hardly delayed.
+async fn with_an_external_lock(engine: Engine) {
     let Some(database) = engine.database().await else { return };
     let server = Setup::on(database.url()).start();
     let client = client();
-    // Of shards 10 and 36, so that the free one comes first and is written before the held one is
-    // met.
+    // These are in shards 10 and 36, so the bundle writes the free partition before it reaches the
+    // locked one.
     let opening = [account("a", "open", "o", 0), account("c9v3", "open", "o", 0)];
     assert_eq!(bundle(&client, &server.base, &opening).await.unwrap().status, 200);
     let mut stranger = database.admin().await;
@@ -564,8 +564,8 @@ async fn beside_a_stranger(engine: Engine) {
         slowest = slowest.max(since.elapsed());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    println!("{engine:?}: slowest command beside a bundle that waits for a stranger: {slowest:?}");
-    assert!(!waiting.is_finished(), "it needs the partition that is held");
+    println!("{engine:?}: slowest command while a bundle waited for a lock: {slowest:?}");
+    assert!(!waiting.is_finished(), "the bundle needs the locked partition");
     assert!(slowest < Duration::from_secs(3), "{slowest:?}");
     mysql_async::prelude::Queryable::query_drop(&mut stranger, "ROLLBACK").await.unwrap();
     let reply = waiting.await.unwrap();
@@ -577,11 +577,11 @@ async fn beside_a_stranger(engine: Engine) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bundle_that_waits_for_a_stranger_holds_up_nobody_on_mariadb() {
-    beside_a_stranger(Engine::MariaDb).await;
+async fn a_bundle_waiting_for_a_lock_blocks_no_other_partition_on_mariadb() {
+    with_an_external_lock(Engine::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bundle_that_waits_for_a_stranger_holds_up_nobody_on_mysql() {
-    beside_a_stranger(Engine::MySql).await;
+async fn a_bundle_waiting_for_a_lock_blocks_no_other_partition_on_mysql() {
+    with_an_external_lock(Engine::MySql).await;
 }

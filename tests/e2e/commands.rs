@@ -1,5 +1,5 @@
-//! What a service sees, on every engine: commands, replays, reads, history; also after a restart
-//! and from another server.
+//! Commands, replays, reads and histories on every engine, also after a restart and from a second
+//! server.
 
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post};
@@ -16,7 +16,7 @@ async fn told(
     post(client, &server.base, path, command_id, request).await.unwrap().told()
 }
 
-/// The examples' account, from opening to an empty purse.
+/// Takes the example account through accepted, rejected, failed and replayed commands.
 async fn journey(place: Place) {
     let server = place.setup().start();
     let client = client();
@@ -53,7 +53,7 @@ async fn journey(place: Place) {
         (&json!("insufficient_funds"), &json!(3))
     );
 
-    // A refusal stays a refusal, whatever happens to the balance; a new id is a new question.
+    // A rejection is replayed even after the balance changes. A new id is a new command.
     assert_eq!(
         told(&client, &server, "account/alice/deposit", "d-1", r#"{"amount":500}"#).await,
         "200"
@@ -76,7 +76,7 @@ async fn journey(place: Place) {
         ("account/alice/charge", "c-9", r#"{"amount":"ten"}"#, "400 invalid-request"),
         ("account/alice/steal", "c-9", r#"{"amount":1}"#, "404 unknown-command"),
         ("nothing/alice/charge", "c-9", r#"{"amount":1}"#, "404 unknown-entity-type"),
-        // The first answer holds whatever a later try asks for.
+        // A retry gets the original response, whatever its command and request are.
         ("account/alice/open", "o-1", r#"{"amount":100}"#, "200"),
         ("account/alice/steal", "c-1", r#"{"amount":1}"#, "200"),
         ("account/alice/No-Name", "c-1", r#"{"amount":1}"#, "200"),
@@ -125,7 +125,7 @@ async fn journey(place: Place) {
     assert_eq!((&again.body, again.header("idempotency-replayed")), (&refused.body, Some("true")));
 }
 
-/// Every kind of read, as texts to compare.
+/// Makes every kind of read, and returns the results for comparison.
 async fn reads(client: &Client, server: &Server) -> Vec<(String, String)> {
     let mut all = Vec::new();
     for path in [
@@ -165,12 +165,12 @@ async fn reads(client: &Client, server: &Server) -> Vec<(String, String)> {
 }
 
 on_each_engine!(
-    original_response_a_journey_reads_the_same_everywhere_and_for_ever,
+    original_response_is_the_same_on_every_server_and_after_a_restart,
     journey,
     on_vitess
 );
 
-/// Ids, keys, numbers and texts that stores are known to confuse.
+/// Ids, keys, numbers and strings that databases are known to alter or confuse.
 async fn odd_data(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(
@@ -221,7 +221,7 @@ async fn odd_data(place: Place) {
         let replay = post(&client, &server.base, &format!("{path}/put"), "p", text).await.unwrap();
         assert_eq!((&replay.body, replay.header("idempotency-mismatch")), (&put.body, None));
     }
-    // Case and type keep entities and commands apart; a command id belongs to one entity.
+    // Ids are case-sensitive. An entity id is scoped to its type, and a command id to its entity.
     for (path, id) in [
         ("box/abc", "k"),
         ("box/ABC", "k"),
@@ -234,9 +234,9 @@ async fn odd_data(place: Place) {
     }
 }
 
-on_each_engine!(odd_data_comes_back_to_the_byte, odd_data, on_vitess);
+on_each_engine!(unusual_data_round_trips_byte_for_byte, odd_data, on_vitess);
 
-/// Fifty tries of one id at once, through two servers that both think the entity is theirs.
+/// Fifty concurrent attempts with one command id, through two servers that both own the entity.
 async fn duplicates(place: Place) {
     let servers = [place.setup().start(), place.setup().start()];
     let client = client();
@@ -252,25 +252,25 @@ async fn duplicates(place: Place) {
     assert_eq!(
         replies.iter().filter(|reply| reply.header("idempotency-replayed").is_none()).count(),
         1,
-        "one try made the event"
+        "exactly one attempt must create the event"
     );
     let state: Value =
         get(&client, &servers[0].base, "/v1/entities/account/twin").await.unwrap().json();
     assert_eq!((&state["version"], &state["state"]["balance"]), (&json!(1), &json!(5)));
-    // Now and then both servers make the very same event, in the same millisecond.
+    // Sometimes both servers produce an identical event in the same millisecond.
     for round in 0..100 {
         let (path, body) = (format!("account/pair{round}/deposit"), r#"{"amount":5}"#);
         let tries = servers.iter().map(|server| post(&client, &server.base, &path, "same", body));
         let replies = futures_util::future::try_join_all(tries).await.unwrap();
         assert!(replies.iter().all(|reply| reply.status == 200), "{replies:?}");
         let firsts = replies.iter().filter(|reply| reply.header("idempotency-replayed").is_none());
-        assert_eq!(firsts.count(), 1, "one try made the event of round {round}");
+        assert_eq!(firsts.count(), 1, "exactly one attempt must create the event of round {round}");
     }
 }
 
-on_each_engine!(duplicates_at_once_are_one_command, duplicates, on_vitess);
+on_each_engine!(concurrent_duplicates_are_applied_once, duplicates, on_vitess);
 
-/// One bad command of each kind among a hundred good ones, all sent at once.
+/// Sends 100 commands concurrently, including one bad command of each kind.
 async fn neighbours(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(
@@ -293,8 +293,7 @@ async fn neighbours(place: Place) {
         .entities(folder.path())
         .set("limits.body_max", "16 KiB")
         .set("limits.document_max", "64 KiB");
-    // The one that spins takes its time limit, and the good ones wait for it, on machines of any
-    // speed.
+    // The good commands wait while `spin` uses up its time limit, so allow for a slow machine.
     let server = server.set("handlers.time_limit", "100ms").set("commands.timeout", "60s").start();
     let client = client();
     let bad = [
@@ -337,10 +336,10 @@ async fn neighbours(place: Place) {
     assert_eq!(
         (&state["state"]["n"], &state["version"]),
         (&json!(92), &json!(93)),
-        "92 additions and one refusal"
+        "92 additions and one rejection"
     );
-    // Failures are not remembered: the same id may succeed once the reason is gone.
-    // What the server writes reaches the test by a pipe of its own, which may be behind the answer.
+    // Failures are not recorded: the same id can succeed once the cause is fixed.
+    // The log arrives through a pipe, so it may lag behind the response.
     for _ in 0..500 {
         if server.log().contains("tally.js:6") {
             break;
@@ -380,4 +379,4 @@ async fn neighbours(place: Place) {
     );
 }
 
-on_each_engine!(no_trace_a_bad_command_costs_its_neighbours_nothing, neighbours);
+on_each_engine!(no_trace_a_failed_command_does_not_affect_its_batch, neighbours);

@@ -1,14 +1,14 @@
-//! The console as files that a server gives out. `tests/console/run` uses it in a browser.
+//! How the server serves the console's files. `tests/console/run` tests the console in a browser.
 
 use super::access::new_token;
 use crate::support::place::Place;
 use crate::support::quokka::{client, get, send};
 
-/// All files together as they are served, so that the console stays something that one can read.
+/// The limit for the total size of the served files. It keeps the console small enough to read.
 const BYTES_MAX: usize = 100_000;
 
 #[tokio::test]
-async fn the_console_is_off_unless_it_is_turned_on() {
+async fn the_console_is_disabled_by_default() {
     let Some(place) = Place::sqlite() else { return };
     let (server, client) = (place.setup().start(), client());
     for path in ["/console", "/console/", "/console/main.js"] {
@@ -21,7 +21,7 @@ async fn the_console_is_off_unless_it_is_turned_on() {
 }
 
 #[tokio::test]
-async fn strangers_get_the_files_of_the_console_and_no_data() {
+async fn anonymous_clients_get_the_console_files_but_no_data() {
     let Some(place) = Place::sqlite() else { return };
     let folder = tempfile::tempdir().unwrap();
     let (file, (token, section)) = (folder.path().join("quokka.toml"), new_token("a", "admin"));
@@ -34,7 +34,7 @@ async fn strangers_get_the_files_of_the_console_and_no_data() {
     let mut bytes = 0;
     for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/console")).unwrap() {
         let path = entry.unwrap().path();
-        // These two are for the compiler of TypeScript.
+        // These two files are only for the TypeScript compiler.
         if path.ends_with("types.d.ts") || path.ends_with("tsconfig.json") {
             continue;
         }

@@ -1,4 +1,4 @@
-//! `kill -9` of the server and of the database under load: what was answered is there, once.
+//! `kill -9` of the server or the database under load. Every acknowledged command is stored once.
 
 use super::load::{Load, check};
 use crate::support::place::{Place, alone_on_both, on_each_engine};
@@ -6,7 +6,7 @@ use crate::support::quokka::Setup;
 use crate::support::server::Database;
 use std::sync::Arc;
 
-/// How often something is killed in one test.
+/// The number of kills in one test.
 const KILLS: usize = 5;
 
 async fn kill_the_server(place: Place) {
@@ -26,7 +26,7 @@ async fn kill_the_server(place: Place) {
 
 on_each_engine!(durable_before_response_whenever_the_server_is_killed, kill_the_server);
 
-/// The database is killed, comes back on its data, and the server finds it again by itself.
+/// Kills and restarts the database. The server reconnects automatically.
 async fn kill_the_database(database: Database) {
     let server = Setup::on(database.url()).start();
     let targets = Arc::new(vec![server.base.clone()]);
@@ -43,8 +43,8 @@ async fn kill_the_database(database: Database) {
 
 alone_on_both! { durable_before_response_whenever_the_database_is_killed: kill_the_database; }
 
-/// Its state is large from the first command on and grows with each, so that rows hold changes and
-/// the state stays in the handler process.
+/// A type whose state starts large and grows with each command, so that rows hold patches and the
+/// state stays in the handler process.
 const LARGE: &str = r#"
 export const state = { type: "object", properties: { balance: { type: "integer" }, entries: { type: "object", additionalProperties: { type: "integer" } } } };
 export const commands = {
@@ -64,8 +64,8 @@ export const commands = {
 };
 "#;
 
-/// As above, with states of which only changes are told: every version is still there, whole, and
-/// follows from the one before.
+/// Kills the server while states are stored as patches. Every version can still be read in full,
+/// and follows from the previous one.
 async fn kill_the_server_with_large_states(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("account.js"), LARGE).unwrap();

@@ -1,5 +1,5 @@
-//! What a server tells of itself: OpenAPI, the pages of problems, what new modules would change for
-//! its callers, and the clock of a throw-away one.
+//! How a server describes itself: OpenAPI, problem pages and compatibility checks of new modules.
+//! Also covers the adjustable clock of a test server.
 
 use super::access::new_token;
 use crate::support::place::Place;
@@ -27,7 +27,7 @@ const TAKINGS: &str = r#"export default {
   map: (event) => ({ key: "all", set: { last: event.entity_id } }),
 };"#;
 
-/// A folder with modules, and a configuration that names them.
+/// A directory with modules, and a configuration file that points to them.
 fn project(settings: &str) -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().display();
@@ -59,7 +59,7 @@ fn serve(folder: &TempDir) -> (Server, Place) {
     (setup.start(), place)
 }
 
-/// The exit code of the program, and all that it printed.
+/// Runs the binary, and returns its exit code and output.
 fn quokka(folder: &Path, arguments: &[&str]) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
     let output = command.current_dir(folder).args(arguments).output().unwrap();
@@ -72,7 +72,7 @@ async fn get_with(server: &Server, path: &str, header: &str, value: &str) -> Rep
 }
 
 #[tokio::test]
-async fn the_description_follows_the_modules_in_force() {
+async fn openapi_follows_the_active_modules() {
     let folder = project("");
     let ((server, _place), path) = (serve(&folder), "/v1/openapi.json");
     let first = get(&client(), &server.base, path).await.unwrap();
@@ -102,7 +102,7 @@ async fn the_description_follows_the_modules_in_force() {
 }
 
 #[tokio::test]
-async fn nobody_is_told_of_what_is_hidden_from_them() {
+async fn descriptions_omit_what_the_caller_may_not_access() {
     let ((admin, of_admin), (alice, of_alice)) =
         (new_token("a", "admin"), new_token("alice", "own"));
     let role = "[auth.roles.own]\nrules = ['command:till.pay']\nentity = '{sub}'\n";
@@ -131,7 +131,7 @@ async fn nobody_is_told_of_what_is_hidden_from_them() {
 }
 
 #[tokio::test]
-async fn the_type_of_a_problem_leads_to_what_the_program_explains() {
+async fn a_problem_type_links_to_the_output_of_explain() {
     let folder = project("");
     let (server, _place) = serve(&folder);
     let problem = post(&client(), &server.base, "till/a/empty", "1", "").await.unwrap().json();
@@ -152,7 +152,7 @@ async fn the_type_of_a_problem_leads_to_what_the_program_explains() {
 
 #[test]
 fn modules_are_compared_with_those_that_are_served() {
-    // It may know of everything, and touch only entities that nobody uses.
+    // This role can see all types and views, but can access only entities that are not in use.
     let role = "[auth.roles.ci]\nrules = ['command:*', 'read:*', 'view:*']\nentity = '{sub}'\n";
     let (token, section) = new_token("ci", "ci");
     let folder = project(&format!("{role}{section}"));
@@ -161,10 +161,15 @@ fn modules_are_compared_with_those_that_are_served() {
     let (code, printed) = quokka(folder.path(), &arguments[..5]);
     assert!(code == 1 && printed.contains("401 unauthenticated"), "{printed}");
     for (from, to, expected, line) in [
-        ("", "", 0, "nothing changes"),
-        ("100", "200", 0, "safe            till.pay: the request has maximum 200 now, had 100"),
-        ("100", "50", 1, "breaks callers  till.pay: the request has maximum 50 now, had 100"),
-        ("empty: {", "empty: { creates: 'if-missing',", 3, "cannot tell     till.empty: takes"),
+        ("", "", 0, "no changes to the declared API"),
+        ("100", "200", 0, "safe            till.pay: the request changed maximum from 100 to 200"),
+        ("100", "50", 1, "breaks callers  till.pay: the request changed maximum from 100 to 50"),
+        (
+            "empty: {",
+            "empty: { creates: 'if-missing',",
+            3,
+            "cannot tell     till.empty: now accepts",
+        ),
     ] {
         write(&folder, "entities/till.js", &TILL.replace(from, to));
         let (code, printed) = quokka(folder.path(), &arguments);
@@ -172,7 +177,10 @@ fn modules_are_compared_with_those_that_are_served() {
     }
     write(&folder, "views/takings.js", &TAKINGS.replace("string", "json"));
     let (code, printed) = quokka(folder.path(), &arguments);
-    assert!(code == 1 && printed.contains("view takings, column last: is json now"), "{printed}");
+    assert!(
+        code == 1 && printed.contains("view takings, column last: changed from string to json"),
+        "{printed}"
+    );
     assert!(!folder.path().join("quokka-data").exists());
 }
 
@@ -181,7 +189,7 @@ async fn move_clock(base: &str, body: Value) -> Reply {
 }
 
 #[tokio::test]
-async fn a_server_that_keeps_its_data_has_no_clock_to_move() {
+async fn a_regular_server_has_no_clock_route() {
     let folder = project("");
     let (server, _place) = serve(&folder);
     let moved = move_clock(&server.base, json!({"advance": "1s"})).await;
@@ -194,7 +202,7 @@ async fn a_server_that_keeps_its_data_has_no_clock_to_move() {
 #[tokio::test]
 async fn a_test_moves_the_clock_of_its_server() {
     let folder = project("");
-    // The program waits for as long as the server is there. Killed, that leaves its data in TMPDIR.
+    // The script runs as long as the server does. A killed server leaves its data in TMPDIR.
     let program = "echo quokka listens on $QUOKKA_URL; while kill -0 $PPID; do sleep 0.1; done";
     let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
     command.current_dir(&folder).env("TMPDIR", folder.path());
@@ -210,7 +218,7 @@ async fn a_test_moves_the_clock_of_its_server() {
         let committed = read(&format!("/v1/entities/till/{id}")).await["committed_at"].clone();
         ([day(&json!(seen.to_string())), day(&committed)], answer["token"].clone())
     };
-    // Before the first event it goes back as well.
+    // Before the first event, the clock can also be set back.
     let set = move_clock(base, json!({"now": "2001-02-03T01:00:00+01:00"})).await;
     assert_eq!(day(&set.json()["now"]), "2001-02-03");
     assert_eq!(stamp("a", "1").await.0, ["2001-02-03"; 2]);
@@ -224,13 +232,13 @@ async fn a_test_moves_the_clock_of_its_server() {
     assert_eq!(read(&path).await["document"]["last"], "b");
 
     for (body, reason) in [
-        (json!({"now": "2100-01-01T00:00:00Z"}), "behind the newest event, of 2261-06-01"),
+        (json!({"now": "2100-01-01T00:00:00Z"}), "later than the newest event (2261-06-01"),
         (json!({"advance": "1year"}), "1971 to 2261"),
         (json!({"now": "1960-01-01T00:00:00Z"}), "1971 to 2261"),
-        (json!({"advance": "-1m"}), "forwards"),
+        (json!({"advance": "-1m"}), "positive duration"),
         (json!({"now": "tomorrow"}), "RFC 3339"),
-        (json!({"now": "2261-07-01T00:00:00Z", "advance": "1s"}), "the body should be"),
-        (json!({}), "the body should be"),
+        (json!({"now": "2261-07-01T00:00:00Z", "advance": "1s"}), "the body must be"),
+        (json!({}), "the body must be"),
     ] {
         let reply = move_clock(base, body).await;
         assert!(reply.status == 400 && reply.body.contains(reason), "{}", reply.body);

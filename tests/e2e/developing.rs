@@ -1,4 +1,4 @@
-//! What whoever writes handlers is told: rejections that were not thrown, and what went wrong.
+//! Diagnostics for handler authors: rejections that were not thrown, and details of failures.
 
 use crate::support::place::Place;
 use crate::support::quokka::{Reply, Server, client, get, post, send};
@@ -68,7 +68,7 @@ async fn a_rejection_that_is_not_thrown_is_logged_as_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_develops_is_told_what_went_wrong() {
+async fn dev_mode_returns_handler_error_details() {
     let (server, _place, _folder) = start(true);
     assert_eq!(run(&server, "forget", "0").await.status, 200);
     assert_eq!(run(&server, "refuse", "0").await.status, 422);
@@ -105,7 +105,7 @@ async fn whoever_develops_is_told_what_went_wrong() {
         "{}",
         reply.body
     );
-    // The same in many commands at once, and in bundles.
+    // Bulk requests and bundles report the same details.
     let line =
         json!({ "entity_type": "thing", "entity_id": "a", "command": "fail", "command_id": "f" });
     let bulk = client()
@@ -126,7 +126,7 @@ async fn whoever_develops_is_told_what_went_wrong() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_else_is_told_anything() {
+async fn handler_error_details_are_hidden_outside_dev_mode() {
     let (server, _place, _folder) = start(false);
     for command in ["fail", "spoil"] {
         let reply = run(&server, command, "0").await;

@@ -1,5 +1,5 @@
-//! Small requests that ask for huge values. The server runs under a memory cap, refuses them or
-//! works through them in parts, and grows by little.
+//! Small requests that expand into huge values. The server runs under a memory cap. It rejects them
+//! or processes them in parts, and its memory grows only a little.
 
 use crate::support::quokka::{Reply, Server, client, get, post, send};
 use serde_json::{Map, Value, json};
@@ -79,7 +79,7 @@ impl Capped {
         send(request.body(json!({ "commands": commands }).to_string())).await.unwrap()
     }
 
-    /// Checks the status and code of a response, and the growth of the server while it is made.
+    /// Checks a response's status and code, and the server's memory growth during the request.
     async fn expect(&self, expected: &str, request: impl Future<Output = Reply>) -> Reply {
         let before = self.server.reset_peak();
         let reply = request.await;

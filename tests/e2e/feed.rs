@@ -1,4 +1,4 @@
-//! The feed from outside: pages, long polls, streams, and what it costs.
+//! The change feed over HTTP: pages, long polls, streams and limits.
 
 use super::follow::{Chain, Stream};
 use crate::support::place::{Place, on_each_engine};
@@ -45,8 +45,8 @@ fn token(page: &Value) -> String {
     page["next_batch"].as_str().unwrap().to_owned()
 }
 
-/// An event has all that the contract says, and a rejected one only where it is asked for.
-async fn events_are_whole(place: Place) {
+/// Feed events have all documented fields. Rejected events are included only on request.
+async fn events_are_complete(place: Place) {
     let server = place.setup().start();
     let base = &server.base;
     deposit(base, "alice", "d-1", 5).await;
@@ -78,13 +78,13 @@ async fn events_are_whole(place: Place) {
         ),
         [] as [&str; 0]
     );
-    assert_eq!(events(&page(base, "").await), ["alice/1"], "all types where none is named");
+    assert_eq!(events(&page(base, "").await), ["alice/1"], "the default is all types");
     assert_eq!(server.stop().code(), Some(0));
 }
 
-on_each_engine!(events_in_the_feed_are_those_of_the_history, events_are_whole);
+on_each_engine!(feed_events_match_the_history, events_are_complete);
 
-/// Every page size gives every event once, in the order of its entity; and backwards the same.
+/// Every page size returns each event once and in its entity's order, forward and backward.
 async fn pages_hold_everything_once(place: Place) {
     let server = place.setup().start();
     let base = &server.base;
@@ -138,8 +138,8 @@ async fn pages_hold_everything_once(place: Place) {
 
 on_each_engine!(dense_log_pages_of_every_size_hold_every_event_once, pages_hold_everything_once);
 
-/// What tokens are good for, and what is said of those that are not.
-async fn tokens_are_told_apart(place: Place) {
+/// Which tokens a feed accepts, and the errors for the others.
+async fn tokens_are_validated(place: Place) {
     let server = place.setup().start();
     let base = &server.base;
     let answer = deposit(base, "alice", "d-1", 5).await;
@@ -155,8 +155,8 @@ async fn tokens_are_told_apart(place: Place) {
     assert!(token(&now).len() < 400);
     let entity = page(base, "entity=account/alice").await;
     assert_eq!(events(&entity), ["alice/1", "alice/2"]);
-    // A type that is new to the token starts at its oldest event, and one that is left out for a
-    // while keeps its place.
+    // A type that is new to the token starts at its oldest event. A type that is omitted for a
+    // while keeps its position.
     post(&client(), base, "red_packet/p1/create", "c-1", r#"{"amount":100,"count":2}"#)
         .await
         .unwrap();
@@ -172,8 +172,12 @@ async fn tokens_are_told_apart(place: Place) {
         (format!("types=account&since={answer}"), "400 invalid-token", "entity=type/id"),
         (format!("types=account&since={entity}"), "400 invalid-token", "entity=type/id"),
         (format!("entity=account/bob&since={entity}"), "400 invalid-token", "another entity"),
-        (format!("types=account&since={forged}"), "400 invalid-token", "not made by this database"),
-        ("types=account&since=5".into(), "400 invalid-token", "not made by this database"),
+        (
+            format!("types=account&since={forged}"),
+            "400 invalid-token",
+            "issued by another database",
+        ),
+        ("types=account&since=5".into(), "400 invalid-token", "issued by another database"),
         ("types=account&limit=1001".into(), "400 invalid-query", ""),
         ("types=account&timeout=6m".into(), "400 invalid-query", "5m"),
         ("types=account&entity=account/alice".into(), "400 invalid-query", ""),
@@ -186,10 +190,9 @@ async fn tokens_are_told_apart(place: Place) {
     }
 }
 
-on_each_engine!(tokens_of_the_feed_are_told_apart, tokens_are_told_apart);
+on_each_engine!(feed_tokens_are_validated, tokens_are_validated);
 
-/// A long poll ends with the commit, of this node or of another one, and not before; without one at
-/// its timeout.
+/// A long poll returns after a commit on any node, or else at its timeout.
 async fn long_polls_wake_on_commits(place: Place) {
     let servers = [place.setup().start(), place.setup().start()];
     deposit(&servers[0].base, "alice", "d-0", 1).await;
@@ -207,7 +210,7 @@ async fn long_polls_wake_on_commits(place: Place) {
     let nothing =
         page(&servers[0].base, &format!("types=account&timeout=300ms&since={since}")).await;
     assert_eq!((events(&nothing), token(&nothing)), (vec![], since.clone()));
-    // The node stops: whoever waits is answered, and can go on at another one.
+    // When the node shuts down, waiting polls return and can resume on another node.
     let [first, second] = servers;
     let base = first.base.clone();
     let query = format!("types=account&timeout=4m&since={since}");
@@ -232,13 +235,12 @@ async fn metric(server: &Server, name: &str) -> f64 {
 async fn followers(server: &Server, count: f64) {
     let give_up = std::time::Instant::now() + Duration::from_secs(60);
     while metric(server, "quokka_feed_followers").await != count {
-        assert!(std::time::Instant::now() < give_up, "never {count} followers");
+        assert!(std::time::Instant::now() < give_up, "never reached {count} consumers");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// A filter that leaves everything out still moves the token, and what comes after it is found (no
-/// event is skipped or doubled).
+/// The token advances even if a filter excludes all events. No later event is skipped or repeated.
 async fn filtered_events_move_the_token(place: Place) {
     let server = place.setup().start();
     let base = &server.base;
@@ -261,7 +263,7 @@ async fn filtered_events_move_the_token(place: Place) {
         events(&page(base, &format!("types=account&since={start}&rejected=true")).await),
         ["alice/2", "alice/3", "alice/4", "alice/5"]
     );
-    // What is left out takes no room: a page that is not full is the end.
+    // Excluded events do not count toward the limit, so a partial page marks the end.
     deposit(base, "alice", "d-3", 1).await;
     assert_eq!(
         events(&page(base, "types=account&limit=3").await),
@@ -273,9 +275,9 @@ async fn filtered_events_move_the_token(place: Place) {
     );
 }
 
-on_each_engine!(a_filter_moves_the_token, filtered_events_move_the_token);
+on_each_engine!(filtered_events_advance_the_token, filtered_events_move_the_token);
 
-/// A stream gives what is there, what comes, and goes on where a client left it.
+/// A stream delivers existing and new events, and resumes where a client left off.
 async fn streams_resume(place: Place) {
     let server = place.setup().start();
     let base = &server.base;
@@ -304,7 +306,7 @@ async fn streams_resume(place: Place) {
 
 on_each_engine!(streams_resume_after_any_event, streams_resume);
 
-/// A client that does not read holds up nobody, and gets everything once it does.
+/// A client that does not read blocks no writer, and gets all events once it reads.
 async fn slow_readers_get_everything(place: Place) {
     let server =
         place.setup().set("feed.memory_max", "64 KiB").set("commands.timeout", "5m").start();
@@ -342,7 +344,7 @@ async fn slow_readers_get_everything(place: Place) {
 
 on_each_engine!(dense_log_a_slow_stream_gets_everything, slow_readers_get_everything);
 
-/// More than may follow are told so.
+/// Consumers beyond the limit get 503.
 async fn followers_are_bounded(place: Place) {
     let server = place.setup().set("feed.followers_max", "2").start();
     let first = Stream::open(&server.base, "types=account", None).await;
@@ -354,18 +356,18 @@ async fn followers_are_bounded(place: Place) {
     assert_eq!(events(&page(&server.base, "types=account").await), [] as [&str; 0]);
 }
 
-on_each_engine!(bounded_followers_beyond_the_limit_are_refused, followers_are_bounded);
+on_each_engine!(bounded_consumers_beyond_the_limit_get_503, followers_are_bounded);
 
-/// Waits until as many follow; not for as long as a long poll may wait, or as a stream takes to say
-/// that it is still there.
+/// Waits until there are `count` consumers. Gives up before a long poll would time out or a stream
+/// would send a keep-alive.
 async fn followers_soon(server: &Server, count: f64, what: &str) {
     let waited = tokio::time::timeout(Duration::from_secs(8), followers(server, count)).await;
-    assert!(waited.is_ok(), "{what}: never {count} followers");
+    assert!(waited.is_ok(), "{what}: never reached {count} consumers");
 }
 
-/// Clients of HTTP/1 that close the connection, break it, or only close their half of it.
+/// HTTP/1 clients that close, reset or half-close the connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bounded_a_follower_who_leaves_frees_its_place_at_once() {
+async fn bounded_a_disconnected_consumer_frees_its_slot_immediately() {
     let place = Place::sqlite().unwrap();
     let server = place.setup().start();
     deposit(&server.base, "alice", "d", 1).await;
@@ -393,7 +395,7 @@ async fn bounded_a_follower_who_leaves_frees_its_place_at_once() {
             }
             followers_soon(&server, 0.0, &what).await;
             if let Some(mut client) = kept {
-                // It may still listen, and so it is told where it stands.
+                // The client can still read, so it gets its current position.
                 let mut answer = String::new();
                 client.read_to_string(&mut answer).await.unwrap();
                 let end = if request == stream { "\r\n0\r\n\r\n" } else { "\"}" };
@@ -415,9 +417,9 @@ async fn bounded_a_follower_who_leaves_frees_its_place_at_once() {
     }
 }
 
-/// Clients of HTTP/2 that give up one stream, or the whole connection.
+/// HTTP/2 clients that cancel one stream or drop the whole connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bounded_a_follower_of_http2_who_leaves_frees_its_place_at_once() {
+async fn bounded_a_disconnected_http2_consumer_frees_its_slot_immediately() {
     let place = Place::sqlite().unwrap();
     let server = place.setup().start();
     deposit(&server.base, "alice", "d", 1).await;

@@ -1,5 +1,5 @@
-//! Readers of the feed while nodes and databases are killed, while many wait, and while the log is
-//! not what it should be.
+//! Feed consumers while nodes and databases are killed, while many consumers wait, and while the
+//! log is damaged.
 //!
 //! `TEST_LONG=1` makes the tests with kills last minutes instead of seconds.
 
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// How often something is killed in one test.
+/// The number of kills in one test.
 fn kills() -> usize {
     if is_long() { 300 } else { 4 }
 }
@@ -24,8 +24,8 @@ fn is_long() -> bool {
     std::env::var_os("TEST_LONG").is_some_and(|value| value == "1")
 }
 
-/// Readers with pages of several sizes, each at one of the servers, who go on until they are
-/// stopped and have read all.
+/// Consumers with different page sizes, spread over the servers. Once stopped, they read to the end
+/// of the feed.
 struct Readers {
     stop: Arc<AtomicBool>,
     tasks: Vec<tokio::task::JoinHandle<Chain>>,
@@ -57,7 +57,7 @@ impl Readers {
         Readers { tasks: tasks.collect(), stop }
     }
 
-    /// What all of them were given, which is the same, and what the tables hold.
+    /// Asserts that every consumer received exactly the stored events.
     async fn finish(self, base: &str, entities: &[String]) {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Vec::new();
@@ -97,7 +97,7 @@ fn entities() -> Vec<String> {
     (0..6).map(|number| format!("hot{number}")).collect()
 }
 
-/// Eight writers, two nodes that both own everything, one of them killed again and again.
+/// Eight writers and two nodes that both own everything. One node is killed repeatedly.
 async fn kill_a_node(place: Place) {
     let mut killed = place.setup().start();
     let other = place.setup().start();
@@ -118,8 +118,8 @@ async fn kill_a_node(place: Place) {
 
 on_each_engine!(dense_log_no_event_is_skipped_or_doubled_whatever_is_killed, kill_a_node);
 
-/// What was given out is there after the database was killed; on MariaDB without a binary log,
-/// commits are visible before they are durable.
+/// Delivered events survive a database crash, even though MariaDB without a binary log makes
+/// commits visible before they are durable.
 async fn kill_the_database(database: Database) {
     let servers = [Setup::on(database.url()).start(), Setup::on(database.url()).start()];
     let targets = Arc::new(servers.iter().map(|server| server.base.clone()).collect::<Vec<_>>());
@@ -136,8 +136,8 @@ async fn kill_the_database(database: Database) {
     readers.finish(&targets[0], &entities()).await;
 }
 
-/// Connections are killed at random moments, and strangers write the next event of some partition,
-/// wait, and roll back or vanish.
+/// Kills connections at random. Meanwhile, external transactions insert the next event of a
+/// partition, wait, and then roll back or disconnect.
 async fn disturb(database: Database) {
     let servers = [Setup::on(database.url()).start(), Setup::on(database.url()).start()];
     let targets = Arc::new(servers.iter().map(|server| server.base.clone()).collect::<Vec<_>>());
@@ -159,7 +159,7 @@ async fn disturb(database: Database) {
                 .await
                 .unwrap();
             if let Some(id) = connections.get(random.random_range(0..connections.len().max(1))) {
-                // It may have gone by itself.
+                // The connection may have closed already.
                 kills += u32::from(admin.query_drop(format!("KILL {id}")).await.is_ok());
             }
             continue;
@@ -183,7 +183,7 @@ async fn disturb(database: Database) {
     }
     let deposits = load.finish().await;
     println!(
-        "{} commands beside {kills} killed connections and {strangers} transactions of strangers",
+        "{} commands with {kills} killed connections and {strangers} external transactions",
         deposits.len()
     );
     assert!(kills > 10 && strangers > 5);
@@ -191,8 +191,8 @@ async fn disturb(database: Database) {
     readers.finish(&targets[0], &entities()).await;
 }
 
-/// A thousand who wait cost the database less than ten statements a second.
-async fn an_idle_crowd(database: Database) {
+/// A thousand waiting consumers cost the database fewer than ten statements per second.
+async fn idle_consumers(database: Database) {
     let server = Setup::on(database.url()).start();
     post(&client(), &server.base, "account/a/deposit", "d-1", r#"{"amount":1}"#).await.unwrap();
     let since =
@@ -228,7 +228,7 @@ async fn an_idle_crowd(database: Database) {
     followers(&server, 1000.0).await;
     let mut admin = database.admin().await;
     admin.query_drop("SET GLOBAL log_output = 'TABLE', GLOBAL general_log = 1").await.unwrap();
-    // Those who have just come still read where they stand.
+    // Consumers that have just connected are still reading their positions.
     let give_up = Instant::now() + Duration::from_secs(60);
     let mut before = reads(&mut admin).await;
     loop {
@@ -237,7 +237,7 @@ async fn an_idle_crowd(database: Database) {
         if now.0 - std::mem::replace(&mut before, now).0 < 10 {
             break;
         }
-        assert!(Instant::now() < give_up, "they never come to rest");
+        assert!(Instant::now() < give_up, "the consumers never became idle");
     }
     let began = Instant::now();
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -246,8 +246,8 @@ async fn an_idle_crowd(database: Database) {
     let seconds = began.elapsed().as_secs_f64();
     admin.query_drop("SET GLOBAL general_log = 0").await.unwrap();
     assert!(asked > 0 && (asked as f64) < 10.0 * seconds, "{asked} reads in {seconds} s");
-    assert!((of_tasks as f64) < 2.5 * seconds, "{of_tasks} looks for tasks in {seconds} s");
-    // All of them hear of the next commit.
+    assert!((of_tasks as f64) < 2.5 * seconds, "{of_tasks} task polls in {seconds} s");
+    // All consumers receive the next commit.
     post(&client(), &server.base, "account/a/deposit", "d-2", r#"{"amount":1}"#).await.unwrap();
     for stream in &mut streams {
         assert_eq!(stream.event().await.unwrap().1["command_id"], "d-2");
@@ -259,8 +259,8 @@ async fn an_idle_crowd(database: Database) {
     }
 }
 
-/// Reads that the server was asked for: all but the looks for tasks, and those. Opening a
-/// connection, as one that idled for too long is, asks for none.
+/// Counts the database's reads, as (other reads, task polls). Opening a connection, for example to
+/// replace an idle one, adds none.
 async fn reads(admin: &mut mysql_async::Conn) -> (u64, u64) {
     let count = "SELECT COUNT(*), COUNT(IF(argument LIKE '%quokka_tasks%', 1, NULL)) \
         FROM mysql.general_log WHERE thread_id <> CONNECTION_ID() \
@@ -280,14 +280,14 @@ async fn followers(server: &Server, count: f64) {
         if found == count {
             return;
         }
-        assert!(Instant::now() < give_up, "{found} followers, never {count}");
+        assert!(Instant::now() < give_up, "{found} consumers, expected {count}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// A transaction of somebody else that holds an event id open delays that partition alone, and
-/// shows with its age; whoever waits there hears of the commit when it goes.
-async fn a_stranger_holds_a_partition(database: Database) {
+/// An external transaction that holds an event id delays only that partition, and a metric shows
+/// the age of the blocked append. Once the transaction ends, waiting consumers get the event.
+async fn external_lock_on_a_partition(database: Database) {
     let server = Setup::on(database.url()).start();
     let base = &server.base;
     for entity in ["a", "A"] {
@@ -300,7 +300,7 @@ async fn a_stranger_holds_a_partition(database: Database) {
         .unwrap()
         .to_owned();
     let mut stranger = database.admin().await;
-    // It locks what it writes and nothing that it reads.
+    // With this isolation level, the transaction locks only the rows that it writes.
     stranger.query_drop("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await.unwrap();
     stranger.query_drop("BEGIN").await.unwrap();
     let columns = "entity_id, version, command_id, command_name, outcome, handler_version, request, response, state, handled_at, committed_at, state_base";
@@ -333,7 +333,7 @@ async fn a_stranger_holds_a_partition(database: Database) {
         if age > 0.0 {
             break;
         }
-        assert!(Instant::now() < give_up, "the append that waits shows nowhere");
+        assert!(Instant::now() < give_up, "the metric does not show the blocked append");
     }
     let next = page["next_batch"].as_str().unwrap().to_owned();
     let (url, waiting) = (format!("/v1/feed?types=account&since={next}&timeout=4m"), client());
@@ -348,9 +348,8 @@ async fn a_stranger_holds_a_partition(database: Database) {
     );
 }
 
-/// A hole is never passed: readers of that partition are told of a fault each time, the others go
-/// on.
-async fn a_hole_is_never_passed(database: Database) {
+/// A gap is never skipped. Every read of that partition fails, and other partitions continue.
+async fn a_gap_is_never_skipped(database: Database) {
     let server = Setup::on(database.url()).start();
     let base = &server.base;
     for number in 0..5 {
@@ -375,8 +374,8 @@ async fn a_hole_is_never_passed(database: Database) {
     assert_eq!(reply.told(), "500 internal");
     let reply = get(&client(), &server.base, "/v1/feed?entity=account/a").await.unwrap();
     assert_eq!(reply.told(), "500 internal");
-    server.has_logged("the log has a hole").await;
-    // A log that is shorter than a token is another one.
+    server.has_logged("the log has a gap").await;
+    // A token that points beyond the end of the log is invalid.
     admin.query_drop("DELETE FROM account WHERE version > 1").await.unwrap();
     let reply = get(&client(), &server.base, &format!("/v1/feed?types=account&since={since}"))
         .await
@@ -391,7 +390,7 @@ async fn a_hole_is_never_passed(database: Database) {
 alone_on_both! {
     durable_before_response_in_the_feed_whenever_the_database_is_killed: kill_the_database;
     dense_log_no_event_is_skipped_or_doubled_however_writers_are_disturbed: disturb;
-    a_thousand_who_wait_cost_few_statements: an_idle_crowd;
-    a_transaction_of_somebody_else_holds_up_one_partition: a_stranger_holds_a_partition;
-    dense_log_a_hole_is_never_passed: a_hole_is_never_passed;
+    a_thousand_idle_consumers_cost_few_statements: idle_consumers;
+    an_external_transaction_blocks_only_one_partition: external_lock_on_a_partition;
+    dense_log_a_gap_is_never_skipped: a_gap_is_never_skipped;
 }

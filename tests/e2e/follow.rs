@@ -1,21 +1,21 @@
-//! Readers of the feed that check what they are given: nothing twice, nothing left out, each
-//! partition and each entity in order.
+//! Feed consumers that verify what they receive: no duplicates, no gaps, and each partition and
+//! entity in order.
 
 use crate::support::quokka::send;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-/// What names an event: type, shard, event id.
+/// Identifies an event by type, shard and event id.
 pub type Name = (String, u64, u64);
 
-/// A chain of pages, each with the token of the one before.
+/// Reads the feed page by page, each with the token of the previous page.
 pub struct Chain {
     client: reqwest::Client,
     pub base: String,
     pub query: String,
     pub since: Option<String>,
-    /// All that was given so far.
+    /// All events received so far.
     pub seen: BTreeMap<Name, Value>,
     heads: HashMap<(String, u64), u64>,
     versions: HashMap<String, u64>,
@@ -35,7 +35,7 @@ impl Chain {
         }
     }
 
-    /// Reads one page; how many events it held. While the node or its database is away, none.
+    /// Reads one page and returns its number of events. `None` if the node or its database is down.
     pub async fn try_step(&mut self) -> Option<usize> {
         let since = self.since.as_ref().map_or(String::new(), |since| format!("&since={since}"));
         let reply = send(self.client.get(format!("{}/v1/feed?{}{since}", self.base, self.query)))
@@ -99,7 +99,7 @@ impl Stream {
         Stream { response, buffer: Vec::new() }
     }
 
-    /// The next event and its id; none where the stream came to its end.
+    /// The next event and its id, or `None` at the end of the stream.
     pub async fn event(&mut self) -> Option<(String, Value)> {
         let give_up = std::time::Instant::now() + Duration::from_secs(60);
         loop {

@@ -1,4 +1,4 @@
-//! Names that do not exist: problems list those that do, and `quokka check` finds what is misspelt.
+//! Unknown names: errors list the names that exist, and `quokka check` finds misspellings.
 
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{client, get, post, send};
@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_exists_is_listed_where_a_name_is_not_found() {
+async fn errors_for_unknown_names_list_the_available_ones() {
     let place = Place::sqlite().unwrap();
     let server = place.setup().start();
     let check = |problem: &Value, code: &str, available: Value, nearest: Option<&str>| {
@@ -42,7 +42,7 @@ async fn what_exists_is_listed_where_a_name_is_not_found() {
     assert_eq!(
         get(&client(), &server.base, &long).await.unwrap().json().get("nearest"),
         None,
-        "names that long are compared with nothing"
+        "very long names get no suggestion"
     );
     let reply = post(&client(), &server.base, "account/a/despoit", "1", "{}").await.unwrap();
     check(&reply.json(), "unknown-command", commands.clone(), Some("deposit"));
@@ -87,7 +87,7 @@ fn check(storage: &str, folder: &Path) -> (bool, String) {
 }
 
 #[test]
-fn keywords_that_do_not_exist_are_found_with_their_file_and_line() {
+fn unknown_schema_keywords_are_reported_with_file_and_line() {
     let folder = tempfile::tempdir().unwrap();
     let module = "export const state = {\n  properties: { n: { maximun: 3 } },\n};\nexport const commands = { a: { handle() {} } };\n";
     std::fs::write(folder.path().join("thing.js"), module).unwrap();
@@ -100,7 +100,7 @@ fn keywords_that_do_not_exist_are_found_with_their_file_and_line() {
 }
 
 #[test]
-fn members_that_no_column_of_a_view_has_are_found_before_events_come() {
+fn unknown_view_columns_are_reported_before_any_event() {
     let folder = tempfile::tempdir().unwrap();
     let view = |member: &str| {
         format!(
@@ -122,7 +122,7 @@ fn members_that_no_column_of_a_view_has_are_found_before_events_come() {
     }
 }
 
-async fn databases_are_looked_at_and_left_alone(place: Place) {
+async fn check_database(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(
         folder.path().join("thing.js"),
@@ -130,7 +130,7 @@ async fn databases_are_looked_at_and_left_alone(place: Place) {
     )
     .unwrap();
     let setup = place.setup();
-    // Twice: looking makes nothing.
+    // Run it twice, to show that `check` creates nothing.
     for _ in 0..2 {
         let (is_fine, told) = check(&setup.storage, folder.path());
         assert!(is_fine && !told.contains("retired"), "{told}");
@@ -138,7 +138,7 @@ async fn databases_are_looked_at_and_left_alone(place: Place) {
     setup.start().stop();
     let (is_fine, told) = check(&setup.storage, folder.path());
     assert!(
-        is_fine && told.contains("the database can be used") && told.contains("account is retired"),
+        is_fine && told.contains("the database is usable") && told.contains("account is retired"),
         "{told}"
     );
     let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
@@ -153,10 +153,10 @@ async fn databases_are_looked_at_and_left_alone(place: Place) {
     );
 }
 
-on_each_engine!(databases_are_looked_at, databases_are_looked_at_and_left_alone);
+on_each_engine!(check_inspects_a_database_without_changing_it, check_database);
 
 #[test]
-fn databases_that_do_not_answer_are_told() {
+fn check_reports_an_unreachable_database_without_its_password() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(
         folder.path().join("thing.js"),

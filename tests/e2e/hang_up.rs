@@ -1,12 +1,12 @@
-//! Clients that hang up in the middle: what they sent happens once or not at all, and nobody else
-//! notices.
+//! Clients that disconnect mid-request. Their commands apply at most once, and other clients are
+//! not affected.
 
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{client, get, post};
 use std::io::Write;
 use std::net::TcpStream;
 
-/// How many clients hang up.
+/// The number of clients that disconnect.
 const CLIENTS: usize = 100;
 
 async fn hang_up(place: Place) {
@@ -36,7 +36,7 @@ async fn hang_up(place: Place) {
             let body = r#"{"amount":1}"#;
             let head = "POST /v1/entities/account/a/deposit HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\n";
             let request = format!("{head}idempotency-key: gone-{number}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-            // Some go away before the whole command is there.
+            // Some disconnect before they have sent the whole command.
             let sent = if number % 4 == 0 { request.len() - 3 } else { request.len() };
             stream.write_all(&request.as_bytes()[..sent]).unwrap();
             rustix::net::sockopt::set_socket_linger(&stream, Some(std::time::Duration::ZERO)).unwrap();
@@ -65,4 +65,4 @@ async fn hang_up(place: Place) {
     );
 }
 
-on_each_engine!(a_client_that_hangs_up_changes_nothing_for_others, hang_up);
+on_each_engine!(a_client_that_disconnects_does_not_affect_others, hang_up);

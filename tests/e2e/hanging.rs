@@ -1,4 +1,4 @@
-//! Handlers that hang, beside healthy commands of the same partition.
+//! Handlers that hang, concurrently with healthy commands of the same partition.
 
 use crate::support::place::Place;
 use crate::support::quokka::{client, get, post};
@@ -11,10 +11,10 @@ const MODULE: &str = "export const commands = {
 };";
 const HANGING: usize = 8;
 
-/// How many commands that hang come to their end while a healthy one waits: all entities share one
-/// partition, and in the order of their coming it would wait for most of them.
+/// Counts the hanging commands that time out while a healthy one waits. All entities share one
+/// partition, so in arrival order a healthy command would wait for most of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_that_hang_hold_up_nobody_in_their_partition() {
+async fn hanging_commands_do_not_block_their_partition() {
     let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
     std::fs::write(folder.path().join("thing.js"), MODULE).unwrap();
     let server = place
@@ -58,7 +58,7 @@ async fn commands_that_hang_hold_up_nobody_in_their_partition() {
     }
     let mut waits = Vec::new();
     let client = client();
-    // Connecting takes its time as well.
+    // Connect first, so that the time for it is not measured.
     assert_eq!(
         post(&client, &server.base, "thing/first/add", "first", "").await.unwrap().status,
         200
@@ -94,6 +94,6 @@ async fn commands_that_hang_hold_up_nobody_in_their_partition() {
     assert_eq!(
         get(&client, &server.base, "/v1/entities/thing/bad0").await.unwrap().status,
         404,
-        "what hangs leaves nothing behind"
+        "a hanging command must have no effect"
     );
 }

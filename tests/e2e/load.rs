@@ -1,5 +1,5 @@
-//! Clients that keep a promise to themselves: every command is sent, with the same id, until it is
-//! answered. And the check of what the server holds in the end.
+//! Clients that retry every command with the same id until it succeeds, and a check of the server's
+//! final state.
 
 use crate::support::quokka::{Reply, get, post};
 use serde_json::Value;
@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Where clients send to; a restarted server keeps its address.
+/// The URLs that clients send to. A restarted server keeps its address.
 pub type Targets = Arc<Vec<String>>;
 
-/// Deposits of random small amounts, each answered.
+/// Clients that deposit small amounts, and retry each deposit until it is acknowledged.
 pub struct Load {
     clients: Vec<tokio::task::JoinHandle<Vec<Deposit>>>,
     stop: Arc<AtomicBool>,
-    /// Commands answered so far.
+    /// The number of commands acknowledged so far.
     pub answered: Arc<AtomicUsize>,
 }
 
-/// One answered command.
+/// One acknowledged command.
 #[derive(Debug, Clone)]
 pub struct Deposit {
     pub entity: String,
@@ -44,20 +44,20 @@ impl Load {
         Load { clients: (0..clients).map(start).collect(), stop, answered }
     }
 
-    /// Waits until at least this many commands are answered in all.
+    /// Waits until at least this many commands are acknowledged in total.
     pub async fn until(&self, answered: usize) {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
         while self.answered.load(Ordering::Relaxed) < answered {
             assert!(
                 tokio::time::Instant::now() < deadline,
-                "only {} of {answered} commands were answered within a minute",
+                "only {} of {answered} commands were acknowledged within a minute",
                 self.answered.load(Ordering::Relaxed)
             );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Lets every client finish the command it is at.
+    /// Stops each client after its current command.
     pub async fn finish(self) -> Vec<Deposit> {
         self.stop.store(true, Ordering::Relaxed);
         let mut deposits = Vec::new();
@@ -100,8 +100,7 @@ async fn run_client(
             target += 1;
             match reply {
                 Ok(reply) if reply.status == 200 => break reply,
-                // What may be tried again, and connections that broke: the server, or its database,
-                // is away.
+                // A retryable error or a broken connection: the server or its database is down.
                 Ok(Reply { status: 503 | 504, .. }) | Err(_) => {
                     tokio::time::sleep(Duration::from_millis(20)).await
                 }
@@ -109,7 +108,7 @@ async fn run_client(
             }
             assert!(
                 tokio::time::Instant::now() < deadline,
-                "{command_id} on {entity} found no answer within a minute"
+                "{command_id} on {entity} did not succeed within a minute"
             );
         };
         let version = reply.json()["version"].as_u64().unwrap();
@@ -119,8 +118,8 @@ async fn run_client(
     deposits
 }
 
-/// Every answered command is in the history, once, as it was answered; versions are dense; balances
-/// are the sums.
+/// Asserts that every acknowledged command is in the history exactly once with its version, that
+/// versions are dense, and that each balance is the sum of its deposits.
 pub async fn check(base: &str, deposits: &[Deposit]) {
     let client = crate::support::quokka::client();
     let mut by_entity: HashMap<&str, Vec<&Deposit>> = HashMap::new();
@@ -138,14 +137,14 @@ pub async fn check(base: &str, deposits: &[Deposit]) {
         );
         let recorded: HashMap<&str, &Value> =
             events.iter().map(|event| (event["command_id"].as_str().unwrap(), event)).collect();
-        assert_eq!(recorded.len(), events.len(), "every command id of {entity} is there once");
+        assert_eq!(recorded.len(), events.len(), "command ids of {entity} must be unique");
         for deposit in &deposits {
             let event = recorded
                 .get(deposit.command_id.as_str())
-                .unwrap_or_else(|| panic!("{deposit:?} was answered and is not there"));
+                .unwrap_or_else(|| panic!("{deposit:?} was acknowledged but is missing"));
             assert_eq!(event["version"].as_u64(), Some(deposit.version), "{deposit:?}");
         }
-        assert_eq!(events.len(), deposits.len(), "nothing is in {entity} that no client was told");
+        assert_eq!(events.len(), deposits.len(), "{entity} has unacknowledged events");
         let sum: i64 = deposits.iter().map(|deposit| deposit.amount).sum();
         let state =
             get(&client, base, &format!("/v1/entities/account/{entity}")).await.unwrap().json();

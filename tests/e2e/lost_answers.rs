@@ -1,5 +1,6 @@
-//! A proxy between server and database cuts connections at chosen points: nothing happens twice,
-//! nothing that was answered is lost, and callers hear "unknown" only where nobody can know.
+//! A proxy between the server and the database cuts connections at chosen points. No command
+//! applies twice, no acknowledged command is lost, and callers get `outcome-unknown` only if the
+//! outcome cannot be determined.
 
 use crate::support::proxy::{Fault, Proxy};
 use crate::support::quokka::{Setup, client, get, post};
@@ -37,7 +38,7 @@ async fn cut(database: Database) {
             let reply = sent.await.unwrap();
             assert_eq!(reply.status, 200, "{fault:?} {id}: {}", reply.body);
             assert_eq!(reply.json()["response"]["balance"], number, "{fault:?} {id}");
-            // The first try is no replay, also where its own row was found again.
+            // The first attempt is not a replay, even if the server had to look up its own row.
             assert_eq!(reply.header("idempotency-replayed"), None, "{fault:?} {id}");
             let again = post(&client, &server.base, "account/a/deposit", &id, r#"{"amount":1}"#)
                 .await
@@ -52,8 +53,8 @@ async fn cut(database: Database) {
     );
 }
 
-/// The database takes the statement and falls silent: the caller hears that nobody knows, and later
-/// the truth.
+/// The database stops responding to a statement. The caller gets `outcome-unknown`, and a later
+/// retry gets the real outcome.
 async fn silent(database: Database) {
     let proxy = Proxy::start(database.server().port()).await;
     let server = Setup::on(&database.url_through(proxy.port()))
@@ -106,5 +107,5 @@ macro_rules! on_each_server {
     };
 }
 
-on_each_server!(durable_before_response_whatever_is_cut, cut);
-on_each_server!(an_unknown_outcome_is_told_as_such, silent);
+on_each_server!(durable_before_response_wherever_the_connection_is_cut, cut);
+on_each_server!(an_unknown_outcome_is_reported_as_unknown, silent);

@@ -1,4 +1,4 @@
-//! Single requests that name much: whatever they ask for, the server's memory grows by little.
+//! Single requests that refer to a lot of data. The server's memory grows only a little.
 
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Reply, Server, get, send};
@@ -14,20 +14,20 @@ export const commands = {
 };"#;
 
 const GROWTH_MAX: u64 = 64 << 20;
-/// Documents of so many bytes; together they are twice what a request may take.
+/// The size of a document. Together, the documents exceed the memory allowed for one request.
 const BYTES: usize = 900_000;
 const DOCUMENTS: usize = 100;
-/// So many of them get a second command.
+/// The number of documents that get a second command.
 const AGAIN: usize = 40;
-/// Small events of one large document: as whole states, they would take several times what a
-/// request may take.
+/// The number of small events of one large document. As full states, they would take several times
+/// the memory allowed for one request.
 const EVENTS: usize = 1300;
 
 fn command(id: &str, name: &str, request: Value) -> Value {
     json!({ "entity_type": "doc", "entity_id": id, "command": name, "request": request })
 }
 
-/// Large answers take their time on a busy machine.
+/// A client with a long timeout, because large responses are slow on a busy machine.
 fn patient() -> reqwest::Client {
     reqwest::Client::builder().timeout(Duration::from_secs(300)).build().unwrap()
 }
@@ -56,17 +56,17 @@ async fn send_bundle(server: &Server, body: String) -> Reply {
     .unwrap()
 }
 
-/// By how much the server grew at most while something ran.
+/// Runs a future, and asserts that the server's peak memory grows by less than `GROWTH_MAX`.
 async fn growth<T>(server: &Server, what: &str, run: impl Future<Output = T>) -> T {
     let before = server.reset_peak();
     let ended = run.await;
     let grown = server.peak().saturating_sub(before);
     println!("{what}: {} KiB", grown / 1024);
-    assert!(grown < GROWTH_MAX, "{what}: {before} bytes before, {grown} more meanwhile");
+    assert!(grown < GROWTH_MAX, "{what}: grew from {before} bytes by {grown}");
     ended
 }
 
-async fn requests_that_name_much(place: Place) {
+async fn requests_for_much_data(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("doc.js"), MODULE).unwrap();
     let server = place
@@ -78,7 +78,7 @@ async fn requests_that_name_much(place: Place) {
         .set("commands.timeout", "5m")
         .set("commands.bundle_timeout", "5m")
         .start();
-    // They are small when this bundle happens.
+    // The documents are still small when this bundle commits.
     let small = (0..30)
         .map(|number| json!({ "entity_type": "doc", "entity_id": format!("d{number}"), "command": "fill", "command_id": "first", "request": { "bytes": 1 } }));
     let bundle = json!({ "commands": small.collect::<Vec<_>>() }).to_string();
@@ -127,13 +127,13 @@ async fn requests_that_name_much(place: Place) {
     )
     .await;
     assert_eq!(refused.told(), "413 request-too-large", "{}", refused.body);
-    // What happened is told, however large its entities are now.
+    // A recorded bundle is replayed, however large its entities have become.
     let again = send_bundle(&server, bundle).await;
     assert_eq!(
         (again.status, again.header("idempotency-replayed"), &again.body),
         (200, Some("true"), &first.body)
     );
-    // Far more than is run at once, and each entity's commands in their order.
+    // Far more data than one run holds. Each entity's commands stay in order.
     let answers = growth(
         &server,
         "many commands",
@@ -145,4 +145,4 @@ async fn requests_that_name_much(place: Place) {
     assert_eq!(counted, [vec![Some(1); DOCUMENTS], vec![Some(2); AGAIN]].concat(), "{answers:?}");
 }
 
-on_each_engine!(bounded_requests_that_name_much, requests_that_name_much);
+on_each_engine!(bounded_requests_for_much_data, requests_for_much_data);

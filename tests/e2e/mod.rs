@@ -1,4 +1,4 @@
-//! The whole server from outside, as services, operators and accidents meet it.
+//! End-to-end tests of the server: clients, operators and faults.
 
 pub mod access;
 mod batches;

@@ -1,5 +1,5 @@
-//! An on-sale: thousands want a seat of one event at the same moment, each with a bundle that makes
-//! an order of it.
+//! A ticket sale: many buyers compete for the seats of one event, each with a bundle that reserves
+//! a seat and places an order.
 
 use super::load::history;
 use crate::support::place::{Place, on_each_engine};
@@ -24,7 +24,7 @@ fn bundle(buyer: usize) -> Value {
     ] })
 }
 
-/// Sends the bundle until it is decided; whether there was a seat.
+/// Retries the bundle until it is accepted or rejected. Returns whether the buyer got a seat.
 async fn buy(client: &reqwest::Client, base: &str, buyer: usize) -> bool {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(90);
     loop {
@@ -44,7 +44,7 @@ async fn buy(client: &reqwest::Client, base: &str, buyer: usize) -> bool {
             }
             Ok(reply) => panic!("{buyer}: {reply:?}"),
         }
-        assert!(tokio::time::Instant::now() < deadline, "{buyer} found no answer");
+        assert!(tokio::time::Instant::now() < deadline, "{buyer} got no final response");
     }
 }
 
@@ -72,7 +72,7 @@ async fn sale(place: Place) {
             })
         })
         .collect();
-    // The server dies in the middle of it.
+    // Kill the server in the middle of the sale.
     while sold.load(Ordering::Relaxed) == 0 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -93,14 +93,14 @@ async fn sale(place: Place) {
         seats.insert(order["state"]["seats"][0].as_u64().unwrap());
     }
     assert_eq!(seats, (1..=SEATS as u64).collect());
-    // Nothing is there of those who came too late.
+    // The rejected bundles left no events.
     assert_eq!(history(&client, &server.base, "event/jazz").await.len(), 1 + SEATS);
     let loser = (0..BUYERS).find(|buyer| !winners.contains(buyer)).unwrap();
     assert_eq!(
         get(&client, &server.base, &format!("/v1/entities/order/o{loser}")).await.unwrap().status,
         404
     );
-    // Whoever sends it again hears of the same seat.
+    // A retry gets the original response.
     let again = send(client.post(format!("{}/v1/bundles", server.base)).json(&bundle(winners[0])))
         .await
         .unwrap();
@@ -114,7 +114,7 @@ async fn sale(place: Place) {
     assert!(is_same && printed.contains(&format!("order: {SEATS} commands")), "{printed}");
 }
 
-on_each_engine!(each_seat_is_sold_once_however_many_want_it, sale, on_vitess);
+on_each_engine!(each_seat_is_sold_once_under_contention, sale, on_vitess);
 
 async fn references(place: Place) {
     let server = place.setup().start();
@@ -130,15 +130,18 @@ async fn references(place: Place) {
         (json!({ "/amount": [0, "/balance"] }), "200 again"),
         (
             json!({ "/amount": [1, "/balance"] }),
-            "422 invalid-request `from` has \"/amount\" from command 1, which does not come before this one, command 1: the first one is 0",
+            "422 invalid-request `from` takes \"/amount\" from command 1, which does not come \
+             before this one, command 1; indexes start at 0",
         ),
         (
             json!({ "/amount": [0, "balance"] }),
-            "422 invalid-request `from` has \"/amount\" from \"balance\", and \"balance\" is no JSON pointer, such as \"/amount\"",
+            "422 invalid-request `from` takes \"/amount\" from \"balance\", but \"balance\" is not \
+             a JSON pointer, such as \"/amount\"",
         ),
         (
             json!({ "amount": [0, "/balance"] }),
-            "422 invalid-request `from` has \"amount\" from \"/balance\", and \"amount\" is no JSON pointer, such as \"/amount\"",
+            "422 invalid-request `from` takes \"amount\" from \"/balance\", but \"amount\" is not \
+             a JSON pointer, such as \"/amount\"",
         ),
     ] {
         let commands = [opening.clone(), with(account("b", "open", "o"), json!({ "from": from }))];
@@ -162,10 +165,10 @@ async fn references(place: Place) {
         };
         assert_eq!(is, told, "{}", reply.body);
     }
-    // The event tells what the handler was given.
+    // The event records the request that the handler received.
     let events = history(&client, &server.base, "account/b").await;
     assert_eq!(events[0]["request"], json!({ "amount": 30 }));
-    // An answer that has no such member.
+    // A reference to a field that the response does not have.
     let missing =
         with(account("b", "deposit", "d"), json!({ "from": { "/amount": [0, "/nothing"] } }));
     let commands =
@@ -183,4 +186,4 @@ async fn references(place: Place) {
     );
 }
 
-on_each_engine!(a_command_of_a_bundle_uses_what_an_earlier_one_answered, references);
+on_each_engine!(a_bundle_command_can_use_an_earlier_response, references);

@@ -1,4 +1,4 @@
-//! What operators rely on: memory, a clean stop, readiness, and servers that refuse to start.
+//! Operations: idle memory, graceful shutdown, readiness and startup checks.
 
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{client, get, post};
@@ -26,8 +26,8 @@ async fn another_shard_count(place: Place) {
 
 on_each_engine!(a_server_that_disagrees_on_the_shards_refuses_to_start, another_shard_count);
 
-/// Fifty clients in a loop while the server is told to stop: each answered command is there, and
-/// the server exits 0.
+/// Shuts the server down while fifty clients send commands. Every acknowledged command is stored,
+/// and the server exits with 0.
 async fn stop_under_load(place: Place) {
     let server = place.setup().start();
     let base = server.base.clone();
@@ -45,7 +45,7 @@ async fn stop_under_load(place: Place) {
     super::load::check(&server.base, &deposits).await;
 }
 
-on_each_engine!(durable_before_response_when_the_server_is_told_to_stop, stop_under_load);
+on_each_engine!(durable_before_response_when_the_server_shuts_down, stop_under_load);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readiness_follows_the_database() {
@@ -57,8 +57,8 @@ async fn readiness_follows_the_database() {
     let client = client();
     assert_eq!(get(&client, &server.base, "/health/ready").await.unwrap().status, 200);
     database.server().kill();
-    // An earlier try may be recorded where the caller chose the id, and nobody can look; where the
-    // server makes it, there is none.
+    // If the caller chose the id, an earlier attempt may be recorded and cannot be looked up. If
+    // the server generates the id, there is no earlier attempt.
     let away = post(&client, &server.base, "account/a/open", "o", "").await.unwrap();
     assert_eq!(
         (away.told().as_str(), away.header("retry-after").is_some()),
@@ -88,10 +88,10 @@ async fn wait_for(client: &reqwest::Client, base: &str, status: u16) {
     }
 }
 
-/// A database that somebody else holds surely did nothing: callers hear that while they still
-/// listen, not that nobody knows.
+/// If another process has locked the database, the command certainly had no effect. The caller gets
+/// 503 before its deadline, not `outcome-unknown`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_locked_database_is_unavailable_and_not_a_mystery() {
+async fn a_locked_database_is_reported_as_unavailable_not_unknown() {
     let place = Place::sqlite().unwrap();
     let Place::Sqlite(folder) = &place else { unreachable!() };
     let server = place

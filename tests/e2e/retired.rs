@@ -1,4 +1,4 @@
-//! Entity types whose code is gone: they are read, and take no commands.
+//! Retired entity types, whose code was removed. They can be read, but accept no commands.
 
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post, send};
@@ -65,7 +65,7 @@ async fn types_without_code_stay_readable(place: Place) {
     server.stop();
 
     if let Place::Server(database) = &place {
-        // What looks like a table of events and is none is left alone.
+        // Tables and SQL views that only look like event tables are ignored.
         let mut admin = database.admin().await;
         admin
             .query_drop(
@@ -86,10 +86,10 @@ async fn types_without_code_stay_readable(place: Place) {
     assert_eq!(
         all["events"].as_array().unwrap().len(),
         2,
-        "a feed of all types holds the retired ones: {all}"
+        "the feed of all types must include retired ones: {all}"
     );
     assert_no_commands(&server, "d").await;
-    // What was answered before is not answered again: the type takes no commands at all.
+    // Even recorded commands are not replayed: the type accepts no commands at all.
     assert_eq!(deposit(&server, "a").await.status, 410);
     assert_eq!(post(&client(), &server.base, "other/x/put", "1", "1").await.unwrap().status, 200);
 
@@ -106,7 +106,7 @@ async fn types_without_code_stay_readable(place: Place) {
         "{told}"
     );
 
-    // The code comes back, and goes again.
+    // Restore the code, and remove it again.
     let reload = async || {
         assert_eq!(
             send(client().post(format!("{}/v1/admin/handlers/reload", server.base)))

@@ -1,4 +1,4 @@
-//! Passwords and keys that a server is given: nothing that it writes or answers holds one.
+//! No log line, response or CLI output contains a configured password or key.
 
 use crate::support::quokka::{Setup, client, get, post, send};
 use crate::support::server::{Engine, PASSWORD};
@@ -17,8 +17,8 @@ const VIEW: &str =
     "export default { from: ['account'], sink: '{sink}', columns: { owner: 'string' },
   map: ({ entity_id, state }) => ({ key: entity_id, set: { owner: state.owner ?? null } }) };";
 
-/// A server that refuses whoever comes, as Redis does where it has no users, and web servers do.
-/// Its errors repeat what it was asked.
+/// A server that rejects all requests, like a Redis without users or a web server. Its Redis errors
+/// echo the request.
 fn refuse_all() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -53,7 +53,7 @@ fn refuse_all() -> u16 {
     port
 }
 
-/// What a command of the program writes.
+/// Runs a subcommand and returns its output.
 fn written(setup: &Setup, command: &str) -> String {
     let mut run = Command::new(env!("CARGO_BIN_EXE_quokka"));
     let output = run
@@ -70,7 +70,7 @@ fn written(setup: &Setup, command: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_that_a_server_writes_holds_a_secret() {
+async fn no_output_contains_a_secret() {
     let Some(database) = Engine::MariaDb.database().await else { return };
     let folder = tempfile::tempdir().unwrap();
     for (view, sink) in [("cached", "cache"), ("found", "search")] {
@@ -126,7 +126,7 @@ async fn nothing_that_a_server_writes_holds_a_secret() {
     told.push(written(&setup, "config"));
     told.push(written(&setup, "check"));
     told.push(written(&setup.clone().set("sinks.cache.kind", "rediss"), "check"));
-    // A server that does not start says why.
+    // Include the error of a server that fails to start.
     told.push(
         Setup { storage: database.url().replacen('_', "_x", 1), ..setup.clone() }
             .try_start()
@@ -162,7 +162,7 @@ async fn nothing_that_a_server_writes_holds_a_secret() {
             if let Some(at) = text.to_lowercase().find(&secret.to_lowercase()) {
                 let line = text.to_lowercase()[..at].lines().count();
                 panic!(
-                    "{secret:?} is told: {}",
+                    "{secret:?} was leaked: {}",
                     text.lines().nth(line.saturating_sub(1)).unwrap_or_default()
                 );
             }

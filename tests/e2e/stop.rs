@@ -1,4 +1,4 @@
-//! SIGTERM: what has nothing accepted in it ends soon, and what was accepted is finished.
+//! Shutdown on SIGTERM: accepted commands finish, and all other requests end promptly.
 
 use crate::support::place::Place;
 use crate::support::quokka::{Server, client, get, send};
@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-/// The grace in these tests; a stop that waits for nobody takes far less.
+/// The grace period in these tests. A shutdown that waits for nothing takes far less.
 const GRACE: &str = "2m";
-/// A bound on hangs: a stop that waits for the grace takes longer.
+/// Detects hangs: a shutdown that waits for the grace period takes longer than this.
 const STOP_MAX: Duration = Duration::from_secs(20);
 
 async fn connect(server: &Server, request: &str) -> TcpStream {
-    // Small buffers, so that the server notices early that nobody reads.
+    // A small buffer, so that the server soon notices that the client is not reading.
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(64 << 10).unwrap();
     let mut stream =
@@ -36,13 +36,13 @@ async fn read_until(stream: &mut TcpStream, text: &str) -> String {
     let mut chunk = [0; 65536];
     while !read.contains(text) {
         let length = stream.read(&mut chunk).await.unwrap();
-        assert!(length > 0, "{text} did not come, but {read}");
+        assert!(length > 0, "expected {text}, but got {read}");
         read.push_str(std::str::from_utf8(&chunk[..length]).unwrap());
     }
     read
 }
 
-/// Tells the server to stop and waits for its end.
+/// Sends SIGTERM and waits for the server to exit.
 async fn stop(server: Server) -> (ExitStatus, Duration) {
     let begun = Instant::now();
     let status = tokio::task::spawn_blocking(move || server.stop()).await.unwrap();
@@ -60,11 +60,10 @@ const BULK: &str =
     "POST /v1/commands HTTP/1.1\r\nhost: x\r\ncontent-type: application/x-ndjson\r\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_waits_for_no_stream_no_long_poll_and_no_half_of_a_body() {
+async fn shutdown_does_not_wait_for_streams_long_polls_or_partial_bodies() {
     let place = Place::sqlite().unwrap();
     let server = place.setup().set("shutdown.grace", GRACE).start();
-    // More events than the buffers of a connection hold, so that their streams stand still where
-    // nobody reads.
+    // More events than the socket buffers hold, so that unread streams block.
     let lines: String = (0..20_000).map(|number| line("a", number)).collect();
     let filled = send(
         client()
@@ -117,9 +116,9 @@ async fn a_stop_waits_for_no_stream_no_long_poll_and_no_half_of_a_body() {
     assert!(status.success() && time < STOP_MAX, "{status} after {time:?}");
     let poll = read_to_end(poll).await;
     assert!(poll.starts_with("HTTP/1.1 200 ") && poll.contains("\"events\":[]"), "{poll}");
-    // The stop may come before its first event.
+    // Shutdown may begin before the stream's first event.
     streamed.push_str(&read_to_end(stream).await);
-    assert!(streamed.ends_with("\r\n0\r\n\r\n"), "a stream ends by the rules: {streamed}");
+    assert!(streamed.ends_with("\r\n0\r\n\r\n"), "the stream must end cleanly: {streamed}");
     for half in [half, half_chunked, half_bundle, half_head] {
         let answer = read_to_end(half).await;
         let lower = answer.to_lowercase();
@@ -149,7 +148,7 @@ async fn a_stop_waits_for_no_stream_no_long_poll_and_no_half_of_a_body() {
     );
 }
 
-/// Half of a command on an HTTP/2 connection, whose answer comes later.
+/// Sends half of a command over HTTP/2. The returned task yields the response's status and code.
 async fn send_half_over_http2(server: &Server) -> tokio::task::JoinHandle<(u16, String)> {
     let stream = TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
     let (requests, connection) = h2::client::handshake(stream).await.unwrap();
@@ -159,7 +158,7 @@ async fn send_half_over_http2(server: &Server) -> tokio::task::JoinHandle<(u16, 
         .header("content-type", "application/json");
     let (answer, mut body) = requests.send_request(request.body(()).unwrap(), false).unwrap();
     body.send_data("{\"amo".into(), false).unwrap();
-    // A ready answer to a later request shows that the server has the earlier one.
+    // A response to a later request proves that the server has received the earlier one.
     requests = requests.ready().await.unwrap();
     let live = hyper::Request::get(format!("{}/health/live", server.base)).body(()).unwrap();
     assert_eq!(requests.send_request(live, true).unwrap().0.await.unwrap().status(), 200);
@@ -177,10 +176,9 @@ async fn send_half_over_http2(server: &Server) -> tokio::task::JoinHandle<(u16, 
     })
 }
 
-/// A body that comes within a moment after the stop began is still taken, as is a command that
-/// takes its time.
+/// A body that arrives just after shutdown begins is still accepted, and slow commands finish.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn durable_before_response_a_stop_finishes_commands_that_take_long() {
+async fn durable_before_response_shutdown_finishes_slow_commands() {
     let place = Place::sqlite().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let module = r#"
@@ -207,7 +205,7 @@ export const commands = {
     let bulk =
         connect(&server, &format!("{BULK}content-length: {}\r\n\r\n{bulk_line}", bulk_line.len()))
             .await;
-    // Both are with the handlers once the node has counted them in.
+    // Wait until the node has queued the commands for the handlers.
     let give_up = Instant::now() + Duration::from_secs(60);
     loop {
         let metrics = get(&client(), &server.base, "/metrics").await.unwrap().body;

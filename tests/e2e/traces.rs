@@ -1,5 +1,5 @@
-//! Traces, as a collector gets them. A server sends what is left when it stops, so after that the
-//! collector has all that there is.
+//! Traces as a collector receives them. A server flushes its spans at shutdown, so after that the
+//! collector has all of them.
 
 use crate::support::cluster::Nodes;
 use crate::support::collector::{Collector, Span};
@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The span of the client that asks.
+/// The client's span id.
 const CALLER: &str = "b7ad6b7169203331";
 const COMMAND: &str = "POST /v1/entities/{type}/{id}/{command}";
 
@@ -20,7 +20,7 @@ fn trace(number: u32) -> String {
     format!("{number:032x}")
 }
 
-/// Asks as a part of the sampled trace of this number.
+/// Sends a request as part of the sampled trace with this number.
 async fn traced(number: u32, request: reqwest::RequestBuilder) -> Reply {
     send(request.header("traceparent", format!("00-{}-{CALLER}-01", trace(number)))).await.unwrap()
 }
@@ -39,7 +39,7 @@ fn bundle(base: &str, commands: &[Value]) -> reqwest::RequestBuilder {
     client().post(format!("{base}/v1/bundles")).json(&json!({ "commands": commands }))
 }
 
-/// So many deposits for one account.
+/// A bulk request with `count` deposits to one account.
 fn deposits(base: &str, prefix: &str, count: usize) -> reqwest::RequestBuilder {
     let line = |number| format!("{}\n", line("many", "deposit", &format!("{prefix}{number}"), 1));
     let request = client().post(format!("{base}/v1/commands"));
@@ -54,7 +54,7 @@ async fn begin() -> (Place, Collector, Setup) {
     (place, collector, setup)
 }
 
-/// Stops a server; what it has logged.
+/// Stops a server and returns its log.
 async fn stop(server: Server) -> String {
     server.signal(Signal::TERM);
     let (status, log) = server.ended().await;
@@ -66,7 +66,7 @@ fn below<'s>(spans: &'s [Span], trace: &str, parent: &str) -> Vec<&'s Span> {
     spans.iter().filter(|span| span.trace == trace && span.parent == parent).collect()
 }
 
-/// The spans below one, as `name:outcome(those below it)`. Checks that they lie within it.
+/// Formats a span's descendants as `name:outcome(children)`, and asserts that they nest in time.
 fn tree(spans: &[Span], trace: &str, parent: &str) -> String {
     let shown = below(spans, trace, parent).into_iter().map(|span| {
         for child in below(spans, trace, &span.id) {
@@ -174,7 +174,7 @@ async fn a_command_is_traced_from_its_caller_through_queue_handlers_and_commit()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_caller_decides_what_is_sampled_and_the_ratio_where_there_is_none() {
+async fn sampling_follows_the_caller_or_else_the_ratio() {
     for (ratio, roots) in [("0", 0), ("1", 2)] {
         let (_place, collector, setup) = begin().await;
         let server = setup.set("traces.ratio", ratio).start();
@@ -201,7 +201,7 @@ async fn the_caller_decides_what_is_sampled_and_the_ratio_where_there_is_none() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bundles_and_the_first_lines_of_many_commands_are_traced() {
+async fn bundles_and_the_first_lines_of_bulk_requests_are_traced() {
     let (_place, collector, setup) = begin().await;
     let server = setup.start();
     let base = &server.base;
@@ -229,7 +229,7 @@ async fn bundles_and_the_first_lines_of_many_commands_are_traced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_run_that_is_repeated_after_a_conflict_shows() {
+async fn a_rerun_after_a_conflict_is_traced() {
     let (place, collector, setup) = begin().await;
     let (server, other) = (setup.start(), place.setup().start());
     for (base, id) in [(&server.base, "1"), (&other.base, "2")] {
@@ -245,7 +245,7 @@ async fn a_run_that_is_repeated_after_a_conflict_shows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_trace_goes_on_at_the_owner_or_where_the_command_is_handed_back() {
+async fn a_trace_continues_at_the_owner_or_at_the_fallback_node() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let collector = Collector::start().await;
     let setup = place.setup().set("cluster.topology", "elected").set("traces.url", &collector.url);
@@ -255,7 +255,7 @@ async fn a_trace_goes_on_at_the_owner_or_where_the_command_is_handed_back() {
     let owner = nodes.owner("a", 0).await;
     let base = nodes.bases()[1 - owner].clone();
     let (here, there) = (format!("n{}", 1 - owner), format!("n{owner}"));
-    // A link may be down for a moment, and a bundle goes to the owner once its entity is busy.
+    // Retry: a link may be down briefly, and a bundle is forwarded only once its entity is busy.
     let mut numbers = 1..1000;
     let mut forwarded = async |request: &dyn Fn(&str) -> reqwest::RequestBuilder| loop {
         let number = numbers.next().expect("nothing is forwarded");
@@ -295,7 +295,7 @@ async fn a_trace_goes_on_at_the_owner_or_where_the_command_is_handed_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_collector_that_refuses_or_hangs_costs_only_spans() {
+async fn a_failing_or_hanging_collector_only_loses_spans() {
     let (_place, collector, setup) = begin().await;
     let server = setup.set("traces.queue_max", "100").env("OTEL_BSP_SCHEDULE_DELAY", "20").start();
     let deposit = |id| command(&server.base, "account/a/deposit", id, 1);
@@ -305,7 +305,7 @@ async fn a_collector_that_refuses_or_hangs_costs_only_spans() {
     collector.answer(Some(StatusCode::OK));
     traced(2, deposit("2")).await;
     until_counted(&server, "quokka_spans_sent_total").await;
-    server.has_logged("the collector takes spans again").await;
+    server.has_logged("span export has recovered").await;
 
     collector.answer(None);
     let answers = traced(3, deposits(&server.base, "line-", 100)).await.body;
@@ -313,7 +313,7 @@ async fn a_collector_that_refuses_or_hangs_costs_only_spans() {
     until_counted(&server, "quokka_spans_dropped_total{reason=\"queue_full\"}").await;
     let log = stop(server).await;
     assert_eq!(log.matches("401 Unauthorized").count(), 1, "{log}");
-    assert!(log.contains("the collector has not taken the last spans in time"), "{log}");
+    assert!(log.contains("timed out exporting the last spans"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -334,7 +334,7 @@ async fn spans_rejected_in_a_partial_success_are_counted_and_logged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn variables_of_opentelemetry_do_not_switch_traces_on() {
+async fn opentelemetry_variables_do_not_enable_tracing() {
     let (place, collector, _) = begin().await;
     let setup = place.setup().env("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.url);
     let server = setup.env("OTEL_TRACES_EXPORTER", "otlp").start();
@@ -345,7 +345,7 @@ async fn variables_of_opentelemetry_do_not_switch_traces_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_name_the_service_tell_ids_and_keep_headers_secret() {
+async fn settings_name_the_service_include_ids_and_keep_headers_secret() {
     let (_place, collector, setup) = begin().await;
     let setup = setup
         .set("traces.url", &format!("{}/v1/traces", collector.url))
@@ -374,7 +374,7 @@ async fn settings_name_the_service_tell_ids_and_keep_headers_secret() {
     assert!(is_valid && shown.contains(&collector.url) && !shown.contains("classified"), "{shown}");
     for (key, value, allowed) in [
         ("traces.headers", "Bearer classified", "name=value"),
-        ("traces.headers_file", "Cargo.toml", "give one of the two"),
+        ("traces.headers_file", "Cargo.toml", "set only one of them"),
         ("traces.ratio", "1.5", "a number from 0 to 1"),
         ("traces.url", "collector:4318", "an http or https URL"),
     ] {

@@ -1,4 +1,4 @@
-//! Two servers on one database that know nothing of each other, all clients on one entity.
+//! Two servers that share a database but do not know each other, writing to the same entities.
 
 use super::load::{Load, check};
 use crate::support::place::{Place, on_each_engine};
@@ -8,7 +8,7 @@ async fn one_entity(place: Place) {
     both_own_everything(place, 1).await;
 }
 
-/// Batches that hold several entities, in whatever order their commands came.
+/// Batches contain several entities, in arbitrary order.
 async fn ten_entities(place: Place) {
     both_own_everything(place, 10).await;
 }
@@ -30,7 +30,7 @@ async fn both_own_everything(place: Place, entities: usize) {
         conflicts +=
             counts.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok()).sum::<f64>();
     }
-    assert!(conflicts > 0.0, "the cost of two owners shows in quokka_conflicts_total");
+    assert!(conflicts > 0.0, "two owners must cause conflicts in quokka_conflicts_total");
 }
 
 on_each_engine!(keys_decide_two_servers_write_one_entity_without_an_error, one_entity);

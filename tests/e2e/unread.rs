@@ -1,5 +1,5 @@
-//! Clients that ask for large answers and read none of them: the server stays small, tells the next
-//! one so, and forgets them in time.
+//! Clients that request large responses and never read them. The server's memory stays bounded,
+//! further large requests get 503, and the stalled clients time out.
 
 use crate::support::place::Place;
 use crate::support::quokka::{Server, client, get, post};
@@ -17,9 +17,9 @@ export const commands = {
   } },
 };"#;
 
-/// How many clients ask for a page of some 8 MB each; together it is several times what may wait.
+/// Each client requests a page of about 8 MB. The total is several times `limits.unread_max`.
 const CLIENTS: usize = 24;
-/// How many one client asks for at once.
+/// The number of pages that one client requests concurrently.
 const PAGES_AT_ONCE: usize = 5;
 const GROWTH_MAX: u64 = 120_000_000;
 const PAGES: [&str; 2] =
@@ -50,7 +50,7 @@ async fn start(place: &Place, folder: &std::path::Path, idle_timeout: &str) -> S
     server
 }
 
-/// Waits until a page is given out again.
+/// Waits until the server serves a page again.
 async fn recovered(server: &Server, page: &str) {
     let give_up = Instant::now() + Duration::from_secs(60);
     loop {
@@ -62,13 +62,13 @@ async fn recovered(server: &Server, page: &str) {
                 ("503 overloaded", Some("1"))
             ),
         }
-        assert!(Instant::now() < give_up, "nothing is given out again");
+        assert!(Instant::now() < give_up, "the server did not recover");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bounded_answers_that_nobody_reads_fill_no_memory() {
+async fn bounded_unread_responses_do_not_fill_memory() {
     let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
     let server = start(&place, folder.path(), "15s").await;
     for page in PAGES {
@@ -85,7 +85,7 @@ async fn bounded_answers_that_nobody_reads_fill_no_memory() {
                 .write_all(format!("GET {page} HTTP/1.1\r\nhost: x\r\n\r\n").as_bytes())
                 .await
                 .unwrap();
-            // The answer has begun, or is the refusal.
+            // Wait for the start of the page, or for the 503.
             stream.readable().await.unwrap();
             streams.push(stream);
         }
@@ -101,9 +101,9 @@ async fn bounded_answers_that_nobody_reads_fill_no_memory() {
                 other => panic!("{}", String::from_utf8_lossy(other)),
             }
         }
-        assert!((CLIENTS / 2..CLIENTS).contains(&refused), "{page}: {refused} were refused");
-        // Small answers are given all the time, and large ones as soon as those who read nothing
-        // are given up, although they stay.
+        assert!((CLIENTS / 2..CLIENTS).contains(&refused), "{page}: {refused} clients got 503");
+        // Small responses are served throughout. Large ones are served again once the stalled
+        // clients time out, even though those keep their sockets open.
         assert_eq!(get(&client(), &server.base, "/v1/entities/jar").await.unwrap().status, 200);
         recovered(&server, page).await;
         drop(streams);
@@ -112,7 +112,7 @@ async fn bounded_answers_that_nobody_reads_fill_no_memory() {
 
 type Requests = h2::client::SendRequest<bytes::Bytes>;
 
-/// A client that answers pings, and reads only what is asked of it.
+/// An HTTP/2 client that responds to pings, but reads a response only when the test does.
 async fn connect(server: &Server) -> (Requests, tokio::task::JoinHandle<Result<(), h2::Error>>) {
     let stream = TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
     let (requests, connection) = h2::client::handshake(stream).await.unwrap();
@@ -125,8 +125,8 @@ async fn ask(server: &Server, requests: &mut Requests) -> h2::client::ResponseFu
     requests.send_request(request, true).unwrap().0
 }
 
-/// Pages on one connection wait until those before them are read: nothing piles up, and a client
-/// that reads gets them all.
+/// Each page on a connection waits until the earlier ones are read. Memory stays bounded, and a
+/// client that reads gets all pages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_pages_on_one_http2_connection_wait_for_their_client() {
     let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
@@ -140,7 +140,7 @@ async fn bounded_pages_on_one_http2_connection_wait_for_their_client() {
     tokio::time::sleep(Duration::from_secs(2)).await;
     let peak = server.peak();
     assert!(peak < before + (64 << 20), "{before} bytes before, {peak} at most");
-    // All at once: data of one answer that waits to be read keeps back those of the others.
+    // Read concurrently, because unread data of one response blocks the others.
     let read = answers.into_iter().map(async |answer| {
         let mut answer = answer.await.unwrap();
         let (mut start, mut length) = (Vec::new(), 0);
@@ -161,10 +161,10 @@ async fn bounded_pages_on_one_http2_connection_wait_for_their_client() {
     connection.abort();
 }
 
-/// However many pings a client answers: where it asks for nothing and reads nothing, its connection
-/// ends and frees what it held.
+/// A connection that neither sends requests nor reads responses is closed and its memory freed,
+/// even if the client responds to pings.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn http2_connections_that_read_nothing_end() {
+async fn http2_connections_that_read_nothing_are_closed() {
     let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
     let server = start(&place, folder.path(), "2s").await;
     let (_idle, idle) = connect(&server).await;
@@ -182,7 +182,7 @@ async fn http2_connections_that_read_nothing_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bounded_streams_that_nobody_reads_hold_few_events() {
+async fn bounded_unread_streams_hold_few_events() {
     let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
     let server = start(&place, folder.path(), "60s").await;
     let before = server.memory();
@@ -203,7 +203,7 @@ async fn bounded_streams_that_nobody_reads_hold_few_events() {
         stream.readable().await.unwrap();
         streams.push(stream);
     }
-    // Long enough for each to have read what it cannot send.
+    // Long enough for each stream to load the events that it cannot send.
     let give_up = Instant::now() + Duration::from_secs(5);
     let mut largest = 0;
     while Instant::now() < give_up && largest < before + GROWTH_MAX {
@@ -211,7 +211,7 @@ async fn bounded_streams_that_nobody_reads_hold_few_events() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     assert!(largest < before + GROWTH_MAX, "{before} bytes before, {largest} after");
-    // Whoever reads gets all of them.
+    // A client that reads gets all events.
     let mut read = Vec::new();
     let mut chunk = vec![0; 1 << 20];
     while count(&read, b"\"command_id\":\"") < 9 {
@@ -227,7 +227,7 @@ async fn bounded_streams_that_nobody_reads_hold_few_events() {
     }
 }
 
-/// How often one text stands in another.
+/// Counts the occurrences of `what` in `text`.
 fn count(text: &[u8], what: &[u8]) -> usize {
     memchr::memmem::find_iter(text, what).count()
 }

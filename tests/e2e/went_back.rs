@@ -1,5 +1,5 @@
-//! The database goes on without its newest events, as after a failover to a copy that lagged, while
-//! servers live on. Guards rollback-safe.
+//! The database loses its latest events while servers keep running, as after a failover to a
+//! lagging replica. Guards the rollback-safe invariant.
 
 use super::load::history;
 use crate::support::place::{Place, on_each_engine};
@@ -11,7 +11,7 @@ use reqwest::Client;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Its state is so large that rows hold what changes.
+/// A type whose state is large enough that rows hold patches.
 const NOTE: &str = r#"
 export const commands = {
   add: {
@@ -25,7 +25,7 @@ export const commands = {
 };
 "#;
 
-/// The ends of all partitions of `note`, to which the database can be put back.
+/// The heads of all partitions of `note`, to which the database can be rolled back.
 struct Copy {
     store: Arc<dyn Store>,
     heads: Vec<Vec<Option<String>>>,
@@ -45,7 +45,7 @@ impl Copy {
         Copy { store, heads }
     }
 
-    /// From now on this is all there is; no connection breaks.
+    /// Deletes all later events, without breaking any connection.
     async fn take_over(&self) {
         let kept = self.heads.iter().map(|head| {
             format!(
@@ -56,7 +56,7 @@ impl Copy {
         });
         let lost =
             format!("DELETE FROM note WHERE NOT ({})", kept.collect::<Vec<_>>().join(" OR "));
-        // Once on each server: on Vitess, odd shards are on a second one.
+        // Run it on each database server: on Vitess, the odd shards are on a second one.
         let servers = if self.store.server_of(ShardId(1)) == 0 { 1 } else { 2 };
         for shard in (0..servers).map(ShardId).map(Whereabouts::Shard) {
             self.store.execute_at(shard, vec![Sql::plain(&lost)]).await.unwrap();
@@ -76,7 +76,7 @@ fn version(reply: &Reply) -> u64 {
     reply.json()["version"].as_u64().unwrap()
 }
 
-async fn went_back(client: &Client, server: &Server) -> bool {
+async fn saw_rollback(client: &Client, server: &Server) -> bool {
     let metrics = get(client, &server.base, "/metrics").await.unwrap().body;
     !metrics.lines().any(|line| line == "quokka_log_went_back_total 0")
 }
@@ -116,15 +116,15 @@ async fn lose_the_newest_events(place: Place) {
     let ahead = get(&client, &other.base, "/v1/feed?types=note&since=now").await.unwrap().json()["next_batch"].as_str().unwrap().to_owned();
     copy.take_over().await;
 
-    // A new command goes on from what is there, and from then on nothing lost is remembered.
+    // A new command continues from the remaining events, and no cache keeps the lost ones.
     assert_eq!(version(&add(&client, &server, "a", "new").await), 21);
     let again = add(&client, &server, "a", "k39").await;
     assert_eq!((version(&again), again.header("idempotency-replayed")), (22, None));
     let kept = add(&client, &server, "a", "k19").await;
     assert_eq!((version(&kept), kept.header("idempotency-replayed")), (20, Some("true")));
     assert_eq!(version(&add(&client, &other, "b39", "k").await), 1);
-    // Whoever noticed first has told the other one.
-    assert!(went_back(&client, &server).await || went_back(&client, &other).await);
+    // The server that detected the rollback first has notified the other.
+    assert!(saw_rollback(&client, &server).await || saw_rollback(&client, &other).await);
     for server in [&server, &other] {
         assert_eq!(
             get(&client, &server.base, "/v1/entities/note/a").await.unwrap().json()["state"]["sum"],
@@ -137,7 +137,7 @@ async fn lose_the_newest_events(place: Place) {
             .collect();
         assert_eq!(versions, (1..=22).collect::<Vec<_>>());
         assert_eq!(all_events(&client, server).await, 43);
-        // Also where the log has grown past the token again.
+        // The token stays invalid even after the log has grown past it again.
         let refused = get(&client, &server.base, &format!("/v1/feed?types=note&since={ahead}"))
             .await
             .unwrap();
@@ -146,13 +146,13 @@ async fn lose_the_newest_events(place: Place) {
 }
 
 on_each_engine!(
-    rollback_safe_new_commands_go_on_from_what_is_there,
+    rollback_safe_new_commands_continue_from_the_remaining_events,
     lose_the_newest_events,
     on_vitess
 );
 
-/// Nobody sends anything, and a server behind a living connection is changed: it is noticed all the
-/// same, and a follower that waits hears it.
+/// The log is rolled back behind an open connection while no commands arrive. The server still
+/// detects it, and a waiting consumer gets an error.
 async fn notice_while_idle(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("note.js"), NOTE).unwrap();
@@ -168,19 +168,19 @@ async fn notice_while_idle(place: Place) {
         async move { get(&client, &path, "").await.unwrap() }
     });
     copy.take_over().await;
-    while !went_back(&client, &server).await {
+    while !saw_rollback(&client, &server).await {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert_eq!(follower.await.unwrap().told(), "400 invalid-token");
     assert_eq!(version(&add(&client, &server, "a", "k2").await), 2);
-    server.has_logged("the log went back").await;
+    server.has_logged("the log was rolled back").await;
 }
 
-on_each_engine!(a_log_that_went_back_is_noticed_while_nobody_writes, notice_while_idle, on_vitess);
+on_each_engine!(a_rollback_is_detected_while_idle, notice_while_idle, on_vitess);
 
-/// A server that was started since knows nothing of what was lost. The token of a follower does,
-/// also where the log has grown past it.
-async fn hear_it_from_the_token(place: Place) {
+/// A server that started after the rollback knows nothing about it. A consumer's token reveals it,
+/// even if the log has grown past the token.
+async fn detect_from_the_token(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("note.js"), NOTE).unwrap();
     let setup = place.setup().entities(folder.path());
@@ -205,4 +205,4 @@ async fn hear_it_from_the_token(place: Place) {
     assert_eq!(read(&server, &lost).await.told(), "400 invalid-token");
 }
 
-on_each_engine!(a_follower_is_told_by_a_server_that_was_started_since, hear_it_from_the_token);
+on_each_engine!(a_restarted_server_detects_a_rollback_from_a_token, detect_from_the_token);

@@ -1,13 +1,12 @@
-//! Clients that try to confuse: about where a request ends, about what an id is, and by more frames
-//! than anybody needs. Nothing that they hide in a request is run, and the server stays as small as
-//! it was.
+//! Hostile clients: request smuggling, ambiguous headers and ids, and HTTP/2 frame floods. No
+//! smuggled request runs, and the server's memory stays bounded.
 
 use super::*;
 use crate::support::place::Place;
 use crate::support::quokka::{Server, client, get};
 use std::io;
 
-/// What is hidden in a body: whoever takes it for a request pays money to `smuggled`.
+/// A request hidden in a body. If the server ran it, it would deposit to `smuggled`.
 const HIDDEN: &str = "POST /v1/entities/account/smuggled/deposit HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: 12\r\n\r\n{\"amount\":1}";
 
 fn deposit(headers: &str) -> String {
@@ -16,7 +15,7 @@ fn deposit(headers: &str) -> String {
     )
 }
 
-/// Statuses and codes of all that is answered until the server closes.
+/// The status and code of each response until the server closes the connection.
 async fn told(base: &str, request: &str) -> Vec<String> {
     let answers = exchange(base, request.as_bytes(), "\0").await;
     answers
@@ -30,8 +29,8 @@ async fn told(base: &str, request: &str) -> Vec<String> {
         .collect()
 }
 
-/// However a request says how long it is: it is read in one way only, and its connection ends where
-/// there could be another.
+/// However a request declares its length, the server parses it in only one way, and closes the
+/// connection if the framing is ambiguous.
 async fn framing(base: &str) {
     let chunked = "c\r\n{\"amount\":1}\r\n0\r\n\r\n";
     let plain = "{\"amount\":1}";
@@ -39,7 +38,7 @@ async fn framing(base: &str) {
     let length = |length: &str| deposit(&format!("content-length: {length}\r\n\r\n")) + plain;
     let coding = |coding: &str| deposit(&format!("transfer-encoding: {coding}\r\n\r\n")) + chunked;
     for (request, expected) in [
-        // The chunks say where the body ends, and the connection ends behind it.
+        // Chunked encoding determines the end of the body, and then the connection closes.
         (two("content-length: 4", "transfer-encoding: chunked") + chunked, "200"),
         (two("transfer-encoding: chunked", "content-length: 4") + chunked, "200"),
         (two("content-length: 12", "content-length: 13") + plain, "400 malformed-http"),
@@ -94,14 +93,14 @@ async fn framing(base: &str) {
     ] {
         assert_eq!(told(base, &(request.clone() + HIDDEN)).await, [expected], "{request}");
     }
-    // Two equal lengths say the same thing; what follows is a request of its own.
+    // Two equal lengths are not ambiguous, so the following bytes are a separate request.
     let equal = two("content-length: 12", "content-length: 12")
         + plain
         + "GET /nothing HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
     assert_eq!(told(base, &equal).await, ["200", "404 not-found"]);
 }
 
-/// Headers that say two things, bodies in other forms, and ids that are none.
+/// Duplicate headers, unsupported encodings and invalid ids.
 async fn headers_and_ids(base: &str) {
     let end = "connection: close\r\ncontent-length: 12\r\n\r\n{\"amount\":1}";
     let path = |method: &str, path: &str| {
@@ -156,7 +155,7 @@ async fn headers_and_ids(base: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_that_is_hidden_in_a_request_is_run() {
+async fn smuggled_requests_are_never_run() {
     let place = Place::sqlite().unwrap();
     let server = place.setup().start();
     framing(&server.base).await;
@@ -167,9 +166,9 @@ async fn nothing_that_is_hidden_in_a_request_is_run() {
     );
 }
 
-/// What the server may grow by while it is flooded.
+/// The most that the server's memory may grow during a flood.
 const GROWTH_MAX: u64 = 60_000_000;
-/// How many frames of a flood are sent at most.
+/// The maximum number of frames in a flood.
 const FLOOD: usize = 200_000;
 
 const DATA: u8 = 0;
@@ -195,8 +194,7 @@ fn request_head(method: u8, path: &str) -> Vec<u8> {
 const GET: u8 = 0x82;
 const POST: u8 = 0x83;
 
-/// Sends frames until the server has had enough; whether it said so with a GOAWAY frame or by
-/// closing the connection.
+/// Floods the server with frames. Returns whether it sent GOAWAY or closed the connection.
 async fn flood(server: &Server, frames: impl Fn(usize) -> Vec<u8> + Send + 'static) -> bool {
     let before = server.memory();
     let (mut reader, mut writer) = connect(&server.base).await.into_split();
@@ -247,7 +245,7 @@ async fn bounded_floods_of_http2_frames_are_cut_off() {
     let place = Place::sqlite().unwrap();
     let server = place.setup().start();
     let stream = |number: usize| 2 * number as u32 + 1;
-    // Rapid reset: requests that are given up as soon as they are made.
+    // Rapid reset: each request is cancelled immediately.
     let resets = move |number| {
         let head = frame(
             HEADERS,
@@ -273,10 +271,10 @@ async fn bounded_floods_of_http2_frames_are_cut_off() {
         .concat()
     };
     assert!(flood(&server, half_sent).await, "rapid reset of half a command");
-    // One head that never ends.
+    // A header block that never ends.
     let endless = |number| match number {
         0 => frame(HEADERS, END_STREAM, 1, &request_head(GET, "/health/live")),
-        // A header field that is a literal and is not kept: `a: b`.
+        // A literal header field without indexing: `a: b`.
         _ => frame(CONTINUATION, 0, 1, &[0x00, 1, b'a', 1, b'b']),
     };
     assert!(flood(&server, endless).await, "CONTINUATION");
@@ -285,7 +283,7 @@ async fn bounded_floods_of_http2_frames_are_cut_off() {
         _ => frame(CONTINUATION, 0, 1, &[]),
     };
     assert!(flood(&server, empty).await, "empty CONTINUATION");
-    // More requests than may run at once.
+    // More requests than the limit of concurrent streams.
     let open = move |number| {
         frame(
             HEADERS,
@@ -295,7 +293,7 @@ async fn bounded_floods_of_http2_frames_are_cut_off() {
         )
     };
     flood(&server, open).await;
-    // These are allowed; they only must not pile up.
+    // These frames are allowed, but must not accumulate in memory.
     flood(&server, |_| frame(PING, 0, 0, &[0; 8])).await;
     flood(&server, |_| frame(SETTINGS, 0, 0, &[0, 4, 0, 1, 0, 0])).await;
     assert_eq!(

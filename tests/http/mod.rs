@@ -1,6 +1,5 @@
-//! Rules of HTTP that a real server keeps, tried on raw sockets: each function takes the base URL
-//! of a running server with the example account and, unless it says otherwise, the limits that are
-//! the defaults.
+//! HTTP protocol checks on raw sockets. Each function takes the base URL of a running server that
+//! has the example account and, unless stated otherwise, the default limits.
 
 mod hostile;
 mod served;
@@ -13,7 +12,7 @@ async fn connect(base: &str) -> TcpStream {
     TcpStream::connect(base.trim_start_matches("http://")).await.unwrap()
 }
 
-/// Sends bytes and reads until the server closes or the text `until` has come.
+/// Sends bytes, and reads until the server closes the connection or `until` arrives.
 async fn exchange(base: &str, request: &[u8], until: &str) -> String {
     let mut stream = connect(base).await;
     stream.write_all(request).await.unwrap();
@@ -36,8 +35,8 @@ fn post(headers: &str, body: &[u8]) -> Vec<u8> {
     [head.as_bytes(), body].concat()
 }
 
-/// Odd bytes are a 4xx with a code, and the server lives on.
-pub async fn odd_bodies_are_told_apart(base: &str) {
+/// Malformed requests get a 4xx with an error code, and the server keeps running.
+pub async fn malformed_requests_get_specific_errors(base: &str) {
     let json = "content-type: application/json\r\n";
     let deep = |depth| [vec![b'['; depth], vec![b']'; depth]].concat();
     let cases: Vec<(Vec<u8>, u16, &str)> = vec![
@@ -79,9 +78,9 @@ pub async fn odd_bodies_are_told_apart(base: &str) {
     );
 }
 
-/// 300 sockets that send one byte of a head at a time are closed, and others are served meanwhile.
-/// Wants a short `limits.header_timeout`, such as one second.
-pub async fn slow_heads_are_closed(base: &str) {
+/// Opens 300 sockets that send their headers one byte at a time. The server closes them, and serves
+/// other clients meanwhile. Requires a short `limits.header_timeout`, such as one second.
+pub async fn slow_headers_time_out(base: &str) {
     let mut slow = Vec::new();
     for _ in 0..300 {
         let (mut reader, mut writer) = connect(base).await.into_split();
@@ -123,8 +122,8 @@ pub async fn slow_heads_are_closed(base: &str) {
     }
 }
 
-/// Thousands of silent connections disturb nobody. The process that runs the test must be allowed
-/// as many open files.
+/// Thousands of idle connections do not affect other clients. The test process must be allowed to
+/// open that many files.
 pub async fn idle_connections_are_fine(base: &str, count: usize) {
     let mut idle = Vec::with_capacity(count);
     for _ in 0..count {
@@ -138,8 +137,8 @@ pub async fn idle_connections_are_fine(base: &str, count: usize) {
     drop(idle);
 }
 
-/// Requests sent together are answered in order on one connection.
-pub async fn pipelined_requests_are_answered(base: &str) {
+/// Pipelined requests get their responses in order.
+pub async fn pipelined_responses_are_in_order(base: &str) {
     let requests = b"GET /health/live HTTP/1.1\r\nhost: x\r\n\r\nGET /nothing HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
     let answers = exchange(base, requests, "\0").await;
     let statuses: Vec<&str> =
@@ -147,8 +146,8 @@ pub async fn pipelined_requests_are_answered(base: &str) {
     assert_eq!(statuses, ["200", "404"], "{answers}");
 }
 
-/// HTTP/2 with prior knowledge, many requests at once on one connection.
-pub async fn http2_is_spoken(base: &str) {
+/// HTTP/2 with prior knowledge, with many concurrent requests on one connection.
+pub async fn http2_is_supported(base: &str) {
     let client = reqwest::Client::builder().http2_prior_knowledge().build().unwrap();
     let answers = futures_util::future::join_all(
         (0..100).map(|_| client.get(format!("{base}/health/live")).send()),
@@ -160,8 +159,8 @@ pub async fn http2_is_spoken(base: &str) {
     }
 }
 
-/// Commands that one HTTP/2 connection sends one after another to one entity are handled in that
-/// order, though each is a stream of its own.
+/// Commands for one entity on one HTTP/2 connection are handled in the order sent, although each is
+/// a separate stream.
 pub async fn http2_keeps_commands_in_order(base: &str) {
     let stream = connect(base).await;
     let (mut requests, connection) = h2::client::handshake(stream).await.unwrap();
@@ -188,9 +187,9 @@ pub async fn http2_keeps_commands_in_order(base: &str) {
     }
 }
 
-/// An empty body is no request, also where its length was not known before it ended, and needs no
-/// content type.
-pub async fn empty_bodies_are_no_requests(base: &str) {
+/// An empty body means that the command has no request, even if it is chunked. It needs no content
+/// type.
+pub async fn empty_bodies_are_accepted(base: &str) {
     let chunked = b"POST /v1/entities/account/empty-1/open HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n";
     let announced =
         b"POST /v1/entities/account/empty-2/open HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\n\r\n";
@@ -207,8 +206,8 @@ pub async fn empty_bodies_are_no_requests(base: &str) {
     assert!(lines.starts_with("HTTP/1.1 200 "), "{lines}");
 }
 
-/// A body that nobody wants does not keep the client from reading why.
-pub async fn early_refusals_are_heard(base: &str) {
+/// A client can read the error even if the server rejects the request before reading its body.
+pub async fn early_errors_reach_the_client(base: &str) {
     let refused = post("content-type: text/plain\r\n", &vec![b'x'; 3_000_000]);
     let answer = exchange(base, &refused, "}").await.to_lowercase();
     assert!(
@@ -230,8 +229,8 @@ pub async fn early_refusals_are_heard(base: &str) {
     }
 }
 
-/// A client that waits to be asked for its body is asked, or told beforehand that nobody wants it.
-pub async fn expectations_are_met(base: &str) {
+/// A client that sends `Expect: 100-continue` gets 100, or an error before it sends the body.
+pub async fn expect_continue_is_supported(base: &str) {
     let line = "{\"entity_type\":\"account\",\"entity_id\":\"expect\",\"command\":\"deposit\",\"request\":{\"amount\":1}}";
     for (path, kind, body) in [
         ("/v1/commands", "application/x-ndjson", line),

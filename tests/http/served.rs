@@ -1,28 +1,28 @@
-//! The rules of the parent module, tried on the real server.
+//! Runs the checks of the parent module against a real server.
 
 use super::*;
 use crate::support::place::Place;
 use crate::support::quokka::Setup;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bounded_odd_requests_and_slow_clients_disturb_nobody() {
+async fn bounded_malformed_requests_and_slow_clients_do_not_affect_others() {
     let place = Place::sqlite().unwrap();
     let server = place.setup().set("limits.header_timeout", "1s").start();
-    odd_bodies_are_told_apart(&server.base).await;
-    slow_heads_are_closed(&server.base).await;
-    pipelined_requests_are_answered(&server.base).await;
-    http2_is_spoken(&server.base).await;
+    malformed_requests_get_specific_errors(&server.base).await;
+    slow_headers_time_out(&server.base).await;
+    pipelined_responses_are_in_order(&server.base).await;
+    http2_is_supported(&server.base).await;
     http2_keeps_commands_in_order(&server.base).await;
-    early_refusals_are_heard(&server.base).await;
-    empty_bodies_are_no_requests(&server.base).await;
-    expectations_are_met(&server.base).await;
+    early_errors_reach_the_client(&server.base).await;
+    empty_bodies_are_accepted(&server.base).await;
+    expect_continue_is_supported(&server.base).await;
     assert!(server.stop().success());
 }
 
-/// Where few files may be opened, idle connections leave some of them to the handler processes and
-/// the database.
+/// With a low limit on open files, idle connections leave enough file descriptors for the handler
+/// processes and the database.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bounded_idle_connections_leave_files_to_others() {
+async fn bounded_idle_connections_do_not_exhaust_file_descriptors() {
     let place = Place::sqlite().unwrap();
     let server = Setup { open_files: Some(250), ..place.setup() }.start();
     let mut streams = Vec::new();

@@ -1,5 +1,5 @@
-//! Reads from a replica, on real replication. The steps of an engine share one pair of servers and
-//! hold its replication up, so they run one after another.
+//! Reads from a replica, with real replication. The steps for an engine share one pair of servers
+//! and pause its replication, so they run sequentially.
 
 mod pair;
 mod steps;

@@ -1,10 +1,10 @@
-//! A primary, and a server that replicates it.
+//! A primary database server and its replica.
 
 use crate::support::server::{Engine, PASSWORD, Server};
 use mysql_async::Row;
 use mysql_async::prelude::Queryable;
 
-/// Both have the database `bank`, the user `writer`, and `reader`, who may only read.
+/// Both servers have the database `bank`, the user `writer`, and the read-only user `reader`.
 pub struct Pair {
     pub primary: Server,
     pub replica: Server,
@@ -49,7 +49,7 @@ impl Pair {
         self.replica.admin().await.query_drop(sql).await.unwrap();
     }
 
-    /// The statements that quokka sends to the primary while something is done.
+    /// Returns the statements that the primary receives while `done` runs.
     pub async fn statements_during(&self, done: impl Future<Output = ()>) -> Vec<String> {
         let file = tempfile::NamedTempFile::new_in(self.primary.folder()).unwrap();
         let path = file.path().display();

@@ -1,4 +1,4 @@
-//! What users see of a replica that is well, behind, away, of another database, or no true copy.
+//! Reads with a replica that is healthy, lagging, down, diverged, or a copy of another database.
 
 use super::pair::Pair;
 use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 const NOT_USED: &str = "the replica is not used";
 const ALICE: &str = "/v1/entities/account/alice";
-/// A document for each event.
+/// A view with one row per event.
 const DEPOSITS: &str = r#"export default {
   from: ["account"],
   columns: { balance: "integer" },
@@ -23,7 +23,7 @@ pub async fn all(engine: Engine) {
     let wire = Wire::to(pair.replica.port()).await;
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, url_through(&pair.replica, &wire)).unwrap();
-    // Whoever follows the feed is behind what is in memory.
+    // Without the feed cache, every consumer reads from a database.
     let alone = Setup::on(&pair.primary.url("writer", "bank"))
         .set("storage.shards", "2")
         .set("feed.memory_max", "0");
@@ -32,15 +32,15 @@ pub async fn all(engine: Engine) {
     let node = Node::start(&setup.clone().set("storage.replica_lag_max", "1h"));
     let plain = Node::start(&alone);
 
-    let token = the_primary_answers_while_the_replica_is_away(&node).await;
+    let token = the_primary_serves_reads_while_the_replica_is_down(&node).await;
     assert!(setup.run(&["check"]).1.contains("warning: the replica cannot be used"));
     wire.set(Network::Whole);
-    the_primary_is_spared_and_the_answers_are_the_same(&pair, &node, &plain, &token).await;
+    the_replica_offloads_the_primary_with_equal_results(&pair, &node, &plain, &token).await;
     assert!(setup.run(&["check"]).1.contains("the replica is a copy of this database"));
     let strict = setup.clone().set("storage.replica_lag_max", "2s");
-    a_replica_that_lags_shows_nothing_that_it_must_not(&pair, &node, &strict).await;
+    a_lagging_replica_serves_only_permitted_stale_data(&pair, &node, &strict).await;
     a_view_is_built_from_the_replica(&setup).await;
-    a_replica_that_went_another_way_is_not_believed(&pair, &node, &plain).await;
+    a_diverged_replica_is_not_used(&pair, &node, &plain).await;
 
     pair.on_primary("CREATE DATABASE other").await;
     Setup::on(&pair.primary.url("writer", "other")).set("storage.shards", "2").start().kill();
@@ -50,14 +50,14 @@ pub async fn all(engine: Engine) {
     foreign.server.has_logged("it is a copy of another database").await;
     assert_eq!(foreign.get(&format!("{ALICE}?min=any")).await.body, plain.get(ALICE).await.body);
 
-    // The primary is a true copy of itself.
+    // The primary is a valid replica of itself.
     let wire = Wire::to(pair.primary.port()).await;
     std::fs::write(&file, url_through(&pair.primary, &wire)).unwrap();
     foreign.server.signal(Signal::HUP);
     let before = foreign.reads_from_replica(&format!("{ALICE}?min=any")).await;
     wire.set(Network::Silent);
     assert_eq!(foreign.get(&format!("{ALICE}?min=any")).await.body, before.body);
-    foreign.server.has_logged("it does not answer in time").await;
+    foreign.server.has_logged("the read timed out").await;
 }
 
 fn url_through(server: &crate::support::server::Server, wire: &Wire) -> String {
@@ -79,7 +79,7 @@ impl Node {
         get(&self.client, &self.server.base, path).await.unwrap()
     }
 
-    /// Sends a command of an account; its token.
+    /// Sends a command to an account and returns its token.
     async fn send(&self, path: &str) -> String {
         let path = format!("account/{path}");
         let reply = post(&self.client, &self.server.base, &path, "", r#"{"amount":10}"#).await;
@@ -87,21 +87,22 @@ impl Node {
         reply.json()["token"].as_str().expect(&reply.body).to_owned()
     }
 
-    /// How many reads that the replica may answer were answered from there, or from the primary.
-    async fn answered(&self, from: &str) -> u64 {
+    /// Counts the replica-eligible reads that were served by `from`: the replica or the primary.
+    async fn reads_served_by(&self, from: &str) -> u64 {
         let (metrics, label) = (self.get("/metrics").await.body, format!("from=\"{from}\"}} "));
         let lines = metrics.lines().filter(|line| line.starts_with("quokka_replica_reads_total"));
         lines.filter_map(|line| line.split_once(&label)?.1.parse::<u64>().ok()).sum()
     }
 
-    /// Asks until the replica alone has answered.
+    /// Repeats a read until it is served by the replica alone.
     async fn reads_from_replica(&self, path: &str) -> Reply {
         let give_up = Instant::now() + Duration::from_secs(60);
         loop {
-            let before = (self.answered("replica").await, self.answered("primary").await);
+            let before =
+                (self.reads_served_by("replica").await, self.reads_served_by("primary").await);
             let reply = self.get(path).await;
-            if self.answered("replica").await > before.0
-                && self.answered("primary").await == before.1
+            if self.reads_served_by("replica").await > before.0
+                && self.reads_served_by("primary").await == before.1
             {
                 return reply;
             }
@@ -111,7 +112,7 @@ impl Node {
     }
 }
 
-async fn the_primary_answers_while_the_replica_is_away(node: &Node) -> String {
+async fn the_primary_serves_reads_while_the_replica_is_down(node: &Node) -> String {
     node.server.has_logged(NOT_USED).await;
     node.send("carol/open").await;
     node.send("carol/deposit").await;
@@ -121,12 +122,15 @@ async fn the_primary_answers_while_the_replica_is_away(node: &Node) -> String {
     }
     assert_eq!(node.get(&format!("{ALICE}?min={token}")).await.json()["version"], 12);
     assert_eq!(node.get(&format!("{ALICE}?min=s_nothing")).await.told(), "400 invalid-token");
-    assert_eq!((node.answered("replica").await, node.answered("primary").await), (0, 1));
+    assert_eq!(
+        (node.reads_served_by("replica").await, node.reads_served_by("primary").await),
+        (0, 1)
+    );
     assert_eq!(node.server.log().matches(NOT_USED).count(), 1);
     token
 }
 
-async fn the_primary_is_spared_and_the_answers_are_the_same(
+async fn the_replica_offloads_the_primary_with_equal_results(
     pair: &Pair,
     node: &Node,
     plain: &Node,
@@ -155,19 +159,19 @@ async fn the_primary_is_spared_and_the_answers_are_the_same(
         let reply = send(request.header("content-type", "application/json").body(body)).await;
         assert_eq!(reply.unwrap().json()["entities"][0]["version"], 12);
     };
-    // The nodes' own looks at the ends of the log go on; none of them reads a state.
+    // The nodes keep polling the heads of the log, but those statements read no state.
     let states = |statements: Vec<String>| {
         statements.iter().filter(|statement| statement.contains("state")).count()
     };
-    let fallbacks = node.answered("primary").await;
+    let fallbacks = node.reads_served_by("primary").await;
     let read = states(pair.statements_during(read_all).await);
-    // On a machine that is busy, the replica may take too long.
-    assert!(read == 0 || node.answered("primary").await > fallbacks, "{read} statements");
+    // On a busy machine, the replica may time out.
+    assert!(read == 0 || node.reads_served_by("primary").await > fallbacks, "{read} statements");
     let without_min = async { drop(node.get(ALICE).await) };
     assert!(states(pair.statements_during(without_min).await) > 0);
 }
 
-async fn a_replica_that_lags_shows_nothing_that_it_must_not(
+async fn a_lagging_replica_serves_only_permitted_stale_data(
     pair: &Pair,
     node: &Node,
     strict: &Setup,
@@ -192,7 +196,7 @@ async fn a_replica_that_lags_shows_nothing_that_it_must_not(
     let feed = node.get("/v1/feed?entity=account/carol&limit=2").await;
     assert!(!feed.body.contains("balance"), "{}", feed.body);
 
-    strict.server.has_logged("more than storage.replica_lag_max behind").await;
+    strict.server.has_logged("its lag exceeds storage.replica_lag_max").await;
     assert_eq!(strict.get(&any).await.json()["version"], 13);
     pair.on_replica("START REPLICA SQL_THREAD").await;
     assert_eq!(strict.reads_from_replica(&any).await.json()["version"], 13);
@@ -203,7 +207,7 @@ async fn a_view_is_built_from_the_replica(setup: &Setup) {
     std::fs::write(views.path().join("deposits.js"), DEPOSITS).unwrap();
     let node = Node::start(&setup.clone().set("views.path", views.path().to_str().unwrap()));
     node.reads_from_replica(&format!("{ALICE}?min=any")).await;
-    let before = node.answered("replica").await;
+    let before = node.reads_served_by("replica").await;
     let rebuild = node.client.post(format!("{}/v1/admin/views/deposits/rebuild", node.server.base));
     assert!(send(rebuild).await.unwrap().status < 300);
     let give_up = Instant::now() + Duration::from_secs(60);
@@ -215,12 +219,12 @@ async fn a_view_is_built_from_the_replica(setup: &Setup) {
         assert!(Instant::now() < give_up, "{}\n{}", shown.body, node.server.log());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    assert!(node.answered("replica").await > before, "{}", node.server.log());
+    assert!(node.reads_served_by("replica").await > before, "{}", node.server.log());
     let found = node.get("/v1/views/deposits").await;
     assert_eq!(found.json()["documents"].as_array().expect(&found.body).len(), 13);
 }
 
-async fn a_replica_that_went_another_way_is_not_believed(pair: &Pair, node: &Node, plain: &Node) {
+async fn a_diverged_replica_is_not_used(pair: &Pair, node: &Node, plain: &Node) {
     node.reads_from_replica(&format!("{ALICE}?min=any")).await;
     pair.on_replica(
         "UPDATE bank.account SET handled_at = handled_at + 1, state = '{}' WHERE version = 13",
@@ -230,5 +234,5 @@ async fn a_replica_that_went_another_way_is_not_believed(pair: &Pair, node: &Nod
     assert_eq!(node.get(feed).await.body, plain.get(feed).await.body);
     node.server.has_logged("it holds events that the primary does not have").await;
     assert_eq!(node.get(&format!("{ALICE}?min=any")).await.body, plain.get(ALICE).await.body);
-    assert!(!node.server.log().contains("damaged"));
+    assert!(!["damaged", "corrupt"].iter().any(|word| node.server.log().contains(word)));
 }

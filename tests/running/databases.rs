@@ -1,4 +1,4 @@
-//! Database servers as people run them.
+//! Common database configurations: TLS, authentication, connection limits and privileges.
 
 use super::{deposit, read, says};
 use crate::archive::{archive, with_archive};
@@ -11,9 +11,9 @@ use mysql_async::prelude::Queryable;
 use rustix::process::Signal;
 
 on_both_servers! { database:
-    a_changed_password_comes_into_force_by_sighup
-    reads_wait_for_the_few_connections_that_a_user_may_have
-    all_privileges_that_are_missing_are_named_and_those_named_are_enough
+    sighup_activates_a_changed_password
+    reads_wait_at_the_users_connection_limit
+    all_missing_privileges_are_listed_and_sufficient
 }
 
 async fn alter_user(database: &Database, how: &str) {
@@ -26,7 +26,7 @@ fn url_with(database: &Database, password: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_ssl_mode_checks_what_it_says() {
+async fn each_ssl_mode_verifies_what_it_should() {
     let stranger = Authority::new();
     for engine in [Engine::MariaDb, Engine::MySql] {
         let Some(database) = engine.database_with(Settings::Defaults).await else { continue };
@@ -37,7 +37,7 @@ async fn each_ssl_mode_checks_what_it_says() {
         };
         alter_user(&database, "REQUIRE SSL").await;
         for (host, query, refusal) in [
-            ("localhost", String::new(), "needs ?ssl-mode=REQUIRED"),
+            ("localhost", String::new(), "add ?ssl-mode=REQUIRED"),
             ("127.0.0.1", "ssl-mode=PREFERRED".into(), ""),
             ("127.0.0.1", "sslMode=required".into(), ""),
             ("127.0.0.1", "require_ssl=true&verify_ca=false".into(), ""),
@@ -57,7 +57,7 @@ async fn each_ssl_mode_checks_what_it_says() {
             format!("ssl-ca={ca}&ssl-cert={folder}/client.pem&ssl-key={folder}/client-key.pem");
         deposit(&at("localhost", &shown).start(), "1").await;
 
-        // Without a certificate, or with one that the server has made itself.
+        // This server has no certificate, or a self-signed one.
         let plain = engine.database().await.unwrap();
         let preferring = Setup::on(&format!("{}?ssl-mode=PREFERRED", plain.url()));
         says(preferring.run(&["check"]), true, &["max_allowed_packet of the database is 4194304"]);
@@ -65,11 +65,11 @@ async fn each_ssl_mode_checks_what_it_says() {
 }
 
 #[tokio::test]
-async fn users_of_mariadb_log_in_by_ed25519() {
+async fn mariadb_users_can_log_in_with_ed25519() {
     let Some(database) = Engine::MariaDb.database().await else { return };
     if let Err(error) = database.admin().await.query_drop("INSTALL SONAME 'auth_ed25519'").await {
         return eprintln!(
-            "left out: ed25519, whose plugin is in the package mariadb-server: {error}"
+            "skipped: ed25519, whose plugin is in the package mariadb-server: {error}"
         );
     }
     alter_user(&database, "IDENTIFIED VIA ed25519 USING PASSWORD('right')").await;
@@ -77,7 +77,7 @@ async fn users_of_mariadb_log_in_by_ed25519() {
     says(Setup::on(&url_with(&database, "wrong")).run(&["check"]), false, &["1045"]);
 }
 
-async fn a_changed_password_comes_into_force_by_sighup(database: Database) {
+async fn sighup_activates_a_changed_password(database: Database) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, database.url()).unwrap();
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quokka"));
@@ -90,13 +90,13 @@ async fn a_changed_password_comes_into_force_by_sighup(database: Database) {
         deposit(&server, "").await;
     };
     tell(url_with(&database, "changed"), "server error 1045").await;
-    tell(format!("{}_other", database.url()), "takes a new start").await;
+    tell(format!("{}_other", database.url()), "requires a restart").await;
     alter_user(&database, "IDENTIFIED BY 'changed'").await;
-    tell(url_with(&database, "changed"), "logged in to the database again").await;
+    tell(url_with(&database, "changed"), "reconnected to the database").await;
     assert!(!server.log().contains("changed"), "{}", server.log());
 }
 
-async fn reads_wait_for_the_few_connections_that_a_user_may_have(database: Database) {
+async fn reads_wait_at_the_users_connection_limit(database: Database) {
     alter_user(&database, "WITH MAX_USER_CONNECTIONS 2").await;
     let (server, client) = (Setup::on(database.url()).start(), client());
     server.has_logged("allows its user 2 connections").await;
@@ -109,7 +109,7 @@ async fn reads_wait_for_the_few_connections_that_a_user_may_have(database: Datab
     }
 }
 
-async fn all_privileges_that_are_missing_are_named_and_those_named_are_enough(database: Database) {
+async fn all_missing_privileges_are_listed_and_sufficient(database: Database) {
     let (mut admin, name) = (database.admin().await, database.name());
     let to = if database.server().engine() == Engine::MySql { "TO" } else { "FOR" };
     let by_role = format!(
@@ -129,10 +129,13 @@ async fn all_privileges_that_are_missing_are_named_and_those_named_are_enough(da
         &["INSERT (for everything), UPDATE", "CREATE VIEW (for views)"],
     );
     let log = plain.try_start().err().unwrap();
-    assert!(log.contains("it lacks INSERT, UPDATE, CREATE, ALTER, DELETE, DROP"), "{log}");
+    assert!(
+        log.contains("all missing privileges: INSERT, UPDATE, CREATE, ALTER, DELETE, DROP"),
+        "{log}"
+    );
 
     grant("INSERT, UPDATE, CREATE").await;
-    says(plain.run(&["check"]), true, &["warning: the database's user lacks the privileges ALTER"]);
+    says(plain.run(&["check"]), true, &["warning: the database user lacks the privileges ALTER"]);
     says(full.run(&["check"]), false, &["DELETE (for the archive"]);
 
     grant("DELETE, DROP, CREATE VIEW, EXECUTE, CREATE ROUTINE").await;

@@ -1,4 +1,4 @@
-//! What operators meet: settings, databases as people run them, upgrades, `quokka verify`, figures.
+//! Operating a server: settings, database configurations, upgrades, `quokka verify` and metrics.
 
 mod databases;
 mod settings;
@@ -11,7 +11,7 @@ use crate::support::place::Place;
 use crate::support::quokka::{Reply, Server, Setup, client, get, post};
 use std::path::Path;
 
-/// Holds what a command printed to how it ended, and to some texts.
+/// Asserts whether a command succeeded, and that its output contains each of `texts`.
 #[track_caller]
 pub fn says((succeeded, printed): (bool, String), succeeds: bool, texts: &[&str]) -> String {
     assert_eq!(succeeded, succeeds, "{printed}");
@@ -31,7 +31,7 @@ async fn deposit(server: &Server, id: &str) {
     assert_eq!(reply.status, 200, "{}\n{}", reply.body, server.log());
 }
 
-/// Serves the type of the stored sample, in one partition.
+/// A setup with the stored sample's entity type and one partition.
 fn notes(place: &Place) -> Setup {
     place.setup().entities(Path::new("tests/samples")).set("storage.shards", "1")
 }

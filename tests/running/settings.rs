@@ -1,4 +1,4 @@
-//! A setting is used as it is written, or refused by its name.
+//! A setting is either used exactly as written, or rejected with an error that names it.
 
 use super::{deposit, says};
 use crate::store::until;
@@ -11,16 +11,16 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 
 #[test]
-fn files_and_variables_from_windows_lead_to_no_other_database() {
+fn windows_encodings_and_line_endings_never_select_another_database() {
     let folder = tempfile::tempdir().unwrap();
     let url = format!("sqlite:{}/q.sqlite", folder.path().display());
     let expected =
-        "storage.url (from the environment variable QUOKKA_STORAGE__URL): holds a carriage";
+        "storage.url (from the environment variable QUOKKA_STORAGE__URL): contains a carriage";
     says(Setup::on(&format!("{url}\r")).run(&["check"]), false, &[expected]);
     let setup = Setup::on(&url);
     let marked = setup.clone().env("\u{feff}QUOKKA_LISTEN", "127.0.0.1:1");
     says(marked.run(&["config"]), false, &["QUOKKA_LISTEN: has an invisible character"]);
-    // These have always led where they should.
+    // A trailing carriage return is harmless in these settings, so it remains accepted.
     let ended = setup.clone().set("storage.pool", "3\r").set("shutdown.grace", "3s\r");
     says(ended.run(&["config"]), true, &["pool = 3", "grace = \"3s\""]);
 
@@ -37,7 +37,7 @@ fn files_and_variables_from_windows_lead_to_no_other_database() {
 }
 
 #[test]
-fn bytes_that_are_no_text_stop_a_start_only_in_a_setting() {
+fn invalid_utf8_prevents_startup_only_in_a_setting() {
     let folder = tempfile::tempdir().unwrap();
     let start = |name: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
@@ -47,14 +47,14 @@ fn bytes_that_are_no_text_stop_a_start_only_in_a_setting() {
         Server::run(command).err()
     };
     assert_eq!(start("OTHER"), None);
-    assert!(start("QUOKKA_STORAGE__URL").unwrap().contains("holds bytes that are not UTF-8"));
+    assert!(start("QUOKKA_STORAGE__URL").unwrap().contains("contains bytes that are not UTF-8"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_proxy_is_asked_for_this_machine() {
+async fn loopback_requests_bypass_the_http_proxy() {
     let asked = Arc::new(Mutex::new(String::new()));
     let noted = asked.clone();
-    // It is the proxy, too: a proxy is asked for whole URLs.
+    // This server is also the proxy. Proxied requests would show as absolute URLs.
     let front = Front::before(String::new(), move |parts, _| {
         noted.lock().unwrap().push_str(&format!("{}\n", parts.uri));
         Some((403, String::new()))

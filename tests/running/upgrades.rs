@@ -1,4 +1,4 @@
-//! A new program on the tables, and beside the nodes, of others.
+//! Upgrades: a new binary with the tables and nodes of other versions.
 
 use super::{deposit, notes, read, says};
 use crate::archive::execute;
@@ -15,31 +15,31 @@ use quokka::program::Program;
 use serde_json::json;
 
 on_both_servers! { database:
-    an_upgrade_gives_way_until_a_dump_has_ended
+    an_upgrade_waits_for_a_dump_without_blocking_writes
 }
 
 #[tokio::test]
-async fn what_the_format_before_has_stored_opens_whole_and_keeps_its_hashes() {
+async fn the_previous_format_opens_intact_and_keeps_its_hashes() {
     let place = Place::sqlite().unwrap();
     let file = rusqlite::Connection::open(&place.url()["sqlite:".len()..]).unwrap();
     file.execute_batch(include_str!("../samples/schema-5.sql")).unwrap();
     let (setup, against) = (notes(&place), ["verify", "--against", "tests/samples/schema-5.txt"]);
-    says(setup.run(&against), true, &["read 6 events", "is the beginning"]);
-    says(setup.run(&["check"]), true, &["to schema 6: note", "the way back stays open"]);
+    says(setup.run(&against), true, &["read 6 events", "is a prefix"]);
+    says(setup.run(&["check"]), true, &["to schema 6: note", "downgrading remains possible"]);
 
     let server = setup.start();
-    server.has_logged("the table was brought up to date").await;
+    server.has_logged("the table was migrated").await;
     let state = read(&server, "/v1/entities/note/a").await.json();
     assert_eq!(state["state"]["lines"], json!(["one", "zwei ü", "three", "four"]));
     let again = post(&client(), &server.base, "note/a/add", "c1", "\"one\"").await.unwrap();
     assert_eq!(again.header("idempotency-replayed"), Some("true"));
     post(&client(), &server.base, "note/a/add", "new", "5").await.unwrap();
-    says(setup.run(&against), true, &["read 7 events", "is the beginning"]);
+    says(setup.run(&against), true, &["read 7 events", "is a prefix"]);
     let noted = "SELECT schema_version || ' ' || format || ' ' || oldest_program FROM quokka_meta, quokka_formats";
     let noted: String = file.query_row(noted, [], |row| row.get(0)).unwrap();
     assert_eq!(noted, "5 6 0.1.0 (commit caa1b03, schema 5)");
 
-    // A later format that leaves the way back open, and one that does not.
+    // A later format that allows a downgrade, and one that does not.
     execute(&place, "INSERT INTO quokka_formats VALUES (7, 'later', 'this')").await;
     for (oldest, opens) in [(6, true), (7, false)] {
         execute(&place, &format!("UPDATE quokka_meta SET schema_version = {oldest}")).await;
@@ -47,7 +47,7 @@ async fn what_the_format_before_has_stored_opens_whole_and_keeps_its_hashes() {
     }
 }
 
-async fn an_upgrade_gives_way_until_a_dump_has_ended(database: Database) {
+async fn an_upgrade_waits_for_a_dump_without_blocking_writes(database: Database) {
     let setup = Setup::on(database.url()).set("storage.retry_for", "0s");
     deposit(&setup.start(), "1").await;
     let (mut dump, mut running) = (database.admin().await, database.admin().await);
@@ -58,17 +58,18 @@ async fn an_upgrade_gives_way_until_a_dump_has_ended(database: Database) {
     let waits = "SELECT ID FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND INFO LIKE 'ALTER%' \
         AND STATE = 'Waiting for table metadata lock'";
     for _ in 0..2 {
-        until("it tries", async || !running.query::<u64, _>(waits).await.unwrap().is_empty()).await;
+        until("ALTER waits", async || !running.query::<u64, _>(waits).await.unwrap().is_empty())
+            .await;
         running.query_drop("UPDATE account SET handled_at = handled_at + 1").await.unwrap();
     }
     assert!(!starting.is_finished());
     dump.query_drop("COMMIT").await.unwrap();
     let server = starting.await.unwrap();
-    server.has_logged("a backup or a long transaction holds the table").await;
+    server.has_logged("a backup or a long transaction is locking the table").await;
     deposit(&server, "2").await;
 }
 
-/// A leader that answers heartbeats in this way, and another node.
+/// Starts a leader whose heartbeat responses are replaced with `answer`, and a second node.
 async fn behind_leader(place: &Place, answer: (u16, &'static str)) -> (Front, Server, Server) {
     let listen = format!("127.0.0.1:{}", port::free());
     let front = Front::before(format!("http://{listen}"), move |_, body| {
@@ -83,12 +84,12 @@ async fn behind_leader(place: &Place, answer: (u16, &'static str)) -> (Front, Se
             .set("cluster.heartbeat", "2s")
     };
     let leader = Setup { listen, ..node("a").set("cluster.advertise", &front.url) }.start();
-    leader.has_logged("this node leads").await;
+    leader.has_logged("this node is now the cluster leader").await;
     (front, leader, node("b").start())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_speak_the_heartbeats_of_schema_2_and_tell_their_programs() {
+async fn nodes_support_schema_2_heartbeats_and_report_their_versions() {
     let place = Place::sqlite().unwrap();
     let refusal = r#"{"detail":"this is no heartbeat: missing field `node` at line 1"}"#;
     let (_front, leader, other) = behind_leader(&place, (400, refusal)).await;
@@ -104,7 +105,7 @@ async fn nodes_speak_the_heartbeats_of_schema_2_and_tell_their_programs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_a_later_leader_does_not_take_says_so() {
+async fn a_node_rejected_by_a_newer_leader_reports_it() {
     let place = Place::sqlite().unwrap();
     let (_front, _leader, other) = behind_leader(&place, (200, r#"{"Err":"TooOld"}"#)).await;
     other.has_logged("TooOld").await;
@@ -120,7 +121,7 @@ async fn a_node_that_a_later_leader_does_not_take_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_link_is_opened_with_a_program_of_schema_2() {
+async fn no_link_is_opened_with_a_schema_2_binary() {
     let place = Place::sqlite().unwrap();
     let (told, mut proofs) = tokio::sync::mpsc::unbounded_channel();
     let answer = move |request: axum::extract::Request| async move {
@@ -141,7 +142,7 @@ async fn no_link_is_opened_with_a_program_of_schema_2() {
         .set("cluster.topology", "static")
         .set("cluster.node", "new");
     let server = setup.set("cluster.nodes", &nodes).set("cluster.forward_timeout", "10s").start();
-    server.has_logged("it runs a program of schema 2").await;
+    server.has_logged("the node runs a schema 2 binary").await;
     let proof = proofs.recv().await.unwrap();
     for (name, status) in [("older", 415), ("old", 200)] {
         let link = client()
@@ -153,7 +154,7 @@ async fn no_link_is_opened_with_a_program_of_schema_2() {
 }
 
 #[test]
-fn check_names_what_cannot_work_and_takes_what_only_describes() {
+fn check_warns_of_broken_handlers_and_accepts_schema_annotations() {
     let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
     std::fs::create_dir(folder.path().join("lib")).unwrap();
     std::fs::write(

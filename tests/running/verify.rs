@@ -1,4 +1,4 @@
-//! `quokka verify` on logs that are whole, damaged, archived, erased and mended.
+//! `quokka verify` on logs that are intact, damaged, archived, erased and repaired.
 
 use super::{notes, read, says};
 use crate::archive::{archive, execute, feed, with_archive};
@@ -9,11 +9,11 @@ use quokka::verify::{Options, VerifyError, mend, verify};
 use serde_json::json;
 use std::ops::RangeInclusive;
 
-on_each_engine!(each_kind_of_damage_is_named_with_its_place, damage);
-on_each_engine!(an_earlier_log_is_known_again_wherever_its_events_are, earlier_log, on_vitess);
-on_each_engine!(holes_are_closed_after_showing_what_is_lost, holes, on_vitess);
+on_each_engine!(each_kind_of_damage_is_reported_with_its_location, damage);
+on_each_engine!(a_saved_log_is_recognized_in_tables_and_in_the_archive, earlier_log, on_vitess);
+on_each_engine!(gaps_are_repaired_after_reporting_what_is_lost, gaps, on_vitess);
 
-/// These versions of `a` and `b`, in turns: version 3 of them are the events 5 and 6.
+/// Writes these versions of `a` and `b` alternately, so their versions 3 are events 5 and 6.
 async fn write(server: &Server, versions: RangeInclusive<u32>) {
     let client = client();
     for version in versions {
@@ -38,7 +38,7 @@ async fn damage(place: Place) {
         ("state = '{'", 1, "event 1: note/a version 1: the state cannot be read"),
         (unfit, 4, "event 4: note/b version 2: the state cannot be read"),
         ("state_base = 7", 3, "event 3: note/a version 2: the state cannot be read"),
-        ("response = ''", 3, "event 3: note/a version 2: the response is no JSON"),
+        ("response = ''", 3, "event 3: note/a version 2: the response is not valid JSON"),
         ("bundle_size = 2", 3, "event 3: column bundle_id"),
         (
             "bundle_id = 'x', bundle_size = 2, bundle_index = 0",
@@ -48,7 +48,7 @@ async fn damage(place: Place) {
         (
             "command_name = 'ERASED', entity_id = 'c', version = 1, state_base = NULL",
             10,
-            "marked as erased, and not empty",
+            "marked as erased, but not empty",
         ),
         ("event_id = 12", 10, "note/0 events 10 to 11: missing"),
         ("shard = 3", 10, "note/3 event 10: there is no such shard"),
@@ -62,7 +62,7 @@ async fn damage(place: Place) {
             says(
                 setup.run(&["verify", "--mend", "--yes"]),
                 false,
-                &["left as it is", "nothing was changed"],
+                &["will not be repaired", "nothing was changed"],
             );
         }
         execute(&place, "DELETE FROM note").await;
@@ -75,7 +75,7 @@ async fn earlier_log(place: Place) {
     let monday = folder.path().join("monday.txt").display().to_string();
     let setup = with_archive(notes(&place), &folder.path().join("archive"));
     let against = || setup.run(&["verify", "--against", &monday, "--save", &monday]);
-    // One with the archive would begin to fill it by itself.
+    // A server with an archive would start archiving automatically.
     let server = notes(&place).start();
     write(&server, 1..=4).await;
     says(setup.run(&["verify", "--save", &monday]), true, &[]);
@@ -84,16 +84,16 @@ async fn earlier_log(place: Place) {
         says(
             against(),
             is_same,
-            &[if is_same { "is the beginning" } else { "events 1 to 8: not as saved" }],
+            &[if is_same { "is a prefix" } else { "events 1 to 8: does not match the saved hash" }],
         );
     }
     for versions in [5..=12, 13..=21] {
         write(&server, versions).await;
         says(against(), true, &[]);
         assert_eq!(archive(&setup.start(), "run").await.status, 200);
-        says(against(), true, &["is the beginning of this one\n"]);
+        says(against(), true, &["is a prefix of the current log\n"]);
     }
-    says(notes(&place).run(&["verify"]), false, &["archive.url: it is not set"]);
+    says(notes(&place).run(&["verify"]), false, &["archive.url: not set"]);
     let elsewhere = with_archive(notes(&place), &folder.path().join("other"));
     says(elsewhere.run(&["verify"]), false, &["events 1 to 24: the archived file", "faults: 2\n"]);
     assert!(!folder.path().join("other").exists());
@@ -115,7 +115,7 @@ async fn earlier_log(place: Place) {
             "UPDATE note SET command_id = 'c1' WHERE event_id = 44",
             "\"c1\" was handled twice, also as version 1",
         ),
-        ("DELETE FROM note WHERE event_id = 44", "ends at event 43, and was saved up to 44"),
+        ("DELETE FROM note WHERE event_id = 44", "ends at event 43, but was saved up to 44"),
         (
             "UPDATE note SET state = '[]' WHERE event_id = 41",
             "its row and its archived file differ",
@@ -129,13 +129,13 @@ async fn earlier_log(place: Place) {
     says(
         setup.run(&["verify", "--mend", "--yes"]),
         false,
-        &["may hold what it lacks", "nothing was changed"],
+        &["may contain the missing events", "nothing was changed"],
     );
     execute(&place, "DROP TABLE note").await;
     says(against(), false, &["note: the table is missing"]);
 }
 
-async fn holes(place: Place) {
+async fn gaps(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     let views = tempfile::tempdir().unwrap();
     let view = r#"export default { from: ["note"], columns: { count: "integer" },
@@ -150,14 +150,14 @@ async fn holes(place: Place) {
     post(&client(), &server.base, "note/c/add", "c1", "1").await.unwrap();
     shows(&server, "\"count\":5").await;
     server.stop();
-    // Versions 2 and 3 of a, and the end of b.
+    // Delete versions 2 and 3 of a, and the last versions of b.
     execute(&place, "DELETE FROM note WHERE event_id IN (3, 5, 8, 10)").await;
     let server = setup.start();
     assert_eq!(read(&server, "/v1/entities/note/a/events").await.status, 500);
     let losses = [
         "note/a: command id, request, response and state of versions 2 to 3",
         "note/a: the state at versions 4 to 5 is a guess, made without the lost events; its newest",
-        "note/0: of 2 of its lost events nothing tells whose",
+        "note/0: the entity of 2 of its lost events is unknown",
     ];
     says(setup.run(&["verify", "--mend"]), false, &losses);
     says(setup.run(&["verify"]), false, &["note/0 event 3: missing"]);
@@ -193,7 +193,7 @@ async fn holes(place: Place) {
 }
 
 #[tokio::test]
-async fn what_has_changed_since_the_question_is_not_mended() {
+async fn a_partition_that_changed_since_the_plan_is_not_repaired() {
     let place = Place::sqlite().unwrap();
     write(&notes(&place).start(), 1..=5).await;
     execute(&place, "CREATE TABLE copy AS SELECT * FROM note WHERE event_id = 3").await;
@@ -220,7 +220,7 @@ async fn what_has_changed_since_the_question_is_not_mended() {
 }
 
 #[tokio::test]
-async fn what_proves_only_a_part_does_not_pass_for_the_whole() {
+async fn a_partial_comparison_is_not_reported_as_complete() {
     let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
     let setup = place.setup().entities("tests/samples".as_ref());
     let file = folder.path().join("monday.txt").display().to_string();
@@ -232,16 +232,16 @@ async fn what_proves_only_a_part_does_not_pass_for_the_whole() {
     let half = setup.run(&["verify", "--against", &file, "--sample", "50%"]);
     says(half, true, &["read 1 events of 1 partitions", "as far as it was compared"]);
     let other = setup.run(&["verify", "--against", "tests/samples/schema-5.txt"]);
-    says(other, false, &["saved from another database"]);
+    says(other, false, &["saved from a different database"]);
     let whole = std::fs::read_to_string(&file).unwrap();
     for line in whole.lines().skip(1) {
         std::fs::write(&file, whole.replace(line, "")).unwrap();
-        says(setup.run(&["verify", "--against", &file]), false, &["it is not whole"]);
+        says(setup.run(&["verify", "--against", &file]), false, &["the file is incomplete"]);
     }
 }
 
 #[tokio::test]
-async fn followers_notice_a_restore_of_which_nobody_has_told() {
+async fn consumers_detect_an_unannounced_restore() {
     let place = Place::sqlite().unwrap();
     let server = notes(&place).start();
     write(&server, 1..=3).await;
@@ -268,7 +268,7 @@ async fn followers_notice_a_restore_of_which_nobody_has_told() {
 }
 
 #[tokio::test]
-async fn the_rows_that_an_archived_entity_keeps_are_held_to_its_files() {
+async fn remaining_rows_of_an_archived_entity_are_compared_with_its_files() {
     let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
     let setup = with_archive(notes(&place), folder.path());
     write(&notes(&place).start(), 1..=3).await;
@@ -276,12 +276,12 @@ async fn the_rows_that_an_archived_entity_keeps_are_held_to_its_files() {
     execute(&place, "DELETE FROM note WHERE event_id = 3").await;
     execute(&place, "UPDATE note SET command_name = 'ERASED' WHERE event_id = 6").await;
     let expected =
-        ["note/a version 2: its row is missing", "note/b version 3: erased only in part"];
+        ["note/a version 2: its row is missing", "note/b version 3: only partially erased"];
     says(setup.run(&["verify"]), false, &expected);
 }
 
 #[tokio::test]
-async fn a_type_whose_name_sqlite_keeps_to_itself_is_archived_erased_and_verified() {
+async fn a_type_with_a_name_reserved_by_sqlite_is_archived_erased_and_verified() {
     let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
     std::fs::copy("tests/samples/note.js", folder.path().join("sqlite_note.js")).unwrap();
     let setup = with_archive(place.setup().entities(folder.path()), &folder.path().join("files"));

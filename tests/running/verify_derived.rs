@@ -218,7 +218,7 @@ async fn views(place: Place) {
         "view in_database: row \"ann\" is missing",
         "row \"stray\" exists, but does not follow from the log",
         "row \"team\" differs from the log in email",
-        "user/cat version 2 is no dead letter, but cannot be mapped",
+        "user/cat version 2 cannot be mapped, but is not a dead letter",
         "run `quokka view rebuild in_database`",
         "faults: 4\n",
     ];
@@ -246,7 +246,7 @@ async fn views_in_other_sinks_are_compared_with_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_that_an_earlier_shape_has_made_is_no_fault() {
+async fn a_row_from_an_earlier_schema_version_is_not_a_fault() {
     let place = Place::sqlite().unwrap();
     let (folder, setup) = project(&place, &["database"]);
     let server = setup.start();
@@ -256,8 +256,12 @@ async fn a_row_that_an_earlier_shape_has_made_is_no_fault() {
     let reshape = "export const reshape = [(state) => { state.team = 'renamed'; }];";
     std::fs::write(folder.path().join("entities/user.js"), format!("{USER}{reshape}")).unwrap();
     let _server = setup.start();
-    until("ann is reshaped", async || rows(&place, "user").await == 2).await;
-    says(caught_up(&setup).await, true, &["an earlier shape", "in progress: 1", "no faults"]);
+    until("ann is migrated", async || rows(&place, "user").await == 2).await;
+    says(
+        caught_up(&setup).await,
+        true,
+        &["an earlier schema version", "in progress: 1", "no faults"],
+    );
 }
 
 async fn concurrent_writes(place: Place) {

@@ -1,4 +1,4 @@
-//! What balancers, systemd and Prometheus see of a server.
+//! What load balancers, systemd and Prometheus see of a server.
 
 use super::{deposit, read};
 use crate::store::until;
@@ -15,7 +15,7 @@ async fn a_node_that_drains_is_not_ready_and_still_serves() {
     let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
     let path = folder.path().join("notify");
     let systemd = UnixDatagram::bind(&path).unwrap();
-    let hears = async |state: &str| {
+    let wait_for_state = async |state: &str| {
         let mut said = [0; 100];
         while !said.starts_with(state.as_bytes()) {
             tokio::time::timeout(Duration::from_secs(60), systemd.recv(&mut said))
@@ -29,9 +29,9 @@ async fn a_node_that_drains_is_not_ready_and_still_serves() {
         .set("shutdown.delay", "10m")
         .env("NOTIFY_SOCKET", path.to_str().unwrap())
         .start();
-    hears("READY=1").await;
+    wait_for_state("READY=1").await;
     server.signal(Signal::TERM);
-    hears("STOPPING=1").await;
+    wait_for_state("STOPPING=1").await;
     server.has_logged("draining").await;
     let ready = read(&server, "/health/ready").await;
     assert_eq!((ready.status, ready.header("connection")), (503, Some("close")));
@@ -40,7 +40,7 @@ async fn a_node_that_drains_is_not_ready_and_still_serves() {
 }
 
 #[tokio::test]
-async fn bodies_from_notepad_are_taken() {
+async fn bodies_with_a_byte_order_mark_and_crlf_are_accepted() {
     let place = Place::sqlite().unwrap();
     let server = place.setup().start();
     let command =
@@ -58,7 +58,7 @@ async fn bodies_from_notepad_are_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_that_is_away_shows_in_figures_that_stood_at_zero() {
+async fn metrics_start_at_zero_and_show_a_database_outage() {
     let Some(database) = Engine::MariaDb.database().await else { return };
     let wire = Wire::to(database.server().port()).await;
     let server = Setup::on(&database.url_through(wire.port()))

@@ -6,7 +6,7 @@ use quokka::tls::issue::{self, Holder, Issued};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// An authority with what it has signed, gone when the test ends.
+/// A temporary certificate authority, with the certificates that it has signed.
 pub struct Authority(tempfile::TempDir);
 
 impl Authority {
@@ -16,12 +16,12 @@ impl Authority {
         Authority(folder)
     }
 
-    /// Its own certificate.
+    /// The path of the CA certificate.
     pub fn ca(&self) -> PathBuf {
         self.0.path().join("ca.pem")
     }
 
-    /// The certificate of a server on this machine.
+    /// Issues a node certificate for the loopback address.
     pub fn node(&self, name: &str) -> Pair {
         self.sign(name, &Holder::Node(vec!["127.0.0.1".into(), "localhost".into()]))
     }
@@ -36,7 +36,7 @@ impl Authority {
         Pair { certificate, key }
     }
 
-    /// One that is for servers alone, as many authorities sign them.
+    /// Issues a certificate that is valid only for server authentication, as many CAs do.
     pub fn server_alone(&self, name: &str) -> Pair {
         let read = |file: &str| std::fs::read_to_string(self.0.path().join(file)).unwrap();
         let key = rcgen::KeyPair::from_pem(&read("ca-key.pem")).unwrap();
@@ -56,7 +56,7 @@ impl Authority {
         }
     }
 
-    /// A client that trusts nobody else.
+    /// A client that trusts only this CA.
     pub fn trusting(&self) -> reqwest::ClientBuilder {
         let ca = std::fs::read(self.ca()).unwrap();
         reqwest::Client::builder()
@@ -66,13 +66,13 @@ impl Authority {
     }
 }
 
-/// What a client shows of itself.
+/// Loads a client certificate and its key.
 pub fn identity(pair: &Pair) -> reqwest::Identity {
     let files = [&pair.certificate, &pair.key].map(|file| std::fs::read(file).unwrap());
     reqwest::Identity::from_pem(&files.concat()).unwrap()
 }
 
-/// Has a server speak TLS.
+/// Enables TLS on a server.
 pub fn with_tls(setup: Setup, pair: &Pair) -> Setup {
     setup
         .set("tls.certificate", &pair.certificate.display().to_string())

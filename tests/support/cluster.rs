@@ -1,5 +1,4 @@
-//! Several quokka processes on one database, each on a port of its own that it keeps when it is
-//! started again.
+//! Several quokka processes on one database. Each keeps its port across restarts.
 
 use super::place::Place;
 use super::port;
@@ -10,47 +9,46 @@ use quokka::core::{EntityId, ShardCount};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Cluster tests are heavy: one at a time, beside whatever else runs.
+/// Cluster tests are expensive, so only one runs at a time. Other tests run concurrently.
 static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// How often nodes say that they are there, in tests.
+/// The heartbeat interval in tests.
 pub const HEARTBEAT: Duration = Duration::from_millis(200);
-/// After this a silent node counts as gone.
+/// A node that sends no heartbeat for this long counts as down.
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// Nodes of one cluster, called `n0`, `n1` …
+/// The nodes of one cluster, named `n0`, `n1` …
 pub struct Nodes {
     pub nodes: Vec<Node>,
     client: reqwest::Client,
     _turn: tokio::sync::MutexGuard<'static, ()>,
 }
 
-/// One of them.
+/// One node of a cluster.
 pub struct Node {
     pub setup: Setup,
-    /// None while it is down.
+    /// `None` while the node is down.
     pub server: Option<Server>,
-    /// What leads from the other nodes to it.
+    /// The proxy through which other nodes reach this one.
     pub wire: Wire,
-    /// `http://127.0.0.1:PORT` or `https://…`, past the wire: for clients.
+    /// The URL for clients, which bypasses the proxy: `http://127.0.0.1:PORT` or `https://…`.
     pub base: String,
 }
 
 impl Nodes {
-    /// Starts nodes that elect a leader by the database.
+    /// Starts nodes that elect a leader through the database.
     pub async fn elected(place: &Place, count: usize) -> Nodes {
         Nodes::start((0..count).map(|_| place.setup().set("cluster.topology", "elected")).collect())
             .await
     }
 
-    /// Starts a node of each setup; of its cluster settings, the names, addresses and times are set
-    /// here.
+    /// Starts one node per setup, and sets its cluster name, addresses and timings.
     pub async fn start(setups: Vec<Setup>) -> Nodes {
         Nodes::start_knowing(setups, |_, setup, _| setup).await
     }
 
-    /// As [`Nodes::start`], where the nodes' settings depend on the URLs of all: by number, setup
-    /// and URLs.
+    /// Like [`Nodes::start`], for settings that depend on the URLs of all nodes. `complete` gets
+    /// the node's index, its setup and those URLs.
     pub async fn start_knowing(
         setups: Vec<Setup>,
         complete: impl Fn(usize, Setup, &[String]) -> Setup,
@@ -79,7 +77,7 @@ impl Nodes {
         Nodes { nodes, client: super::quokka::client(), _turn: turn }
     }
 
-    /// Where clients send to.
+    /// The URLs for clients.
     pub fn bases(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.base.clone()).collect()
     }
@@ -92,12 +90,12 @@ impl Nodes {
         self.server(number).signal(signal);
     }
 
-    /// SIGKILL.
+    /// Sends SIGKILL.
     pub fn kill(&mut self, number: usize) {
         self.nodes[number].server.take().unwrap().kill();
     }
 
-    /// SIGTERM; how it ended, and how long that took.
+    /// Sends SIGTERM. Returns the exit status and the duration of the shutdown.
     pub async fn stop(&mut self, number: usize) -> (std::process::ExitStatus, Duration) {
         let server = self.nodes[number].server.take().unwrap();
         let since = Instant::now();
@@ -105,7 +103,7 @@ impl Nodes {
         (status, since.elapsed())
     }
 
-    /// Starts it again, on its port.
+    /// Restarts a node on its port.
     pub async fn restart(&mut self, number: usize) {
         let setup = self.nodes[number].setup.clone();
         let server = tokio::task::spawn_blocking(move || setup.start()).await.unwrap();
@@ -113,7 +111,7 @@ impl Nodes {
         (node.base, node.server) = (server.base.clone(), Some(server));
     }
 
-    /// What a node says of the cluster; none where it does not answer.
+    /// The cluster status as a node sees it, or `None` if the node does not respond.
     pub async fn status(&self, number: usize) -> Option<Status> {
         let asked = tokio::time::timeout(
             Duration::from_secs(2),
@@ -123,8 +121,8 @@ impl Nodes {
         serde_json::from_str(&asked.ok()?.ok()?.body).ok()
     }
 
-    /// Waits until these nodes agree on a map in which exactly they own shards, and on a leader;
-    /// how long that took.
+    /// Waits until these nodes have a leader among them, and agree on a shard map in which exactly
+    /// they own shards. Returns how long that took.
     pub async fn agree(&self, numbers: &[usize]) -> Duration {
         let since = Instant::now();
         let mut names: Vec<String> = numbers.iter().map(|number| format!("n{number}")).collect();
@@ -169,17 +167,17 @@ impl Nodes {
         }
     }
 
-    /// All of them.
+    /// The indexes of all nodes.
     pub fn all(&self) -> Vec<usize> {
         (0..self.nodes.len()).collect()
     }
 
-    /// All but one.
+    /// The indexes of all nodes except one.
     pub fn others(&self, number: usize) -> Vec<usize> {
         self.all().into_iter().filter(|other| *other != number).collect()
     }
 
-    /// The node that owns an entity, as one of them sees it.
+    /// The owner of an entity, according to node `seen_by`.
     pub async fn owner(&self, entity: &str, seen_by: usize) -> usize {
         let shard = ShardCount::new(64).unwrap().shard_of(&EntityId::new(entity, 64).unwrap());
         self.named(seen_by, |status| {
@@ -188,13 +186,13 @@ impl Nodes {
         .await
     }
 
-    /// The leader, as one of them sees it.
+    /// The leader, according to node `seen_by`.
     pub async fn leader(&self, seen_by: usize) -> usize {
         self.named(seen_by, |status| status.leader.as_ref().map(ToString::to_string)).await
     }
 
-    /// The node that one of them names. On a slow machine its answer may be late, and an election
-    /// under way.
+    /// Polls the status of `seen_by` until `name` finds a node in it. On a slow machine, the
+    /// response may be late or an election may be in progress.
     async fn named(&self, seen_by: usize, name: impl Fn(&Status) -> Option<String>) -> usize {
         let since = Instant::now();
         loop {
@@ -203,7 +201,7 @@ impl Nodes {
             }
             assert!(
                 since.elapsed() < Duration::from_secs(60),
-                "n{seen_by} names nobody\n{}",
+                "the status of n{seen_by} names no such node\n{}",
                 self.logs()
             );
             tokio::time::sleep(Duration::from_millis(20)).await;

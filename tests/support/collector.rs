@@ -1,4 +1,4 @@
-//! A collector of OpenTelemetry that keeps what it is sent.
+//! An OpenTelemetry collector that stores the spans it receives.
 
 use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-/// One span, with the attributes of its resource among its own.
+/// One span. Its attributes include those of its resource.
 #[derive(Debug, Clone)]
 pub struct Span {
     pub name: String,
@@ -28,7 +28,7 @@ pub struct Span {
 }
 
 impl Span {
-    /// An attribute as text; empty where there is none.
+    /// An attribute as a string, or an empty string if it is missing.
     pub fn get(&self, key: &str) -> &str {
         self.attributes.get(key).map_or("", String::as_str)
     }
@@ -63,17 +63,17 @@ impl Collector {
         Collector { url, requests, answer, _task: AbortOnDropHandle::new(serving) }
     }
 
-    /// Answers so from now on; with none, it keeps all who ask waiting.
+    /// Sets the status of all further responses. With `None`, requests hang.
     pub fn answer(&self, status: Option<StatusCode>) {
         self.answer.send_replace(status);
     }
 
-    /// The requests that it took.
+    /// The accepted requests.
     pub fn requests(&self) -> Vec<(HeaderMap, Bytes)> {
         self.requests.lock().clone()
     }
 
-    /// All spans, in the order in which they began.
+    /// All spans, ordered by start time.
     pub fn spans(&self) -> Vec<Span> {
         let mut found = Vec::new();
         let decode = |(_, body): (_, Bytes)| ExportTraceServiceRequest::decode(body).unwrap();
@@ -104,6 +104,6 @@ fn text(value: &AnyValue) -> String {
         Value::StringValue(text) => text.clone(),
         Value::IntValue(number) => number.to_string(),
         Value::ArrayValue(list) => list.values.iter().map(text).collect::<Vec<_>>().join(" "),
-        other => panic!("no span has such a value: {other:?}"),
+        other => panic!("unexpected attribute value: {other:?}"),
     }
 }

@@ -1,5 +1,5 @@
-//! A real etcd, on free ports and data of its own. It never outlives the test: a shell that waits
-//! on a pipe from the test process kills it.
+//! A real etcd, on free ports and with its own data directory. It never outlives the test: a shell
+//! kills it when a pipe from the test process closes.
 
 use super::port;
 use etcd_client::{Client, ConnectOptions};
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 const SUPERVISE: &str = r#"dir=$1; shift; "$@" </dev/null >>"$dir/log" 2>&1 & pid=$!; echo $pid >"$dir/pid.new"; mv "$dir/pid.new" "$dir/pid"; read how; kill -CONT $pid; kill -KILL $pid; wait $pid"#;
 
-/// A running etcd, or one that was killed and can be started again.
+/// An etcd that is running, or was killed and can be restarted.
 pub struct Etcd {
     dir: tempfile::TempDir,
     port: u16,
@@ -20,7 +20,7 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Starts one; none where etcd is not installed.
+    /// Starts etcd. Returns `None` if it is not installed.
     pub async fn start() -> Option<Etcd> {
         let has_etcd = Command::new("etcd")
             .arg("--version")
@@ -51,7 +51,7 @@ impl Etcd {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    /// Starts it again, on its data and ports.
+    /// Restarts etcd with the same data and ports.
     pub async fn restart(&mut self) {
         let (client, peer) = (self.url(), format!("http://127.0.0.1:{}", self.peer_port));
         let dir = self.dir.path();
@@ -85,7 +85,7 @@ impl Etcd {
         );
         let deadline = Instant::now() + Duration::from_secs(60);
         loop {
-            // Whether it asks for a password or not, one that answers is there.
+            // The health check works with or without authentication.
             let asked = tokio::time::timeout(
                 Duration::from_secs(1),
                 reqwest::get(format!("{client}/health")),
@@ -96,21 +96,21 @@ impl Etcd {
             }
             assert!(
                 Instant::now() < deadline,
-                "etcd does not start:\n{}",
+                "etcd did not start:\n{}",
                 std::fs::read_to_string(dir.join("log")).unwrap_or_default()
             );
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// SIGKILL.
+    /// Sends SIGKILL.
     pub fn kill(&mut self) {
         let Some(mut supervisor) = self.supervisor.take() else { return };
         drop(supervisor.stdin.take());
         supervisor.wait().unwrap();
     }
 
-    /// Throws its data away; it must be down.
+    /// Deletes its data. It must not be running.
     pub fn wipe(&self) {
         assert!(self.supervisor.is_none());
         std::fs::remove_dir_all(self.dir.path().join("data")).unwrap();
@@ -125,7 +125,7 @@ impl Etcd {
         Client::connect([self.url()], None).await.unwrap()
     }
 
-    /// Makes it ask for the password of `root`.
+    /// Enables authentication, with this password for `root`.
     pub async fn require_password(&self, password: &str) {
         let mut client = self.client().await;
         client.user_add("root", password, None).await.unwrap();

@@ -1,5 +1,5 @@
-//! Stands before an HTTP server and answers some requests itself, as other servers of its kind are
-//! documented to.
+//! An HTTP proxy that responds to some requests itself, to imitate the documented behaviour of
+//! other servers.
 
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
@@ -13,7 +13,7 @@ pub struct Front {
 }
 
 impl Front {
-    /// `answer` gives status and body, or none for what is passed on to `behind`.
+    /// `answer` returns a status and a body, or `None` to forward the request to `behind`.
     pub async fn before(
         behind: String,
         answer: impl Fn(&Parts, &[u8]) -> Option<(u16, String)> + Clone + Send + Sync + 'static,

@@ -1,5 +1,5 @@
-//! What tests stand on: real database servers, a proxy that breaks connections to them, and quokka
-//! itself as a process.
+//! Test infrastructure: real database servers, proxies that inject faults, and quokka as a child
+//! process.
 
 pub mod certificates;
 pub mod cluster;

@@ -1,11 +1,10 @@
-//! Where a test's events are kept: a database of its own on one engine. And a macro that makes one
-//! test an engine.
+//! A separate database for each test, and macros that generate one test per engine.
 
 use super::quokka::Setup;
 use super::server::{Database, Engine, Settings};
 use super::vitess::Keyspace;
 
-/// A fresh database, gone when the test ends.
+/// A fresh database for one test.
 pub enum Place {
     Sqlite(tempfile::TempDir),
     Server(Database),
@@ -17,17 +16,17 @@ impl Place {
         Some(Place::Sqlite(tempfile::tempdir().unwrap()))
     }
 
-    /// None where there is no such server.
+    /// Returns `None` if the engine is not available.
     pub async fn on(engine: Engine) -> Option<Place> {
         engine.database().await.map(Place::Server)
     }
 
-    /// The same on a server with these settings.
+    /// Like [`Place::on`], on a server with these settings.
     pub async fn on_server_with(engine: Engine, settings: Settings) -> Option<Place> {
         engine.database_with(settings).await.map(Place::Server)
     }
 
-    /// Where it is, as quokka takes it.
+    /// The value for `storage.url`.
     pub fn url(&self) -> String {
         match self {
             Place::Sqlite(folder) => {
@@ -38,7 +37,7 @@ impl Place {
         }
     }
 
-    /// A connection of the administrator to each of its servers.
+    /// An admin connection to each of its database servers.
     pub async fn servers(&self) -> Vec<mysql_async::Conn> {
         match self {
             Place::Sqlite(_) => Vec::new(),
@@ -47,14 +46,14 @@ impl Place {
         }
     }
 
-    /// How to start quokka on it.
+    /// A setup that starts quokka on this database.
     pub fn setup(&self) -> Setup {
         Setup::on(&self.url())
     }
 }
 
-/// Makes one test an engine of an `async fn(Place)`; with `on_vitess` behind it, one more on two
-/// shards of Vitess.
+/// Generates one test per engine from an `async fn(Place)`. A trailing `on_vitess` adds a test on
+/// Vitess with two shards.
 macro_rules! on_each_engine {
     ($name:ident, $test:path $(, $on_vitess:ident)?) => {
         mod $name {
@@ -96,7 +95,7 @@ macro_rules! on_each_engine {
 }
 pub(crate) use on_each_engine;
 
-/// Makes a test for each server of a function that takes a database of a server that it has alone.
+/// Generates a MariaDB and a MySQL test from a function that needs exclusive use of the server.
 macro_rules! alone_on_both {
     ($($name:ident: $test:path;)*) => {
         $(

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::process::Command;
 
-/// A port that nobody listens on, and that no other test or tool gets for a long time.
+/// Returns an unused port, which no other test or tool will get for a long time.
 pub fn free() -> u16 {
     let tool = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tools/free-port");
     let output = Command::new(tool).output().unwrap();

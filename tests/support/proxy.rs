@@ -1,6 +1,5 @@
-//! A TCP proxy in front of a MySQL or MariaDB server that knows the packets of their protocol, and
-//! so can break a connection at a chosen point of a chosen statement. It runs in the runtime of the
-//! test that starts it, and ends with it.
+//! A TCP proxy for MySQL and MariaDB. It parses their packets, so it can break a connection at a
+//! chosen point of a chosen statement. It runs in the test's runtime, and ends with it.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -11,27 +10,26 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-/// What goes wrong. A statement is chosen by a part of its text.
+/// A fault to inject. A statement is selected by a substring of its text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// Nothing.
+    /// No fault.
     PassThrough,
-    /// New connections are closed at once, those that exist as soon as they send something.
+    /// New connections are closed immediately, and existing ones when they next send data.
     RefuseConnections,
-    /// Connections stay open, but nothing arrives any more in either direction.
+    /// Connections stay open, but all data is dropped in both directions.
     BlackHole,
     /// The connection is closed before the statement reaches the server.
     CutBeforeRequest(&'static str),
     /// The connection is closed when half of the statement has reached the server.
     CutInsideRequest(&'static str),
-    /// The server gets the statement and answers, and the connection is closed before the answer
-    /// arrives.
+    /// The server runs the statement, and the connection is closed before the response arrives.
     CutReply(&'static str),
-    /// The statement reaches the server after [`DELAY`], as if its commit took so long.
+    /// The statement reaches the server after [`DELAY`], which simulates a slow commit.
     Delay(&'static str),
 }
 
-/// How long a delayed statement takes at least.
+/// The minimum duration of a delayed statement.
 pub const DELAY: Duration = Duration::from_millis(150);
 
 /// Listens on a port of 127.0.0.1.
@@ -50,7 +48,7 @@ struct Shared {
 }
 
 impl Proxy {
-    /// Starts in front of a port of 127.0.0.1.
+    /// Starts a proxy for the port `target` on 127.0.0.1.
     pub async fn start(target: u16) -> Proxy {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -70,27 +68,27 @@ impl Proxy {
         Proxy { port, shared, stop }
     }
 
-    /// Where it listens.
+    /// The port that the proxy listens on.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// What goes wrong from now on, also on connections that exist.
+    /// Sets the fault for both new and existing connections.
     pub fn set(&self, fault: Fault) {
         *self.shared.fault.lock().unwrap_or_else(PoisonError::into_inner) = fault;
     }
 
-    /// How many connections were asked for so far.
+    /// The number of connection attempts so far.
     pub fn connections(&self) -> usize {
         self.shared.connections.load(Ordering::SeqCst)
     }
 
-    /// How many statements were delayed so far.
+    /// The number of statements delayed so far.
     pub fn delays(&self) -> usize {
         self.shared.delays.load(Ordering::SeqCst)
     }
 
-    /// How many connections a fault has closed, or refused, so far.
+    /// The number of connections that a fault has closed or refused so far.
     pub fn cuts(&self) -> usize {
         self.shared.cuts.load(Ordering::SeqCst)
     }
@@ -127,7 +125,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, stop: CancellationTo
             let (from_client, to_client) = client.into_split();
             let (from_server, to_server) = server.into_split();
             let cut_reply = AtomicBool::new(false);
-            // Whichever direction ends first takes the other one along: both sockets close.
+            // When either direction ends, both sockets close.
             tokio::select! {
                 () = requests(from_client, to_server, &shared, &cut_reply) => {}
                 () = replies(from_server, to_client, &shared, &cut_reply) => {}
@@ -137,7 +135,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, stop: CancellationTo
     }
 }
 
-/// Passes on one packet after another: three bytes of length, one of sequence, the content.
+/// Forwards packets one by one. Each has a three-byte length, a sequence byte and a payload.
 async fn requests(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,

@@ -1,5 +1,4 @@
-//! A quokka server as a process of its own, started from the binary under test on a port that is
-//! free.
+//! Runs the binary under test as a server process on a free port.
 
 use super::port;
 use std::io::{BufRead, BufReader};
@@ -13,15 +12,15 @@ use std::time::Duration;
 pub struct Setup {
     /// `storage.url`
     pub storage: String,
-    /// The configuration file; none for none.
+    /// The configuration file, if any.
     pub config: Option<PathBuf>,
-    /// The folder of entity modules; none for the built-in examples.
+    /// The directory of entity modules, or `None` for the built-in examples.
     pub entities: Option<PathBuf>,
-    /// Where to listen; port 0 for a free one.
+    /// The listen address. Port 0 selects a free port.
     pub listen: String,
-    /// Further settings as `QUOKKA_SECTION__KEY`.
+    /// Additional environment variables, such as `QUOKKA_SECTION__KEY`.
     pub settings: Vec<(String, String)>,
-    /// How many files the server may open; none for the limit of this process.
+    /// The server's limit on open files, or `None` to inherit that of this process.
     pub open_files: Option<u32>,
 }
 
@@ -35,8 +34,8 @@ impl Setup {
             settings: Vec::new(),
             open_files: None,
         };
-        // The program under test is not optimised, and may share its processor with many others: a
-        // command on a large document takes it longer than users wait.
+        // The binary under test is unoptimised and may share its CPU with many others, so a command
+        // on a large document needs more than the default limit.
         setup.set("handlers.time_limit", "2s")
     }
 
@@ -52,8 +51,8 @@ impl Setup {
         self
     }
 
-    /// Runs another command than `serve` with these settings: whether it succeeded, and all that it
-    /// printed.
+    /// Runs a subcommand other than `serve` with these settings. Returns whether it succeeded, and
+    /// its output.
     pub fn run(&self, arguments: &[&str]) -> (bool, String) {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
         command.args(arguments).env("QUOKKA_STORAGE__URL", &self.storage);
@@ -65,13 +64,13 @@ impl Setup {
         )
     }
 
-    /// Adds a variable that is no setting.
+    /// Adds an environment variable that is not a setting.
     pub fn env(mut self, name: &str, value: &str) -> Setup {
         self.settings.push((name.into(), value.into()));
         self
     }
 
-    /// Starts the server and waits until it says where it listens.
+    /// Starts the server and waits until it prints its address.
     pub fn start(&self) -> Server {
         match self.try_start() {
             Ok(server) => server,
@@ -79,7 +78,7 @@ impl Setup {
         }
     }
 
-    /// Starts the server; what it logged where it does not come up.
+    /// Starts the server. If it fails to start, returns its log.
     pub fn try_start(&self) -> Result<Server, String> {
         let program = env!("CARGO_BIN_EXE_quokka");
         let mut command = match self.open_files {
@@ -93,8 +92,8 @@ impl Setup {
                 shell
             }
         };
-        // One that the system chose could be somebody else's when the server is killed and started
-        // again on it.
+        // If the OS chose the port, another process could take it while the server is being
+        // restarted.
         let listen = self
             .listen
             .strip_suffix(":0")
@@ -111,7 +110,7 @@ impl Setup {
     }
 }
 
-/// A running server; killed when dropped.
+/// A running server. It is killed when dropped.
 pub struct Server {
     child: Child,
     /// `http://127.0.0.1:PORT`, or `https://…`
@@ -120,8 +119,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Runs a program that becomes a server, and waits until it says where it listens; what it
-    /// logged where it does not.
+    /// Runs a command that starts a server, and waits until it prints its address. If it fails to
+    /// start, returns its log.
     pub fn run(mut command: Command) -> Result<Server, String> {
         let mut child = command
             .stdin(Stdio::null())
@@ -162,12 +161,12 @@ impl Server {
         self.base.rsplit_once(':').unwrap().1.parse().unwrap()
     }
 
-    /// What it has written to its log so far.
+    /// The server's log so far.
     pub fn log(&self) -> String {
         self.log.lock().unwrap().clone()
     }
 
-    /// Waits for a text in its log, which comes by another way than its answers, and may be late.
+    /// Waits until the log contains `text`. The log can lag behind the responses.
     pub async fn has_logged(&self, text: &str) {
         let give_up = std::time::Instant::now() + Duration::from_secs(60);
         while !self.log().contains(text) {
@@ -185,20 +184,19 @@ impl Server {
         rustix::process::kill_process(pid, signal).unwrap();
     }
 
-    /// SIGKILL, as `kill -9` does.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// SIGTERM, and how it ended.
+    /// Sends SIGTERM and returns the exit status.
     pub fn stop(mut self) -> ExitStatus {
         self.signal(rustix::process::Signal::TERM);
         self.child.wait().unwrap()
     }
 
-    /// How it ends by itself, which it must within a minute, and what it has written to its log by
-    /// then.
+    /// Waits up to a minute for the server to exit on its own. Returns its exit status and log.
     pub async fn ended(mut self) -> (ExitStatus, String) {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
         loop {
@@ -207,18 +205,22 @@ impl Server {
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 return (status, self.log());
             }
-            assert!(tokio::time::Instant::now() < deadline, "it does not end:\n{}", self.log());
+            assert!(
+                tokio::time::Instant::now() < deadline,
+                "the server did not exit:\n{}",
+                self.log()
+            );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// How many bytes of memory the server itself holds; [`Server::peak`] counts from here on.
+    /// Resets [`Server::peak`], and returns the resident bytes of the server process alone.
     pub fn reset_peak(&self) -> u64 {
         std::fs::write(format!("/proc/{}/clear_refs", self.pid()), "5").unwrap();
         self.status_of_memory("VmRSS:")
     }
 
-    /// The most bytes of memory that the server itself has held since.
+    /// The peak resident bytes of the server process since [`Server::reset_peak`].
     pub fn peak(&self) -> u64 {
         self.status_of_memory("VmHWM:")
     }
@@ -234,14 +236,13 @@ impl Server {
             * 1024
     }
 
-    /// Bytes of memory that the server and its handler processes hold (the sum of their resident
-    /// sets).
+    /// The total resident bytes of the server and its handler processes.
     pub fn memory(&self) -> u64 {
         self.processes().iter().map(|(_, status)| field(status, "VmRSS:") * 1024).sum()
     }
 
-    /// The bytes that they have allocated. The mappings of files are left out, including their
-    /// relocated pages, whose size depends on how the binary was built.
+    /// The bytes that the server and its handler processes have allocated. File mappings are
+    /// excluded, including their relocated pages, whose size depends on how the binary was built.
     pub fn anonymous_memory(&self) -> u64 {
         let (mut kib, mut is_file) = (0, false);
         for (pid, _) in self.processes() {
@@ -277,7 +278,7 @@ impl Server {
     }
 }
 
-/// A number in what the system says of a process; 0 where it has none.
+/// Parses a numeric field of a `/proc` file. Returns 0 if the field is missing.
 fn field(status: &str, name: &str) -> u64 {
     status
         .lines()
@@ -292,7 +293,7 @@ impl Drop for Server {
     }
 }
 
-/// Limits the size of the files that a process writes; none for no limit.
+/// Limits the size of the files that a process writes. `None` removes the limit.
 pub fn limit_files(pid: u32, bytes: Option<u64>) {
     use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
     let pid = Pid::from_raw(pid.try_into().unwrap());
@@ -300,13 +301,13 @@ pub fn limit_files(pid: u32, bytes: Option<u64>) {
     prlimit(pid, Resource::Fsize, Rlimit { current: bytes.or(maximum), maximum }).unwrap();
 }
 
-/// A client that waits no longer than anything should take, and trusts every server.
+/// A client with a 30-second timeout that accepts any certificate.
 pub fn client() -> reqwest::Client {
     let builder = reqwest::Client::builder().timeout(Duration::from_secs(30));
     builder.danger_accept_invalid_certs(true).build().unwrap()
 }
 
-/// What a request was answered.
+/// An HTTP response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Reply {
     pub status: u16,
@@ -323,7 +324,7 @@ impl Reply {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
 
-    /// Status and problem code, for tables.
+    /// The status and problem code, such as `404 not-found`, for table-driven tests.
     pub fn told(&self) -> String {
         let code = serde_json::from_str::<serde_json::Value>(&self.body)
             .ok()
@@ -332,7 +333,7 @@ impl Reply {
     }
 }
 
-/// Sends a request and reads the whole answer.
+/// Sends a request and reads the whole response.
 pub async fn send(request: reqwest::RequestBuilder) -> Result<Reply, reqwest::Error> {
     let response = request.send().await?;
     let (status, headers) = (response.status().as_u16(), response.headers().clone());

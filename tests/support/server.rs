@@ -1,19 +1,19 @@
-//! Real database servers: one of each kind for all tests of the run, started when first needed, on
-//! data of its own.
+//! Real database servers. All tests of a run share one server of each kind, which is started on
+//! first use with its own data directory.
 //!
-//! A server that meets a limit for the size of its files is told so instead of being ended by a
-//! signal, so that tests can make its disk look full.
+//! A server ignores SIGXFSZ, so a file size limit causes write errors instead of killing it. Tests
+//! use this to simulate a full disk.
 //!
-//! A server never outlives the tests: a shell that waits on a pipe from the test process kills it
-//! when the pipe closes, however the process ends. Most tests use servers whose global settings are
-//! as unhelpful as an operator could make them (no strict mode, a zone other than UTC, latin1,
-//! German messages, packets of 4 MiB), which shows that quokka depends on none of them. The tests
-//! of storage, and those of whatever depends on the size of packets, run a second time on servers
-//! with the engines' own defaults.
+//! A server never outlives the tests: a shell kills it when a pipe from the test process closes,
+//! however that process ends. Most tests use servers with deliberately unhelpful global settings
+//! (no strict mode, a time zone other than UTC, latin1, German messages, 4 MiB packets), to show
+//! that quokka depends on none of them. Storage tests, and tests that depend on the packet size,
+//! run a second time on servers with the engines' defaults.
 //!
-//! `TEST_MARIADB_URL` and `TEST_MYSQL_URL` (a user who may make databases and users; no database)
-//! name servers to use instead; they are used as they are, once. Where there is no server, tests
-//! that need one end at once, with a word on stderr; with `TEST_REQUIRE_SERVERS=1` they fail.
+//! `TEST_MARIADB_URL` and `TEST_MYSQL_URL` select existing servers instead. Each URL needs a user
+//! who can create databases and users, and no database name. These servers keep their settings, so
+//! tests run on them only once. If a server is not available, tests that need it are skipped with a
+//! message on stderr. With `TEST_REQUIRE_SERVERS=1`, they fail.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder};
@@ -26,8 +26,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{OnceCell, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// The password of the users that tests make: every character that a URL or a literal could trip
-/// over.
+/// The password of test users. It contains every character that needs escaping in a URL or an SQL
+/// literal.
 pub const PASSWORD: &str = "S3cret'\"\\@:/?#%&+ é";
 const PASSWORD_IN_URL: &str = "S3cret%27%22%5C%40%3A%2F%3F%23%25%26%2B%20%C3%A9";
 
@@ -55,22 +55,22 @@ const LESS_CPU: [&str; 4] = [
     "--innodb-doublewrite=OFF",
 ];
 
-/// The kinds of server.
+/// A database engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Engine {
     MariaDb,
     MySql,
 }
 
-/// A server that runs.
+/// A running database server.
 pub struct Server {
     engine: Engine,
     port: u16,
     admin: Opts,
-    /// None where the server was there before the tests.
+    /// `None` if the tests did not start the server.
     own: Option<Own>,
-    /// Held for reading by tests that live with others, for writing by those that change the whole
-    /// server.
+    /// Tests that share the server hold this for reading. Tests that affect the whole server hold
+    /// it for writing.
     lock: RwLock<()>,
 }
 
@@ -80,7 +80,7 @@ struct Own {
     supervisor: Mutex<Option<Child>>,
 }
 
-/// A fresh, empty database, and a user who may do everything in it and nothing else.
+/// A fresh, empty database, and a user with all privileges on it and on nothing else.
 pub struct Database {
     url: String,
     name: String,
@@ -104,7 +104,7 @@ static MARIADB_WITH_DEFAULTS: OnceCell<Option<Server>> = OnceCell::const_new();
 static MYSQL_WITH_DEFAULTS: OnceCell<Option<Server>> = OnceCell::const_new();
 
 impl Engine {
-    /// The server of this kind; none where it is not installed.
+    /// The shared server of this engine, or `None` if it is not installed.
     pub async fn server(self) -> Option<&'static Server> {
         self.server_with(Settings::Hostile).await
     }
@@ -119,12 +119,12 @@ impl Engine {
         cell.get_or_init(|| Server::find(self, settings)).await.as_ref()
     }
 
-    /// A fresh database on that server, beside other tests.
+    /// A fresh database on the shared server.
     pub async fn database(self) -> Option<Database> {
         self.database_with(Settings::Hostile).await
     }
 
-    /// A fresh database on the server with these settings, beside other tests.
+    /// A fresh database on the shared server with these settings.
     pub async fn database_with(self, settings: Settings) -> Option<Database> {
         let server = self.server_with(settings).await?;
         server.revive().await;
@@ -132,20 +132,20 @@ impl Engine {
         Some(Database { _shared: Some(shared), ..Database::make(server).await })
     }
 
-    /// A fresh database on a server that no other test has used, or will.
+    /// A fresh database on a new server that no other test uses.
     pub async fn database_on_new_server(self) -> Option<Database> {
         let server = Server::find(self, Settings::Hostile).await?;
         if server.own.is_none() {
-            return missing(self, "must be the tests' own to be new");
+            return missing(self, "is external, but the test needs a new server");
         }
         Some(Database::make(Box::leak(Box::new(server))).await)
     }
 
-    /// A server of the caller's own with further options, which ends when it is dropped.
+    /// Starts a private server with additional options. It stops when it is dropped.
     pub async fn new_server_with(self, options: &[&str]) -> Option<Server> {
         let mut server = Server::find(self, Settings::Hostile).await?;
         let Some(own) = &mut server.own else {
-            return missing(self, "must be the tests' own to be new");
+            return missing(self, "is external, but the test needs a new server");
         };
         if !options.is_empty() {
             own.command.extend(options.iter().map(|option| (*option).to_owned()));
@@ -155,12 +155,12 @@ impl Engine {
         Some(server)
     }
 
-    /// A fresh database, with no other test on the server; none also where the server is not the
-    /// tests' own.
+    /// A fresh database with exclusive use of the server. Returns `None` if the server is missing
+    /// or external.
     pub async fn database_alone(self) -> Option<Database> {
         let server = self.server().await?;
         if server.own.is_none() {
-            return missing(self, "must be the tests' own to be stopped and changed");
+            return missing(self, "is external, so the test cannot stop or reconfigure it");
         }
         server.revive().await;
         let alone = server.lock.write().await;
@@ -194,43 +194,43 @@ impl Database {
         Database { url: server.url(&name, &name), name, server, _shared: None, _alone: None }
     }
 
-    /// The URL, as quokka takes it.
+    /// The value for `storage.url`.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// The same through another port, as of a proxy.
+    /// The same URL with another port, such as that of a proxy.
     pub fn url_through(&self, port: u16) -> String {
         let own = format!(":{}/", self.server.port);
         assert!(self.url.contains(&own));
         self.url.replace(&own, &format!(":{port}/"))
     }
 
-    /// A connection of the administrator, in this database.
+    /// An admin connection to this database.
     pub async fn admin(&self) -> Conn {
         let mut admin = self.server.admin().await;
         admin.query_drop(format!("USE {}", self.name)).await.unwrap();
         admin
     }
 
-    /// Its name, which is also its user's.
+    /// The name of the database and of its user.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The server it is on.
+    /// The server that hosts this database.
     pub fn server(&self) -> &'static Server {
         self.server
     }
 }
 
 impl Server {
-    /// Which kind it is.
+    /// The server's engine.
     pub fn engine(&self) -> Engine {
         self.engine
     }
 
-    /// Where its files are.
+    /// The directory with the server's files.
     pub fn folder(&self) -> &Path {
         &self.own.as_ref().unwrap().dir
     }
@@ -249,15 +249,15 @@ impl Server {
         )
     }
 
-    /// A connection of the administrator.
+    /// An admin connection.
     pub async fn admin(&self) -> Conn {
         let mut conn = Conn::new(self.admin.clone()).await.unwrap();
         conn.query_drop("SET NAMES utf8mb4, lc_messages = 'en_US'").await.unwrap();
         conn
     }
 
-    /// Limits the size of the files that it writes, as a full disk would; none for no limit. For
-    /// tests that have it alone.
+    /// Limits the size of the server's files, to simulate a full disk. `None` removes the limit.
+    /// Requires exclusive use of the server.
     pub async fn limit_files(&self, bytes: Option<u64>) {
         let path: Option<String> =
             self.admin().await.query_first("SELECT @@global.pid_file").await.unwrap();
@@ -265,7 +265,7 @@ impl Server {
         super::quokka::limit_files(pid, bytes);
     }
 
-    /// Kills it as a crash would. For tests that have it alone.
+    /// Kills the server, to simulate a crash. Requires exclusive use of the server.
     pub fn kill(&self) {
         let own = self.own.as_ref().unwrap();
         let mut supervisor =
@@ -274,8 +274,8 @@ impl Server {
         supervisor.wait().unwrap();
     }
 
-    /// Starts it again where a test that had it alone has failed after it killed it: the others are
-    /// not to fail with it.
+    /// Restarts the server if a test killed it and then failed, so that other tests do not fail
+    /// too.
     async fn revive(&self) {
         let is_dead =
             |own: &Own| own.supervisor.lock().unwrap_or_else(PoisonError::into_inner).is_none();
@@ -287,7 +287,7 @@ impl Server {
         }
     }
 
-    /// Starts it on the same port and data, and waits until it answers.
+    /// Starts the server with the same port and data, and waits until it accepts connections.
     pub async fn start(&self) {
         let own = self.own.as_ref().unwrap();
         let supervisor = supervise(&own.command, &own.dir);
@@ -295,7 +295,7 @@ impl Server {
         let give_up = Instant::now() + Duration::from_secs(120);
         while Conn::new(self.admin.clone()).await.is_err() {
             let log = || std::fs::read_to_string(own.dir.join("log")).unwrap_or_default();
-            assert!(Instant::now() < give_up, "{:?} does not start:\n{}", self.engine, log());
+            assert!(Instant::now() < give_up, "{:?} did not start:\n{}", self.engine, log());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -307,7 +307,7 @@ impl Server {
         };
         if let Ok(url) = std::env::var(variable) {
             if settings == Settings::Defaults {
-                return missing(engine, "is named, so its settings are what they are");
+                return missing(engine, "is external, so its settings cannot be chosen");
             }
             let admin = Opts::from_url(&url).unwrap();
             return Some(Server {
@@ -357,7 +357,7 @@ impl Server {
     }
 }
 
-/// Makes an authority in the server's folder, and what it signs; returns the server's options.
+/// Creates a CA and certificates in the server's directory. Returns the server's TLS options.
 fn with_certificate(dir: &Path) -> [String; 3] {
     issue::authority(dir).unwrap();
     issue::certificate(dir, "database", &Holder::Node(vec!["localhost".into()])).unwrap();
@@ -366,8 +366,8 @@ fn with_certificate(dir: &Path) -> [String; 3] {
         .map(|(option, file)| format!("--ssl-{option}={}/{file}.pem", dir.display()))
 }
 
-/// Starts the shell that starts the server and kills it when the pipe closes. In a group of its
-/// own, so that Ctrl-C does not kill the shell first.
+/// Starts a shell that runs the server and kills it when the pipe closes. The shell has its own
+/// process group, so that Ctrl-C does not kill it first.
 fn supervise(command: &[String], dir: &Path) -> Child {
     use std::os::unix::process::CommandExt;
     let mut shell = Command::new("sh");
@@ -381,8 +381,8 @@ fn supervise(command: &[String], dir: &Path) -> Child {
         .unwrap()
 }
 
-/// Where a server keeps its temporary tables. Each has a folder of its own, since a server that
-/// starts deletes all that it finds there.
+/// The directory for a server's temporary tables. Each server has its own, because a server deletes
+/// all that it finds there at startup.
 fn temporary(dir: &Path) -> PathBuf {
     dir.join("tmp")
 }
@@ -395,7 +395,7 @@ fn find_program(name: &str) -> Option<PathBuf> {
         .find(|file| file.is_file())
 }
 
-/// Servers want to be told where root is meant.
+/// A server runs as root only if that is requested explicitly.
 fn user() -> Option<String> {
     rustix::process::getuid().is_root().then(|| "--user=root".to_owned())
 }
@@ -415,7 +415,7 @@ fn run(command: &[String], dir: &Path) {
     );
 }
 
-/// Makes the data; returns the command, without its port.
+/// Initializes the data directory, and returns the server's command line without the port.
 fn mariadb(dir: &Path) -> Option<Vec<String>> {
     let server = find_program("mariadbd")?.display().to_string();
     let install = find_program("mariadb-install-db")?.display().to_string();
@@ -431,9 +431,10 @@ fn mariadb(dir: &Path) -> Option<Vec<String>> {
     Some(command)
 }
 
-/// Makes the data; returns the command, without its port. MySQL may be installed in the system, or
-/// unpacked with the libraries and the loader that it needs into `$MYSQL9_HOME/root` (by default
-/// `~/.cache/mysql9/root`). `TEST_MYSQLD` names a `mysqld` to use instead: see `tests/tools/mysql8`.
+/// Initializes the data directory, and returns the server's command line without the port. MySQL
+/// may be installed on the system, or unpacked with its libraries and loader into
+/// `$MYSQL9_HOME/root` (by default `~/.cache/mysql9/root`). `TEST_MYSQLD` selects another `mysqld`:
+/// see `tests/tools/mysql8`.
 fn mysql(dir: &Path) -> Option<Vec<String>> {
     let shown = dir.display();
     let named = std::env::var("TEST_MYSQLD").ok().map(|path| vec![path, "--no-defaults".into()]);

@@ -1,6 +1,5 @@
-//! Servers beside the database, in which views keep their documents and archives their files, each
-//! on a free port with data of its own. None outlives the test: a shell that waits on a pipe from
-//! the test process kills it.
+//! Servers for view sinks and for the archive, each on a free port and with its own data directory.
+//! None outlives the test: a shell kills it when a pipe from the test process closes.
 
 use super::port;
 use parking_lot::Mutex;
@@ -13,7 +12,7 @@ use std::time::{Duration, Instant};
 const SUPERVISE: &str =
     r#""$@" </dev/null >/dev/null 2>&1 & pid=$!; read end; kill -KILL $pid; wait $pid"#;
 
-/// A running server, or one that was killed and can be started again.
+/// A server that is running, or was killed and can be restarted.
 pub struct SinkServer {
     dir: tempfile::TempDir,
     port: u16,
@@ -30,7 +29,7 @@ enum Kind {
 }
 
 impl SinkServer {
-    /// Redis, which writes all to its disk before it answers.
+    /// A Redis that syncs every write to disk before it responds.
     pub fn redis() -> Option<SinkServer> {
         let has_redis = Command::new("redis-server")
             .arg("--version")
@@ -40,7 +39,7 @@ impl SinkServer {
         has_redis.then(|| SinkServer::start(Kind::Redis)).or_else(|| missing("redis-server"))
     }
 
-    /// A server that speaks the API of OpenSearch; it keeps nothing on disk.
+    /// An in-memory server with the OpenSearch API.
     pub fn search() -> Option<SinkServer> {
         is_installed("SEARCH_SERVER_HOME", "search-server", "osmem-server")
             .then(|| SinkServer::start(Kind::Search))
@@ -62,7 +61,7 @@ impl SinkServer {
         Some(server)
     }
 
-    /// An object store that speaks S3, with the bucket `quokka`.
+    /// An S3-compatible object store with the bucket `quokka`.
     pub fn objects() -> Option<SinkServer> {
         is_installed("OBJECT_STORE_HOME", "object-store", "weed")
             .then(|| SinkServer::start(Kind::Objects))
@@ -85,7 +84,7 @@ impl SinkServer {
         format!("{scheme}://127.0.0.1:{}", self.port)
     }
 
-    /// Starts it again, on its data and port.
+    /// Restarts the server with the same data and port.
     pub fn restart(&mut self) {
         let mut shell = Command::new("sh");
         shell.args(["-c", SUPERVISE, "supervise"]);
@@ -113,12 +112,12 @@ impl SinkServer {
         );
         let give_up = Instant::now() + Duration::from_secs(120);
         while !self.is_up() {
-            assert!(Instant::now() < give_up, "{} does not start", self.url());
+            assert!(Instant::now() < give_up, "{} did not start", self.url());
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// Servers take connections before they have read their data, and refuse all else until then.
+    /// Servers accept connections before they have loaded their data, but fail requests until then.
     fn is_up(&self) -> bool {
         let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.port)) else { return false };
         let get =
@@ -127,7 +126,7 @@ impl SinkServer {
             Kind::Redis => ("PING\r\n".to_owned(), "+PONG"),
             Kind::Search => return true,
             Kind::OpenSearch => (get("/_cluster/health?wait_for_status=yellow"), "HTTP/1.1 200"),
-            // It answers with a 403 once it knows the bucket, and with others before.
+            // It returns 403 once it knows the bucket, and other statuses before that.
             Kind::Objects => (get("/quokka/"), "HTTP/1.1 403"),
         };
         let mut answer = vec![0; expected.len()];
@@ -135,7 +134,7 @@ impl SinkServer {
             && answer == expected.as_bytes()
     }
 
-    /// Has Redis run a command.
+    /// Runs a Redis command.
     pub fn run(&self, command: &str) {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
         stream.write_all(format!("{command}\r\n").as_bytes()).unwrap();
@@ -144,7 +143,7 @@ impl SinkServer {
         assert_ne!(&answer, b"-", "{command}");
     }
 
-    /// SIGKILL.
+    /// Sends SIGKILL.
     pub fn kill(&mut self) {
         let Some(mut supervisor) = self.supervisor.take() else { return };
         drop(supervisor.stdin.take());
@@ -152,7 +151,7 @@ impl SinkServer {
     }
 }
 
-/// Whether a tool's folder has a file: the folder that the variable names, else one in `~/.cache`.
+/// Whether `file` exists in a tool's directory: the one in `variable`, or else one in `~/.cache`.
 fn is_installed(variable: &str, folder: &str, file: &str) -> bool {
     let in_cache = |_| format!("{}/.cache/{folder}", std::env::var("HOME").unwrap_or_default());
     std::path::Path::new(&std::env::var(variable).unwrap_or_else(in_cache)).join(file).exists()

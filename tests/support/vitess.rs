@@ -1,8 +1,8 @@
-//! A real Vitess, by `tests/tools/vitess`, which never outlives the tests.
+//! A real Vitess, started by `tests/tools/vitess`. It never outlives the tests.
 //!
-//! A keyspace takes a server for each shard, so tests take turns on two of them, and find theirs
-//! empty. Their names have `on_vitess` in them: `tests/run` leaves them out where there is no Go to
-//! build Vitess with.
+//! A keyspace needs one MySQL server per shard, so tests take turns on two keyspaces, which are
+//! emptied before each test. The names of these tests contain `on_vitess`, so that `tests/run` can
+//! skip them if Go is not available to build Vitess.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
@@ -13,14 +13,14 @@ use std::process::{Child, Command, Stdio};
 use tokio::sync::{Mutex, MutexGuard};
 
 const TOOL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tools/vitess");
-/// Stops all of it when its input closes, however the tests end.
+/// Stops Vitess when stdin closes, however the tests end.
 const SUPERVISE: &str =
     r#""$0" start "$@" >&2 && echo started && read -r _; "$0" stop "$1"; rm -rf "$1""#;
 
 static OF_ONE_SHARD: Mutex<Option<Vitess>> = Mutex::const_new(None);
 static OF_TWO_SHARDS: Mutex<Option<Vitess>> = Mutex::const_new(None);
 
-/// One that runs, with the keyspace `quokka`.
+/// A running Vitess with the keyspace `quokka`.
 pub struct Vitess {
     folder: PathBuf,
     url: String,
@@ -29,7 +29,7 @@ pub struct Vitess {
 }
 
 impl Vitess {
-    /// None where it is not built.
+    /// Returns `None` if Vitess is not built.
     pub fn start(shards: &'static [&'static str], tablet_options: &str) -> Option<Vitess> {
         if !Command::new(TOOL).arg("is-installed").status().unwrap().success() {
             return super::server::missing("Vitess", "is not built");
@@ -48,12 +48,12 @@ impl Vitess {
         Some(vitess)
     }
 
-    /// The URL, as quokka takes it.
+    /// The value for `storage.url`.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// Runs a command of the tool on it, such as `split`.
+    /// Runs a subcommand of `tests/tools/vitess`, such as `split`.
     pub async fn tool(&self, command: &str, arguments: &[&str]) {
         let mut tool = Command::new(TOOL);
         tool.arg(command).arg(&self.folder).args(arguments);
@@ -66,13 +66,13 @@ impl Vitess {
         connect(&self.url).await
     }
 
-    /// A connection to the MySQL server of a shard, around Vitess.
+    /// A direct connection to the MySQL server of a shard, bypassing Vitess.
     pub async fn server(&self, shard: &str) -> Conn {
         let port = std::fs::read_to_string(self.folder.join(shard).join("port")).unwrap();
         connect(&format!("mysql://root@127.0.0.1:{}/vt_quokka", port.trim())).await
     }
 
-    /// One to the server of each shard that it was started with.
+    /// A direct connection to the server of each initial shard.
     pub async fn servers(&self) -> Vec<Conn> {
         futures_util::future::join_all(self.shards.iter().map(|shard| self.server(shard))).await
     }
@@ -90,7 +90,7 @@ impl Vitess {
 
 impl Drop for Vitess {
     fn drop(&mut self) {
-        // That closes its input.
+        // `wait` closes the supervisor's stdin.
         self.supervisor.wait().unwrap();
     }
 }
@@ -99,7 +99,7 @@ async fn connect(url: &str) -> Conn {
     Conn::new(Opts::from_url(&format!("{url}?prefer_socket=false")).unwrap()).await.unwrap()
 }
 
-/// An empty keyspace that a test has alone.
+/// An empty keyspace for the exclusive use of one test.
 pub struct Keyspace(MutexGuard<'static, Option<Vitess>>);
 
 impl Keyspace {
@@ -108,7 +108,7 @@ impl Keyspace {
         Keyspace::take(&OF_ONE_SHARD, &["-"], "").await
     }
 
-    /// Even shards of quokka are in `-80`, odd ones in `80-`. Its errors have no texts.
+    /// quokka's even shards are in `-80`, and its odd ones in `80-`. Errors have no message text.
     pub async fn of_two_shards() -> Option<Keyspace> {
         Keyspace::take(&OF_TWO_SHARDS, &["-80", "80-"], "--queryserver-config-terse-errors").await
     }

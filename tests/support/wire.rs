@@ -1,22 +1,22 @@
-//! A TCP proxy that knows no protocol: a network between two processes that can be cut. It ends
-//! with the runtime of the test that starts it.
+//! A protocol-agnostic TCP proxy that simulates network partitions between two processes. It ends
+//! with the test's runtime.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// How the network is.
+/// The state of the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Network {
     Whole,
-    /// Connections are closed, and new ones at once.
+    /// Existing connections are closed, and new ones are closed immediately.
     Refused,
-    /// Connections stay open, and nothing arrives any more.
+    /// Connections stay open, but no data arrives in either direction.
     Silent,
-    /// As silent, but only on the way there: answers still arrive.
+    /// Requests are blocked, but responses still arrive.
     NothingArrives,
-    /// As silent, but only on the way back: what is asked still arrives.
+    /// Responses are blocked, but requests still arrive.
     NothingReturns,
 }
 
@@ -31,21 +31,21 @@ impl Network {
     }
 }
 
-/// From whoever connects, or to it.
+/// From the client to the server, or back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Direction {
     There,
     Back,
 }
 
-/// A stretch of network that leads to one port.
+/// A proxy for one port.
 pub struct Wire {
     port: u16,
     network: watch::Sender<Network>,
 }
 
 impl Wire {
-    /// Leads to a port of 127.0.0.1, where nothing need listen yet.
+    /// Starts a proxy for a port on 127.0.0.1. Nothing has to be listening there yet.
     pub async fn to(target: u16) -> Wire {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -91,8 +91,7 @@ async fn copy(
 ) {
     let mut bytes = vec![0; 64 << 10];
     while let Ok(length @ 1..) = from.read(&mut bytes).await {
-        // What was on its way when the network fell silent arrives when it comes back, as TCP does
-        // it.
+        // As with TCP, data that was sent during a partition arrives when the partition heals.
         if network.wait_for(|network| network.lets(direction)).await.is_err()
             || to.write_all(&bytes[..length]).await.is_err()
         {

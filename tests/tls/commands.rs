@@ -1,11 +1,11 @@
-//! The commands of operators, over TLS; and the one that makes certificates.
+//! CLI commands over TLS, and `quokka cert`.
 
 use crate::support::certificates::{Authority, with_tls};
 use crate::support::place::Place;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// Runs quokka in a folder.
+/// Runs quokka in a directory.
 fn quokka(folder: &Path, arguments: &[&str]) -> Output {
     let mut quokka = Command::new(env!("CARGO_BIN_EXE_quokka"));
     quokka.args(arguments).current_dir(folder).env_remove("QUOKKA_CA").output().unwrap()
@@ -20,9 +20,9 @@ fn text(output: &Output) -> String {
 }
 
 #[test]
-fn operators_ask_a_server_whose_authority_they_name() {
+fn cli_commands_trust_the_given_ca() {
     let (place, authority) = (Place::sqlite().unwrap(), Authority::new());
-    // A server takes the variable for none of its settings.
+    // The server does not mistake this variable for a setting.
     let mut setup = with_tls(place.setup(), &authority.node("n"));
     let ca = authority.ca().display().to_string();
     setup.settings.push(("QUOKKA_CA".into(), ca.clone()));
@@ -51,7 +51,7 @@ fn operators_ask_a_server_whose_authority_they_name() {
     assert!(!told.status.success() && text(&told).contains("certificate"), "{}", text(&told));
 }
 
-/// From nothing to a server and a client that know each other.
+/// Creates a CA, a server certificate and a client certificate from scratch.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_for_a_first_server_take_three_commands() {
     let folder = tempfile::tempdir().unwrap();

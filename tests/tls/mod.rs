@@ -1,4 +1,4 @@
-//! TLS as clients, operators and nodes meet it.
+//! TLS for clients, the CLI and cluster nodes.
 
 mod commands;
 mod nodes;

@@ -1,4 +1,4 @@
-//! Nodes that know each other by certificates.
+//! Mutual TLS between nodes.
 
 use crate::support::certificates::{Authority, with_tls};
 use crate::support::cluster::Nodes;
@@ -13,17 +13,17 @@ use quokka::tls::{Certificates, Connector, Files, Pair};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// The setting that names the authority of nodes.
+/// Sets the CA that signs node certificates.
 fn with_authority(setup: Setup, authority: &Authority) -> Setup {
     setup.set("cluster.ca", &authority.ca().display().to_string())
 }
 
-/// A node's URL, over TLS.
+/// Converts a node's URL to https.
 fn secure(url: &str) -> String {
     url.replace("http://", "https://")
 }
 
-/// Sends a command to every node; each must be recorded.
+/// Sends a command to every node, and asserts that each is recorded.
 async fn pay(nodes: &Nodes, entity: &str) {
     let client = client();
     for (number, base) in nodes.bases().iter().enumerate() {
@@ -39,7 +39,7 @@ async fn pay(nodes: &Nodes, entity: &str) {
     }
 }
 
-/// What the cluster keeps in its database, from which nodes without an authority derive their proof.
+/// The secret in the database from which nodes without a CA derive their proof.
 async fn secret(place: &Place) -> LogIdentity {
     let options = store::Options {
         url: place.url(),
@@ -50,7 +50,7 @@ async fn secret(place: &Place) -> LogIdentity {
     store::open(&options).await.unwrap().identity().clone()
 }
 
-/// Asks a node all that only nodes may ask; the statuses of its refusals.
+/// Calls each route that is only for nodes, and returns the statuses of the rejected requests.
 async fn refusals(url: &str, secret: &LogIdentity, connector: Connector) -> Vec<u16> {
     let peer = Peer::new(&NodeId::trusted("n9"), secret, connector);
     let beat = peer.post::<_, Value>(url, heartbeat::PATH, &Question::Identity).await;
@@ -65,14 +65,14 @@ async fn refusals(url: &str, secret: &LogIdentity, connector: Connector) -> Vec<
     [beat, view, link].into_iter().filter_map(refusal).collect()
 }
 
-/// Begins connections to nodes, and shows this certificate.
-fn showing(authority: &Authority, node: Option<Pair>) -> Connector {
+/// A connector that presents this certificate to nodes.
+fn connector_with(authority: &Authority, node: Option<Pair>) -> Connector {
     let files = Files { node, nodes: Some(authority.ca()), ..Files::default() };
     Certificates::load(files).unwrap().connector().clone()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_with_an_authority_hear_nobody_without_its_certificate() {
+async fn nodes_with_a_ca_reject_peers_without_its_node_certificate() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let authority = Authority::new();
     let setups = (0..3).map(|number| {
@@ -85,7 +85,7 @@ async fn nodes_with_an_authority_hear_nobody_without_its_certificate() {
     })
     .await;
     nodes.agree(&nodes.all()).await;
-    // Commands reach their owners, once the links are there.
+    // Commands are forwarded to their owners once the links are up.
     let deadline = Instant::now() + Duration::from_secs(60);
     let mut round = 0;
     while nodes.metric(0, "quokka_forwarded_total").await == 0.0 {
@@ -95,34 +95,34 @@ async fn nodes_with_an_authority_hear_nobody_without_its_certificate() {
     }
 
     let (url, secret) = (&nodes.bases()[0], secret(&place).await);
-    // The proof from the database is worth nothing, and so is the certificate of a client.
+    // The proof from the database is not enough, and neither is a client certificate.
     let nobody = Connector::to_server(url, Some(&authority.ca())).unwrap();
     assert_eq!(refusals(url, &secret, nobody).await, [403, 403, 403]);
-    let till = showing(&authority, Some(authority.client("till")));
+    let till = connector_with(&authority, Some(authority.client("till")));
     assert_eq!(refusals(url, &secret, till).await, [403, 403, 403]);
-    let node = showing(&authority, Some(authority.node("n9")));
+    let node = connector_with(&authority, Some(authority.node("n9")));
     assert_eq!(refusals(url, &secret, node.clone()).await, [0; 0]);
-    // Another cluster may have the same authority.
+    // Another cluster may use the same CA.
     assert_eq!(refusals(url, &LogIdentity::new([9; 32]), node).await, [403, 403, 403]);
 
-    // Who has one that is for servers alone is told what is wrong with it.
-    let server = showing(&authority, Some(authority.server_alone("n8")));
+    // A certificate that is valid only for server authentication gets a specific error.
+    let server = connector_with(&authority, Some(authority.server_alone("n8")));
     let peer = Peer::new(&NodeId::trusted("n8"), &secret, server);
     let asked = peer.post::<_, Value>(url, heartbeat::PATH, &Question::Identity).await;
     assert!(matches!(asked, Err(PeerError::Certificate(_))), "{asked:?}");
 
-    // A node does not ask who is none: neither without TLS, nor by another authority's certificate.
+    // A node does not connect to a peer without TLS, or with a certificate from another CA.
     let other = Authority::new();
-    let peer = Peer::new(&NodeId::trusted("n9"), &secret, showing(&other, None));
+    let peer = Peer::new(&NodeId::trusted("n9"), &secret, connector_with(&other, None));
     for url in [url.clone(), url.replace("https://", "http://")] {
         let asked = peer.post::<_, Value>(&url, heartbeat::PATH, &Question::Identity).await;
         assert!(matches!(asked, Err(PeerError::Connect(_))), "{asked:?}");
     }
 }
 
-/// As docs/operations/database.md says: first certificates everywhere, then the authority.
+/// Follows docs/operations/tls.md: first add certificates to all nodes, then set `cluster.ca`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_runs_gets_certificates_one_node_after_another() {
+async fn a_running_cluster_enables_tls_one_node_at_a_time() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let authority = Authority::new();
     let mut nodes = Nodes::elected(&place, 3).await;
@@ -143,5 +143,5 @@ async fn a_cluster_that_runs_gets_certificates_one_node_after_another() {
         nodes.agree(&nodes.all()).await;
         pay(&nodes, &format!("authority-{number}")).await;
     }
-    assert!(!nodes.logs().contains("does not take this node"), "{}", nodes.logs());
+    assert!(!nodes.logs().contains("the leader rejected this node"), "{}", nodes.logs());
 }

@@ -11,14 +11,14 @@ use tokio::net::TcpStream;
 
 const LIVE: &[u8] = b"GET /health/live HTTP/1.1\r\nhost: localhost\r\n\r\n";
 
-/// A connection of a client that trusts this authority.
+/// Connects as a client that trusts this CA.
 async fn connect(server: &Server, authority: &Authority) -> std::io::Result<Stream> {
     let url = url::Url::parse(&server.base).unwrap();
     let connector = Connector::to_server(url.as_str(), Some(&authority.ca())).unwrap();
     connector.connect(&Address::of(&url).unwrap()).await
 }
 
-/// Asks whether the server lives, on a connection that stays open.
+/// Requests `/health/live`, and keeps the connection open.
 async fn ask(stream: &mut Stream) {
     stream.write_all(LIVE).await.unwrap();
     stream.flush().await.unwrap();
@@ -33,7 +33,7 @@ async fn ask(stream: &mut Stream) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_versions_of_http_are_spoken_to_those_who_trust_the_authority() {
+async fn http1_and_http2_work_for_clients_that_trust_the_ca() {
     let (place, authority) = (Place::sqlite().unwrap(), Authority::new());
     let server = with_tls(place.setup(), &authority.node("n")).start();
     assert!(server.base.starts_with("https://127.0.0.1:"), "{}", server.base);
@@ -50,25 +50,25 @@ async fn both_versions_of_http_are_spoken_to_those_who_trust_the_authority() {
     let stranger = Authority::new();
     let refused = get(&stranger.trusting().build().unwrap(), &server.base, "/health/live").await;
     assert!(refused.unwrap_err().is_connect());
-    // Who speaks plain HTTP is told what is wrong.
+    // A plain HTTP client gets an error that explains the problem.
     let mut plain = TcpStream::connect(server.base.trim_start_matches("https://")).await.unwrap();
     plain.write_all(LIVE).await.unwrap();
     let mut answer = String::new();
     plain.read_to_string(&mut answer).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains("https URL"), "{answer}");
-    assert!(!server.log().contains("WARN"), "all of that is usual:\n{}", server.log());
+    assert!(!server.log().contains("WARN"), "expected no warnings:\n{}", server.log());
     assert!(server.stop().success());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_certificates_are_for_new_connections() {
+async fn reloaded_certificates_apply_to_new_connections() {
     let (place, old, new) = (Place::sqlite().unwrap(), Authority::new(), Authority::new());
     let own = old.node("n");
     let server = with_tls(place.setup(), &own).start();
     let mut open = connect(&server, &old).await.unwrap();
     ask(&mut open).await;
 
-    // Only one of the two is there yet: the old ones stay in force.
+    // The certificate is replaced but the key is not yet, so the old pair stays active.
     let Pair { certificate, key } = new.node("n");
     std::fs::copy(&certificate, &own.certificate).unwrap();
     server.signal(Signal::HUP);
@@ -77,14 +77,14 @@ async fn new_certificates_are_for_new_connections() {
 
     std::fs::copy(&key, &own.key).unwrap();
     server.signal(Signal::HUP);
-    server.has_logged("certificates loaded again").await;
+    server.has_logged("certificates reloaded").await;
     ask(&mut connect(&server, &new).await.unwrap()).await;
     let error = connect(&server, &old).await.unwrap_err().to_string();
     assert!(error.contains("certificate"), "{error}");
     ask(&mut open).await;
 }
 
-/// Nobody has to send a signal.
+/// Certificates are reloaded without a signal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changed_files_are_noticed() {
     let (place, old, new) = (Place::sqlite().unwrap(), Authority::new(), Authority::new());
@@ -93,12 +93,12 @@ async fn changed_files_are_noticed() {
     let Pair { certificate, key } = new.node("n");
     std::fs::copy(&certificate, &own.certificate).unwrap();
     std::fs::copy(&key, &own.key).unwrap();
-    server.has_logged("certificates loaded again").await;
+    server.has_logged("certificates reloaded").await;
     ask(&mut connect(&server, &new).await.unwrap()).await;
 }
 
 #[test]
-fn files_that_cannot_be_used_are_named_at_the_start() {
+fn unusable_certificate_files_are_reported_at_startup() {
     let (place, authority) = (Place::sqlite().unwrap(), Authority::new());
     let (own, other) = (authority.node("n"), authority.node("other"));
     for (pair, expected) in [
@@ -113,7 +113,7 @@ fn files_that_cannot_be_used_are_named_at_the_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_that_do_not_finish_their_handshake_delay_nobody() {
+async fn stalled_handshakes_do_not_delay_other_clients() {
     let (place, authority) = (Place::sqlite().unwrap(), Authority::new());
     let setup = with_tls(place.setup(), &authority.node("n")).set("limits.header_timeout", "5m");
     let server = setup.start();
@@ -121,7 +121,7 @@ async fn clients_that_do_not_finish_their_handshake_delay_nobody() {
     for number in 0..1000 {
         let address = server.base.trim_start_matches("https://");
         let mut half = TcpStream::connect(address).await.unwrap();
-        // Some say nothing, some begin a message, and some wait for no answer to a whole one.
+        // Each client sends nothing, part of a ClientHello, or a whole one, and then stalls.
         let hello = hello();
         half.write_all(&hello[..[0, 3, hello.len()][number % 3]]).await.unwrap();
         halves.push(half);
@@ -135,7 +135,7 @@ async fn clients_that_do_not_finish_their_handshake_delay_nobody() {
     drop(halves);
 }
 
-/// What a client sends first.
+/// A TLS `ClientHello` message.
 fn hello() -> Vec<u8> {
     quokka::tls::install_provider();
     let roots = rustls::RootCertStore::empty();
@@ -149,7 +149,7 @@ fn hello() -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_may_show_a_certificate_and_only_a_good_one() {
+async fn a_client_certificate_is_optional_but_must_be_valid() {
     let (place, servers, clients) = (Place::sqlite().unwrap(), Authority::new(), Authority::new());
     let setup = with_tls(place.setup(), &servers.node("n"));
     let server = setup.set("tls.client_ca", &clients.ca().display().to_string()).start();
@@ -165,7 +165,7 @@ async fn clients_may_show_a_certificate_and_only_a_good_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_tells_who_asks() {
+async fn a_client_certificate_identifies_the_caller() {
     let (place, authority) = (Place::sqlite().unwrap(), Authority::new());
     let setup = with_tls(place.setup(), &authority.node("n"))
         .set("tls.client_ca", &authority.ca().display().to_string())

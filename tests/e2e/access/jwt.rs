@@ -22,7 +22,7 @@ const VIEW: &str = r#"export default {
 };"#;
 const RULES: &str = r#"["command:item.*", "read:item", "history:item", "feed:item",
   "view:by_key", "view:by_owner.owner"]"#;
-/// In the order of lists.
+/// In listing order.
 const ITEMS: [&str; 10] = ["a", "a-", "a-1", "a-2", "b", "b-1", "c", "c-1", "c-x-1", "cc-1"];
 
 fn key_pair(number: u8) -> Ed25519KeyPair {
@@ -123,9 +123,9 @@ impl Site {
         send(self.posting(token, path).json(&body)).await.unwrap()
     }
 
-    /// Waits for the keys, since a request does so for a limited time only.
+    /// Waits until the keys are loaded, because a request waits for them only briefly.
     async fn ready(self) -> Site {
-        self.server.has_logged("a key in auth.jwt.keys is skipped").await;
+        self.server.has_logged("skipping a key in auth.jwt.keys").await;
         self
     }
 
@@ -201,7 +201,7 @@ fn column(page: &Value, list: &str, field: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_list_claim_reaches_its_own_entities_on_every_route_and_no_others() {
+async fn a_list_claim_allows_only_its_own_entities_on_every_route() {
     let site = Site::start().await.ready().await;
     site.fill().await;
     // Streams stay open, so that a later caller would get an earlier one's rows if they were shared.
@@ -290,7 +290,7 @@ async fn subjects_and_large_tokens_of_common_issuers_work() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_has_its_reason_in_the_response_and_once_in_the_log() {
+async fn the_reason_for_a_401_is_returned_and_logged_once() {
     let site = Site::start().await.ready().await;
     let odd = signed_by(1, json!({"iss": "odd\"\r\nsecond line\u{1b}[31m"}));
     for _ in 0..3 {
@@ -309,7 +309,7 @@ async fn a_refusal_has_its_reason_in_the_response_and_once_in_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_key_works_at_once_and_an_emptied_set_lets_nobody_in() {
+async fn a_new_key_works_immediately_and_an_empty_key_set_rejects_all_tokens() {
     let site = Site::start().await.ready().await;
     let staff = |key| signed_by(key, json!({"realm_access": {"roles": ["staff"]}}));
     // On a busy machine the load may take longer than a request waits.
@@ -327,5 +327,5 @@ async fn a_new_key_works_at_once_and_an_emptied_set_lets_nobody_in() {
     while stream.chunk().await.unwrap().is_some() {}
     assert_eq!(settled(1).await, 401);
     site.server.has_logged("auth.jwt.keys has no usable key").await;
-    assert_eq!(site.server.log().matches("is skipped").count(), 2, "once for each set");
+    assert_eq!(site.server.log().matches("skipping a key").count(), 2, "once for each set");
 }
