@@ -156,7 +156,8 @@ async fn gaps(place: Place) {
     assert_eq!(read(&server, "/v1/entities/note/a/events").await.status, 500);
     let losses = [
         "note/a: command id, request, response and state of versions 2 to 3",
-        "note/a: the state at versions 4 to 5 is a guess, made without the lost events; its newest",
+        "note/a: the state at versions 4 to 5 is a guess, made without the lost events; \
+         this includes the current state",
         "note/0: the entity of 2 of its lost events is unknown",
     ];
     says(setup.run(&["verify", "--mend"]), false, &losses);
