@@ -321,7 +321,7 @@ signedIn("copied code sends an identical command", { permissions },
       run("python3", "python/sent.py");
       assert.equal(await stateOf("by-py"), await stateOf("copied"));
     } else {
-      console.log("left out: the Python snippet, which needs Python 3.11");
+      console.log("skipped: the Python snippet, which needs Python 3.11");
     }
     const { text } = JSON.parse(await server.ask("/v1/entities/note/copied")).state;
     assert.equal(JSON.parse((await codeOf("Go")).split("`")[1]).text, text);

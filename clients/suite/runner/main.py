@@ -125,7 +125,7 @@ async def test_all(options: Options, place: Path, report: Report) -> None:
                 report.fail(f"{name} toolchain", str(failure))
                 continue
             if missing:
-                print(f"left out: the client for {name}: {missing}", flush=True)
+                print(f"skipped: the client for {name}: {missing}", flush=True)
                 continue
             runs.append(Run(language, options, report))
             group.create_task(runs[-1].test(of_docs))
