@@ -12,7 +12,8 @@ const INTRODUCTION: &str = "\
 Send JSON commands and read versioned JSON documents. Every command is handled exactly once.
 
 After a 503, a 504, a broken connection or a timeout, retry the command with the same \
-`Idempotency-Key` until you get a different response. Integers with the format `int64` or `uint64` \
+`Idempotency-Key` until you get 200 or 422 `rejected`. Other errors do not show whether an \
+earlier attempt was committed. Integers with the format `int64` or `uint64` \
 may be too large for a double to represent exactly. No integer may exceed 64 bits, whatever its \
 schema allows. Responses may gain fields: ignore those that you do not know.";
 
