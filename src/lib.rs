@@ -60,6 +60,10 @@ pub mod commands;
 mod compat;
 mod tools;
 
+#[cfg(doctest)]
+#[doc = include_str!("../docs/reference/rust-library.md")]
+struct ManualExampleCompiles;
+
 #[doc(hidden)]
 pub use compat::*;
 #[doc(inline)]
