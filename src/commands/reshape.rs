@@ -35,7 +35,7 @@ pub(super) async fn run(args: &ClusterArgs) -> anyhow::Result<()> {
         )
     };
     let text = match status.entity_types.as_slice() {
-        [] => "no active module exports `reshape`".into(),
+        [] => "no active module exports `reshape`; if you added one, reload the handlers".into(),
         types => types.iter().map(line).collect::<Vec<_>>().join("\n"),
     };
     print_response(args.json, &status, text)?;

@@ -140,6 +140,9 @@ impl fmt::Display for RequestError {
                 (problem["code"].as_str(), problem["detail"].as_str())
         {
             write!(f, "{url} returned {} {code}: {detail}", status.as_u16())?;
+            if code == "unauthenticated" {
+                write!(f, "; pass the token with --token or QUOKKA_TOKEN")?;
+            }
             return problem["request_id"]
                 .as_str()
                 .map_or(Ok(()), |id| write!(f, " (request {id})"));

@@ -76,8 +76,7 @@ stage_docs() {
   local page
   export TEST_BINARY=$binary
   # The tutorial has a stage of its own.
-  for page in README.md examples/tickets/README.md \
-    $(grep -rlx --include='*.md' --exclude=tutorial.md '```sh' docs | sort); do
+  for page in $(grep -rlx --include='*.md' --exclude=tutorial.md '```sh' README.md docs examples); do
     tests/readme "$page"
   done
   tests/types

@@ -98,6 +98,7 @@ fn commands_in_documents_exist() {
             seen += 1;
             for flag in arguments
                 .iter()
+                .take_while(|word| **word != "--")
                 .filter(|word| word.starts_with("--"))
                 .map(|word| word.split('=').next().unwrap())
             {

@@ -553,7 +553,7 @@ fn errors_in_the_auth_section_are_reported() {
         ("[auth.tokens.shop]\nsha256 = \"x\"\nroles = []".to_owned(), "auth.tokens.shop.sha256"),
         (
             format!("[auth.tokens.shop]\nsha256 = \"{hash}\"\nroles = [\"boss\"]"),
-            "names \"boss\", which is no role; there are admin, monitor, service",
+            "has the unknown role \"boss\"; the roles are admin, monitor, service",
         ),
         ("[auth.roles.own]\nrules = [\"reed:*\"]".to_owned(), "auth.roles.own"),
     ] {

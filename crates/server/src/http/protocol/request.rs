@@ -390,11 +390,11 @@ mod tests {
             (vec!["idempotency-key: ".to_owned()], "invalid-command-id: the command id is empty".to_owned()),
             (
                 vec!["idempotency-key: a b".to_owned()],
-                "invalid-command-id: the command id may hold only printable ASCII characters without spaces; character 2 is something else".to_owned(),
+                "invalid-command-id: the command id may contain only printable ASCII characters without spaces; character 2 is invalid".to_owned(),
             ),
             (
                 vec!["idempotency-key: 🍣".to_owned()],
-                "invalid-command-id: the command id may hold only printable ASCII characters without spaces; character 1 is something else".to_owned(),
+                "invalid-command-id: the command id may contain only printable ASCII characters without spaces; character 1 is invalid".to_owned(),
             ),
             (
                 vec!["idempotency-key: a".to_owned(), "idempotency-key: a".to_owned()],

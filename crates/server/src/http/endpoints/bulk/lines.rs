@@ -281,7 +281,7 @@ mod tests {
             (
                 r#"{"entity_type":"t","command":"c""#,
                 Code::MalformedJson,
-                "the text ends inside a value at byte 32",
+                "unexpected end of input at byte 32",
             ),
             (
                 r#"{"command":"c","command":"c"}"#,

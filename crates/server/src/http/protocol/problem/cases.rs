@@ -211,7 +211,7 @@ impl Problem {
             Failure::HandlerFailed(fault) => {
                 let detail = match fault.kind {
                     HandlerFaultKind::Exception => {
-                        "the handler threw an exception; nothing was changed"
+                        "the handler threw an exception; nothing was changed; see the server log"
                     }
                     HandlerFaultKind::TimeLimit => {
                         "the handler exceeded its time limit; nothing was changed"
