@@ -173,6 +173,12 @@ impl Settled {
 }
 
 impl Load {
+    /// Whether a connection may send a new command. It may always send its first, because starting
+    /// and connecting can take longer than a short run.
+    fn may_send(&self, step: usize, now: Instant) -> bool {
+        step == 0 || now < self.stop
+    }
+
     fn give_up(&self, may_have_happened: bool) -> Instant {
         self.stop + if may_have_happened { RESOLVE_FOR } else { RETRY_FOR }
     }

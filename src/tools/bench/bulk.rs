@@ -61,16 +61,19 @@ pub(super) async fn connection(load: &Load, connection: usize) -> Tally {
         resume: Instant::now(),
     };
     let mut backoff = Backoff::between(PAUSE_MIN, PAUSE_MAX);
-    while !stream.is_finished() {
+    loop {
         let recorded = stream.step;
-        let Err(error) = stream.request().await else { continue };
-        if stream.step > recorded {
-            backoff.reset();
+        if let Err(error) = stream.request().await {
+            if stream.step > recorded {
+                backoff.reset();
+            }
+            stream.lose(&error);
+            backoff.wait().await;
         }
-        stream.lose(&error);
-        backoff.wait().await;
+        if stream.is_finished() {
+            return stream.tally;
+        }
     }
-    stream.tally
 }
 
 impl Stream<'_> {
@@ -171,7 +174,11 @@ impl Stream<'_> {
             return Ok(());
         }
         let room = self.window - self.sent.len();
-        let fresh = if now < self.load.stop { room.saturating_sub(self.again.len()) } else { 0 };
+        let fresh = if self.load.may_send(self.step, now) {
+            room.saturating_sub(self.again.len())
+        } else {
+            0
+        };
         let count = self.again.len().min(room) + fresh;
         if count == 0 {
             return Ok(());

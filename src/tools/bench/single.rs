@@ -15,7 +15,7 @@ pub(super) async fn connection(load: &Load, connection: usize) -> Tally {
     let mut id = [0; ID_LENGTH];
     for step in 0.. {
         let started = Instant::now();
-        if started >= load.stop {
+        if !load.may_send(step, started) {
             break;
         }
         let entity = load.entity(connection, step);

@@ -151,6 +151,10 @@ async fn bulk(State(fake): State<Arc<Fake>>, body: Body) -> Response {
 
 /// Runs the load test against a fake server, with single requests and with streaming.
 fn outcomes(behavior: Behavior, entities: usize) -> Vec<(Outcome, Arc<Fake>)> {
+    outcomes_with(behavior, &Options { entities, ..options() })
+}
+
+fn outcomes_with(behavior: Behavior, options: &Options) -> Vec<(Outcome, Arc<Fake>)> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let run_one = |bulk| {
@@ -164,7 +168,7 @@ fn outcomes(behavior: Behavior, entities: usize) -> Vec<(Outcome, Arc<Fake>)> {
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let server = runtime.spawn(async { axum::serve(listener, routes).await });
-        let outcome = run(&Options { url, bulk, entities, ..options() }).unwrap();
+        let outcome = run(&Options { url, bulk, ..options.clone() }).unwrap();
         server.abort();
         (outcome, fake)
     };
@@ -354,5 +358,13 @@ fn responses_are_parsed_at_any_split_point() {
             (true, &b"ab\r\nc\nd"[..], &b"next"[..]),
             "cut at {cut}"
         );
+    }
+}
+
+#[test]
+fn a_run_that_ends_before_it_has_connected_still_sends_commands() {
+    let options = Options { duration: Duration::from_nanos(1), ..options() };
+    for (outcome, _) in outcomes_with(Behavior::Honest, &options) {
+        assert!(outcome.report.committed >= options.connections as u64);
     }
 }
