@@ -35,14 +35,17 @@ fn every_error_code_is_documented() {
     );
 }
 
-/// Lines of code blocks, and code spans, each with its line number.
+/// Lines of code blocks, and code spans, each with its line number. Skips the output in `console`
+/// blocks.
 fn code_of(document: &str) -> Vec<(usize, String)> {
-    let mut is_block = false;
+    let mut block = None;
     let mut found = Vec::new();
     for (at, line) in document.lines().enumerate() {
-        if line.trim_start().starts_with("```") {
-            is_block = !is_block;
-        } else if is_block {
+        if let Some(language) = line.trim_start().strip_prefix("```") {
+            block = block.xor(Some(language));
+        } else if block == Some("console") {
+            found.extend(line.strip_prefix("$ ").map(|command| (at + 1, command.to_string())));
+        } else if block.is_some() {
             found.push((at + 1, line.trim_start_matches("$ ").to_string()));
         } else {
             found.extend(line.split('`').skip(1).step_by(2).map(|span| (at + 1, span.to_string())));

@@ -291,7 +291,7 @@ mod tests {
             (
                 r#"{"entity_type":"t","command":"c"} {}"#,
                 Code::MalformedJson,
-                "more text follows the value at byte 34",
+                "unexpected data after the value at byte 34",
             ),
             (
                 r#"{"command":"c"}"#,
