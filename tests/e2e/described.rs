@@ -160,6 +160,7 @@ fn modules_are_compared_with_those_that_are_served() {
     let arguments = ["check", "--config", "quokka.toml", "--url", &server.base, "--token", &token];
     let (code, printed) = quokka(folder.path(), &arguments[..5]);
     assert!(code == 1 && printed.contains("401 unauthenticated"), "{printed}");
+    assert!(printed.contains("pass the token with --token or QUOKKA_TOKEN"), "{printed}");
     for (from, to, expected, line) in [
         ("", "", 0, "no changes to the declared API"),
         ("100", "200", 0, "safe            till.pay: the request changed maximum from 100 to 200"),

@@ -73,10 +73,12 @@ stage_clusters() {
 }
 
 stage_docs() {
-  local page
+  local page pages
   export TEST_BINARY=$binary
   # The tutorial has a stage of its own.
-  for page in $(grep -rlx --include='*.md' --exclude=tutorial.md '```sh' README.md docs examples); do
+  pages=$(grep -rlx --include='*.md' --exclude=tutorial.md '```sh' README.md docs examples) ||
+    fail "found no page with commands"
+  for page in $pages; do
     tests/readme "$page"
   done
   tests/types
