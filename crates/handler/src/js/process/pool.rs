@@ -90,6 +90,8 @@ impl Worker {
             .arg(&start.label)
             .env_clear()
             .env("TZ", "UTC")
+            // By default the allocator reserves 1 GiB, which would use up the sandbox's limit.
+            .env("MIMALLOC_ARENA_RESERVE", "64MiB")
             .current_dir("/")
             .kill_on_drop(true);
         // Keep Ctrl-C from reaching the process, because the server still has batches to finish.
