@@ -9,6 +9,7 @@ use quokka_core::{Json, Partition, ShardCount, StoredEvent};
 use quokka_server::config::Config;
 use quokka_server::server::store_options;
 use quokka_storage::store::ServerPin;
+use quokka_storage::store::restore::{self, AppendLimits};
 use quokka_storage::store::tasks::Row;
 use quokka_storage::store::{self, OpenError, Store};
 use std::fs::File;
@@ -16,11 +17,10 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// The limits on the events that one statement writes.
-const EVENTS_MAX: usize = 1000;
-const BYTES_MAX: usize = 1 << 20;
+/// The size limit of the tasks that are written together.
+const TASK_BYTES_MAX: usize = 1 << 20;
 /// The number of batches that are read ahead.
-const AHEAD: usize = 4;
+const AHEAD: usize = 1;
 
 /// Rows that are written together.
 enum Batch {
@@ -51,7 +51,7 @@ pub async fn import(config: &Config, file: &Path) -> anyhow::Result<Imported> {
     let reader = reader.context(name.clone())?;
     let (url, shards) = (&config.storage.url, reader.shards);
     let store = open_store(config, shards).await?;
-    let bytes_max = BYTES_MAX.min(store.write_bytes_max());
+    let limits = restore::prepare_appends(&*store).await.with_context(|| url.to_string())?;
     // After a failover, a new run finds out how much of the import is still there.
     let pin = ServerPin::now();
     let mut target =
@@ -63,7 +63,7 @@ pub async fn import(config: &Config, file: &Path) -> anyhow::Result<Imported> {
     let bar = progress_bar(total, details);
     let (batches, mut read) = mpsc::channel(AHEAD);
     // Not a runtime task, because shutting down the runtime would wait for an idle pipe.
-    let reading = std::thread::spawn(move || read_batches(reader, bytes_max, &batches));
+    let reading = std::thread::spawn(move || read_batches(reader, limits, &batches));
     let unfinished =
         "the import has not finished; if the cause can be fixed, run it again to resume";
     while let Some(batch) = read.recv().await {
@@ -104,7 +104,7 @@ async fn open_store(config: &Config, shards: ShardCount) -> anyhow::Result<Arc<d
 /// Sends all lines as batches, and returns the reader with its tally.
 fn read_batches(
     mut reader: Reader,
-    bytes_max: usize,
+    limits: AppendLimits,
     batches: &mpsc::Sender<Batch>,
 ) -> anyhow::Result<Reader> {
     let send = |batch| batches.blocking_send(batch).map_err(|_| anyhow!("the writer has stopped"));
@@ -119,12 +119,14 @@ fn read_batches(
         bytes += weight;
         let next = match (&mut batch, line) {
             (Some(Batch::Events(of, events)), Line::Event(partition, stored))
-                if *of == partition && events.len() < EVENTS_MAX && bytes <= bytes_max =>
+                if *of == partition && events.len() < limits.events && bytes <= limits.bytes =>
             {
                 events.push(*stored);
                 continue;
             }
-            (Some(Batch::Tasks(rows)), Line::Task(row)) if bytes <= bytes_max => {
+            (Some(Batch::Tasks(rows)), Line::Task(row))
+                if bytes <= limits.bytes.min(TASK_BYTES_MAX) =>
+            {
                 rows.push(*row);
                 continue;
             }

@@ -5,13 +5,15 @@
 //! the same event, left by an interrupted call.
 
 use super::table::{self, IfExists, number, text};
-use super::{ADDED_COLUMNS, Dialect, EVENT_COLUMNS, SqlStore, StoreError, Whereabouts};
+use super::{ADDED_COLUMNS, Dialect, EVENT_COLUMNS, Sql, SqlStore, StoreError, Whereabouts};
 use jiff::Timestamp;
 use quokka_core::{EventOutcome, Json, Partition, StoredEvent};
 use sea_query::{Expr, ExprTrait, Query, SelectStatement, Value};
 
 /// The approximate size of one statement, in bytes.
 const BYTES_MAX: usize = 1 << 20;
+/// SQLite's page cache during an import.
+const SQLITE_CACHE_KIB: usize = 64 << 10;
 
 /// Writes event rows as they were before archiving, newest first. Existing rows are unchanged.
 pub async fn insert(
@@ -36,7 +38,29 @@ pub async fn insert(
     Ok(())
 }
 
-/// Writes event rows as another database had them, in one statement.
+/// The most events, and their size in bytes, that one call of [`append`] should write.
+#[derive(Debug, Clone, Copy)]
+pub struct AppendLimits {
+    /// The number of events.
+    pub events: usize,
+    /// Their size, by [`quokka_core::Event::weight`].
+    pub bytes: usize,
+}
+
+/// Prepares a store for many calls of [`append`].
+///
+/// SQLite writes every changed page at each commit. Random command ids change one index page per
+/// row once the index is larger than a transaction, so its transactions are large, and so is its
+/// cache. MySQL keeps changed pages in its buffer pool.
+pub async fn prepare_appends(store: &dyn SqlStore) -> Result<AppendLimits, StoreError> {
+    if store.dialect() != Dialect::Sqlite {
+        return Ok(AppendLimits { events: 1000, bytes: BYTES_MAX.min(store.write_bytes_max()) });
+    }
+    store.execute(vec![Sql::plain(format!("PRAGMA cache_size = -{SQLITE_CACHE_KIB}"))]).await?;
+    Ok(AppendLimits { events: usize::MAX, bytes: store.write_bytes_max() })
+}
+
+/// Writes event rows as another database had them, atomically.
 pub async fn append(
     store: &dyn SqlStore,
     partition: &Partition,
@@ -46,11 +70,19 @@ pub async fn append(
     insert
         .into_table(table::name(&table::of_events(dialect, &partition.entity_type)))
         .columns(EVENT_COLUMNS.iter().copied().chain(ADDED_COLUMNS).map(table::name));
-    for stored in events {
-        insert.values_panic(row(dialect, partition, stored)?.into_iter().map(Expr::val));
+    let rows = events.iter().map(|stored| row(dialect, partition, stored));
+    let mut rows = rows.collect::<Result<Vec<_>, _>>()?;
+    // SQLite runs all statements in one transaction, and parses a repeated one only once.
+    let repeated =
+        rows.split_off(if dialect == Dialect::Sqlite { rows.len().min(1) } else { rows.len() });
+    for row in rows {
+        insert.values_panic(row.into_iter().map(Expr::val));
     }
-    let insert = vec![dialect.query(&insert)];
-    store.execute_at(Whereabouts::Shard(partition.shard), insert).await.map(drop)
+    let first = dialect.query(&insert);
+    let text = first.text.clone();
+    let repeated = repeated.into_iter().map(|values| Sql { text: text.clone(), values });
+    let inserts = std::iter::once(first).chain(repeated).collect();
+    store.execute_at(Whereabouts::Shard(partition.shard), inserts).await.map(drop)
 }
 
 /// Replaces the patch in a row with the full state.

@@ -3,7 +3,7 @@
 use super::{account, event, id, partition, store, versions};
 use crate::store::prune::{Versions, delete, erase, needed};
 use crate::store::restore;
-use quokka_core::{Event, Json};
+use quokka_core::{Event, Json, StoredEvent};
 use sea_query::{Expr, ExprTrait};
 
 /// The first versions of an entity, with the optional columns set.
@@ -30,6 +30,20 @@ pub async fn rows_leave_and_come_back(url: &str) {
     assert_eq!(store.read(&partition(7), 0, 10, usize::MAX).await.unwrap(), whole[3..]);
     restore::insert(&*store, &partition(7), &whole).await.unwrap();
     assert_eq!(store.read(&partition(7), 0, 10, usize::MAX).await.unwrap(), whole);
+}
+
+/// Imported rows are written exactly, and none of them if one conflicts.
+pub async fn imported_rows_are_written_atomically(url: &str) {
+    let store = store(url).await;
+    restore::prepare_appends(&*store).await.unwrap();
+    let stored = |event| StoredEvent { event, committed_at: 1_700_000_000_123_456 };
+    let mut events: Vec<_> = full_events(3).into_iter().map(stored).collect();
+    events.push(stored(event(4, "a", 4, "k1")));
+    restore::append(&*store, &partition(7), &events).await.unwrap_err();
+    assert_eq!(store.head(&partition(7)).await.unwrap(), 0);
+    events[3] = stored(event(4, "a", 4, "k4"));
+    restore::append(&*store, &partition(7), &events).await.unwrap();
+    assert_eq!(store.read(&partition(7), 0, 10, usize::MAX).await.unwrap(), events);
 }
 
 /// An erased version keeps only its position. `needed` returns the oldest version that the newest

@@ -199,11 +199,7 @@ fn append_one(connection: &Connection, append: &Append) -> Written {
             .iter()
             .try_for_each(|part| insert(connection, part, committed_at))
             .and_then(|()| tasks::write(connection, effects, committed_at / 1000))
-            .and_then(|()| {
-                statements
-                    .iter()
-                    .try_fold(0, |touched, sql| Ok(touched + execute(connection, sql)? as u64))
-            }),
+            .and_then(|()| execute(connection, statements)),
     };
     let inserted = written.map_err(failed);
     if !connection.is_autocommit() {
@@ -271,10 +267,18 @@ fn touch(connection: &Connection) -> Result<(), rusqlite::Error> {
     connection.pragma_update(None, "user_version", version)
 }
 
-fn execute(connection: &Connection, sql: &Sql) -> Result<usize, rusqlite::Error> {
-    let values =
-        parameters(sql).map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))?;
-    connection.prepare(&sql.text)?.execute(rusqlite::params_from_iter(values))
+/// Runs statements, and returns the number of affected rows.
+fn execute(connection: &Connection, statements: &[Sql]) -> Result<u64, rusqlite::Error> {
+    let mut touched = 0;
+    for same in statements.chunk_by(|one, next| one.text == next.text) {
+        let mut statement = connection.prepare(&same[0].text)?;
+        for sql in same {
+            let values = parameters(sql)
+                .map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))?;
+            touched += statement.execute(rusqlite::params_from_iter(values))? as u64;
+        }
+    }
+    Ok(touched)
 }
 
 /// The values of a statement.
