@@ -42,12 +42,14 @@ macro_rules! store_conformance {
     (sql: $database:expr) => {
         $crate::store_conformance! { $database;
             pruning::rows_leave_and_come_back
+            pruning::imported_rows_are_written_atomically
             pruning::erased_versions_keep_their_places
         }
     };
     ($database:expr) => {
         $crate::store_conformance! { $database;
             writes::every_field_is_read_back
+            writes::concurrent_appends_and_reads_keep_their_own_fields
             writes::odd_texts_are_read_back
             writes::large_states_are_read_back
             writes::more_than_one_statement_may_hold_is_refused

@@ -3,7 +3,10 @@
 use super::{account, append_at_head, event, id, newest, options, partition, store, versions};
 use crate::store::{AppendError, open};
 use futures_util::FutureExt;
-use quokka_core::{BundleId, BundlePart, EntityType, EventOutcome, Json, Partition, ShardId};
+use futures_util::future::{join_all, try_join_all};
+use quokka_core::{
+    BundleId, BundlePart, EntityType, Event, EventOutcome, Json, Partition, ShardId, StatePatch,
+};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 fn now() -> i64 {
@@ -42,6 +45,35 @@ pub async fn every_field_is_read_back(url: &str) {
             stored.committed_at
         );
     }
+}
+
+/// Concurrent appends and reads may share statements. Each row keeps its own optional columns, and
+/// each read gets its own entity.
+pub async fn concurrent_appends_and_reads_keep_their_own_fields(url: &str) {
+    let store = store(url).await;
+    let append = |shard: u16| {
+        let has = |bit: u16| shard >> bit & 1 == 1;
+        let patch = has(0).then(|| StatePatch { base: 1, patch: Json::trusted("[]") });
+        let id = BundleId("0vn4gv9pq00n3rvagu60".into());
+        let second = event(2, &format!("e{shard}"), 2, "k2");
+        let second = Event {
+            state: second.state.clone().filter(|_| patch.is_none()),
+            patch,
+            caller: has(1).then(|| Json::trusted(r#"{"subject":"(a)"}"#)),
+            tasks: has(2).then(|| Json::trusted("[1]")),
+            bundle: has(3).then_some(BundlePart { id, size: 3, index: 2 }),
+            ..second
+        };
+        (partition(shard), [event(1, &format!("e{shard}"), 1, "k1"), second])
+    };
+    let appends: Vec<_> = (0..16).map(append).collect();
+    try_join_all(appends.iter().map(|(to, events)| store.append(to, events))).await.unwrap();
+    let check = async |[first, second]: &[Event; 2]| {
+        let entity = first.entity_id.as_str();
+        assert_eq!(newest(&*store, entity).await.as_ref(), Some(second));
+        assert_eq!(versions(&*store, entity).await, [first.clone(), second.clone()]);
+    };
+    join_all(appends.iter().map(|(_, events)| check(events))).await;
 }
 
 /// Strings that are hard on SQL literals, character sets and JSON parsers.
@@ -130,7 +162,7 @@ pub async fn partitions_have_heads_of_their_own(url: &str) {
     store.append(&other, &[event(1, "a", 1, "k"), event(2, "b", 1, "k")]).await.unwrap();
     let partitions = [partition(7), partition(8), partition(9), other];
     let heads = partitions.iter().map(|partition| store.head(partition));
-    assert_eq!(futures_util::future::try_join_all(heads).await.unwrap(), [3, 1, 0, 2]);
+    assert_eq!(try_join_all(heads).await.unwrap(), [3, 1, 0, 2]);
 }
 
 /// Every valid type name works as a table name, including SQL keywords.

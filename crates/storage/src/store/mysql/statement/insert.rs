@@ -13,9 +13,17 @@ const VERSION_LEN: usize = 180;
 /// The maximum number of versions in one check. Longer lists get different query plans.
 const VERSIONS_MAX: usize = 400;
 
-/// Columns of a row as it is written.
-const WRITTEN: &str = " (committed_at, shard, event_id, entity_id, version, command_id, command_name, outcome, handler_version, request, response, state, state_base, \
-    bundle_id, bundle_size, bundle_index, caller, shape, tasks, handled_at) VALUES ";
+/// The columns that every INSERT names. `bundle_size` and `shape` must be among them, because a
+/// table may reject older binaries by their absence (see `fence`).
+const WRITTEN: &str = " (committed_at, shard, event_id, entity_id, version, command_id, \
+    command_name, outcome, handler_version, request, response, state, handled_at, shape, bundle_size";
+/// Further columns, which an INSERT names only up to the last one that a row has a value for. The
+/// server spends as much time on a NULL as on any other short value.
+const OPTIONAL: [&str; 5] =
+    [", caller", ", state_base", ", tasks", ", bundle_id", ", bundle_index"];
+/// The size of all optional column names, and of the keywords around the column list.
+const HEAD_LEN: usize = 80;
+const NULL: &str = ",NULL";
 
 /// The commit time of events: the start of their statement, by the server's clock.
 pub(in crate::store::mysql) const NOW: &str = "UTC_TIMESTAMP(6)";
@@ -80,6 +88,10 @@ pub(in crate::store::mysql) struct Rows {
     versions_before: Vec<(EntityId, Version, i64)>,
     /// The SQL for all rows, without the time, shard and event id of the first.
     text: Vec<u8>,
+    /// The number of [`OPTIONAL`] columns in `text`.
+    optional: usize,
+    /// The position of each row's closing parenthesis in `text`.
+    ends: Vec<usize>,
 }
 
 impl Rows {
@@ -92,6 +104,8 @@ impl Rows {
         let mut rows = Statement(Vec::with_capacity(
             events.iter().map(|event| event.weight() + event.weight() / 8).sum(),
         ));
+        let optional = events.iter().map(optional_columns).max().unwrap_or(0);
+        let mut ends = Vec::with_capacity(events.len());
         for (number, event) in events.iter().enumerate() {
             if number > 0 {
                 rows.sql(",(")
@@ -101,7 +115,9 @@ impl Rows {
                     .sql(",")
                     .number(event.event_id);
             }
-            row(&mut rows, event);
+            row(&mut rows, event, optional);
+            ends.push(rows.0.len());
+            rows.sql(")");
         }
         let version_before = |event: &Event| {
             event
@@ -117,7 +133,20 @@ impl Rows {
             event_before,
             versions_before: events.iter().filter_map(version_before).collect(),
             text: rows.0,
+            optional,
+            ends,
         }
+    }
+
+    /// Writes the text for an INSERT that names `optional` columns.
+    fn write(&self, statement: &mut Statement, optional: usize) {
+        let (padding, mut from) = (NULL.repeat(optional - self.optional), 0);
+        for end in self.ends.iter().filter(|_| !padding.is_empty()) {
+            statement.0.extend_from_slice(&self.text[from..*end]);
+            statement.sql(&padding);
+            from = *end;
+        }
+        statement.0.extend_from_slice(&self.text[from..]);
     }
 
     pub(in crate::store::mysql) fn partition(&self) -> &Partition {
@@ -132,7 +161,8 @@ impl Rows {
             .map_or(0, |before| before.entity_id.as_str().len() + before.command_id.as_str().len());
         let versions = self.versions_before.len();
         let checks = versions.div_ceil(VERSIONS_MAX) * CHECK_LEN + versions * VERSION_LEN;
-        WRITTEN.len() + CHECK_LEN + named + checks + self.text.len()
+        let padding = self.ends.len() * (OPTIONAL.len() - self.optional) * NULL.len();
+        WRITTEN.len() + HEAD_LEN + CHECK_LEN + named + checks + self.text.len() + padding
     }
 }
 
@@ -145,7 +175,9 @@ pub(in crate::store::mysql) fn insert(
     edition: Option<FenceCheck>,
 ) -> Statement {
     let mut statement = Statement(Vec::with_capacity(appends.iter().map(|rows| rows.len()).sum()));
+    let optional = appends.iter().map(|rows| rows.optional).max().unwrap_or(0);
     statement.sql("INSERT INTO ").sql(&table(entity_type)).sql(WRITTEN);
+    statement.sql(&OPTIONAL[..optional].concat()).sql(") VALUES ");
     for (number, rows) in appends.iter().enumerate() {
         statement.sql(if number > 0 { ",(" } else { "(" });
         match edition.filter(|_| number == 0) {
@@ -159,7 +191,7 @@ pub(in crate::store::mysql) fn insert(
         } else {
             statement.number(rows.first)
         };
-        statement.0.extend_from_slice(&rows.text);
+        rows.write(&mut statement, optional);
     }
     statement
 }
@@ -256,33 +288,37 @@ pub(in crate::store::mysql) fn call_append_all(statements: &[Statement]) -> Opti
     Some(call)
 }
 
-/// Writes the columns of a row that follow the event id.
-fn row(statement: &mut Statement, event: &Event) {
+/// The number of [`OPTIONAL`] columns that an event needs.
+fn optional_columns(event: &Event) -> usize {
+    let Event { caller, patch, tasks, bundle, .. } = event;
+    let has_value: [bool; OPTIONAL.len()] =
+        [caller.is_some(), patch.is_some(), tasks.is_some(), bundle.is_some(), bundle.is_some()];
+    has_value.iter().rposition(|has| *has).map_or(0, |last| last + 1)
+}
+
+/// Writes the columns of a row that follow the event id, with the first `optional` of [`OPTIONAL`].
+fn row(statement: &mut Statement, event: &Event, optional: usize) {
     let request = Some(event.request.as_str()).filter(|request| *request != "null");
+    let bundle = event.bundle.as_ref();
     statement.sql(",").text(event.entity_id.as_str()).sql(",");
     statement.number(event.version).sql(",");
     statement.text(event.command_id.as_str()).sql(",").text(event.command.as_str()).sql(",");
     statement.text(outcome(event.outcome)).sql(",").text(&event.handler_version.0).sql(",");
     statement.text_or_null(request).sql(",").text(event.response.as_str()).sql(",");
     statement.text_or_null(event.state_column().map(Json::as_str)).sql(",");
-    match &event.patch {
-        Some(patch) => statement.number(patch.base).sql(","),
-        None => statement.sql("NULL,"),
-    };
-    match &event.bundle {
-        Some(part) => statement
-            .text(&part.id.0)
-            .sql(",")
-            .number(part.size.into())
-            .sql(",")
-            .number(part.index.into())
-            .sql(","),
-        None => statement.sql("NULL,NULL,NULL,"),
-    };
-    statement.text_or_null(event.caller.as_ref().map(Json::as_str)).sql(",");
+    statement.sql(itoa::Buffer::new().format(event.handled_at)).sql(",");
     statement.number(event.shape.into()).sql(",");
-    statement.text_or_null(event.tasks.as_ref().map(Json::as_str)).sql(",");
-    statement.sql(itoa::Buffer::new().format(event.handled_at)).sql(")");
+    statement.number_or_null(bundle.map(|part| part.size.into()));
+    for column in 0..optional {
+        statement.sql(",");
+        match column {
+            0 => statement.text_or_null(event.caller.as_ref().map(Json::as_str)),
+            1 => statement.number_or_null(event.patch.as_ref().map(|patch| patch.base)),
+            2 => statement.text_or_null(event.tasks.as_ref().map(Json::as_str)),
+            3 => statement.text_or_null(bundle.map(|part| part.id.0.as_str())),
+            _ => statement.number_or_null(bundle.map(|part| part.index.into())),
+        };
+    }
 }
 
 /// How an outcome is stored.

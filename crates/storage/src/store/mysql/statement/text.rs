@@ -66,6 +66,16 @@ impl Statement {
         }
     }
 
+    pub(in crate::store::mysql) fn number_or_null(
+        &mut self,
+        number: Option<u64>,
+    ) -> &mut Statement {
+        match number {
+            Some(number) => self.number(number),
+            None => self.sql("NULL"),
+        }
+    }
+
     /// Calls `one` for each item, with commas in between.
     pub(in crate::store::mysql) fn list<T>(
         &mut self,
