@@ -33,6 +33,7 @@ mod privileges;
 mod refusals;
 mod rows;
 mod server;
+mod shared_reads;
 mod statement;
 mod store;
 mod tasks;

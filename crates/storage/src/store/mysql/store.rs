@@ -11,6 +11,7 @@ use super::open::{self, Changes};
 use super::pool::{Abort, Failure, Pool};
 use super::rows::Cells;
 use super::server::{self, INCARNATION, IS_READ_ONLY, Responder};
+use super::shared_reads::{Found, ReadRows, SharedReads};
 use super::statement;
 use super::statement::{ReadMode, Statement};
 use crate::store::error::{AppendError, OpenError, StoreError, mysql_is_killed};
@@ -63,6 +64,7 @@ pub struct MysqlStore {
     identity: LogIdentity,
     barrier: Barrier,
     combiner: Combiner,
+    newest: SharedReads<Newest>,
 }
 
 /// Converts table names to entity types. A table whose name is not a valid type name belongs to
@@ -95,7 +97,8 @@ impl MysqlStore {
         let slot = held.choose(&mut rand::rng()).filter(|_| pool.shard().is_some());
         let barrier = slot.map_or_else(Barrier::new, |slot| Barrier::at(slot.0));
         let combiner = Combiner::new(pool.clone(), identity.clone());
-        MysqlStore { combiner, pool, shards, held, identity, barrier }
+        let newest = SharedReads::new(Newest(pool.clone()));
+        MysqlStore { combiner, newest, pool, shards, held, identity, barrier }
     }
 
     /// The mode of the reads that decide the outcome of a bundle.
@@ -108,19 +111,6 @@ impl MysqlStore {
 
     async fn rows(&self, statement: Statement) -> Result<Vec<Row>, StoreError> {
         self.pool.query(statement.as_bytes()).await.map_err(read_error)
-    }
-
-    /// Reads the rows of some entities. Fails if there are several and they exceed `bytes_max`.
-    async fn rows_within(
-        &self,
-        statement: Statement,
-        entities: usize,
-        bytes_max: usize,
-    ) -> Result<Vec<Row>, StoreError> {
-        let bytes_max = if entities == 1 { usize::MAX } else { bytes_max };
-        let (rows, is_all) =
-            self.pool.query_up_to(statement.as_bytes(), bytes_max).await.map_err(read_error)?;
-        if is_all { Ok(rows) } else { Err(StoreError::TooLarge) }
     }
 
     /// Reads events in order, each statement resuming after the previous one. Their size is
@@ -182,6 +172,46 @@ impl MysqlStore {
     /// data.
     pub(super) fn statement_max(&self) -> usize {
         self.max_allowed_packet().min(2 * APPEND_BYTES_MAX).saturating_sub(PACKET_OVERHEAD)
+    }
+}
+
+/// Reads the rows of some entities. Fails if there are several and they exceed `bytes_max`.
+async fn rows_within(
+    pool: &Pool,
+    statement: Statement,
+    entities: usize,
+    bytes_max: usize,
+) -> Result<Vec<Row>, StoreError> {
+    let bytes_max = if entities == 1 { usize::MAX } else { bytes_max };
+    let (rows, is_all) =
+        pool.query_up_to(statement.as_bytes(), bytes_max).await.map_err(read_error)?;
+    if is_all { Ok(rows) } else { Err(StoreError::TooLarge) }
+}
+
+/// Reads the newest event of entities.
+#[derive(Clone)]
+struct Newest(Pool);
+
+impl ReadRows for Newest {
+    type Row = StoredEvent;
+
+    async fn read(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+        bytes_max: usize,
+    ) -> Result<Found<StoredEvent>, StoreError> {
+        let wanted = sorted_unique(ids);
+        let (mut found, mut bytes_left) = (HashMap::with_capacity(wanted.len()), bytes_max);
+        for chunk in wanted.chunks(CHUNK) {
+            let statement = statement::newest(entity_type, chunk);
+            for row in rows_within(&self.0, statement, wanted.len(), bytes_left).await? {
+                let stored = Cells::new(row).event()?;
+                bytes_left = bytes_left.saturating_sub(stored.event.weight());
+                found.insert(stored.event.entity_id.clone(), stored);
+            }
+        }
+        Ok(found)
     }
 }
 
@@ -260,17 +290,7 @@ impl EventStore for MysqlStore {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        let wanted = sorted_unique(ids);
-        let (mut found, mut bytes_left) = (HashMap::with_capacity(wanted.len()), bytes_max);
-        for chunk in wanted.chunks(CHUNK) {
-            let statement = statement::newest(entity_type, chunk);
-            for row in self.rows_within(statement, wanted.len(), bytes_left).await? {
-                let stored = Cells::new(row).event()?;
-                bytes_left = bytes_left.saturating_sub(stored.event.weight());
-                found.insert(stored.event.entity_id.clone(), stored);
-            }
-        }
-        Ok(ids.iter().map(|id| found.get(id).cloned()).collect())
+        self.newest.read(entity_type, ids, bytes_max).await
     }
 
     async fn newest_places(
@@ -337,7 +357,7 @@ impl EventStore for MysqlStore {
         let (mut found, mut bytes_left) = (HashMap::with_capacity(commands.len()), bytes_max);
         for chunk in commands.chunks(CHUNK) {
             let statement = statement::find(entity_type, chunk, self.read_mode());
-            for row in self.rows_within(statement, commands.len(), bytes_left).await? {
+            for row in rows_within(&self.pool, statement, commands.len(), bytes_left).await? {
                 let stored = Cells::new(row).event()?;
                 bytes_left = bytes_left.saturating_sub(stored.event.weight());
                 found.insert(
@@ -372,7 +392,7 @@ impl EventStore for MysqlStore {
         let mut bytes_left = bytes_max;
         for chunk in wanted.chunks(CHUNK) {
             let statement = statement::states(entity_type, chunk);
-            for row in self.rows_within(statement, wanted.len(), bytes_left).await? {
+            for row in rows_within(&self.pool, statement, wanted.len(), bytes_left).await? {
                 let (id, kept) = Cells::new(row).state()?;
                 bytes_left = bytes_left.saturating_sub(kept.bytes());
                 found.entry(id).or_default().push(kept);
