@@ -61,6 +61,12 @@ impl Inbox {
         true
     }
 
+    /// Waits until `count` requests can be gathered. This method is cancel safe.
+    pub async fn wait_for(&self, count: usize) {
+        let wanted = count.saturating_sub(self.carried.len());
+        self.context.arrivals.wait_for(wanted, || self.requests.len()).await;
+    }
+
     /// Takes waiting requests up to the batch limits, and replays cached responses immediately.
     /// Retries of commands in `committing` join that batch.
     pub fn gather(&mut self, prepared: &mut Prepared, mut committing: Option<&mut Batch>) {

@@ -124,13 +124,17 @@ impl Partitions {
             return self.try_submit_traced(entity_type, command, timeout, kept, sampled);
         }
         let queue = self.queue_for_commands(entity_type, &command.entity_id)?;
-        let (mut request, pending) =
-            queue::command(command, Instant::now() + timeout, queue.waits_for_storage, kept);
+        let (mut request, pending) = queue::command(
+            command,
+            Instant::now() + timeout,
+            queue.waits_for_storage.clone(),
+            kept,
+        );
         let place = tokio::time::timeout(timeout, queue.requests.reserve())
             .await
             .map_err(|_| CommandError::Overloaded { retry_after: queue::RETRY_AFTER })?;
         self.trace(&mut request, entity_type, sampled);
-        self.enter(place, request)?;
+        self.enter(&queue, place, request)?;
         Ok(pending)
     }
 
@@ -155,8 +159,12 @@ impl Partitions {
         sampled: Option<Sampled>,
     ) -> Result<Pending, CommandError> {
         let queue = self.queue_for_commands(entity_type, &command.entity_id)?;
-        let (mut request, pending) =
-            queue::command(command, Instant::now() + timeout, queue.waits_for_storage, kept);
+        let (mut request, pending) = queue::command(
+            command,
+            Instant::now() + timeout,
+            queue.waits_for_storage.clone(),
+            kept,
+        );
         let place = match queue.requests.try_reserve() {
             Err(mpsc::error::TrySendError::Full(())) => {
                 return Err(CommandError::Overloaded { retry_after: queue::RETRY_AFTER });
@@ -164,7 +172,7 @@ impl Partitions {
             place => place.map_err(|_| mpsc::error::SendError(())),
         };
         self.trace(&mut request, entity_type, sampled);
-        self.enter(place, request)?;
+        self.enter(&queue, place, request)?;
         Ok(pending)
     }
 
@@ -184,12 +192,14 @@ impl Partitions {
     /// it immediately.
     fn enter(
         &self,
+        queue: &Queue,
         place: Result<mpsc::Permit<'_, Request>, mpsc::error::SendError<()>>,
         request: Request,
     ) -> Result<(), CommandError> {
         let place = place.map_err(|_| CommandError::ShuttingDown)?;
         self.0.shared.queued.fetch_add(1, Ordering::Relaxed);
         place.send(request);
+        queue.arrivals.note(&queue.requests);
         Ok(())
     }
 
@@ -229,7 +239,7 @@ impl Partitions {
         let queue = self.queue(&entity.entity_type, &entity.entity_id)?;
         let (request, found) = queue::look_up(entity.entity_id.clone(), command_id.clone());
         let ask = async {
-            self.enter(queue.requests.reserve().await, request)?;
+            self.enter(&queue, queue.requests.reserve().await, request)?;
             found.await.map_err(|_| CommandError::ShuttingDown)?
         };
         tokio::time::timeout(timeout, ask).await.unwrap_or(Err(CommandError::OutcomeUnknown))

@@ -42,6 +42,7 @@ impl Prepared {
     pub fn can_grow(&self, options: &Options) -> bool {
         !self.must_rerun
             && self.batch.first_attempts.len() < options.batch_rows_max
+            && self.bytes < options.batch_bytes_max
             && self
                 .run
                 .as_ref()

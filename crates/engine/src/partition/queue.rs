@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 use quokka_core::tasks::Firing;
 use quokka_core::{Answer, CommandId, EntityId};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
 /// The retry delay suggested to a caller that finds the queue full.
@@ -106,6 +106,33 @@ impl Envelope {
         self.ticket.release_held();
         // This fails if the caller has stopped waiting.
         let _ = self.reply.send(result);
+    }
+}
+
+/// Wakes a worker once its queue has reached a length, instead of at every request.
+#[derive(Debug, Default)]
+pub(super) struct Arrivals {
+    /// The length that the worker waits for, or 0.
+    wanted: AtomicUsize,
+    reached: Notify,
+}
+
+impl Arrivals {
+    /// Call it after sending a request.
+    pub fn note(&self, requests: &mpsc::Sender<Request>) {
+        let wanted = self.wanted.load(Ordering::SeqCst);
+        if wanted > 0 && requests.max_capacity() - requests.capacity() >= wanted {
+            self.reached.notify_one();
+        }
+    }
+
+    /// Waits until `length` returns at least `wanted`. A missed wakeup only delays running ahead.
+    pub async fn wait_for(&self, wanted: usize, length: impl Fn() -> usize) {
+        self.wanted.store(wanted, Ordering::SeqCst);
+        while length() < wanted {
+            self.reached.notified().await;
+        }
+        self.wanted.store(0, Ordering::SeqCst);
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::command::CommandError;
 use super::handlers::ActiveHandlers;
-use super::queue::{Request, WaitsForStorage};
+use super::queue::{Arrivals, Request, WaitsForStorage};
 use super::shared::{PartitionContext, Shared};
 use super::turns::Turn;
 use super::worker::Worker;
@@ -30,6 +30,7 @@ struct TypeQueues {
 #[derive(Clone)]
 pub(super) struct Queue {
     pub requests: mpsc::Sender<Request>,
+    pub arrivals: Arc<Arrivals>,
     pub waits_for_storage: Arc<WaitsForStorage>,
     turn: Arc<Mutex<Turn>>,
 }
@@ -102,17 +103,17 @@ impl Registry {
     fn start(&self, queues: &TypeQueues, shard: ShardId) -> Queue {
         let shared = self.shared.clone();
         let (sender, requests) = mpsc::channel(shared.options.queue_max);
-        let (waits_for_storage, turn) =
-            (Arc::new(WaitsForStorage::default()), Arc::new(Mutex::default()));
+        let (arrivals, waits_for_storage, turn): (Arc<_>, Arc<_>, Arc<_>) = Default::default();
         let partition = Partition { entity_type: queues.entity_type.clone(), shard };
         let context = PartitionContext {
             shared: shared.clone(),
             partition,
             handlers: queues.handlers.clone(),
-            waits_for_storage: waits_for_storage.clone(),
+            arrivals: Arc::clone(&arrivals),
+            waits_for_storage: Arc::clone(&waits_for_storage),
         };
-        let worker = Worker::new(Arc::new(context), requests, turn.clone());
+        let worker = Worker::new(Arc::new(context), requests, Arc::clone(&turn));
         shared.workers.spawn(worker.run());
-        Queue { requests: sender, waits_for_storage, turn }
+        Queue { requests: sender, arrivals, waits_for_storage, turn }
     }
 }

@@ -4,7 +4,7 @@ use super::alarms::Alarms;
 use super::cache::Caches;
 use super::command::CommandError;
 use super::handlers::{ActiveHandlers, keeps};
-use super::queue::WaitsForStorage;
+use super::queue::{Arrivals, WaitsForStorage};
 use super::snapshot::Snapshot;
 use super::under_way::UnderWay;
 use arc_swap::ArcSwapOption;
@@ -131,6 +131,7 @@ pub(super) struct PartitionContext {
     pub partition: Partition,
     /// The active handlers for the partition's entity type, or `None` while it is removed.
     pub handlers: Arc<ArcSwapOption<ActiveHandlers>>,
+    pub arrivals: Arc<Arrivals>,
     pub waits_for_storage: Arc<WaitsForStorage>,
 }
 

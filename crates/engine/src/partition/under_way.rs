@@ -22,6 +22,11 @@ impl UnderWay {
         self.0.lock().since.values().min().map_or(Duration::ZERO, Instant::elapsed)
     }
 
+    /// The number of appends in flight.
+    pub fn count(&self) -> usize {
+        self.0.lock().since.len()
+    }
+
     /// Counts an append as in flight until the guard is dropped.
     pub fn begin(&self) -> Append<'_> {
         let mut appends = self.0.lock();

@@ -35,13 +35,12 @@ use tokio::time::Instant;
 const COMMIT_EXPECTED: Duration = Duration::from_millis(5);
 /// The maximum backoff after a conflict with another writer.
 const CONFLICT_WAIT_MAX: Duration = Duration::from_millis(200);
-/// While a batch commits, how often to check whether enough commands wait to be run, and the
-/// shortest time between two checks.
-const CHECKS_PER_COMMIT: u32 = 8;
-const CHECK_MIN: Duration = Duration::from_millis(1);
 /// Waiting commands run ahead once there are 1/`CHUNKS_PER_BATCH` as many as in the committing
 /// batch. Fewer are not worth it, because each run costs a message to a handler process.
 const CHUNKS_PER_BATCH: usize = 4;
+/// While several partitions commit, as many commands must wait, up to this number. Their workers
+/// keep the database busy anyway, and batches that start together share a handler call.
+const BUSY_CHUNK_MIN: usize = 8;
 
 /// The worker: owns the receiving end of the queue and what this node knows about the partition.
 pub(super) struct Worker {
@@ -314,22 +313,19 @@ impl Worker {
     ) -> Result<Commit, tokio::task::JoinError> {
         let ahead: HashMap<&EntityId, &LoadedEntity> =
             run.bases.iter().map(|base| (&base.before.id, &base.after)).collect();
-        let check_every = (self.last_commit / CHECKS_PER_COMMIT).max(CHECK_MIN);
-        let wanted = (batch.first_attempts.len() / CHUNKS_PER_BATCH).max(1);
+        let chunk_min = self.context.shared.under_way.count().clamp(1, BUSY_CHUNK_MIN);
+        let wanted = (batch.first_attempts.len() / CHUNKS_PER_BATCH).max(chunk_min);
         loop {
-            if !next.is_running()
-                && next.can_grow(&self.context.shared.options)
-                && self.inbox.len() >= wanted
-            {
-                self.inbox.gather(next, Some(batch));
-                next.start(&self.context, &ahead, &run.snapshot.catalog);
-            }
             let is_running = next.is_running();
+            let may_gather = !is_running && next.can_grow(&self.context.shared.options);
             tokio::select! {
                 biased;
                 committed = &mut *committing => return committed,
                 () = next.finish_running(), if is_running => {}
-                () = tokio::time::sleep(check_every), if !is_running => {}
+                () = self.inbox.wait_for(wanted), if may_gather => {
+                    self.inbox.gather(next, Some(batch));
+                    next.start(&self.context, &ahead, &run.snapshot.catalog);
+                }
             }
         }
     }
