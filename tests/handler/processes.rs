@@ -220,6 +220,6 @@ async fn a_process_can_open_nothing() {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     assert!(status.contains("Seccomp:\t2") && status.contains("NoNewPrivs:\t1"), "{status}");
     let environment = std::fs::read_to_string(format!("/proc/{pid}/environ")).unwrap();
-    assert_eq!(environment, "TZ=UTC\0");
+    assert_eq!(environment, "MIMALLOC_ARENA_RESERVE=64MiB\0TZ=UTC\0");
     assert_eq!(std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap(), Path::new("/"));
 }
