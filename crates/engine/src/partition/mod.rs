@@ -44,6 +44,8 @@ mod turns;
 mod under_way;
 mod unique;
 mod worker;
+#[cfg(test)]
+mod worker_tests;
 
 pub use alarms::Alarms;
 pub use bundle::{BUNDLE_LATE_MAX, fill};

@@ -341,7 +341,11 @@ impl Partitions {
     }
 
     /// The queue of an entity's partition. Starts its worker if necessary.
-    fn queue(&self, entity_type: &EntityType, entity_id: &EntityId) -> Result<Queue, CommandError> {
+    fn queue(
+        &self,
+        entity_type: &EntityType,
+        entity_id: &EntityId,
+    ) -> Result<Arc<Queue>, CommandError> {
         let shard = self.0.shared.log.shards().shard_of(entity_id);
         self.0.registry.queue(entity_type, shard)
     }
@@ -351,7 +355,7 @@ impl Partitions {
         &self,
         entity_type: &EntityType,
         entity_id: &EntityId,
-    ) -> Result<Queue, CommandError> {
+    ) -> Result<Arc<Queue>, CommandError> {
         if self.0.handlers.load().get(entity_type).is_some_and(|handlers| handlers.is_retired()) {
             return Err(CommandError::UnknownEntityType);
         }

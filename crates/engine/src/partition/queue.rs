@@ -128,11 +128,18 @@ impl Arrivals {
 
     /// Waits until `length` returns at least `wanted`. A missed wakeup only delays running ahead.
     pub async fn wait_for(&self, wanted: usize, length: impl Fn() -> usize) {
-        self.wanted.store(wanted, Ordering::SeqCst);
+        /// Ends the wakeups, also if the wait is cancelled.
+        struct Waiting<'a>(&'a AtomicUsize);
+        impl Drop for Waiting<'_> {
+            fn drop(&mut self) {
+                self.0.store(0, Ordering::SeqCst);
+            }
+        }
+        let waiting = Waiting(&self.wanted);
+        waiting.0.store(wanted, Ordering::SeqCst);
         while length() < wanted {
             self.reached.notified().await;
         }
-        self.wanted.store(0, Ordering::SeqCst);
     }
 }
 

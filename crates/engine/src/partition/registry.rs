@@ -23,11 +23,10 @@ pub(super) struct Registry {
 struct TypeQueues {
     entity_type: EntityType,
     handlers: Arc<ArcSwapOption<ActiveHandlers>>,
-    queues: Box<[OnceLock<Queue>]>,
+    queues: Box<[OnceLock<Arc<Queue>>]>,
 }
 
 /// The callers' end of a queue.
-#[derive(Clone)]
 pub(super) struct Queue {
     pub requests: mpsc::Sender<Request>,
     pub arrivals: Arc<Arrivals>,
@@ -64,11 +63,15 @@ impl Registry {
     pub fn longest_queue(&self) -> usize {
         let types = self.types.load();
         let queues = types.values().flat_map(|queues| &queues.queues).filter_map(OnceLock::get);
-        let length = |queue: &Queue| queue.requests.max_capacity() - queue.requests.capacity();
+        let length = |queue: &Arc<Queue>| queue.requests.max_capacity() - queue.requests.capacity();
         queues.map(length).max().unwrap_or(0)
     }
 
-    pub fn queue(&self, entity_type: &EntityType, shard: ShardId) -> Result<Queue, CommandError> {
+    pub fn queue(
+        &self,
+        entity_type: &EntityType,
+        shard: ShardId,
+    ) -> Result<Arc<Queue>, CommandError> {
         if self.shared.closing.is_cancelled() {
             return Err(CommandError::ShuttingDown);
         }
@@ -80,8 +83,8 @@ impl Registry {
         Ok(self.queue_of(queues, shard).clone())
     }
 
-    fn queue_of<'q>(&self, queues: &'q TypeQueues, shard: ShardId) -> &'q Queue {
-        queues.queues[usize::from(shard.0)].get_or_init(|| self.start(queues, shard))
+    fn queue_of<'q>(&self, queues: &'q TypeQueues, shard: ShardId) -> &'q Arc<Queue> {
+        queues.queues[usize::from(shard.0)].get_or_init(|| Arc::new(self.start(queues, shard)))
     }
 
     /// The lock that a writer holds while it appends to the partition. `None` for an unknown type.

@@ -71,17 +71,21 @@ pub async fn append(
         .into_table(table::name(&table::of_events(dialect, &partition.entity_type)))
         .columns(EVENT_COLUMNS.iter().copied().chain(ADDED_COLUMNS).map(table::name));
     let rows = events.iter().map(|stored| row(dialect, partition, stored));
-    let mut rows = rows.collect::<Result<Vec<_>, _>>()?;
-    // SQLite runs all statements in one transaction, and parses a repeated one only once.
-    let repeated =
-        rows.split_off(if dialect == Dialect::Sqlite { rows.len().min(1) } else { rows.len() });
-    for row in rows {
-        insert.values_panic(row.into_iter().map(Expr::val));
-    }
-    let first = dialect.query(&insert);
-    let text = first.text.clone();
-    let repeated = repeated.into_iter().map(|values| Sql { text: text.clone(), values });
-    let inserts = std::iter::once(first).chain(repeated).collect();
+    let rows = rows.collect::<Result<Vec<_>, _>>()?;
+    let inserts = match rows.first() {
+        // One statement per row: SQLite runs them in one transaction, and parses their text once.
+        Some(first) if dialect == Dialect::Sqlite => {
+            insert.values_panic(first.iter().cloned().map(Expr::val));
+            let text = dialect.query(&insert).text;
+            rows.into_iter().map(|values| Sql { text: text.clone(), values }).collect()
+        }
+        _ => {
+            for row in rows {
+                insert.values_panic(row.into_iter().map(Expr::val));
+            }
+            vec![dialect.query(&insert)]
+        }
+    };
     store.execute_at(Whereabouts::Shard(partition.shard), inserts).await.map(drop)
 }
 

@@ -1,9 +1,12 @@
 //! Concurrent reads of a few entities share one SELECT statement.
 //!
-//! A statement costs far more than one more row in it. So at most
-//! [`TURNS`] small reads are in flight, and those that arrive meanwhile form one group per table.
-//! A read never waits for others to arrive. A group is closed before its statement is sent, so each
-//! read sees everything that was committed before it began.
+//! A statement costs far more than one more row in it. So small reads take one of [`TURNS`] turns,
+//! and those that find none form one group per table, which waits for the next turn. A read never
+//! waits for others to arrive. A group is closed before its statement is sent, so each read sees
+//! everything that was committed before it began.
+//!
+//! The turns are not a limit: a group that has waited too long is sent without one, and so is a
+//! read that does not fit in its group.
 //!
 //! The result of a read must not depend on the others in its group. If a shared statement returns
 //! too much or finds invalid data, each read is repeated separately.
@@ -17,7 +20,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout};
 
-/// The number of small reads in flight.
+/// The number of small reads in flight at which further ones are grouped.
 const TURNS: usize = 2;
 /// How long a group waits for a turn before it is sent without one, so that slow statements delay
 /// no others for long.
@@ -119,6 +122,9 @@ impl<R: ReadRows> SharedReads<R> {
         let Some((ids, replies)) = self.tables.lock().get_mut(&entity_type).map(close) else {
             return;
         };
+        if replies.iter().all(Reply::is_closed) {
+            return;
+        }
         match self.rows.read(&entity_type, &ids, BYTES_MAX).await.map(Arc::new) {
             Err(StoreError::TooLarge | StoreError::Corrupt(_)) => {
                 if let Some(table) = self.tables.lock().get_mut(&entity_type) {
@@ -234,6 +240,15 @@ mod tests {
         let (_, _, (found, took)) =
             tokio::join!(read_each(&reads, &["slow", "slow"]), dropped, other);
         assert_eq!((found, took), (vec![Some(3)], TURN_WAIT_MAX + STATEMENT));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_without_callers_is_not_sent() {
+        let reads = SharedReads::new(Numbered::default());
+        let dropped = timeout(STATEMENT, read_each(&reads, &["a"]));
+        let (_, dropped) = tokio::join!(read_each(&reads, &["slow", "slow"]), dropped);
+        assert!(dropped.is_err());
+        assert_eq!(*reads.rows.0.lock(), TURNS);
     }
 
     #[tokio::test(start_paused = true)]

@@ -288,18 +288,31 @@ pub(in crate::store::mysql) fn call_append_all(statements: &[Statement]) -> Opti
     Some(call)
 }
 
+enum Value<'e> {
+    Text(&'e str),
+    Number(u64),
+}
+
+/// An event's values for the [`OPTIONAL`] columns.
+fn optional_values(event: &Event) -> [Option<Value<'_>>; OPTIONAL.len()] {
+    let Event { caller, patch, tasks, bundle, .. } = event;
+    [
+        caller.as_ref().map(|caller| Value::Text(caller.as_str())),
+        patch.as_ref().map(|patch| Value::Number(patch.base)),
+        tasks.as_ref().map(|tasks| Value::Text(tasks.as_str())),
+        bundle.as_ref().map(|part| Value::Text(part.id.0.as_str())),
+        bundle.as_ref().map(|part| Value::Number(part.index.into())),
+    ]
+}
+
 /// The number of [`OPTIONAL`] columns that an event needs.
 fn optional_columns(event: &Event) -> usize {
-    let Event { caller, patch, tasks, bundle, .. } = event;
-    let has_value: [bool; OPTIONAL.len()] =
-        [caller.is_some(), patch.is_some(), tasks.is_some(), bundle.is_some(), bundle.is_some()];
-    has_value.iter().rposition(|has| *has).map_or(0, |last| last + 1)
+    optional_values(event).iter().rposition(Option::is_some).map_or(0, |last| last + 1)
 }
 
 /// Writes the columns of a row that follow the event id, with the first `optional` of [`OPTIONAL`].
 fn row(statement: &mut Statement, event: &Event, optional: usize) {
     let request = Some(event.request.as_str()).filter(|request| *request != "null");
-    let bundle = event.bundle.as_ref();
     statement.sql(",").text(event.entity_id.as_str()).sql(",");
     statement.number(event.version).sql(",");
     statement.text(event.command_id.as_str()).sql(",").text(event.command.as_str()).sql(",");
@@ -308,15 +321,12 @@ fn row(statement: &mut Statement, event: &Event, optional: usize) {
     statement.text_or_null(event.state_column().map(Json::as_str)).sql(",");
     statement.sql(itoa::Buffer::new().format(event.handled_at)).sql(",");
     statement.number(event.shape.into()).sql(",");
-    statement.number_or_null(bundle.map(|part| part.size.into()));
-    for column in 0..optional {
-        statement.sql(",");
-        match column {
-            0 => statement.text_or_null(event.caller.as_ref().map(Json::as_str)),
-            1 => statement.number_or_null(event.patch.as_ref().map(|patch| patch.base)),
-            2 => statement.text_or_null(event.tasks.as_ref().map(Json::as_str)),
-            3 => statement.text_or_null(bundle.map(|part| part.id.0.as_str())),
-            _ => statement.number_or_null(bundle.map(|part| part.index.into())),
+    statement.number_or_null(event.bundle.as_ref().map(|part| part.size.into()));
+    for value in optional_values(event).into_iter().take(optional) {
+        match value {
+            Some(Value::Text(text)) => statement.sql(",").text(text),
+            Some(Value::Number(number)) => statement.sql(",").number(number),
+            None => statement.sql(NULL),
         };
     }
 }
