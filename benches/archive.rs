@@ -28,7 +28,6 @@ use serde_json::Value;
 use server::Server;
 use std::collections::HashMap;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -100,7 +99,7 @@ async fn run(args: &Args, url: &str) {
     );
     fill(&store, args, 0).await;
     let (post, in_table) = (
-        reqwest::Client::new().post(format!("http://{}/v1/admin/archive/run", server.address)),
+        reqwest::Client::new().post(format!("{}/v1/admin/archive/run", server.url())),
         bytes_of_tables(url).await,
     );
     tokio::time::sleep(Duration::from_secs(after)).await;
@@ -249,15 +248,8 @@ fn command_id(entity: &str, version: u64) -> String {
 fn writer(server: &Server, args: &Args, should_continue: impl Fn(usize) -> bool) -> f64 {
     let mut rates = Vec::new();
     while rates.is_empty() || should_continue(rates.len()) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
-        command.args([
-            "bench",
-            "--json",
-            "--entities",
-            "1",
-            "--url",
-            &format!("http://{}", server.address),
-        ]);
+        let mut command = server::quokka();
+        command.args(["bench", "--json", "--entities", "1", "--url", &server.url()]);
         command.args([
             "--duration",
             &format!("{SECONDS}s"),
@@ -276,7 +268,7 @@ fn writer(server: &Server, args: &Args, should_continue: impl Fn(usize) -> bool)
 /// Retries archived command ids one at a time, spread over the whole history.
 async fn replays(server: &Server, args: &Args) {
     let client = reqwest::Client::new();
-    client.get(format!("http://{}/health/ready", server.address)).send().await.unwrap();
+    client.get(format!("{}/health/ready", server.url())).send().await.unwrap();
     // Give the server time to load the archive filters of its shards, which it does at startup.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let versions = (args.events / args.entities).min(REPLAYS);
@@ -287,7 +279,7 @@ async fn replays(server: &Server, args: &Args) {
             number % versions * (args.events / args.entities / versions) + 1,
         );
         let post = client
-            .post(format!("http://{}/v1/entities/account/{entity}/deposit", server.address))
+            .post(format!("{}/v1/entities/account/{entity}/deposit", server.url()))
             .header("content-type", "application/json");
         let start = Instant::now();
         let response = post
@@ -324,7 +316,7 @@ async fn stream(server: &Server, entity: &str) -> f64 {
         })
         .collect();
     let post = reqwest::Client::new()
-        .post(format!("http://{}/v1/commands", server.address))
+        .post(format!("{}/v1/commands", server.url()))
         .header("content-type", "application/x-ndjson");
     let start = Instant::now();
     let responses = post.body(lines).send().await.unwrap().text().await.unwrap();

@@ -2,6 +2,8 @@
 //!
 //! `cargo bench --bench developing`
 
+mod server;
+
 use anyhow::{Context, ensure};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -49,7 +51,7 @@ fn main() -> anyhow::Result<()> {
 }
 
 fn quokka(directory: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
+    let mut command = server::quokka();
     command.args(arguments).current_dir(directory);
     command
 }

@@ -90,7 +90,7 @@ impl<'a> Bench<'a> {
     async fn command(&self, path: &str, request: Value) -> u16 {
         let post = self
             .client
-            .post(format!("http://{}/v1/entities/{path}", self.server.address))
+            .post(format!("{}/v1/entities/{path}", self.server.url()))
             .header("idempotency-key", xid::new().to_string());
         let response = post.json(&request).send().await.unwrap();
         let status = response.status().as_u16();
@@ -122,7 +122,7 @@ impl<'a> Bench<'a> {
     /// Returns an entity's latest version, its size in bytes, and the bytes of states and patches
     /// stored for the versions above `after`.
     async fn stored(&self, entity_type: &str, id: &str, after: u64) -> (u64, usize, usize) {
-        let path = format!("http://{}/v1/entities/{entity_type}/{id}", self.server.address);
+        let path = format!("{}/v1/entities/{entity_type}/{id}", self.server.url());
         let text = self.client.get(path).send().await.unwrap().text().await.unwrap();
         let version = serde_json::from_str::<Value>(&text).unwrap()["version"].as_u64().unwrap();
         let (entity_type, id, mut bytes) =
@@ -215,7 +215,7 @@ impl<'a> Bench<'a> {
                 // Open the connections before the measurement starts.
                 self.stored("page", "small", u64::MAX - 1).await;
                 let start = Instant::now();
-                let path = format!("http://{}/v1/entities/page/{name}", self.server.address);
+                let path = format!("{}/v1/entities/page/{name}", self.server.url());
                 self.client.get(path).send().await.unwrap().bytes().await.unwrap();
                 times.push(start.elapsed());
             }

@@ -14,13 +14,14 @@
 
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
+mod server;
+
 use clap::Parser;
 use futures_util::StreamExt;
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
+use server::Server;
 use std::collections::HashMap;
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -39,33 +40,6 @@ struct Args {
     bench: bool,
 }
 
-/// A node; killed when dropped.
-struct Node {
-    child: Child,
-    base: String,
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn start(url: &str) -> Node {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
-    command.args(["serve", "--listen", "127.0.0.1:0", "--storage", url]);
-    let mut child =
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
-    let base = lines
-        .find_map(|line| {
-            line.split_once("http://").map(|(_, address)| format!("http://{}", address.trim()))
-        })
-        .unwrap();
-    Node { child, base }
-}
-
 fn main() {
     let args = Args::parse();
     quokka::http::raise_open_files();
@@ -76,7 +50,7 @@ fn main() {
 }
 
 async fn run(args: &Args, url: &str) {
-    let (node, other) = (start(url), start(url));
+    let (node, other) = (Server::start(url, &[]), Server::start(url, &[]));
     let client = reqwest::Client::new();
     println!("{}", url.split(':').next().unwrap());
     let lines: String = (0..args.events)
@@ -88,7 +62,7 @@ async fn run(args: &Args, url: &str) {
         })
         .collect();
     let request = client
-        .post(format!("{}/v1/commands", node.base))
+        .post(format!("{}/v1/commands", node.url()))
         .header("content-type", "application/x-ndjson")
         .body(lines);
     let responses = request.send().await.unwrap().text().await.unwrap();
@@ -97,7 +71,7 @@ async fn run(args: &Args, url: &str) {
     let mut rates = Vec::new();
     for _ in 0..3 {
         rates.push((
-            catch_up(&client, &other.base, args.events).await,
+            catch_up(&client, &other.url(), args.events).await,
             plain(url, args.events).await,
         ));
     }
@@ -113,8 +87,8 @@ async fn run(args: &Args, url: &str) {
         }
         None => println!("  catch-up         {feed:.0} events/s in pages of 1,000"),
     }
-    for (name, base) in [("same node", &node.base), ("other node", &other.base)] {
-        let mut times = latencies(&client, &node.base, base).await;
+    for (name, base) in [("same node", &node.url()), ("other node", &other.url())] {
+        let mut times = latencies(&client, &node.url(), base).await;
         times.sort();
         let at = |share: usize| times[times.len() * share / 100].as_secs_f64() * 1000.0;
         println!(
@@ -129,7 +103,7 @@ async fn run(args: &Args, url: &str) {
         println!(
             "  idle followers   {}: {:.1} statements/s",
             args.followers,
-            idle(&client, &node.base, url, args.followers).await
+            idle(&client, &node.url(), url, args.followers).await
         );
     }
 }

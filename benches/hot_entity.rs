@@ -335,8 +335,8 @@ impl Bench {
 
     /// Runs the load generator.
     fn load(&self, server: &Server, connections: usize, arguments: &[&str]) -> Measurement {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
-        command.args(["bench", "--json", "--url", &format!("http://{}", server.address)]);
+        let mut command = server::quokka();
+        command.args(["bench", "--json", "--url", &server.url()]);
         command.args(["--duration", &format!("{}ms", self.duration.as_millis())]);
         reported(command.args(["--connections", &connections.to_string()]).args(arguments))
     }

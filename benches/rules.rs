@@ -76,7 +76,7 @@ fn load(
     connections: usize,
 ) -> f64 {
     let options = bench::Options {
-        url: format!("http://{}", server.address),
+        url: server.url(),
         token: None,
         ca: None,
         entities,
@@ -116,7 +116,7 @@ fn cost(server: &Server, rounds: usize) {
 
 #[tokio::main(flavor = "current_thread")]
 async fn post(server: &Server, path: &str, lines: String) -> String {
-    let request = reqwest::Client::new().post(format!("http://{}/v1/{path}", server.address));
+    let request = reqwest::Client::new().post(format!("{}/v1/{path}", server.url()));
     let response = request.header("content-type", "application/x-ndjson").body(lines).send().await;
     response.unwrap().error_for_status().unwrap().text().await.unwrap()
 }

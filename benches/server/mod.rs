@@ -1,7 +1,16 @@
-//! A quokka server on a free port, for benchmarks.
+//! The binary that benchmarks measure, and a server of it on a free port.
+
+#![allow(dead_code, reason = "no benchmark uses all of it")]
+#![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
+
+/// A command for the binary in `BINARY`, or else for the one that Cargo has built.
+pub fn quokka() -> Command {
+    let binary = std::env::var_os("BINARY").unwrap_or(env!("CARGO_BIN_EXE_quokka").into());
+    Command::new(std::path::absolute(binary).unwrap())
+}
 
 /// A running server; it is killed when this is dropped.
 pub struct Server {
@@ -13,7 +22,7 @@ pub struct Server {
 impl Server {
     /// Starts a server on a database with additional arguments, and waits until it listens.
     pub fn start(storage: &str, arguments: &[&str]) -> Server {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
+        let mut command = quokka();
         command.args(["serve", "--listen", "127.0.0.1:0", "--storage", storage]).args(arguments);
         let mut child = command
             .stdin(Stdio::null())
@@ -27,8 +36,12 @@ impl Server {
         Server { child, address }
     }
 
+    /// Returns its base URL.
+    pub fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
     /// Returns the process id.
-    #[allow(dead_code, reason = "not every benchmark uses it")]
     pub fn process(&self) -> u32 {
         self.child.id()
     }
