@@ -1,4 +1,4 @@
-# quokka with etcd support for leader election. Build it from the repository's root:
+# The optimized build of quokka, with etcd support. Build it from the repository's root:
 #
 #   docker build -f deploy/Dockerfile -t quokka --build-arg SOURCE_COMMIT=$(git rev-parse HEAD) .
 #   docker run --publish 9865:9865 --volume quokka:/var/lib/quokka quokka
@@ -7,12 +7,14 @@
 FROM rust:1-bookworm AS build
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends libprotobuf-dev protobuf-compiler \
-    && rm -rf /var/lib/apt/lists/*
+        mariadb-client-core mariadb-server-core \
+    && rm -rf /var/lib/apt/lists/* \
+    && rustup component add llvm-tools
 WORKDIR /src
 COPY . .
 # The build context has no .git directory.
 ARG SOURCE_COMMIT
-RUN cargo build --release --locked --features etcd
+RUN deploy/dist/build
 
 FROM debian:bookworm-slim
 # Root certificates, for verifying object stores, search servers and identity providers.
@@ -23,7 +25,7 @@ RUN apt-get update \
 RUN groupadd --system --gid 999 quokka \
     && useradd --system --uid 999 --gid 999 --no-create-home quokka \
     && install --directory --owner=quokka --group=quokka /var/lib/quokka
-COPY --from=build /src/target/release/quokka /src/deploy/entrypoint.sh /usr/local/bin/
+COPY --from=build /src/target/dist/quokka /src/deploy/entrypoint.sh /usr/local/bin/
 USER 999:999
 WORKDIR /var/lib/quokka
 VOLUME /var/lib/quokka

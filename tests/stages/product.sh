@@ -70,6 +70,7 @@ stage_clusters() {
   [ ${#features[@]} = 0 ] || deploy/local-cluster --once
   deploy/local-cluster --once --without-etcd
   [ -z "$has_vitess" ] || deploy/vitess --once
+  [ -z "${TEST_LONG:-}" ] || TRAIN_SECONDS=1 deploy/dist/train $binary
 }
 
 stage_docs() {
