@@ -245,3 +245,18 @@ pub(super) fn look_up(
     let (reply, found) = oneshot::channel();
     (Request::LookUp(LookUp { entity_id, command_id, reply }), found)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn arrivals_wake_nobody_after_a_cancelled_wait() {
+        let (arrivals, (requests, _queue)) = (Arrivals::default(), mpsc::channel(1));
+        assert!(arrivals.wait_for(1, || 0).now_or_never().is_none());
+        let _place = requests.try_reserve().unwrap();
+        arrivals.note(&requests);
+        assert!(arrivals.reached.notified().now_or_never().is_none());
+    }
+}

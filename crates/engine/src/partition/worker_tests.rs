@@ -54,9 +54,19 @@ async fn commands_run_ahead_once_enough_have_arrived() {
 }
 
 /// Retries count towards the size of the next batch without joining it. A worker that kept trying
-/// to gather would never yield, and this test would hang.
-#[tokio::test(start_paused = true)]
-async fn retries_that_fill_the_next_batch_do_not_stall_the_worker() {
+/// to gather would never yield, so only another thread can time it out.
+#[test]
+fn retries_that_fill_the_next_batch_do_not_stall_the_worker() {
+    let (done, is_done) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        retry_during_a_commit();
+        done.send(())
+    });
+    is_done.recv_timeout(Duration::from_secs(120)).unwrap();
+}
+
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn retry_during_a_commit() {
     let (node, runs) = node();
     let mut sent = vec![submit(&node, 0, BATCH_BYTES_MAX / 4).await];
     sleep(COMMIT / 8).await;
