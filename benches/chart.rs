@@ -1,5 +1,4 @@
-//! Draws `results/hot_entity.svg` from `results/hot_entity.jsonl`, the output of
-//! `cargo bench --bench hot_entity -- --cqrs-es --json URL ...`.
+//! Draws `results/hot_entity.svg` from the first table of `README.md`.
 //!
 //! ```text
 //! cargo bench --bench chart
@@ -7,11 +6,13 @@
 
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
-use serde::Deserialize;
 use std::path::Path;
 
 /// Every bar is measured with this many connections.
 const CONNECTIONS: usize = 64;
+
+/// The databases, and the table column at which their figures start.
+const DATABASES: [(&str, usize); 2] = [("MySQL 9.7", 2), ("MariaDB 10.11", 5)];
 
 /// The bars of each database: name of the load, label, and colour.
 const BARS: [(&str, &str, &str); 3] = [
@@ -24,16 +25,7 @@ const WIDTH: usize = 820;
 const ROW_HEIGHT: usize = 26;
 const BAR_WIDTH_MAX: f64 = 250.0;
 
-#[derive(Deserialize)]
-struct Report {
-    engine: String,
-    results: Vec<Measurement>,
-}
-
-#[derive(Deserialize)]
 struct Measurement {
-    load: String,
-    connections: usize,
     per_second: f64,
     p99_ms: f64,
 }
@@ -50,37 +42,37 @@ const PANELS: [Panel; 2] = [
     Panel { title: "p99 latency in ms (lower is better)", x: 490, value: |m| m.p99_ms },
 ];
 
-impl Report {
-    fn find(&self, load: &str) -> &Measurement {
-        let found = self.results.iter().find(|m| m.load == load && m.connections == CONNECTIONS);
-        found.unwrap_or_else(|| panic!("{} has no result for {load}", self.engine))
-    }
+/// Reads one database's figures for a load from the table.
+fn measurement(load: &str, column: usize) -> Measurement {
+    let start = format!("| {load} | {CONNECTIONS} |");
+    let row = include_str!("README.md").lines().find(|line| line.starts_with(&start));
+    let row = row.unwrap_or_else(|| panic!("README.md has no row {start}"));
+    let cells: Vec<&str> = row.split('|').skip(1).map(str::trim).collect();
+    let number = |at: usize| cells[at].replace(',', "").parse().unwrap();
+    Measurement { per_second: number(column), p99_ms: number(column + 2) }
 }
 
 fn main() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/results");
-    let json = std::fs::read_to_string(directory.join("hot_entity.jsonl")).unwrap();
-    let reports: Vec<Report> =
-        json.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    std::fs::write(directory.join("hot_entity.svg"), chart(&reports)).unwrap();
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/results/hot_entity.svg");
+    std::fs::write(file, chart()).unwrap();
 }
 
-fn chart(reports: &[Report]) -> String {
+fn chart() -> String {
+    let all = DATABASES.map(|(_, column)| BARS.map(|(load, ..)| measurement(load, column)));
     let title = format!("Deposits to one account from {CONNECTIONS} connections");
     let mut elements = vec![text(20, 30, r#" font-size="16" font-weight="600""#, &title)];
     elements
         .extend(PANELS.iter().map(|panel| text(panel.x, 60, r##" fill="#59636e""##, panel.title)));
     let mut y = 60;
-    for report in reports {
+    for ((database, _), measurements) in DATABASES.iter().zip(&all) {
         y += ROW_HEIGHT + 6;
-        elements.push(text(20, y, r#" font-weight="600""#, &report.engine));
-        for (load, label, colour) in BARS {
+        elements.push(text(20, y, r#" font-weight="600""#, database));
+        for ((_, label, colour), measurement) in BARS.iter().zip(measurements) {
             y += ROW_HEIGHT;
             elements.push(text(20, y, "", label));
             for panel in &PANELS {
-                let all = reports.iter().flat_map(|report| BARS.map(|bar| report.find(bar.0)));
-                let max = all.map(panel.value).fold(0.0, f64::max);
-                elements.push(bar(panel.x, y, colour, (panel.value)(report.find(load)), max));
+                let max = all.iter().flatten().map(panel.value).fold(0.0, f64::max);
+                elements.push(bar(panel.x, y, colour, (panel.value)(measurement), max));
             }
         }
     }
