@@ -57,6 +57,12 @@ fn main() {
     std::fs::write(file, chart()).unwrap();
 }
 
+#[test]
+fn the_committed_chart_matches_the_table() {
+    let committed = include_str!("results/hot_entity.svg");
+    assert!(chart() == committed, "run `cargo bench --bench chart`, and check the picture");
+}
+
 fn chart() -> String {
     let all = DATABASES.map(|(_, column)| BARS.map(|(load, ..)| measurement(load, column)));
     let title = format!("Deposits to one account from {CONNECTIONS} connections");

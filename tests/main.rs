@@ -3,6 +3,9 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod archive;
+#[allow(dead_code, reason = "only its test runs here")]
+#[path = "../benches/chart.rs"]
+mod chart;
 mod cluster;
 mod develop;
 mod documents;
