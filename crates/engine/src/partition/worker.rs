@@ -7,6 +7,10 @@
 //! are claimed only after the first commit, so a caller that times out before then gets a definite
 //! failure.
 //!
+//! Sending the second batch earlier would not be safe. An append identifies the event before it by
+//! entity, version, command id and handler time. A rerun of the first batch can end with an event
+//! that has the same values and another state.
+//!
 //! A recently recorded command id is replayed immediately from the cache. A retry of a command id
 //! in the same batch waits for the first attempt's response.
 
