@@ -53,5 +53,6 @@ pub async fn run(args: &ClientArgs) -> anyhow::Result<()> {
         Language::Go => quokka_codegen::go::files,
         Language::Rust => quokka_codegen::rust::files,
     };
-    generate::update(&args.to, print(&Code::load(&config).await?.declared()), args.types.check)
+    let declared = Code::load(&config).await?.declared_for_clients();
+    generate::update(&args.to, print(&declared), args.types.check)
 }

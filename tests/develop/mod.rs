@@ -1,6 +1,7 @@
 //! The development commands, run in a project directory as from a terminal.
 
 mod dev;
+mod internal;
 mod language;
 mod project;
 mod replay;

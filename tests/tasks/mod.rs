@@ -4,6 +4,7 @@ mod appends;
 mod calls;
 mod changes;
 mod faults;
+mod internal;
 mod life;
 mod operating;
 mod order;

@@ -1,15 +1,28 @@
 //! Extracts the declarations of loaded modules.
 
 use super::declared::{Declared, DeclaredCommand, DeclaredEntity};
-use quokka_core::{Creates, EntityType, Json};
+use quokka_core::{CommandName, Creates, EntityType, Json};
 use quokka_handler::{Description, HandlerSet};
 use quokka_views::Definition;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 impl Declared {
-    /// The declarations of these views and entity types, excluding retired types.
+    /// What clients can use of these views and entity types: no retired types or internal commands.
     pub fn of<'v>(
+        handlers: &HandlerSet,
+        views: impl IntoIterator<Item = (&'v EntityType, &'v Definition)>,
+    ) -> Declared {
+        let mut declared = Declared::with_internal(handlers, views);
+        for (name, entity) in &mut declared.entities {
+            let code = &handlers[name.as_str()];
+            entity.commands.retain(|command, _| !code.is_internal(&CommandName::trusted(command)));
+        }
+        declared
+    }
+
+    /// Like [`Declared::of`], with internal commands: what modules and their tests can use.
+    pub fn with_internal<'v>(
         handlers: &HandlerSet,
         views: impl IntoIterator<Item = (&'v EntityType, &'v Definition)>,
     ) -> Declared {

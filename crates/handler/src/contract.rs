@@ -82,6 +82,12 @@ pub trait Handlers: Send + Sync + 'static {
         &self.description().commands
     }
 
+    /// Whether only the server may send this command. [`Handlers::run`] runs it regardless, so that
+    /// tests and replays can.
+    fn is_internal(&self, _command: &CommandName) -> bool {
+        false
+    }
+
     /// The maximum length of an entity id.
     fn entity_id_max(&self) -> usize {
         self.description().entity_id_max

@@ -147,6 +147,7 @@ type Unique = Box<dyn Fn(&Json) -> Result<Json, Failure> + Send + Sync>;
 struct Command {
     creates: Creates,
     reads: bool,
+    is_internal: bool,
     run: Run,
     request: Option<Schema>,
 }
@@ -262,6 +263,19 @@ impl Entity {
         self
     }
 
+    /// Hides a command from clients, who get `unknown-command`. Timers and the results of calls can
+    /// still run it.
+    ///
+    /// The command must already have been added.
+    #[must_use]
+    pub fn internal(mut self, command: &str) -> Entity {
+        match self.commands.get_mut(command) {
+            Some(command) => command.is_internal = true,
+            None => self.errors.push(format!("cannot make unknown command {command} internal")),
+        }
+        self
+    }
+
     /// Appends a migration that converts a stored state to the next schema version.
     ///
     /// The schema version is the number of migrations, and they run in the order in which they were
@@ -366,7 +380,8 @@ impl Entity {
         match CommandName::new(name) {
             Err(error) => self.errors.push(format!("{name:?}: {error}")),
             Ok(name) => {
-                let command = Command { creates, reads: false, run, request: None };
+                let command =
+                    Command { creates, reads: false, is_internal: false, run, request: None };
                 if self.commands.insert(name.clone(), command).is_some() {
                     self.errors.push(format!("the command {name} is defined twice"));
                 }
@@ -621,6 +636,10 @@ struct NativeHandlers {
 impl Handlers for NativeHandlers {
     fn description(&self) -> &Description {
         &self.description
+    }
+
+    fn is_internal(&self, command: &CommandName) -> bool {
+        self.code.commands.get(command).is_some_and(|command| command.is_internal)
     }
 
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {

@@ -9,14 +9,8 @@ const amount = { type: "integer", minimum: 0, description: "integer cents" };
 const card = { type: "string", minLength: 1, maxLength: 200, description: "the provider's token for a card" };
 const status = { enum: ["asked", "declined", "received", "refunding", "refunded", "unclear"], description: "set if the provider was called" };
 const nothing = { type: ["object", "null"], additionalProperties: false };
-const rejects = { not_a_task: { type: "null" } };
 
 export const state = { type: "object", properties: { order, amount, status }, required: ["order", "amount"], additionalProperties: false };
-
-/** @type {(context: Context<Payment.State>) => void} */
-function mustBeFired(context) {
-  if (!context.task) throw reject("not_a_task", "only quokka itself sends this");
-}
 
 // The provider refunds whatever it holds for this payment, so asking twice is harmless.
 // Both calls use the same name, so the newer one replaces the older, whose response is ignored.
@@ -61,10 +55,9 @@ export const commands = {
   },
 
   charge_answered: {
-    rejects,
+    internal: true,
     /** @param {Context.Answer} answer */
     handle(state, answer, context) {
-      mustBeFired(context);
       if (answer.failed === undefined && answer.status < 300) taken(state, context);
       else if (answer.status === 402 || answer.status === 422) state.status = "declined";
       // The call failed for another reason, but an earlier attempt may have collected the money.
@@ -76,20 +69,12 @@ export const commands = {
   confirm: { request: nothing, handle: (state, request, context) => taken(state, context) },
 
   // The order does not need the money.
-  refund: {
-    request: nothing,
-    rejects,
-    handle(state, request, context) {
-      mustBeFired(context);
-      giveBack(state, context);
-    },
-  },
+  refund: { internal: true, request: nothing, handle: (state, request, context) => giveBack(state, context) },
 
   refund_answered: {
-    rejects,
+    internal: true,
     /** @param {Context.Answer} answer */
-    handle(state, answer, context) {
-      mustBeFired(context);
+    handle(state, answer) {
       state.status = answer.failed === undefined && answer.status < 300 ? "refunded" : "unclear";
     },
   },

@@ -80,10 +80,9 @@ export const commands = {
 
   // A payment reports that the provider has collected money. The order keeps or refunds it.
   settle: {
+    internal: true,
     request: { type: "object", properties: { payment: id, amount: total }, required: ["payment", "amount"], additionalProperties: false },
-    rejects: { not_a_task: { type: "null" } },
     handle(state, { payment, amount }, context) {
-      if (!context.task) throw reject("not_a_task", "only a payment sends this");
       if (state.status === "reserved" && amount === state.total) {
         Object.assign(state, { status: "paid", payment });
         context.cancel("expire");

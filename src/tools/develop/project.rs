@@ -4,12 +4,12 @@ use super::show;
 use crate::tools::terminal::say;
 use anyhow::{Context, anyhow};
 use quokka_codegen::Declared;
-use quokka_core::LogIdentity;
+use quokka_core::{EntityType, LogIdentity};
 use quokka_handler::js::{self, LoadError};
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_server::config::Config;
 use quokka_server::server::code::{faultless_views, in_folder, js_options, load};
-use quokka_views::Module;
+use quokka_views::{Definition, Module};
 use std::path::Path;
 
 /// Returns the directory of entity modules, for subcommands that cannot use the built-in types.
@@ -57,7 +57,17 @@ impl Code {
         Ok(Code { handlers, views })
     }
 
+    /// What modules and their tests can use.
     pub fn declared(&self) -> Declared {
-        Declared::of(&self.handlers, self.views.iter().map(|view| (&view.name, &*view.definition)))
+        Declared::with_internal(&self.handlers, self.definitions())
+    }
+
+    /// What clients can use.
+    pub fn declared_for_clients(&self) -> Declared {
+        Declared::of(&self.handlers, self.definitions())
+    }
+
+    fn definitions(&self) -> impl Iterator<Item = (&EntityType, &Definition)> {
+        self.views.iter().map(|view| (&view.name, &*view.definition))
     }
 }

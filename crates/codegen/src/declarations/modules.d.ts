@@ -121,6 +121,8 @@ export declare namespace Context {
 export interface Command<State, Request, Response, Given = State> {
   creates?: boolean | "if-missing";
   reads?: boolean;
+  /** Clients cannot send it, but timers and the results of calls can. */
+  internal?: boolean;
   request?: Schema;
   response?: Schema;
   /** The codes of its rejections, each with the schema of its details. */

@@ -1,6 +1,6 @@
 //! The active handlers of an entity type, and statistics of their calls.
 
-use quokka_core::{CommandName, Failure, Json, Outcome, SystemCommand, Work};
+use quokka_core::{CommandName, Failure, Invocation, Json, Origin, Outcome, SystemCommand, Work};
 use quokka_handler::{Handlers, Ran, Targets};
 use quokka_platform::metrics::CommandCounters;
 use quokka_storage::log::Catalog;
@@ -75,9 +75,15 @@ impl ActiveHandlers {
         }
     }
 
-    /// Runs commands. One that sets a task which cannot run fails, and the others then run again
-    /// without its changes.
+    /// Runs commands. An internal one is unknown if a client sent it. One that sets a task which
+    /// cannot run fails, and the others then run again without its changes.
     pub async fn run(&self, mut work: Work) -> Result<Ran, StoreError> {
+        for one in &mut work.tasks {
+            if self.handlers.is_internal(&one.command) && one.command_id.origin() == Origin::Caller
+            {
+                make_unknown(one);
+            }
+        }
         let mut refused: Vec<(usize, Failure)> = Vec::new();
         let mut ran = loop {
             let ran = self.run_once(work.clone()).await?;
@@ -90,9 +96,8 @@ impl ActiveHandlers {
             if refused.len() == before {
                 break ran;
             }
-            // An unknown command keeps its position in the batch, and ends its bundle.
             for (at, _) in &refused[before..] {
-                work.tasks[*at].command = CommandName::trusted("");
+                make_unknown(&mut work.tasks[*at]);
             }
         };
         for (at, failure) in refused {
@@ -129,6 +134,11 @@ impl ActiveHandlers {
     pub fn expected_bytes(&self, entities: usize) -> usize {
         self.largest_state.load(Ordering::Relaxed).saturating_mul(entities)
     }
+}
+
+/// Makes a command fail as unknown. It keeps its position in the batch, and ends its bundle.
+fn make_unknown(invocation: &mut Invocation) {
+    invocation.command = CommandName::trusted("");
 }
 
 /// Returns whether the handlers have the schema version and unique constraints of `rules`.

@@ -10,7 +10,7 @@ use super::process::protocol::{self, End, Load, Message};
 use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
 use async_trait::async_trait;
 use quokka_core::{CommandName, EntityId, EntityType, HandlerVersion, Work};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use tracing::warn;
@@ -136,8 +136,15 @@ pub async fn load_without_logging(
                 functions: manifest.functions,
                 schemas: manifest.schemas,
             };
-            let (reshape_names, pool) = (manifest.reshape_names, pool.clone());
-            let handlers = JsHandlers { description, files, reshape_names, warnings, place, pool };
+            let handlers = JsHandlers {
+                description,
+                files,
+                internal: manifest.internal,
+                reshape_names: manifest.reshape_names,
+                warnings,
+                place,
+                pool: pool.clone(),
+            };
             (entity_type.clone(), Arc::new(handlers) as Arc<dyn Handlers>)
         },
     );
@@ -162,6 +169,7 @@ fn ignored_files(sources: &Sources, needed: &BTreeMap<String, String>) -> Vec<Pr
 struct JsHandlers {
     description: Description,
     files: BTreeMap<String, String>,
+    internal: BTreeSet<CommandName>,
     reshape_names: Vec<String>,
     warnings: Vec<String>,
     place: usize,
@@ -172,6 +180,10 @@ struct JsHandlers {
 impl Handlers for JsHandlers {
     fn description(&self) -> &Description {
         &self.description
+    }
+
+    fn is_internal(&self, command: &CommandName) -> bool {
+        self.internal.contains(command)
     }
 
     fn files(&self) -> Option<&BTreeMap<String, String>> {

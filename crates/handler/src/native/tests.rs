@@ -213,8 +213,17 @@ fn all_definition_errors_are_reported() {
         .version("")
         .entity_id_max(65)
         .state_schema(&json!({ "type": 1 }))
-        .request_schema("missing", &json!({}));
-    assert_eq!(errors(entity).len(), 7);
+        .request_schema("missing", &json!({}))
+        .internal("missing");
+    assert_eq!(errors(entity).len(), 8);
+}
+
+#[test]
+fn only_the_named_command_is_internal() {
+    let key = RandomKey::of(&LogIdentity::new([7; 32]));
+    let handlers = account().internal("charge").build(key).unwrap();
+    let is_internal = |name| handlers.is_internal(&CommandName::trusted(name));
+    assert_eq!(["charge", "open", "missing"].map(is_internal), [true, false, false]);
 }
 
 #[test]

@@ -42,10 +42,13 @@ fn missing(
     match kind {
         "command" => match (handlers.get(name), part) {
             (None, _) => Some(format!("there is no entity type {name} that accepts commands")),
-            (Some(handlers), Some(command)) if !handlers.commands().contains_key(command) => {
-                Some(format!("{name} has no command {command}"))
-            }
-            _ => None,
+            (Some(handlers), Some(command)) => match handlers.commands().get_key_value(command) {
+                None => Some(format!("{name} has no command {command}")),
+                Some((command, _)) => handlers
+                    .is_internal(command)
+                    .then(|| format!("the command {name}.{command} is internal")),
+            },
+            (Some(_), None) => None,
         },
         "read" | "history" | "feed" | "erase" => {
             let is_there =

@@ -25,6 +25,8 @@ pub struct Command {
     pub creates: Creates,
     /// Whether it is read-only.
     pub reads: bool,
+    /// Whether only the server may send it.
+    pub is_internal: bool,
     /// The command's definition object, which is `this` in the handler.
     pub object: Persistent<Object<'static>>,
     /// The handler.
@@ -211,15 +213,13 @@ impl<'js> Reader<'_, 'js> {
         let before = self.problems.len();
         let (mut creates, mut handle, mut request, mut response) =
             (Creates::Never, None, None, None);
-        let (mut reads, mut rejects) = (false, None);
+        let (mut reads, mut is_internal, mut rejects) = (false, false, None);
         for (key, value) in self.members(object, &path) {
             let path = ["commands", name, key.as_str()];
             match key.as_str() {
                 "creates" => creates = self.creates(&value, &path).unwrap_or(creates),
-                "reads" if value.is_bool() || value.is_undefined() => {
-                    reads = value.as_bool() == Some(true)
-                }
-                "reads" => self.problem(&path, "must be true or false"),
+                "reads" => reads = self.flag(&value, &path),
+                "internal" => is_internal = self.flag(&value, &path),
                 "request" => request = self.schema(&value, &path),
                 "response" => response = self.schema(&value, &path),
                 "rejects" => rejects = self.rejects(&value, &path),
@@ -230,7 +230,7 @@ impl<'js> Reader<'_, 'js> {
                 _ => self.unknown(
                     &path,
                     "key",
-                    &["handle", "creates", "reads", "request", "response", "rejects"],
+                    &["handle", "creates", "reads", "internal", "request", "response", "rejects"],
                 ),
             }
         }
@@ -246,6 +246,7 @@ impl<'js> Reader<'_, 'js> {
         Some(Command {
             creates,
             reads,
+            is_internal,
             object,
             handle,
             request,
@@ -253,6 +254,13 @@ impl<'js> Reader<'_, 'js> {
             rejects,
             plain_next: Cell::new(0),
         })
+    }
+
+    fn flag(&mut self, value: &Value<'js>, path: &[&str]) -> bool {
+        if !value.is_bool() && !value.is_undefined() {
+            self.problem(path, "must be true or false");
+        }
+        value.as_bool() == Some(true)
     }
 
     fn rejects(&mut self, value: &Value<'js>, path: &[&str]) -> Option<BTreeMap<String, Schema>> {

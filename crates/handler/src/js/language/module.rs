@@ -100,6 +100,7 @@ impl Module {
         let Exports { commands, state_schema, entity_id_max, reshape, reshape_names, unique } =
             exports;
         let reading = commands.iter().filter(|(_, command)| command.reads);
+        let internal = commands.iter().filter(|(_, command)| command.is_internal);
         is_stained.set(false);
         let manifest = Manifest {
             commands: commands
@@ -108,6 +109,7 @@ impl Module {
                 .collect(),
             entity_id_max,
             reads: reading.map(|(name, _)| name.clone()).collect(),
+            internal: internal.map(|(name, _)| name.clone()).collect(),
             shape: reshape.len() as u32,
             reshape_names: reshape_names.clone(),
             functions: Functions { reshape, unique: unique.keys().cloned().collect() },

@@ -106,6 +106,8 @@ pub struct Manifest {
     pub entity_id_max: usize,
     /// The read-only commands.
     pub reads: BTreeSet<CommandName>,
+    /// The commands that only the server may send.
+    pub internal: BTreeSet<CommandName>,
     /// As [`crate::Description::shape`].
     pub shape: u32,
     /// As [`crate::Handlers::reshape_names`].

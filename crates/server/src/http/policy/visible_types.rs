@@ -64,7 +64,8 @@ impl Types<'_> {
 
     /// The commands of a type that the caller may send, or `None` if the type does not exist.
     pub fn commands(&self, entity_type: &EntityType) -> Option<Vec<&CommandName>> {
-        let commands = self.handlers.get(entity_type)?.commands().keys();
+        let code = self.handlers.get(entity_type)?;
+        let commands = code.commands().keys().filter(|name| !code.is_internal(name));
         let may_send = |name: &&CommandName| {
             self.access
                 .allows(Right::Command { entity_type: entity_type.as_str(), name: name.as_str() })
