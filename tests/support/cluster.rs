@@ -42,6 +42,16 @@ impl Nodes {
             .await
     }
 
+    /// Starts two nodes that have the same fixed list of nodes.
+    pub async fn static_pair(setup: Setup) -> Nodes {
+        let setups = vec![setup.set("cluster.topology", "static"); 2];
+        Nodes::start_knowing(setups, |_, setup, urls| {
+            let list = format!(r#"[{{id="n0",url="{}"}},{{id="n1",url="{}"}}]"#, urls[0], urls[1]);
+            setup.set("cluster.nodes", &list)
+        })
+        .await
+    }
+
     /// Starts one node per setup, and sets its cluster name, addresses and timings.
     pub async fn start(setups: Vec<Setup>) -> Nodes {
         Nodes::start_knowing(setups, |_, setup, _| setup).await

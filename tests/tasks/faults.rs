@@ -106,12 +106,7 @@ on_each_engine!(timers_still_run_when_their_owner_is_frozen_or_killed, frozen_an
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timers_cross_nodes_and_any_node_runs_those_overdue_by_a_minute() {
     let (place, code) = (Place::sqlite().unwrap(), Code::new());
-    let setup = code.on(&place).set("cluster.topology", "static");
-    let mut nodes = Nodes::start_knowing(vec![setup; 2], |_, setup, urls| {
-        let list = format!(r#"[{{id="n0",url="{}"}},{{id="n1",url="{}"}}]"#, urls[0], urls[1]);
-        setup.set("cluster.nodes", &list)
-    })
-    .await;
+    let mut nodes = Nodes::static_pair(code.on(&place)).await;
     let bells = Bells::at(&nodes.nodes[0].base);
     set_many(&bells, 300).await;
     // A bundle runs on the node that receives it, whichever node owns its entities.

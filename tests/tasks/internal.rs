@@ -52,7 +52,14 @@ async fn only_tasks(place: Place) {
     // The id of a task's command is visible in the history, but a client cannot send it.
     let forged = rung[0]["command_id"].as_str().unwrap().replace("ring 1", "ring 2");
     let reply = post(&client(), &server.base, "bell/a/ring", &forged, "").await.unwrap();
-    assert_eq!(reply.status, 400, "{}", reply.body);
+    assert_eq!(reply.told(), "400 invalid-command-id");
+    let mut command = line("a", "ring", Value::Null);
+    command["command_id"] = json!(forged);
+    let reply = bells.post("commands", "application/x-ndjson", format!("{command}\n")).await;
+    assert_eq!(reply.json()["code"], "invalid-command-id");
+    let bundle = json!({"commands": [command]}).to_string();
+    let reply = bells.post("bundles", "application/json", bundle).await;
+    assert_eq!(reply.json()["problem"]["code"], "invalid-command-id");
     assert_eq!(bells.rung("a", 3).await, rung);
 }
 
@@ -60,12 +67,7 @@ on_each_engine!(forwarding_keeps_the_origin_of_a_command, forwarded);
 async fn forwarded(place: Place) {
     let code = Code::new();
     hide_ring(&code);
-    let setup = code.on(&place).set("cluster.topology", "static");
-    let nodes = Nodes::start_knowing(vec![setup; 2], |_, setup, urls| {
-        let list = format!(r#"[{{id="n0",url="{}"}},{{id="n1",url="{}"}}]"#, urls[0], urls[1]);
-        setup.set("cluster.nodes", &list)
-    })
-    .await;
+    let nodes = Nodes::static_pair(code.on(&place)).await;
     let bells = Bells::at(&nodes.nodes[0].base);
     // Each node owns some of these.
     for id in (0..8).map(|number| format!("t{number}")) {

@@ -44,12 +44,8 @@ on_each_engine!(timers_for_one_entity_keep_their_order, on_one_node, on_vitess);
 /// In a static cluster, a node that is down keeps its shards, and so its timers.
 async fn on_two_nodes(place: Place) {
     let code = Code::new();
-    let setup = code.on(&place).set("cluster.topology", "static").set("tasks.running_max", "8");
-    let nodes = Nodes::start_knowing(vec![setup; 2], |_, setup, urls| {
-        let list = format!(r#"[{{id="n0",url="{}"}},{{id="n1",url="{}"}}]"#, urls[0], urls[1]);
-        setup.set("cluster.nodes", &list)
-    });
-    after_a_pause(&place, nodes.await).await;
+    let nodes = Nodes::static_pair(code.on(&place).set("tasks.running_max", "8")).await;
+    after_a_pause(&place, nodes).await;
 }
 
 on_each_engine!(timers_of_different_nodes_keep_their_order, on_two_nodes);
