@@ -7,6 +7,7 @@ use crate::tools::settings::Folders;
 use crate::tools::terminal::{counted, say};
 use anyhow::ensure;
 use clap::Args;
+use quokka_core::EntityType;
 use quokka_handler::{RandomKey, js};
 use quokka_server::server::code::js_options;
 use std::path::Path;
@@ -48,24 +49,28 @@ pub async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
     let options =
         js::Options { dev: false, ..js_options(&config, RandomKey::of(store.identity())) };
     let handlers = project::handlers(&config, &again::options(options.clone())).await?;
-    let patient = project::handlers(&config, &again::patient(options.clone())).await?;
-    let mut tables = store.tables().await?;
+    let all = project::handlers(&config, &again::patient(options.clone())).await?;
+    let tables = store.tables().await?;
     for name in &args.types {
         ensure!(handlers.contains_key(name.as_str()), "no module found for entity type {name}");
     }
-    tables.retain(|name| args.types.is_empty() || args.types.contains(&name.to_string()));
+    let is_wanted =
+        |name: &&EntityType| args.types.is_empty() || args.types.contains(&name.to_string());
     let log = database::log(&store, &config, &tables).await?;
     let code = config.entities.path.as_deref().unwrap_or(Path::new("the built-in types"));
     say(format!("replaying {} against {}", config.storage.url, code.display()));
     let (mut commands, mut differing) = (0, 0);
-    for name in tables {
-        let Some((handlers, patient)) = handlers.get(&name).zip(patient.get(&name)) else {
+    for name in tables.iter().filter(is_wanted) {
+        let Some((handlers, patient)) = handlers.get(name).zip(all.get(name)) else {
             say(format!("{name}: skipped, because it has no local module"));
             continue;
         };
         let (handlers, patient, large) = (&**handlers, &**patient, options.resident_min);
         let (last, show) = (args.last, args.show);
-        let found = Replay { log: &log, handlers, patient, large, last, show }.run().await?;
+        let found =
+            Replay { log: &log, handlers, patient, large, all: &all, tables: &tables, last, show }
+                .run()
+                .await?;
         say(format!("{name}: {found}"));
         (commands, differing) = (commands + found.commands, differing + found.differing());
     }

@@ -117,7 +117,7 @@ const BROKEN: &[(&str, &[&str])] = &[
         "export const commands = {\n  open: { handel() {} },\n  close: { handle: 1 },\n};",
         &[
             "2:11: commands.open.handel: unknown key; expected one of `handle`, `creates`, \
-             `reads`, `internal`, `request`, `response`, `rejects`",
+             `reads`, `internal`, `uses`, `request`, `response`, `rejects`",
             "3:12: commands.close.handle: must be a function",
         ],
     ),

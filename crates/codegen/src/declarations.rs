@@ -24,6 +24,7 @@ pub fn print(declared: &Declared) -> String {
     let mut parts = vec![FOR_MODULES.to_owned()];
     parts.extend(api.entities.iter().map(entity));
     parts.extend(api.records.iter().map(record));
+    parts.push(targets(&api));
     parts.push(recorded(&api));
     parts.join("\n")
 }
@@ -83,6 +84,27 @@ fn entity(Entity { type_name, state, commands, .. }: &Entity) -> String {
     lines.join("\n") + "\n}\n"
 }
 
+/// Prints what `context.run`, `context.read` and timers can target. No type's name has a `$`.
+fn targets(api: &Api) -> String {
+    let mut text = String::from(
+        "/** The targets of transactions and timers. */\nexport interface $Targets {\n",
+    );
+    for Entity { name, state, commands, .. } in &api.entities {
+        text += &format!("  {}: {{\n    state: {};\n    commands: {{\n", key(name), type_of(state));
+        for Command { name, request, response, .. } in commands {
+            let (request, response) = (parameter(request), type_of(response));
+            text += &format!("      {}: ({request}) => {response};\n", key(name));
+        }
+        text += "    };\n  };\n";
+    }
+    text + "}\n"
+}
+
+fn parameter(request: &Type) -> String {
+    let is_optional = request.allows_null() || type_of(request) == "any";
+    format!("request{}: {}", if is_optional { "?" } else { "" }, type_of(request))
+}
+
 /// Prints events as views receive them. Views do not use schemas, so only large integers are
 /// `bigint`s.
 fn recorded(of_handlers: &Api) -> String {
@@ -121,9 +143,7 @@ fn tested(Entity { type_name, state, commands, .. }: &Entity) -> String {
     }
     let mut text = format!("export interface {type_name} extends {base} {{\n");
     for Command { name, request, response, .. } in commands {
-        let is_optional = request.allows_null() || type_of(request) == "any";
-        let request =
-            format!("request{}: {}", if is_optional { "?" } else { "" }, type_of(request));
+        let request = parameter(request);
         text +=
             &format!("  {}: ({request}, options?: Options) => {};\n", key(name), type_of(response));
     }

@@ -1,8 +1,9 @@
 //! Extracts the declarations of loaded modules.
 
 use super::declared::{Declared, DeclaredCommand, DeclaredEntity};
+use quokka_core::transaction::{TargetRejection, Uses};
 use quokka_core::{CommandName, Creates, EntityType, Json};
-use quokka_handler::{Description, HandlerSet};
+use quokka_handler::{Description, HandlerSet, uses};
 use quokka_views::Definition;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -30,12 +31,50 @@ impl Declared {
         for (name, handlers) in handlers.iter().filter(|(_, handlers)| !handlers.is_retired()) {
             declared.entities.insert(name.to_string(), entity(handlers.description()));
         }
+        let own = declared.clone();
+        for (name, code) in handlers {
+            for command in code.commands().keys().filter(|command| code.uses(command).is_some()) {
+                let entity = declared.entities.get_mut(name.as_str());
+                if let Some(root) = entity.and_then(|it| it.commands.get_mut(command.as_str())) {
+                    let reach = uses::reach(handlers, name, command);
+                    root.rejects =
+                        root.rejects.take().and_then(|it| with_callees(it, &reach, &own));
+                }
+            }
+        }
         for (name, definition) in views {
             let columns = serde_json::from_value(json!(definition.columns)).unwrap_or_default();
             declared.views.insert(name.to_string(), columns);
         }
         declared
     }
+}
+
+/// Adds the rejections that a transaction may pass on. Returns `None` if a callee declares none.
+fn with_callees(
+    mut rejects: BTreeMap<String, Value>,
+    reach: &Uses,
+    all: &Declared,
+) -> Option<BTreeMap<String, Value>> {
+    let mut add = |code: &str, details: &Value| {
+        let known = rejects.entry(code.to_owned()).or_insert_with(|| details.clone());
+        // Two schemas cannot simply be combined, because their references would break.
+        if known != details {
+            *known = Value::Bool(true);
+        }
+    };
+    let properties = json!({"entity_id": {"type": "string"}, "entity_type": {"type": "string"}});
+    let target = json!({"type": "object", "properties": properties, "required": ["entity_id", "entity_type"]});
+    for rejection in TargetRejection::ALL {
+        if rejection == TargetRejection::Reentrant || !reach.commands.is_empty() {
+            add(rejection.code(), &target);
+        }
+    }
+    for (entity_type, command) in &reach.commands {
+        let callee = all.entities.get(entity_type.as_str())?.commands.get(command.as_str())?;
+        callee.rejects.as_ref()?.iter().for_each(|(code, details)| add(code, details));
+    }
+    Some(rejects)
 }
 
 fn entity(description: &Description) -> DeclaredEntity {

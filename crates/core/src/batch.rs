@@ -289,6 +289,23 @@ impl Outcome {
         if let Outcome::Accepted { tasks, .. } = self { tasks.as_ref() } else { None }
     }
 
+    /// The size of its response, its new state or patch, and its tasks, in bytes.
+    pub fn documents_len(&self) -> usize {
+        match self {
+            Outcome::Accepted { response, state, tasks, .. } => {
+                let state = match state {
+                    Change::Whole(text) | Change::Patch { patch: text, .. } => text.len(),
+                    Change::Deleted => 0,
+                };
+                response.len() + state + tasks.as_ref().map_or(0, Json::len)
+            }
+            Outcome::Read { response, .. } | Outcome::Rejected { rejection: response } => {
+                response.len()
+            }
+            Outcome::Failed(_) | Outcome::NoRoom => 0,
+        }
+    }
+
     /// How the command changes the unique values of its entity.
     pub fn unique(&self) -> Option<&UniqueChange> {
         if let Outcome::Accepted { unique, .. } = self { unique.as_deref() } else { None }

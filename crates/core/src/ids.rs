@@ -211,7 +211,9 @@ impl NodeId {
 }
 
 /// Identifies an entity.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub struct EntityKey {
     /// Its type.
     pub entity_type: EntityType,

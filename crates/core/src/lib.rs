@@ -21,6 +21,7 @@ pub mod spelling;
 pub mod system_command;
 pub mod tasks;
 pub mod token;
+pub mod transaction;
 pub mod unique;
 
 pub use answer::{Answer, Replay};

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | caller | any id without a space |
 //! | task | `TYPE/ID NAME VERSION PLANNED[ next TIME missed COUNT][ early or cancelled] #HASH` |
+//! | transaction | `via TYPE/ID COMMAND POSITION HASH[ fired]`: see [`Via`] |
 //! | system | starts with a space, such as ` shape 3` |
 //!
 //! A caller cannot send an id with a space, and so cannot forge an origin. Ids are stored and sent
@@ -11,11 +12,12 @@
 
 use crate::tasks::{Cause, Firing, TaskKey};
 use crate::{CommandId, CommandName, EntityId, EntityKey, EntityType, SystemCommand};
+use sha2::{Digest, Sha256};
 
 /// Who sent a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// A client.
+    /// A client, or another command of the same transaction ([`Via`]).
     Caller,
     /// A timer, or the outcome of an outgoing call.
     Task(Firing),
@@ -51,6 +53,54 @@ impl CommandId {
             },
             Some(at) => parse_firing(&id[..at], &id[at + 1..]).map_or(Origin::Caller, Origin::Task),
         }
+    }
+
+    /// Whether a task fired the command, or the root of its transaction.
+    pub fn is_from_task(&self) -> bool {
+        self.origin().is_task() || Via::of(self).is_some_and(|via| via.is_fired)
+    }
+}
+
+/// The command that ran another one with `context.run`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Via {
+    /// The calling entity.
+    pub entity: EntityKey,
+    /// The calling command.
+    pub command: CommandName,
+    /// The number of calls and reads that it made before this one.
+    pub position: usize,
+    /// Whether a task fired the root of the transaction.
+    pub is_fired: bool,
+}
+
+impl Via {
+    /// The id of the callee's command. The caller's id is hashed, so that a client's idempotency key
+    /// is not copied to other entities.
+    pub fn command_id(&self, caller: &CommandId) -> CommandId {
+        // The id of a fired command holds a version and a time, which change after a lost commit.
+        let hash = match Firing::of(caller) {
+            Some(firing) => Sha256::digest(format!("fired {}", firing.origin)),
+            None => Sha256::digest(caller.as_str()),
+        };
+        let hash = hash.first_chunk().map_or(0, |bytes| u128::from_be_bytes(*bytes));
+        let Via { entity, command, position, is_fired } = self;
+        let fired = if *is_fired { " fired" } else { "" };
+        CommandId::trusted(&format!("via {entity} {command} {position} {hash:032x}{fired}"))
+    }
+
+    /// The caller of the command with this id, if another command ran it.
+    pub fn of(command_id: &CommandId) -> Option<Via> {
+        let mut words = command_id.as_str().strip_prefix("via ")?.split(' ');
+        let (entity_type, entity_id) = words.next()?.split_once('/')?;
+        let (entity_type, entity_id) =
+            (EntityType::trusted(entity_type), EntityId::trusted(entity_id));
+        Some(Via {
+            entity: EntityKey { entity_type, entity_id },
+            command: CommandName::trusted(words.next()?),
+            position: words.next()?.parse().ok()?,
+            is_fired: words.nth(1) == Some("fired"),
+        })
     }
 }
 

@@ -61,7 +61,8 @@ impl UniqueChange {
         self.after.iter().filter(|value| !self.before.iter().flatten().any(|held| held == *value))
     }
 
-    fn released(&self) -> impl Iterator<Item = &UniqueValue> {
+    /// The values that the entity no longer holds.
+    pub fn released(&self) -> impl Iterator<Item = &UniqueValue> {
         self.before.iter().flatten().filter(|value| !self.after.contains(value))
     }
 }
@@ -124,7 +125,13 @@ impl Ledger {
         Ledger { values: values.collect(), kept: BTreeMap::new() }
     }
 
-    fn holder(&self, hash: ValueHash) -> Option<&EntityId> {
+    /// The holders of all values that it knows.
+    pub fn holders(&self) -> Holders {
+        self.values.iter().filter_map(|(hash, one)| Some((*hash, one.holder.clone()?))).collect()
+    }
+
+    /// The holder of a value, if it has one.
+    pub fn holder(&self, hash: ValueHash) -> Option<&EntityId> {
         self.values.get(&hash)?.holder.as_ref()
     }
 

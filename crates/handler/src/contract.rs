@@ -1,7 +1,9 @@
 //! The interface that handlers implement, whatever their language.
 
+use crate::transactions::Runtime;
 use async_trait::async_trait;
 use quokka_core::batch::Execute;
+use quokka_core::transaction::{Entry, Progress, Uses};
 use quokka_core::{
     CommandName, Creates, EntityId, EntityType, HandlerVersion, Json, Outcome, State, Work,
 };
@@ -88,6 +90,11 @@ pub trait Handlers: Send + Sync + 'static {
         false
     }
 
+    /// What a command may run and read. `None` unless it is a transaction.
+    fn uses(&self, _command: &CommandName) -> Option<&Uses> {
+        None
+    }
+
     /// The maximum length of an entity id.
     fn entity_id_max(&self) -> usize {
         self.description().entity_id_max
@@ -124,6 +131,18 @@ pub trait Handlers: Send + Sync + 'static {
     /// JavaScript handlers are stopped at their resource limits. The call as a whole fails only if
     /// no handler could run, for example because no process can be started. It then has no effect.
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable>;
+
+    /// Runs one command of a transaction, until it finishes or needs a result that is not in its
+    /// journal.
+    async fn step(&self, work: Work, _journal: &[Entry]) -> Result<Progress, HandlersUnavailable> {
+        Ok(Progress::Finished(self.run(work).await?.outcomes.pop().unwrap_or(Outcome::NoRoom)))
+    }
+
+    /// Where the code runs. Transactions whose types share a runtime run there without a round trip
+    /// for each step.
+    fn runtime(&self) -> Option<Runtime> {
+        None
+    }
 }
 
 /// The result of running a batch.

@@ -15,6 +15,8 @@ mod schema;
 mod schema_errors;
 pub mod system_commands;
 mod targets;
+pub mod transactions;
+pub mod uses;
 
 pub use contract::{
     CommandSchemas, Description, Functions, HandlerSet, Handlers, HandlersUnavailable, Ran, Schemas,

@@ -9,81 +9,30 @@
 //! that the type does not declare are preserved, so an older version does not drop what a newer one
 //! has stored.
 
+mod code;
 mod context;
 mod merge;
+mod rejection;
 mod tasks;
 
+pub(crate) use code::Code;
 pub use context::Context;
+pub use rejection::Rejection;
 pub use tasks::{Call, Fired, Timer};
 
-use super::contract::Functions;
-use super::contract::name_unique;
-use super::contract::{CommandSchemas, Schemas};
+use super::contract::{CommandSchemas, Functions, Schemas, name_unique};
 use super::random::RandomKey;
 use super::schema::Schema;
-use super::{Description, Handlers, HandlersUnavailable, Ran};
-use async_trait::async_trait;
-use quokka_core::batch::{self, Decision, Execute, HandlerFaultKind, SchemaError};
+use super::{Description, Handlers};
+use code::{Command, NativeHandlers, Reshape, Run, Unique, call, read, write};
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
-use quokka_core::unique::{UniqueChange, UniqueValue};
-use quokka_core::{
-    Change, CommandName, Creates, EntityId, EntityType, Failure, HandlerFault, HandlerVersion,
-    Json, Work,
-};
+use quokka_core::transaction::Uses;
+use quokka_core::{CommandName, Creates, EntityType, Failure, HandlerVersion, Json};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-
-/// A handler's decision to reject a command, for example because of insufficient funds.
-///
-/// Changes to the state are discarded. The rejection is recorded as an event, and every retry of
-/// the command gets the same rejection.
-#[derive(Debug, Clone)]
-pub struct Rejection {
-    code: String,
-    message: String,
-    details: Result<Json, String>,
-}
-
-impl Rejection {
-    /// Creates a rejection with a machine-readable code and a human-readable message.
-    ///
-    /// The code must be a letter followed by at most 63 letters, digits and `_ . : -`. If a handler
-    /// returns a rejection with an invalid code, the command fails instead.
-    pub fn new(code: impl Into<String>, message: impl Into<String>) -> Rejection {
-        Rejection { code: code.into(), message: message.into(), details: Ok(Json::null()) }
-    }
-
-    /// Attaches machine-readable details. The command fails if they cannot be serialized as JSON.
-    #[must_use]
-    pub fn details(self, details: impl Serialize) -> Rejection {
-        Rejection { details: Json::from_serialize(&details), ..self }
-    }
-
-    fn document(&self) -> Result<Json, Failure> {
-        let rest = self.code.strip_prefix(|first: char| first.is_ascii_alphabetic());
-        let is_part =
-            |character: char| character.is_ascii_alphanumeric() || "_.:-".contains(character);
-        if !rest.is_some_and(|rest| rest.len() < 64 && rest.chars().all(is_part)) {
-            return Err(exception(format!("{:?} is not a valid rejection code", self.code)));
-        }
-        let details = self
-            .details
-            .as_ref()
-            .map_err(|error| invalid(Failure::ResponseInvalid, "/details", error))?;
-        let details =
-            if details.is_null() { String::new() } else { format!(",\"details\":{details}") };
-        let text = |text: &str| Json::from_serialize(text).map_err(exception);
-        Ok(Json::trusted(format!(
-            "{{\"code\":{}{details},\"message\":{}}}",
-            text(&self.code)?,
-            text(&self.message)?
-        )))
-    }
-}
 
 /// A function that can handle a command.
 ///
@@ -137,19 +86,6 @@ where
     fn handle(&self, request: R, state: &mut S, context: &Context<'_>) -> Result<T, Rejection> {
         self(request, state, context)
     }
-}
-
-type Run = Box<dyn Fn(&Context<'_>) -> Result<Decision, Failure> + Send + Sync>;
-
-type Reshape = Box<dyn Fn(&mut serde_json::Value) + Send + Sync>;
-type Unique = Box<dyn Fn(&Json) -> Result<Json, Failure> + Send + Sync>;
-
-struct Command {
-    creates: Creates,
-    reads: bool,
-    is_internal: bool,
-    run: Run,
-    request: Option<Schema>,
 }
 
 /// A builder for an entity type whose handlers are Rust functions.
@@ -263,8 +199,8 @@ impl Entity {
         self
     }
 
-    /// Hides a command from clients, who get `unknown-command`. Timers and the results of calls can
-    /// still run it.
+    /// Hides a command from clients, who get `unknown-command`. Transactions, timers and the
+    /// results of calls can still run it.
     ///
     /// The command must already have been added.
     #[must_use]
@@ -272,6 +208,25 @@ impl Entity {
         match self.commands.get_mut(command) {
             Some(command) => command.is_internal = true,
             None => self.errors.push(format!("cannot make unknown command {command} internal")),
+        }
+        self
+    }
+
+    /// Makes a command a transaction, and declares what it may use: `"type.command"` allows
+    /// [`Context::run`], and `"type"` allows [`Context::read`].
+    ///
+    /// The command must already have been added. Its handler starts again after each call, so it
+    /// must be deterministic.
+    #[must_use]
+    pub fn uses<'t>(mut self, command: &str, targets: impl IntoIterator<Item = &'t str>) -> Entity {
+        if cfg!(panic = "abort") {
+            self.errors.push("transactions need a build with panic = \"unwind\"".into());
+        }
+        match self.commands.get_mut(command) {
+            Some(found) => {
+                self.errors.extend(targets.into_iter().filter_map(|it| found.uses.add(it).err()))
+            }
+            None => self.errors.push(format!("cannot set the uses of unknown command {command}")),
         }
         self
     }
@@ -380,8 +335,14 @@ impl Entity {
         match CommandName::new(name) {
             Err(error) => self.errors.push(format!("{name:?}: {error}")),
             Ok(name) => {
-                let command =
-                    Command { creates, reads: false, is_internal: false, run, request: None };
+                let command = Command {
+                    creates,
+                    reads: false,
+                    is_internal: false,
+                    uses: Uses::default(),
+                    run,
+                    request: None,
+                };
                 if self.commands.insert(name.clone(), command).is_some() {
                     self.errors.push(format!("the command {name} is defined twice"));
                 }
@@ -446,207 +407,6 @@ fn default_version<'p>(parts: impl Iterator<Item = &'p str>) -> String {
     let mut version = data_encoding::HEXLOWER.encode(&hash.finalize());
     version.truncate(16);
     version
-}
-
-/// Deserializes the request and state, calls a handler, and serializes the result.
-fn call<Signature, H: Handle<Signature>>(
-    handler: &H,
-    new: fn() -> Option<H::State>,
-    context: &Context<'_>,
-) -> Result<Decision, Failure> {
-    let request = read(context.call.request, Failure::InvalidRequest)?;
-    // An empty object is treated as the state of a new entity.
-    let before =
-        context.call.state.text().ok_or_else(|| exception("the state is not loaded".into()))?;
-    let (mut state, stored) = match new().filter(|_| *before == Json::empty_object()) {
-        Some(state) => (state, None),
-        None => (read(before, Failure::StateInvalid)?, Some(before)),
-    };
-    // Round-trip the stored state, to distinguish unknown fields from those that the handler
-    // removes.
-    let known = stored.map(|_| write(&state, Failure::StateInvalid)).transpose()?;
-    let response = match handler.handle(request, &mut state, context) {
-        Ok(response) => write(&response, Failure::ResponseInvalid)?,
-        Err(rejection) => return Ok(Decision::Reject { rejection: rejection.document()? }),
-    };
-    if context.is_deleted.get() {
-        return Ok(Decision::Accept {
-            response,
-            state: Change::Deleted,
-            unique: None,
-            tasks: None,
-        });
-    }
-    let mut after = write(&state, Failure::StateInvalid)?;
-    if let (Some(stored), Some(known)) = (stored, known) {
-        after =
-            merge::keep_unknown(stored, &known, after, |merged| merged.parse::<H::State>().is_ok())
-                .map_err(|error| invalid(Failure::StateInvalid, "", error))?;
-    }
-    Ok(Decision::Accept { response, state: after.into(), unique: None, tasks: None })
-}
-
-fn read<T: DeserializeOwned>(
-    document: &Json,
-    failure: fn(Vec<SchemaError>) -> Failure,
-) -> Result<T, Failure> {
-    let mut reader = serde_json::Deserializer::from_str(document.as_str());
-    serde_path_to_error::deserialize(&mut reader)
-        .map_err(|error| invalid(failure, &pointer(error.path()), error.inner()))
-}
-
-fn write<T: Serialize>(
-    value: &T,
-    failure: fn(Vec<SchemaError>) -> Failure,
-) -> Result<Json, Failure> {
-    Json::from_serialize(value).map_err(|error| invalid(failure, "", error))
-}
-
-/// Converts a path into a JSON pointer.
-fn pointer(path: &serde_path_to_error::Path) -> String {
-    use serde_path_to_error::Segment;
-    let mut pointer = String::new();
-    for segment in path {
-        match segment {
-            Segment::Seq { index } => pointer.push_str(&format!("/{index}")),
-            Segment::Map { key } => {
-                pointer.push_str(&format!("/{}", key.replace('~', "~0").replace('/', "~1")))
-            }
-            Segment::Enum { .. } | Segment::Unknown => {}
-        }
-    }
-    pointer
-}
-
-fn invalid(
-    failure: fn(Vec<SchemaError>) -> Failure,
-    pointer: &str,
-    message: impl std::fmt::Display,
-) -> Failure {
-    failure(vec![SchemaError { pointer: pointer.to_owned(), message: message.to_string() }])
-}
-
-fn exception(message: String) -> Failure {
-    Failure::HandlerFailed(HandlerFault::new(HandlerFaultKind::Exception, message))
-}
-
-struct Code {
-    entity_type: EntityType,
-    commands: BTreeMap<CommandName, Command>,
-    state: Option<Schema>,
-    reshape: Vec<Reshape>,
-    unique: BTreeMap<String, Unique>,
-    random: RandomKey,
-}
-
-impl Code {
-    fn call(&self, command: &Command, call: batch::Call<'_>) -> Result<Decision, Failure> {
-        if let Some(schema) = &command.request {
-            schema.check(call.request).map_err(Failure::InvalidRequest)?;
-        }
-        let random = || self.random.dice(&self.entity_type, call.entity_id, call.command_id);
-        let context = Context::new(call, &random);
-        let (response, state) = match without_panic(|| (command.run)(&context))?? {
-            Decision::Accept { state: Change::Deleted, .. } if command.reads => {
-                return Err(exception("delete: the command only reads".into()));
-            }
-            Decision::Accept { .. } if command.reads && context.has_tasks() => {
-                return Err(exception("tasks: the command only reads".into()));
-            }
-            Decision::Accept { response, .. } if command.reads => {
-                return Ok(Decision::Read(response));
-            }
-            Decision::Accept { response, state, .. } => (response, state),
-            decision => return Ok(decision),
-        };
-        let writes = |name: &CommandName| self.commands.get(name).is_some_and(|one| !one.reads);
-        let tasks = context.checked_tasks(&self.entity_type, writes).map_err(exception)?;
-        let mut after = Vec::new();
-        if let Change::Whole(state) = &state {
-            self.check_state(state)?;
-            after = self.values(state)?;
-        }
-        let before = call.state.text().filter(|_| call.exists).map(|state| self.values(state).ok());
-        let is_same =
-            self.unique.is_empty() || before.as_ref().and_then(Option::as_ref) == Some(&after);
-        let before = before.map(Option::unwrap_or_default);
-        let unique = (!is_same).then(|| Box::new(UniqueChange { before, after }));
-        Ok(Decision::Accept { response, state, unique, tasks })
-    }
-
-    fn check_state(&self, state: &Json) -> Result<(), Failure> {
-        self.state
-            .as_ref()
-            .map_or(Ok(()), |schema| schema.check(state))
-            .map_err(Failure::StateInvalid)
-    }
-
-    fn values(&self, state: &Json) -> Result<Vec<UniqueValue>, Failure> {
-        let mut values = Vec::new();
-        for (name, value) in &self.unique {
-            values.extend(UniqueValue::new(name, without_panic(|| value(state))??.as_str()));
-        }
-        Ok(values)
-    }
-}
-
-fn without_panic<T>(run: impl FnOnce() -> T) -> Result<T, Failure> {
-    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
-        let text =
-            panic.downcast_ref::<&str>().copied().or_else(|| Some(panic.downcast_ref::<String>()?));
-        exception(format!("the handler panicked: {}", text.unwrap_or("no message")))
-    })
-}
-
-impl Execute for &Code {
-    fn creates(&self, command: &CommandName) -> Option<Creates> {
-        self.commands.get(command).map(|command| command.creates)
-    }
-
-    fn execute(&mut self, call: batch::Call<'_>) -> Result<Decision, Failure> {
-        let command = self.commands.get(call.command).ok_or(Failure::UnknownCommand)?;
-        self.call(command, call)
-    }
-
-    fn reads(&self, command: &CommandName) -> bool {
-        self.commands.get(command).is_some_and(|command| command.reads)
-    }
-
-    fn reshape(&mut self, _: &EntityId, state: &Json, shape: u32) -> Result<Json, Failure> {
-        let mut state = read(state, Failure::StateInvalid)?;
-        without_panic(|| self.reshape[shape as usize](&mut state))?;
-        write(&state, Failure::StateInvalid)
-    }
-
-    fn check(&mut self, state: &Json) -> Result<(), Failure> {
-        self.check_state(state)
-    }
-
-    fn unique(&mut self, state: &Json) -> Result<Vec<UniqueValue>, Failure> {
-        self.values(state)
-    }
-}
-
-struct NativeHandlers {
-    description: Description,
-    code: Arc<Code>,
-}
-
-#[async_trait]
-impl Handlers for NativeHandlers {
-    fn description(&self) -> &Description {
-        &self.description
-    }
-
-    fn is_internal(&self, command: &CommandName) -> bool {
-        self.code.commands.get(command).is_some_and(|command| command.is_internal)
-    }
-
-    async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
-        let code = self.code.clone();
-        let running = tokio::task::spawn_blocking(move || Ran::whole(work, &mut &*code));
-        running.await.map_err(|error| HandlersUnavailable(error.to_string()))
-    }
 }
 
 #[cfg(test)]

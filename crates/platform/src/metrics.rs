@@ -289,6 +289,8 @@ pub struct BatchMetrics {
     pub rows: Histogram,
     /// Seconds until they were durable.
     pub commit_seconds: Histogram,
+    /// Runs of transactions that were repeated because they used something that was not loaded.
+    pub transaction_reruns: Counter,
     conflicts: [Counter; 4],
 }
 
@@ -298,6 +300,7 @@ impl BatchMetrics {
         BatchMetrics {
             rows: histogram!(BATCH_ROWS),
             commit_seconds: histogram!(COMMIT_SECONDS),
+            transaction_reruns: counter!(TRANSACTION_RERUNS_TOTAL),
             conflicts: ["position", "key", "interrupted", "unknown"]
                 .map(|reason| counter!(CONFLICTS_TOTAL, "reason" => reason)),
         }

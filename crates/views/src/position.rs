@@ -7,6 +7,7 @@ use super::sink::{Sink, SinkError};
 use super::views::{LiveView, Views};
 use futures_util::future::join_all;
 use quokka_core::{EntityType, Partition, Position, ShardId};
+use quokka_storage::store::StoreError;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -228,6 +229,44 @@ impl Views {
         if !is_known {
             let _ = timeout_at(until, tail.refresh()).await;
         }
+    }
+
+    /// The current end of each partition of these types. The response to a transaction names only
+    /// the event of its root, but the others cannot be after these positions.
+    pub async fn current_heads(
+        &self,
+        types: &[EntityType],
+        until: Instant,
+    ) -> Result<Vec<Position>, StoreError> {
+        if types.is_empty() {
+            return Ok(Vec::new());
+        }
+        let tail = &self.0.parts.tail;
+        let _followed = tail.follow_types(types);
+        let silent = |_| Err(StoreError::Unavailable("the database does not respond".into()));
+        timeout_at(until.max(Instant::now() + SYNC_MAX), tail.refresh())
+            .await
+            .unwrap_or_else(silent)?;
+        let (recent, mut heads) = (tail.recent(), Vec::new());
+        for entity_type in types {
+            for shard in (0..tail.log().shards().get()).map(ShardId) {
+                let partition = Partition { entity_type: entity_type.clone(), shard };
+                heads.push(Position { event_id: recent.head(&partition), partition });
+            }
+        }
+        Ok(heads)
+    }
+
+    /// Like [`Views::wait_for_sync_views`], for a transaction that may have changed these types.
+    pub async fn wait_for_sync_views_of(&self, root: &Position, types: &[EntityType]) {
+        let shown = self.live();
+        let is_synced = |name: &&EntityType| {
+            shown.values().any(|view| view.definition.sync && view.definition.is_from(name))
+        };
+        let types: Vec<EntityType> = types.iter().filter(is_synced).cloned().collect();
+        let mut positions = self.current_heads(&types, Instant::now()).await.unwrap_or_default();
+        positions.push(root.clone());
+        self.wait_for_sync_views(&positions).await;
     }
 
     /// Waits until the sync views have applied these events. The wait is short and never fails,

@@ -3,7 +3,8 @@
 use super::show::{differences, short};
 use quokka_core::batch::SchemaError;
 use quokka_core::{
-    AfterRefusal, EventOutcome, Failure, Invocation, Json, LoadedEntity, Outcome, Work,
+    AfterRefusal, Change, EventOutcome, Failure, Invocation, Json, LoadedEntity, Outcome, State,
+    Work,
 };
 use quokka_handler::{Handlers, HandlersUnavailable, js};
 
@@ -71,7 +72,17 @@ pub async fn run<'h>(
     Ok(compared.filter(|(_, lines)| !lines.is_empty()).collect())
 }
 
-fn compare(then: &Happened, now: &Outcome, state: Option<Json>) -> String {
+/// The state after a step of a transaction, which never returns a patch.
+pub fn state_after(before: &LoadedEntity, outcome: &Outcome) -> Option<Json> {
+    match outcome {
+        Outcome::Accepted { state: Change::Whole(state), .. } => Some(state.clone()),
+        Outcome::Accepted { .. } => None,
+        _ => before.state.as_ref().and_then(State::text).cloned(),
+    }
+}
+
+/// Describes how an outcome and the state after it differ from the original ones.
+pub fn compare(then: &Happened, now: &Outcome, state: Option<Json>) -> String {
     let describe = |outcome, answer: &Json| match outcome {
         EventOutcome::Accepted => format!("accepted with {}", short(Some(answer))),
         EventOutcome::Rejected => format!("rejected with {}", short(Some(answer))),

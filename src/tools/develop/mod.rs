@@ -11,4 +11,5 @@ pub mod replay;
 pub mod seeds;
 mod show;
 pub mod testing;
+mod transaction;
 pub mod watch;

@@ -1,16 +1,19 @@
 //! Runs the recorded commands of one entity type again and compares the results. Only reads.
 
+mod transactions;
+
 use super::again::{self, Happened};
 use super::show::short;
 use crate::tools::terminal::{counted, progress_bar, say};
 use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use quokka_core::origin::Via;
 use quokka_core::tasks::{CANCELLED, Firing};
 use quokka_core::{
-    CommandName, EntityId, EntityKey, Event, EventOutcome, Invocation, LoadedEntity, Partition,
-    ShardId, State, SystemCommand,
+    CommandName, EntityId, EntityKey, EntityType, Event, EventOutcome, Invocation, LoadedEntity,
+    Partition, ShardId, State, SystemCommand,
 };
-use quokka_handler::{Handlers, system_commands};
+use quokka_handler::{HandlerSet, Handlers, system_commands};
 use quokka_storage::log::{Entry, Log, Sequence};
 use quokka_storage::store::{Content, StoreError};
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -32,6 +35,8 @@ pub struct Found {
     pub commands: u64,
     /// Events that were erased, lost, or written by quokka itself.
     skipped: u64,
+    /// Transactions that differ, but may have read other states than the original ones.
+    unchecked: u64,
     by_command: BTreeMap<CommandName, u64>,
 }
 
@@ -46,6 +51,13 @@ impl std::fmt::Display for Found {
         write!(f, "{}, {} would differ", counted(self.commands, "command"), self.differing())?;
         for (command, count) in &self.by_command {
             write!(f, "\n  {command}: {count}")?;
+        }
+        if self.unchecked > 0 {
+            write!(
+                f,
+                "\n  not checked (transactions whose reads are unknown): {}",
+                self.unchecked
+            )?;
         }
         match self.skipped {
             0 => Ok(()),
@@ -65,6 +77,9 @@ pub struct Replay<'r> {
     /// would not read and write in full.
     pub patient: &'r dyn Handlers,
     pub large: usize,
+    /// The handlers of all types, with the longer time limit, and the types that have a table.
+    pub all: &'r HandlerSet,
+    pub tables: &'r [EntityType],
     /// Replays only this many of the newest events.
     pub last: Option<u64>,
     /// How many differences are printed.
@@ -96,11 +111,22 @@ impl Replay<'_> {
                 let commands = self.commands(&page, &mut cached).await?;
                 found.commands += commands.len() as u64;
                 found.skipped += (page.len() - commands.len()) as u64;
+                let (transactions, commands): (Vec<_>, Vec<_>) = commands
+                    .into_iter()
+                    .partition(|(one, _)| self.handlers.uses(&one.task.command).is_some());
                 let (small, large): (Vec<_>, _) = commands
                     .into_iter()
+                    .map(|(one, _)| one)
                     .partition(|one| one.before.state.as_ref().map_or(0, State::len) < self.large);
                 let mut differing = again::run(self.handlers, &small, ROW_BYTES_MAX).await?;
                 differing.extend(again::run(self.patient, &large, ROW_BYTES_MAX).await?);
+                for (one, entry) in &transactions {
+                    match self.transaction(one, &entry.stored).await? {
+                        Some(lines) if lines.is_empty() => {}
+                        Some(lines) => differing.push((one, lines)),
+                        None => found.unchecked += 1,
+                    }
+                }
                 for (one, lines) in differing {
                     if found.differing() < self.show {
                         bar.suspend(|| say(self.heading(one) + &lines));
@@ -117,9 +143,10 @@ impl Replay<'_> {
     fn heading(&self, Happened { before, task, .. }: &Happened) -> String {
         let (entity_type, version) = (self.handlers.entity_type(), before.version + 1);
         let (Invocation { command, command_id, .. }, request) = (task, short(Some(&task.request)));
-        let origin = match Firing::of(command_id) {
-            Some(firing) => format!("by the task {}", firing.task),
-            None => format!("id {command_id}"),
+        let origin = match (Firing::of(command_id), Via::of(command_id)) {
+            (Some(firing), _) => format!("by the task {}", firing.task),
+            (_, Some(Via { entity, command, .. })) => format!("by {entity} {command}"),
+            (None, None) => format!("id {command_id}"),
         };
         format!("{entity_type}/{} version {version}, {origin}: {command} {request}", before.id)
     }
@@ -157,6 +184,7 @@ impl Replay<'_> {
     /// Returns the event of the previous version, or `None` for version 1.
     async fn before(
         &self,
+        entity_type: &EntityType,
         event: &Event,
         cached: Option<Arc<Entry>>,
     ) -> Result<Option<Arc<Entry>>, StoreError> {
@@ -164,8 +192,8 @@ impl Replay<'_> {
         if cached.as_ref().map_or(0, |entry| entry.event().version) == version {
             return Ok(cached);
         }
-        let entity_type = self.handlers.entity_type().clone();
-        let entity = EntityKey { entity_type, entity_id: event.entity_id.clone() };
+        let entity =
+            EntityKey { entity_type: entity_type.clone(), entity_id: event.entity_id.clone() };
         let sequence = Sequence::Entity(&entity, Content::Whole);
         Ok(self.log.entries_down_from(&sequence, version, 1, BYTES_MAX).await?.pop())
     }
@@ -175,10 +203,14 @@ impl Replay<'_> {
         &self,
         page: &[Arc<Entry>],
         cached: &mut EntryCache,
-    ) -> anyhow::Result<Vec<Happened>> {
+    ) -> anyhow::Result<Vec<(Happened, Arc<Entry>)>> {
         let reads = page.iter().map(|entry| {
             let event = entry.event();
-            self.before(event, cached.insert(event.entity_id.clone(), entry.clone()))
+            self.before(
+                self.handlers.entity_type(),
+                event,
+                cached.insert(event.entity_id.clone(), entry.clone()),
+            )
         });
         let earlier: Vec<_> = stream::iter(reads).buffered(READS_MAX).try_collect().await?;
         let shape = self.handlers.description().shape;
@@ -197,29 +229,34 @@ impl Replay<'_> {
                 places.push(commands.len());
                 behind.push(event);
             }
-            commands.push(happened(event, before));
+            commands.push((happened(event, before), entry.clone()));
         }
         // A state that cannot be migrated is compared as it is.
         let reshaped =
             system_commands::run(self.handlers, SystemCommand::Show, shape, &behind).await?;
         for (place, made) in places.into_iter().zip(reshaped) {
             if let Ok(made) = made {
-                commands[place].after = Some(made.state);
+                commands[place].0.after = Some(made.state);
             }
         }
         Ok(commands)
     }
 }
 
+/// An entity after this event, or before its first.
+fn loaded(id: &EntityId, event: Option<&Event>) -> LoadedEntity {
+    LoadedEntity {
+        version: event.map_or(0, |event| event.version),
+        state: event.and_then(|event| event.state.clone()).map(State::Whole),
+        shape: event.map_or(0, |event| event.shape),
+        ..LoadedEntity::new(id.clone())
+    }
+}
+
 fn happened(event: &Event, before: Option<&Event>) -> Happened {
     let Event { command_id, command, request, caller, .. } = event.clone();
     Happened {
-        before: LoadedEntity {
-            version: event.version - 1,
-            state: before.and_then(|before| before.state.clone()).map(State::Whole),
-            shape: before.map_or(0, |before| before.shape),
-            ..LoadedEntity::new(event.entity_id.clone())
-        },
+        before: LoadedEntity { version: event.version - 1, ..loaded(&event.entity_id, before) },
         task: Invocation {
             caller,
             now: event.handled_at,

@@ -47,16 +47,53 @@ export interface Context<State> {
   /** The timer or call that triggered this command, or `null` if a caller sent it. */
   readonly task: Context.Task | null;
   /** Schedules a command. Replaces this entity's timer or call with the same name. */
-  schedule(name: string, options: Context.Timer): void;
+  schedule<Name extends string, Type extends string = string, Run extends string = Name>(
+    name: Name,
+    options: Context.Timer & Context.Target<Type, Run>,
+  ): void;
   /** Sends an HTTP request after the commit, at least once. It never replaces another call. */
   call(options: Context.Call): void;
   /** Like `call(options)`, with a name for cancelling. Replaces a task as `schedule` does. */
   call(name: string, options: Context.Call): void;
   /** Cancels this entity's timer or call with this name, if there is one. */
   cancel(name: string): void;
+  /**
+   * Runs a command of another entity in this transaction, and returns its response. Its rejection
+   * is thrown. `uses` must contain `"type.command"`.
+   */
+  run<Type extends keyof $Targets, Name extends keyof $Targets[Type]["commands"]>(
+    type: Type,
+    id: string,
+    command: Name,
+    ...request: Context.Arguments<$Targets[Type]["commands"][Name]>
+  ): Context.Response<$Targets[Type]["commands"][Name]>;
+  /** The state of another entity, or `null` if it does not exist. `uses` must contain `"type"`. */
+  read<Type extends keyof $Targets>(type: Type, id: string): $Targets[Type]["state"] | null;
 }
 
 export declare namespace Context {
+  type Arguments<Of> = Of extends (...request: infer List) => unknown ? List : never;
+  type Response<Of> = Of extends (...request: any) => infer Result ? Result : never;
+
+  /** The entries of `uses`. */
+  type Use = {
+    [Type in keyof $Targets]: Type | `${Type}.${keyof $Targets[Type]["commands"] & string}`;
+  }[keyof $Targets];
+
+  /** Checks the target of a timer with `on`, if its type and command are literals. */
+  type Target<Type, Run> = { on?: readonly [Type, string]; run?: Run } & (string extends Type
+    ? unknown
+    : Type extends keyof $Targets
+      ? TargetCommand<$Targets[Type]["commands"], Run>
+      : { on: readonly [keyof $Targets, string] });
+  type TargetCommand<Commands, Run> = string extends Run
+    ? unknown
+    : Run extends keyof Commands
+      ? [] extends Arguments<Commands[Run]>
+        ? { request?: Arguments<Commands[Run]>[0] }
+        : { request: Arguments<Commands[Run]>[0] }
+      : { run: keyof Commands };
+
   interface Task {
     readonly name: string;
     /** The scheduled time of this run, in milliseconds since 1970. */
@@ -121,8 +158,10 @@ export declare namespace Context {
 export interface Command<State, Request, Response, Given = State> {
   creates?: boolean | "if-missing";
   reads?: boolean;
-  /** Clients cannot send it, but timers and the results of calls can. */
+  /** Clients cannot send it, but transactions, timers and the results of calls can. */
   internal?: boolean;
+  /** Makes it a transaction, which may run these commands and read these types. */
+  uses?: readonly Context.Use[];
   request?: Schema;
   response?: Schema;
   /** The codes of its rejections, each with the schema of its details. */

@@ -25,8 +25,14 @@ pub fn add(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity) {
     };
     draft.add(&format!("GET {path}/{{id}}/events"), &format!("get_{name}_history"), |it, _| {
         of_entity(it, "Read the events of an entity")
-            .parameters(&["AfterVersion", "Limit", "Order", "Include", "MinOfRead"])
+            .parameters(&["AfterVersion", "Limit", "Order", "Include", "OfCommand", "MinOfRead"])
             .answers(named("History"))
+    });
+    let route = format!("GET {path}/{{id}}/events/{{version}}/bundle");
+    draft.add(&route, &format!("bundle_of_{name}_event"), |it, _| {
+        of_entity(it, "List the events of the transaction or bundle that an event belongs to")
+            .parameters(&["EventVersion"])
+            .answers(named("BundleEvents"))
     });
     draft.add(&format!("GET {path}/{{id}}/tasks"), &format!("pending_tasks_of_{name}"), |it, _| {
         it.about(name, "List the pending timers and calls of an entity")

@@ -4,7 +4,10 @@ use super::firing::{Firing, TaskKey};
 use super::names::ALL;
 use super::options::{Wanted, changes, interval};
 use super::times::First;
-use crate::{CommandName, EntityKey, Event, Json, LogIdentity, Partition, ShardId, Version};
+use crate::{
+    CommandId, CommandName, EntityId, EntityKey, EntityType, Event, Json, LogIdentity, Partition,
+    ShardId, Version,
+};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, HashSet};
 
@@ -160,10 +163,12 @@ impl Effects {
     /// Adds the effects of the next event.
     pub fn add(&mut self, partition: &Partition, event: &Event) {
         let firing = Firing::of(&event.command_id);
-        let pause = if firing.is_some() { CHAIN_PAUSE } else { 0 };
+        let pause = if event.command_id.is_from_task() { CHAIN_PAUSE } else { 0 };
         let fired_by = firing.as_ref().map(|firing| firing.origin);
         self.fired.extend(firing);
-        for (task, options) in changed_by(partition, event) {
+        for (task, options) in
+            changed_by(&partition.entity_type, &event.entity_id, event.tasks.as_ref())
+        {
             let wanted = options.and_then(|options| Wanted::parse(&task.name, options).ok());
             let new = wanted.zip(options).map(|(wanted, options)| {
                 let hash = Sha256::digest(match fired_by {
@@ -248,28 +253,50 @@ fn webhook_id(hash: &[u8]) -> String {
 }
 
 fn changed_by<'e>(
-    partition: &'e Partition,
-    event: &'e Event,
+    entity_type: &'e EntityType,
+    entity_id: &'e EntityId,
+    tasks: Option<&'e Json>,
 ) -> impl Iterator<Item = (TaskKey, Option<&'e str>)> {
-    event.tasks.iter().flat_map(changes).map(|(name, options)| {
-        let (entity_type, entity_id) = (partition.entity_type.clone(), event.entity_id.clone());
+    tasks.into_iter().flat_map(changes).map(|(name, options)| {
+        let (entity_type, entity_id) = (entity_type.clone(), entity_id.clone());
         (TaskKey { entity: EntityKey { entity_type, entity_id }, name }, options)
     })
 }
 
-/// The first event fired by a task that an earlier one of these events has already cancelled,
-/// replaced or fired. A store cannot detect this, because it consumes fired tasks first.
+/// The tasks that the commands of one commit have cancelled, replaced or fired so far. A store
+/// cannot detect that a later command was fired by one of them, because it consumes fired tasks
+/// first.
+#[derive(Debug, Default)]
+pub struct EndedTasks(HashSet<TaskKey>);
+
+impl EndedTasks {
+    /// Whether one of them fired the command with this id.
+    pub fn have_fired(&self, command_id: &CommandId) -> bool {
+        Firing::of(command_id).is_some_and(|Firing { task, .. }| {
+            let all = TaskKey { name: CommandName::trusted(ALL), ..task.clone() };
+            self.0.contains(&all) || self.0.contains(&task)
+        })
+    }
+
+    /// Adds the task that fired a command, and those in the `tasks` field of its event.
+    pub fn add(
+        &mut self,
+        (entity_type, entity_id): (&EntityType, &EntityId),
+        command_id: &CommandId,
+        tasks: Option<&Json>,
+    ) {
+        self.0.extend(Firing::of(command_id).map(|firing| firing.task));
+        self.0.extend(changed_by(entity_type, entity_id, tasks).map(|(task, _)| task));
+    }
+}
+
+/// The first event fired by a task that an earlier one of these events has ended.
 pub fn first_overtaken(partition: &Partition, events: &[Event]) -> Option<usize> {
     let last = events.iter().rposition(|event| event.command_id.origin().is_task())?;
-    let mut gone = HashSet::new();
-    for (at, event) in events[..=last].iter().enumerate() {
-        if let Some(Firing { task, .. }) = Firing::of(&event.command_id) {
-            let all = TaskKey { name: CommandName::trusted(ALL), ..task.clone() };
-            if gone.contains(&all) || !gone.insert(task) {
-                return Some(at);
-            }
-        }
-        gone.extend(changed_by(partition, event).map(|(task, _)| task));
-    }
-    None
+    let mut ended = EndedTasks::default();
+    events[..=last].iter().position(|Event { entity_id, command_id, tasks, .. }| {
+        let is_overtaken = ended.have_fired(command_id);
+        ended.add((&partition.entity_type, entity_id), command_id, tasks.as_ref());
+        is_overtaken
+    })
 }

@@ -17,7 +17,7 @@ mod tests;
 mod times;
 
 pub use effects::{CHAIN_PAUSE, Effects, NewTask, Pending, PendingTasks, first_overtaken};
-pub use effects::{IfIdentical, remove_from};
+pub use effects::{EndedTasks, IfIdentical, remove_from};
 pub use firing::{CANCELLED, Cause, Firing, TaskKey, cancellation};
 pub use names::{TASK_NAME_MAX, task_name};
 pub use options::{OutsideCall, Timer, Wanted, changes, check};

@@ -1,5 +1,5 @@
 //! Routes each command to the worker of its partition, locally or on the shard's owner, and each
-//! bundle with a busy entity to that entity's owner.
+//! bundle or transaction with a busy entity to that entity's owner.
 //!
 //! A command is handled locally if this node owns the shard, the shard has no owner, the owner is
 //! unreachable, or another node forwarded the command. No command is forwarded twice.
@@ -193,7 +193,7 @@ impl Router {
         if command.caller.is_some() && !self.has_callers.load(Relaxed) {
             self.has_callers.store(true, Relaxed);
         }
-        let shard = partitions.log().shards().shard_of(&command.entity_id);
+        let shard = partitions.shard_for(entity_type, &command);
         let deadline = Instant::now() + timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
         let route = self.current_route(&routes[usize::from(shard.0)], shard, deadline).await?;

@@ -59,7 +59,7 @@ impl Alarms {
         if tracing::enabled!(target: "quokka::fired", tracing::Level::DEBUG) {
             events.iter().for_each(|event| log_fired(partition, event));
         }
-        if events.iter().any(|event| !event.command_id.origin().is_task()) {
+        if events.iter().any(|event| !event.command_id.is_from_task()) {
             *self.last_client.lock() = Some(Instant::now());
         }
         self.expect_tasks(partition, events);

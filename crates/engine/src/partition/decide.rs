@@ -10,7 +10,7 @@ use super::cache::CachedState;
 use super::command::CommandError;
 use super::handlers::ActiveHandlers;
 use super::metrics;
-use super::queue::Envelope;
+use super::queue::{Envelope, RETRY_AFTER};
 use super::refusal::{Basis, ReadEntity};
 use super::run::{PendingChunk, Run};
 use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
@@ -325,7 +325,12 @@ impl PartitionContext {
             if batch.is_decided(index) || changed.contains(&run.entities[at]) {
                 continue;
             }
+            let name = &batch.first_attempts[index].command.name;
             let verdict = match outcome {
+                // A reload has made it a transaction while it was queued.
+                Outcome::Failed(_) if run.snapshot.handlers.is_transaction(name) => {
+                    Verdict::Failed(CommandError::Overloaded { retry_after: RETRY_AFTER })
+                }
                 Outcome::Failed(failure) => Verdict::Failed(CommandError::Failed(failure)),
                 Outcome::Read { outcome, response, version } => {
                     let command = &batch.first_attempts[index].command;

@@ -75,22 +75,36 @@ impl ActiveHandlers {
         }
     }
 
-    /// Runs commands. An internal one is unknown if a client sent it. One that sets a task which
-    /// cannot run fails, and the others then run again without its changes.
-    pub async fn run(&self, mut work: Work) -> Result<Ran, StoreError> {
-        for one in &mut work.tasks {
-            if self.handlers.is_internal(&one.command) && one.command_id.origin() == Origin::Caller
-            {
-                make_unknown(one);
-            }
+    pub fn is_transaction(&self, command: &CommandName) -> bool {
+        self.handlers.uses(command).is_some()
+    }
+
+    /// Makes an internal command unknown if a client sent it.
+    pub fn hide_if_internal(&self, one: &mut Invocation) {
+        if self.handlers.is_internal(&one.command) && one.command_id.origin() == Origin::Caller {
+            make_unknown(one);
         }
+    }
+
+    /// Returns a failure if a command has set a task that cannot run.
+    pub fn invalid_task(&self, command: &CommandName, outcome: &Outcome) -> Option<Failure> {
+        self.targets.refuse(self.handlers.entity_type(), command, outcome)
+    }
+
+    /// Runs commands. A transaction is unknown here. A command that sets a task which cannot run
+    /// fails, and the others then run again without its changes.
+    pub async fn run(&self, mut work: Work) -> Result<Ran, StoreError> {
+        work.tasks.iter_mut().for_each(|one| self.hide_if_internal(one));
+        work.tasks
+            .iter_mut()
+            .filter(|one| self.is_transaction(&one.command))
+            .for_each(make_unknown);
         let mut refused: Vec<(usize, Failure)> = Vec::new();
         let mut ran = loop {
             let ran = self.run_once(work.clone()).await?;
             let before = refused.len();
             let found = ran.outcomes.iter().enumerate().filter_map(|(at, outcome)| {
-                let (owner, command) = (self.handlers.entity_type(), &work.tasks[at].command);
-                Some((at, self.targets.refuse(owner, command, outcome)?))
+                Some((at, self.invalid_task(&work.tasks[at].command, outcome)?))
             });
             refused.extend(found.take(if before < SINGLE_REFUSALS_MAX { 1 } else { usize::MAX }));
             if refused.len() == before {

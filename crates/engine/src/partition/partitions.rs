@@ -1,18 +1,17 @@
 //! The entry point of the write path: passes commands to the workers of their partitions, and
-//! bundles to their scheduler.
+//! bundles and transactions to their scheduler.
 
 use super::alarms::Alarms;
 use super::bundle::BundleContext;
 use super::cache::Caches;
 use super::command::{BundleResult, Bundled, Command, CommandError, WhenFull};
 use super::handlers::keeps;
-use super::queue::{self, HeldUntilAnswered, Pending, Request};
+use super::queue::{self, Envelope, HeldUntilAnswered, Pending, Request};
 use super::registry::{Queue, Registry};
 use super::shared::{Options, STATES_BYTES_MAX, Shared};
 use super::trace::{Sampled, Trace};
 use super::under_way::UnderWay;
-use arc_swap::ArcSwap;
-use quokka_core::{Answer, CommandId, EntityId, EntityKey, EntityType, ShardId};
+use quokka_core::{Answer, CommandId, CommandName, EntityId, EntityKey, EntityType, ShardId};
 use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::metrics::BatchMetrics;
 use quokka_storage::log::Log;
@@ -27,12 +26,13 @@ use tokio_util::task::TaskTracker;
 
 /// How long a node may take to load the code of new rules and still count as ready.
 const LOADING_MAX: Duration = Duration::from_secs(5);
+/// How often a transaction that waits for room checks the queue.
+const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 struct Inner {
     shared: Arc<Shared>,
     registry: Arc<Registry>,
     bundles: Arc<BundleContext>,
-    handlers: ArcSwap<HandlerSet>,
     /// See [`Partitions::check_code`].
     lacks_code_since: parking_lot::Mutex<Option<Instant>>,
 }
@@ -79,7 +79,6 @@ impl Partitions {
             bundles: Arc::new(BundleContext::new(shared.clone(), registry.clone())),
             shared,
             registry,
-            handlers: ArcSwap::default(),
             lacks_code_since: Default::default(),
         }));
         partitions.replace_handlers(handlers);
@@ -87,7 +86,7 @@ impl Partitions {
     }
 
     /// Queues a command for its partition. Commands for one entity run in the order in which these
-    /// calls return.
+    /// calls return, except transactions, which have no order.
     pub async fn submit(
         &self,
         entity_type: &EntityType,
@@ -123,8 +122,16 @@ impl Partitions {
         if when_full == WhenFull::Refuse {
             return self.try_submit_traced(entity_type, command, timeout, kept, sampled);
         }
+        if self.is_transaction(entity_type, &command.name) {
+            let deadline = Instant::now() + timeout;
+            while self.0.bundles.is_full() && Instant::now() < deadline {
+                tokio::time::sleep(ROOM_POLL_INTERVAL).await;
+            }
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            return self.try_submit_traced(entity_type, command, timeout, kept, sampled);
+        }
         let queue = self.queue_for_commands(entity_type, &command.entity_id)?;
-        let (mut request, pending) = queue::command(
+        let (mut envelope, pending) = queue::command(
             command,
             Instant::now() + timeout,
             queue.waits_for_storage.clone(),
@@ -133,8 +140,8 @@ impl Partitions {
         let place = tokio::time::timeout(timeout, queue.requests.reserve())
             .await
             .map_err(|_| CommandError::Overloaded { retry_after: queue::RETRY_AFTER })?;
-        self.trace(&mut request, entity_type, sampled);
-        self.enter(&queue, place, request)?;
+        self.trace(&mut envelope, entity_type, sampled);
+        self.enter(&queue, place, Request::Command(envelope))?;
         Ok(pending)
     }
 
@@ -158,8 +165,18 @@ impl Partitions {
         kept: HeldUntilAnswered,
         sampled: Option<Sampled>,
     ) -> Result<Pending, CommandError> {
+        if self.is_transaction(entity_type, &command.name) {
+            let (mut envelope, pending) =
+                queue::command(command, Instant::now() + timeout, Arc::default(), kept);
+            self.trace(&mut envelope, entity_type, sampled);
+            return self
+                .0
+                .bundles
+                .submit_transaction(entity_type.clone(), envelope)
+                .map(|()| pending);
+        }
         let queue = self.queue_for_commands(entity_type, &command.entity_id)?;
-        let (mut request, pending) = queue::command(
+        let (mut envelope, pending) = queue::command(
             command,
             Instant::now() + timeout,
             queue.waits_for_storage.clone(),
@@ -171,15 +188,34 @@ impl Partitions {
             }
             place => place.map_err(|_| mpsc::error::SendError(())),
         };
-        self.trace(&mut request, entity_type, sampled);
-        self.enter(&queue, place, request)?;
+        self.trace(&mut envelope, entity_type, sampled);
+        self.enter(&queue, place, Request::Command(envelope))?;
         Ok(pending)
+    }
+
+    /// Whether a command is a transaction under the active handlers.
+    pub fn is_transaction(&self, entity_type: &EntityType, command: &CommandName) -> bool {
+        self.0
+            .registry
+            .handlers
+            .load()
+            .get(entity_type)
+            .is_some_and(|it| it.uses(command).is_some())
+    }
+
+    /// The shard whose owner should run a command: that of its entity or, for a transaction, that of
+    /// a hot entity that its recent runs have written.
+    pub(crate) fn shard_for(&self, entity_type: &EntityType, command: &Command) -> ShardId {
+        let is_transaction = self.is_transaction(entity_type, &command.name);
+        let hot =
+            is_transaction.then(|| self.0.bundles.hot_callee(entity_type, &command.name)).flatten();
+        self.log().shards().shard_of(hot.as_ref().map_or(&command.entity_id, |hot| &hot.entity_id))
     }
 
     /// Attaches a trace to a sampled command. Called only once it has a queue slot, because a full
     /// queue may be retried many times.
-    fn trace(&self, request: &mut Request, entity_type: &EntityType, sampled: Option<Sampled>) {
-        if let (Some(sampled), Request::Command(envelope)) = (sampled, request) {
+    fn trace(&self, envelope: &mut Envelope, entity_type: &EntityType, sampled: Option<Sampled>) {
+        if let Some(sampled) = sampled {
             let (handlers, waited) =
                 (self.0.registry.handlers_of(entity_type), envelope.queued_at.elapsed());
             let (command, handlers) = (&envelope.command, handlers.as_deref());
@@ -247,13 +283,12 @@ impl Partitions {
 
     /// The active handlers.
     pub fn handlers(&self) -> Arc<HandlerSet> {
-        self.0.handlers.load_full()
+        self.0.registry.handlers.load_full()
     }
 
     /// Activates new handlers from the next batch on. Their tables must already exist.
     pub fn replace_handlers(&self, handlers: HandlerSet) {
-        self.0.registry.replace_handlers(&handlers);
-        self.0.handlers.store(Arc::new(handlers));
+        self.0.registry.replace_handlers(handlers);
     }
 
     /// Waits until a type's handlers match its rules as known to this node, and returns them.
@@ -356,7 +391,14 @@ impl Partitions {
         entity_type: &EntityType,
         entity_id: &EntityId,
     ) -> Result<Arc<Queue>, CommandError> {
-        if self.0.handlers.load().get(entity_type).is_some_and(|handlers| handlers.is_retired()) {
+        if self
+            .0
+            .registry
+            .handlers
+            .load()
+            .get(entity_type)
+            .is_some_and(|handlers| handlers.is_retired())
+        {
             return Err(CommandError::UnknownEntityType);
         }
         self.queue(entity_type, entity_id)

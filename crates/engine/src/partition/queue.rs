@@ -209,7 +209,7 @@ pub(super) fn command(
     deadline: Instant,
     waits_for_storage: Arc<WaitsForStorage>,
     kept: HeldUntilAnswered,
-) -> (Request, Pending) {
+) -> (Envelope, Pending) {
     let (reply, answer) = oneshot::channel();
     let ticket = Arc::new(Ticket { place: AtomicU8::new(QUEUED), kept: Mutex::new(kept) });
     let now = handler_time();
@@ -222,7 +222,7 @@ pub(super) fn command(
         answer,
     };
     (
-        Request::Command(Envelope {
+        Envelope {
             command,
             now,
             queued_at: Instant::now(),
@@ -232,7 +232,7 @@ pub(super) fn command(
             trace: None,
             ticket,
             reply,
-        }),
+        },
         pending,
     )
 }

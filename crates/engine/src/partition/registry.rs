@@ -8,14 +8,16 @@ use super::shared::{PartitionContext, Shared};
 use super::turns::Turn;
 use super::worker::Worker;
 use arc_swap::{ArcSwap, ArcSwapOption};
-use quokka_core::{EntityType, Partition, ShardId};
-use quokka_handler::{HandlerSet, Targets};
+use quokka_core::transaction::Uses;
+use quokka_core::{CommandName, EntityType, Partition, ShardId};
+use quokka_handler::{HandlerSet, Targets, uses};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, mpsc};
 
 pub(super) struct Registry {
     shared: Arc<Shared>,
+    pub handlers: ArcSwap<HandlerSet>,
     types: ArcSwap<BTreeMap<EntityType, Arc<TypeQueues>>>,
 }
 
@@ -36,19 +38,19 @@ pub(super) struct Queue {
 
 impl Registry {
     pub fn new(shared: Arc<Shared>) -> Registry {
-        Registry { shared, types: ArcSwap::default() }
+        Registry { shared, handlers: ArcSwap::default(), types: ArcSwap::default() }
     }
 
-    pub fn replace_handlers(&self, handlers: &HandlerSet) {
+    pub fn replace_handlers(&self, handlers: HandlerSet) {
         let shards = usize::from(self.shared.log.shards().get());
         let mut types = BTreeMap::clone(&self.types.load());
-        let targets = Arc::new(Targets::new(handlers));
+        let targets = Arc::new(Targets::new(&handlers));
         let active = |found| Arc::new(ActiveHandlers::new(found, &targets));
         for (entity_type, queues) in &types {
             // A removed type keeps its queues, so that it reuses its workers if it returns.
             queues.handlers.store(handlers.get(entity_type).map(active));
         }
-        for (entity_type, found) in handlers {
+        for (entity_type, found) in &handlers {
             types.entry(entity_type.clone()).or_insert_with(|| {
                 Arc::new(TypeQueues {
                     entity_type: entity_type.clone(),
@@ -58,6 +60,12 @@ impl Registry {
             });
         }
         self.types.store(Arc::new(types));
+        self.handlers.store(Arc::new(handlers));
+    }
+
+    /// Everything that a command uses under the active handlers.
+    pub fn reach(&self, entity_type: &EntityType, command: &CommandName) -> Uses {
+        uses::reach(&self.handlers.load(), entity_type, command)
     }
 
     pub fn longest_queue(&self) -> usize {

@@ -21,8 +21,8 @@ use super::state_encoder::{EntityChange, StateEncoder};
 use super::trace::{Phase, Step, Trace};
 use quokka_core::event::ROW_OVERHEAD;
 use quokka_core::{
-    AfterRefusal, Change, EntityId, Event, Guards, Head, Invocation, Json, LoadedEntity, Needs,
-    Outcome, State, Work,
+    AfterRefusal, EntityId, Event, Guards, Head, Invocation, LoadedEntity, Needs, Outcome, State,
+    Work,
 };
 use quokka_handler::Ran;
 use std::collections::HashMap;
@@ -356,18 +356,5 @@ pub(super) fn task(entity: usize, command: &Command, now: i64) -> Invocation {
 
 /// The approximate number of bytes that an outcome adds to the rows of its batch.
 pub(super) fn weight(outcome: &Outcome) -> usize {
-    ROW_OVERHEAD
-        + outcome.tasks().map_or(0, Json::len)
-        + match outcome {
-            Outcome::Accepted { response, state: Change::Whole(state), .. } => {
-                response.len() + state.len()
-            }
-            Outcome::Accepted { response, state: Change::Patch { patch, .. }, .. } => {
-                response.len() + patch.len()
-            }
-            Outcome::Accepted { response, state: Change::Deleted, .. }
-            | Outcome::Read { response, .. } => response.len(),
-            Outcome::Rejected { rejection } => rejection.len(),
-            Outcome::Failed(_) | Outcome::NoRoom => 0,
-        }
+    ROW_OVERHEAD + outcome.documents_len()
 }

@@ -6,6 +6,7 @@ use futures_util::future::{BoxFuture, MaybeDone, join_all, maybe_done};
 use quokka_core::{Event, Head, Partition};
 use quokka_storage::log::Log;
 use quokka_storage::store::StoreError;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -107,17 +108,18 @@ impl Turns {
         self.0.iter_mut().for_each(|(_, turn)| turn.head = None);
     }
 
-    /// Releases the turns after a commit.
-    pub fn end(self, appends: &[(Partition, Vec<Event>)], fence: u64) {
+    /// Releases the turns after a commit that followed these `heads`.
+    pub fn end(
+        self,
+        appends: &[(Partition, Vec<Event>)],
+        mut heads: BTreeMap<&Partition, Option<Head>>,
+        fence: u64,
+    ) {
         for (partition, mut turn) in self.0 {
-            if let Some(last) = appends
-                .iter()
-                .find(|(one, _)| *one == partition)
-                .and_then(|(_, events)| events.last())
-            {
-                turn.bundle_appends += 1;
-                turn.head = Some((Some(Head::from(last)), fence));
-            }
+            let events = appends.iter().find(|(one, _)| *one == partition);
+            let last = events.and_then(|(_, events)| events.last()).map(Head::from);
+            turn.bundle_appends += u64::from(last.is_some());
+            turn.head = last.map(Some).or(heads.remove(&partition)).map(|head| (head, fence));
         }
     }
 }

@@ -87,10 +87,16 @@ fn serve(shared: &Arc<Shared>) -> Result<(), String> {
     }
     let mut engine = Engine::load(load, shared)?;
     while let Some(message) = read(&mut input, &mut buffer)? {
-        let Message::Run { module, flush, keep, work } = message else {
-            return Err("the modules are already loaded".into());
-        };
-        engine.run(module, flush, keep, work.into_owned())?;
+        match message {
+            Message::Load(_) => return Err("the modules are already loaded".into()),
+            Message::Run { module, flush, keep, work } => {
+                engine.run(module, flush, keep, work.into_owned())?;
+            }
+            Message::Step { module, work, journal } => {
+                engine.step(module, work.into_owned(), &journal)?
+            }
+            Message::Transact(sequence) => engine.transact(sequence.into_owned())?,
+        }
     }
     Ok(())
 }

@@ -1,14 +1,16 @@
 //! Loads modules into a new pool of handler processes.
 
 use super::engine;
-use super::language::sources::{Sources, module_file};
+use super::language::sources::{Sources, locate, module_file};
 use super::large::residents;
 use super::options::Options;
 use super::process::pool::{Pool, Start, Worker};
 use super::process::protocol::Problem;
 use super::process::protocol::{self, End, Load, Message};
-use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
+use crate::transactions::{Location, Runtime};
+use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, uses};
 use async_trait::async_trait;
+use quokka_core::transaction::{Entry, Progress, Uses};
 use quokka_core::{CommandName, EntityId, EntityType, HandlerVersion, Work};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -42,11 +44,22 @@ pub async fn load_sources(
     options: &Options,
 ) -> Result<HandlerSet, LoadError> {
     let loaded = load_without_logging(sources, label, options).await?;
+    let problem = |uses::InvalidUses { entity_type, command, reason }| {
+        let file = module_file(&sources.files, entity_type.as_str());
+        let path = ["commands", command.as_str(), "uses"];
+        let place = sources.files.get(&file).and_then(|source| locate(source, &path));
+        Problem { file, place, message: format!("commands.{command}: {reason}") }
+    };
+    let problems: Vec<Problem> = uses::check(&loaded).into_iter().map(problem).collect();
+    if !problems.is_empty() {
+        return Err(LoadError::Sources(problems));
+    }
     loaded.values().flat_map(|one| one.warnings()).for_each(|warning| warn!("{warning}"));
     Ok(loaded)
 }
 
-/// As [`load_sources`], but the caller logs [`Handlers::warnings`].
+/// As [`load_sources`], but the caller logs [`Handlers::warnings`], and the modules may use types
+/// that are not among them.
 pub async fn load_without_logging(
     sources: &Sources,
     label: &str,
@@ -140,6 +153,7 @@ pub async fn load_without_logging(
                 description,
                 files,
                 internal: manifest.internal,
+                uses: manifest.uses,
                 reshape_names: manifest.reshape_names,
                 warnings,
                 place,
@@ -170,6 +184,7 @@ struct JsHandlers {
     description: Description,
     files: BTreeMap<String, String>,
     internal: BTreeSet<CommandName>,
+    uses: BTreeMap<CommandName, Uses>,
     reshape_names: Vec<String>,
     warnings: Vec<String>,
     place: usize,
@@ -184,6 +199,10 @@ impl Handlers for JsHandlers {
 
     fn is_internal(&self, command: &CommandName) -> bool {
         self.internal.contains(command)
+    }
+
+    fn uses(&self, command: &CommandName) -> Option<&Uses> {
+        self.uses.get(command)
     }
 
     fn files(&self) -> Option<&BTreeMap<String, String>> {
@@ -204,5 +223,13 @@ impl Handlers for JsHandlers {
 
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
         self.pool.run(self.place, work).await
+    }
+
+    async fn step(&self, work: Work, journal: &[Entry]) -> Result<Progress, HandlersUnavailable> {
+        self.pool.step(self.place, work, journal).await
+    }
+
+    fn runtime(&self) -> Option<Runtime> {
+        Some(Runtime(Location::Pool(self.pool.clone(), self.place)))
     }
 }

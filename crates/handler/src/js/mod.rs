@@ -32,5 +32,6 @@ pub use language::test_file;
 pub use load::load_without_logging;
 pub use load::{LoadError, load, load_sources};
 pub use options::Options;
+pub(crate) use process::pool::Pool;
 pub use process::protocol::{Problem, SUBCOMMAND};
 pub use worker_hook::{exit_if_worker, run_worker_if_asked};

@@ -1,10 +1,17 @@
 //! The third argument of a handler.
 
+use super::rejection::Rejection;
 use super::tasks::{Call, Fields, Fired, Timer};
 use crate::random::Dice;
 use quokka_core::tasks::{Firing, Requested};
+use quokka_core::transaction::Request;
 use quokka_core::{CommandId, CommandName, EntityId, EntityType, Json, Version, batch};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
+
+/// Returns the result of a call or read, or `None` if the handler must be suspended.
+type Results<'a> = &'a dyn Fn(Request) -> Option<Result<Json, Json>>;
 
 /// The optional third argument of a handler: information about the command, and its side effects.
 ///
@@ -18,12 +25,30 @@ pub struct Context<'a> {
     tasks: RefCell<Fields>,
     unnamed_calls: RefCell<Vec<Fields>>,
     cancels_all: Cell<bool>,
+    /// `None` unless the command is a transaction.
+    results: Option<Results<'a>>,
+    /// Why a call or read has failed the command.
+    pub(super) misuse: Cell<Option<String>>,
 }
 
 impl<'a> Context<'a> {
-    pub(super) fn new(call: batch::Call<'a>, random: &'a dyn Fn() -> Dice) -> Context<'a> {
-        let (dice, is_deleted, tasks, unnamed_calls, cancels_all) = Default::default();
-        Context { call, random, dice, is_deleted, tasks, unnamed_calls, cancels_all }
+    pub(super) fn new(
+        call: batch::Call<'a>,
+        random: &'a dyn Fn() -> Dice,
+        results: Option<Results<'a>>,
+    ) -> Context<'a> {
+        let (dice, is_deleted, tasks, unnamed_calls, cancels_all, misuse) = Default::default();
+        Context {
+            call,
+            random,
+            dice,
+            is_deleted,
+            tasks,
+            unnamed_calls,
+            cancels_all,
+            results,
+            misuse,
+        }
     }
 
     pub(super) fn has_tasks(&self) -> bool {
@@ -115,8 +140,77 @@ impl<'a> Context<'a> {
         Some(Fired { name: task.name.to_string(), planned, missed })
     }
 
+    /// Runs a command of another entity in this transaction, and returns its response. The command
+    /// must be declared with [`Entity::uses`](super::Entity::uses).
+    ///
+    /// To get the response, quokka unwinds the handler, runs the callee, and starts the handler
+    /// again. The whole transaction fails if the callee does, or if the response is not a `T`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the callee's rejection, after its changes have been rolled back. A missing, existing
+    /// or erased target is a rejection too.
+    pub fn run<T: DeserializeOwned>(
+        &self,
+        entity_type: &str,
+        id: &str,
+        command: &str,
+        request: &impl Serialize,
+    ) -> Result<T, Rejection> {
+        match Json::from_serialize(request) {
+            Ok(request) => self.request(entity_type, id, Some(command), request),
+            Err(error) => self.fail(format!("the request for {entity_type}.{command}: {error}")),
+        }
+    }
+
+    /// Returns the state of another entity as this transaction sees it, or `None` if it does not
+    /// exist. The type must be declared with [`Entity::uses`](super::Entity::uses).
+    ///
+    /// # Errors
+    ///
+    /// Returns the rejection `reentrant-call` if the entity is running a command in this
+    /// transaction.
+    pub fn read<T: DeserializeOwned>(
+        &self,
+        entity_type: &str,
+        id: &str,
+    ) -> Result<Option<T>, Rejection> {
+        self.request(entity_type, id, None, Json::null())
+    }
+
+    fn request<T: DeserializeOwned>(
+        &self,
+        entity_type: &str,
+        id: &str,
+        command: Option<&str>,
+        request: Json,
+    ) -> Result<T, Rejection> {
+        let Some(results) = self.results else {
+            self.fail("context.run and context.read need `Entity::uses`".into())
+        };
+        let (entity_id, command) = (id.to_owned(), command.map(str::to_owned));
+        match results(Request { entity_type: entity_type.to_owned(), entity_id, command, request })
+        {
+            Some(Ok(result)) => Ok(result.parse().unwrap_or_else(|error| {
+                self.fail(format!("the result from {entity_type} has another type: {error}"))
+            })),
+            Some(Err(rejection)) => Err(Rejection::from_document(&rejection)),
+            None => end_run(),
+        }
+    }
+
+    fn fail(&self, reason: String) -> ! {
+        self.misuse.set(Some(reason));
+        end_run()
+    }
+
     /// Returns a random number in `[0, 1)`. The sequence is the same if the command runs again.
     pub fn random(&self) -> f64 {
         self.dice.borrow_mut().get_or_insert_with(self.random).next_unit()
     }
+}
+
+/// Leaves the handler without running more of its code. Unlike a panic, this prints nothing.
+fn end_run() -> ! {
+    std::panic::resume_unwind(Box::new(()))
 }

@@ -1,5 +1,7 @@
 use super::*;
-use quokka_core::{CommandId, Invocation, LoadedEntity, LogIdentity, Outcome, State};
+use quokka_core::{
+    Change, CommandId, EntityId, Invocation, LoadedEntity, LogIdentity, Outcome, State, Work,
+};
 use serde::Deserialize;
 use serde_json::json;
 

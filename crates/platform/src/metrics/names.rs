@@ -18,6 +18,8 @@ names! {
         "Time that one statement took to become durable.";
     counter CONFLICTS_TOTAL = "quokka_conflicts_total",
         "Appends that met a conflict or had an unknown outcome, by reason.";
+    counter TRANSACTION_RERUNS_TOTAL = "quokka_transaction_reruns_total",
+        "Runs of transactions that were repeated because an entity was not loaded yet.";
     gauge QUEUE_DEPTH = "quokka_queue_depth", "Commands waiting in all queues.";
     gauge OLDEST_APPEND = "quokka_oldest_append_seconds",
         "Age of the oldest append in flight. It grows while another session locks its rows.";

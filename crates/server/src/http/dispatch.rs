@@ -8,8 +8,8 @@ use super::request_span::RequestSpan;
 use super::routes::{self, Endpoint, Flag, Match};
 use crate::http::admin::{archive, clock, cluster, handlers, monitoring, tasks, views};
 use crate::http::endpoints::{
-    Target, bulk, bundles, commands, console, documents, erase, feed, openapi, problem_pages,
-    read_view, reads,
+    Target, bulk, bundle_events, bundles, commands, console, documents, erase, feed, openapi,
+    problem_pages, read_view, reads,
 };
 use crate::http::policy::{ClientAddress, ListenAddress, Needs, authorize};
 use crate::http::protocol::{
@@ -176,6 +176,9 @@ async fn call(
             erase::run(shared, access, entity(Right::Erase)?, query, request_id).boxed()
         }
         (EntityEvents, _) => reads::events(shared, entity(Right::History)?, parts).boxed(),
+        (BundleEvents, [.., version]) => {
+            bundle_events::list(shared, access, entity(Right::History)?, version, query).boxed()
+        }
         (EntityTasks, _) => {
             tasks::of_entity(shared, access, entity(Right::History)?, parts).boxed()
         }

@@ -86,6 +86,8 @@ routes! {
     Command: [POST] "/v1/entities/{type}/{id}/{command}", "command", [Json NotEmpty],
         |[entity_type, id, name]| Needs::On(Right::Command { entity_type, name }, id);
     EntityEvents: [GET HEAD] "/v1/entities/{type}/{id}/events", "history", [Json], history;
+    BundleEvents: [GET HEAD] "/v1/entities/{type}/{id}/events/{version}/bundle", "history", [Json],
+        history;
     CommandResult: [GET HEAD] "/v1/entities/{type}/{id}/commands/{command_id}", "answer", [Json],
         |[entity_type, id, _]| Needs::On(Right::SomeCommand(entity_type), id);
     EntityTasks: [GET HEAD] "/v1/entities/{type}/{id}/tasks", "history", [Json], history;

@@ -34,9 +34,11 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
         .map_err(|error| in_folder(config.entities.path.as_deref(), error))?;
     let mut found = String::from("the configuration and all handlers are valid");
     for handlers in handlers.values() {
-        let show = |name| match handlers.is_internal(name) {
-            true => format!("{name} (internal)"),
-            false => format!("{name}"),
+        let show = |name| match (handlers.is_internal(name), handlers.uses(name).is_some()) {
+            (true, true) => format!("{name} (internal transaction)"),
+            (true, false) => format!("{name} (internal)"),
+            (false, true) => format!("{name} (transaction)"),
+            (false, false) => format!("{name}"),
         };
         let commands: Vec<String> = handlers.commands().keys().map(show).collect();
         found.push_str(&format!(

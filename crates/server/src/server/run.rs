@@ -23,7 +23,8 @@ use quokka_engine::partition::Partitions;
 use quokka_engine::rules::{Keeper, Occasion, Reshaper, RulesError};
 use quokka_engine::tasks::{self, Tasks};
 use quokka_handler::js;
-use quokka_handler::native::Entity;
+use quokka_handler::native::{Entity, EntityError};
+use quokka_handler::uses;
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_maintenance::archive::{self, Archiver};
 use quokka_maintenance::erasure::Eraser;
@@ -92,6 +93,11 @@ impl Builder {
             if let Some(other) = handlers.insert(built.entity_type().clone(), built) {
                 return Err(ServeError::EntityTwice(other.entity_type().clone()));
             }
+        }
+        if let Some(invalid) = uses::check(&handlers).first() {
+            let (entity_type, errors) =
+                (invalid.entity_type.to_string(), vec![invalid.to_string()]);
+            return Err(EntityError { entity_type, errors }.into());
         }
         run(config, store, Origin::Rust(handlers, self.views), self.reread, None).await
     }

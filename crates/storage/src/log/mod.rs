@@ -17,6 +17,7 @@
 //! behind, and callers that accept stale reads ([`Source`]).
 
 pub mod archive;
+mod bundles;
 mod catalog;
 pub mod conformance;
 mod deprecated;
@@ -34,6 +35,7 @@ mod tail;
 mod went_back;
 mod whole;
 
+pub use bundles::BundleMember;
 pub use catalog::Catalog;
 pub use entry::{Entry, fitting};
 pub use published::Published;

@@ -2,13 +2,13 @@
 //! bundle.
 
 use crate::tools::develop::again::Happened;
-use quokka_core::unique::ValueHash;
+use quokka_core::unique::{Holders, ValueHash};
 use quokka_core::{
     BundleId, BundlePart, CommandId, EntityKey, EntityType, Event, EventOutcome, LoadedEntity,
     Needs, State,
 };
 use quokka_handler::Description;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
 #[derive(Clone)]
 struct Stored {
@@ -19,7 +19,7 @@ struct Stored {
 #[derive(Default)]
 pub struct Entities {
     stored: HashMap<EntityKey, Stored>,
-    taken: HashSet<(EntityType, ValueHash)>,
+    holders: BTreeMap<EntityType, Holders>,
     /// The recorded events, without their states.
     recorded: HashMap<(EntityKey, CommandId), Event>,
     /// The uncommitted events, each with the entity that it replaced.
@@ -51,15 +51,19 @@ impl Entities {
 
     /// Whether another entity of its type holds a value.
     pub fn is_taken(&self, key: &EntityKey, value: ValueHash) -> bool {
-        self.taken.contains(&(key.entity_type.clone(), value))
-            && !self.stored(key).values.contains(&value)
+        let holder = self.holders.get(&key.entity_type).and_then(|holders| holders.get(&value));
+        holder.is_some_and(|holder| *holder != key.entity_id)
+    }
+
+    pub fn holders(&self) -> &BTreeMap<EntityType, Holders> {
+        &self.holders
     }
 
     fn put(&mut self, key: &EntityKey, stored: Stored) {
-        for value in self.stored(key).values {
-            self.taken.remove(&(key.entity_type.clone(), value));
-        }
-        self.taken.extend(stored.values.iter().map(|value| (key.entity_type.clone(), *value)));
+        let (before, holders) =
+            (self.stored(key), self.holders.entry(key.entity_type.clone()).or_default());
+        before.values.iter().for_each(|value| drop(holders.remove(value)));
+        holders.extend(stored.values.iter().map(|value| (*value, key.entity_id.clone())));
         self.stored.insert(key.clone(), stored);
     }
 

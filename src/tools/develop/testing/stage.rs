@@ -2,6 +2,7 @@
 //! immediately, and later in a second process, which must produce the same bytes.
 
 mod tasks;
+mod transactions;
 
 use super::agenda::Agenda;
 use super::entities::Entities;
@@ -305,6 +306,12 @@ impl World {
         given_id: Option<&str>,
     ) -> anyhow::Result<()> {
         let Some(bundle) = &mut self.test.bundle else { return Ok(()) };
+        let is_transaction = self.handlers[&key.entity_type].uses(&task.command).is_some();
+        ensure!(
+            !is_transaction,
+            "{} is a transaction, which cannot be part of a bundle",
+            task.command
+        );
         let most = self.config.commands.bundle_max;
         (task.now, bundle.size) = (bundle.now, bundle.size + 1);
         bundle.request_bytes += task.request.len();
@@ -362,6 +369,9 @@ impl World {
         task: Invocation,
     ) -> anyhow::Result<Reply> {
         let handlers = self.handlers[&key.entity_type].clone();
+        if handlers.uses(&task.command).is_some() {
+            return self.run_transaction(key, before, task).await;
+        }
         let row_bytes_max = self.config.limits.document_max.as_usize();
         let work = again::work(&*handlers, [(before.clone(), task.clone())], row_bytes_max);
         let mut ran = handlers.run(work).await?;

@@ -1,9 +1,9 @@
 //! Commits a group of bundles: appends its events in one transaction and responds to the callers.
 
 use super::group::{AttemptResult, Group};
+use super::outcome::GroupRun;
 use super::plan::Address;
 use super::request::Recorded;
-use super::run::BundleRun;
 use super::run_ahead::Ahead;
 use crate::partition::append::Append;
 use crate::partition::cache::CachedState;
@@ -13,6 +13,7 @@ use crate::partition::trace::{Appended, Phase};
 use crate::partition::turns::Turns;
 use futures_util::future::try_join3;
 use quokka_core::{Answer, Event, Guards, Head, Partition, Replay};
+use quokka_platform::metrics::CommandOutcome;
 use quokka_storage::store::{AppendError, StoreError};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -36,12 +37,12 @@ impl Group {
     /// again at new event ids.
     pub(super) async fn append(
         &mut self,
-        mut run: BundleRun,
-        heads: Vec<Option<Head>>,
+        mut run: GroupRun,
+        mut heads: Vec<Option<Head>>,
         mut turns: Option<Turns>,
     ) -> Result<AttemptResult, StoreError> {
         let context = self.context.clone();
-        let mut appends = run.events(&self.plan, &self.bundles, &self.snapshot, heads);
+        let mut appends = run.events(&self.plan, &self.bundles, &self.snapshot, &heads);
         let weight: usize = appends.iter().flat_map(|(_, events)| events).map(Event::weight).sum();
         if weight > context.shared.store.append_bytes_max() {
             return Ok(self.blame(BundleError::TooLarge));
@@ -77,7 +78,8 @@ impl Group {
                 self.publish(&appends);
                 if let Some(turns) = turns {
                     ahead.commit(&context.shared.caches);
-                    turns.end(&appends, self.snapshot.catalog.fence);
+                    let heads = self.plan.partitions.iter().zip(heads).collect();
+                    turns.end(&appends, heads, self.snapshot.catalog.fence);
                 }
                 drop(shown);
                 return self.answer(run, &appends).await;
@@ -88,11 +90,14 @@ impl Group {
             if matches!(error, AppendError::PositionTaken)
                 && !append.was_unknown
                 && tries_left > 0
-                && let Some(heads) = self.moved_heads(&run).await?
+                && let Some(moved) = self.moved_heads(&run).await?
             {
-                tries_left -= 1;
-                appends = run.events(&self.plan, &self.bundles, &self.snapshot, heads);
+                (heads, tries_left) = (moved, tries_left - 1);
+                appends = run.events(&self.plan, &self.bundles, &self.snapshot, &heads);
                 continue;
+            }
+            if matches!(error, AppendError::KeyTaken) {
+                self.note_callees(&run);
             }
             return self.after_failure(error, append.sent, has_guards, turns).await;
         }
@@ -160,7 +165,7 @@ impl Group {
     }
 
     /// Returns the current heads if nothing else has changed, so that the outcomes are still valid.
-    async fn moved_heads(&self, run: &BundleRun) -> Result<Option<Vec<Option<Head>>>, StoreError> {
+    async fn moved_heads(&self, run: &GroupRun) -> Result<Option<Vec<Option<Head>>>, StoreError> {
         let (recorded, is_unchanged, heads) =
             try_join3(self.look_up(|_| true), self.is_unchanged(run), self.heads()).await?;
         let are_new = recorded.iter().all(|(bundle, recorded)| {
@@ -196,7 +201,7 @@ impl Group {
     /// Responds to the callers after a commit.
     async fn answer(
         &mut self,
-        mut run: BundleRun,
+        mut run: GroupRun,
         appends: &Appends,
     ) -> Result<AttemptResult, StoreError> {
         self.context.blocked.release(&self.plan.partitions);
@@ -225,6 +230,17 @@ impl Group {
             else {
                 continue;
             };
+            // The caller of a transaction gets the response of its root, whose event is last.
+            if self.has_transactions() && part.index + 1 < part.size {
+                if let Some(active) = self.snapshot.handlers.get(&partition.entity_type) {
+                    active.counters.count(
+                        &event.command,
+                        CommandOutcome::Accepted,
+                        self.bundles[*bundle].began.elapsed(),
+                    );
+                }
+                continue;
+            }
             let answer = Arc::new(Answer::of(partition, event));
             self.context.shared.caches.cache_response(self.snapshot.read_start.beginning, &answer);
             answers.entry(*bundle).or_default().insert(part.index, answer);
@@ -236,7 +252,7 @@ impl Group {
     }
 
     /// The states that the bundles write, for the next group.
-    fn ahead_of(&self, run: &BundleRun) -> Ahead {
+    fn ahead_of(&self, run: &GroupRun) -> Ahead {
         let written =
             self.plan.entities.iter().enumerate().filter(|(entity, _)| run.is_written(*entity));
         Ahead::new(written.map(|(entity, Address { partition, id, .. })| {

@@ -1,6 +1,7 @@
 //! The state that all bundles of a node share.
 
 use super::blocked::BlockedPartitions;
+use super::callees::Callees;
 use super::queue::BundleQueue;
 use super::request::Bundle;
 use super::run_ahead::LatestAhead;
@@ -21,6 +22,7 @@ pub(in crate::partition) struct BundleContext {
     pub(super) queue: BundleQueue,
     pub(super) latest_ahead: LatestAhead,
     pub(super) blocked: BlockedPartitions,
+    pub(super) callees: Callees,
     /// Permits for groups, and for bundles that run alone.
     pub(super) groups: Arc<Semaphore>,
     pub(super) alone: Arc<Semaphore>,
@@ -31,8 +33,18 @@ pub(in crate::partition) struct BundleContext {
 impl BundleContext {
     pub fn new(shared: Arc<Shared>, registry: Arc<Registry>) -> BundleContext {
         let [groups, alone] = [GROUPS_MAX, ALONE_MAX].map(|most| Arc::new(Semaphore::new(most)));
-        let (queue, latest_ahead, blocked, turns_gate) = Default::default();
-        BundleContext { shared, registry, queue, latest_ahead, blocked, groups, alone, turns_gate }
+        let (queue, latest_ahead, blocked, callees, turns_gate) = Default::default();
+        BundleContext {
+            shared,
+            registry,
+            queue,
+            latest_ahead,
+            blocked,
+            callees,
+            groups,
+            alone,
+            turns_gate,
+        }
     }
 
     /// Sends the caller of a bundle its result.

@@ -13,9 +13,10 @@
 //! bundle read and the group did not write must be unchanged before and after the commit.
 
 use super::context::BundleContext;
-use super::plan::{Address, Plan};
+use super::outcome::{GroupRun, LeftOut, Unrecorded};
+use super::plan::{self, Address, Plan};
 use super::request::{Bundle, Recorded};
-use super::run::{BundleRun, LeftOut};
+use super::run::BundleRun;
 use super::run_ahead::Ahead;
 use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError, Refusal};
 use crate::partition::refusal::{Basis, ReadEntity, changed};
@@ -23,9 +24,10 @@ use crate::partition::snapshot::{Accept, HandlersByType, Snapshot};
 use crate::partition::trace::{Phase, Step};
 use crate::partition::turns::Turns;
 use futures_util::future::try_join;
-use quokka_core::{Head, LoadedEntity, Partition};
+use quokka_core::{EntityType, Head, LoadedEntity, Partition};
 use quokka_storage::store::StoreError;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -39,8 +41,10 @@ const GROUP_WAIT_MAX: Duration = Duration::from_secs(1);
 const ALONE_WAIT_MAX: Duration = Duration::from_millis(300);
 /// The minimum time that a group gets to send its append, even if a bundle's deadline is sooner.
 const ATTEMPT_MIN: Duration = Duration::from_millis(500);
+/// The maximum total size of the states that a group reads before it runs.
+const STATES_BYTES_MAX: usize = 16 << 20;
 
-/// Bundles that are attempted together.
+/// Bundles, or transactions, that are attempted together.
 pub(super) struct Group {
     pub(super) context: Arc<BundleContext>,
     pub bundles: Vec<Bundle>,
@@ -75,7 +79,7 @@ pub(super) enum AttemptResult {
 /// The result of the first part of an attempt, before its append is sent.
 enum Prepared {
     Ended(AttemptResult),
-    Ready { run: Box<BundleRun>, heads: Vec<Option<Head>>, turns: Option<Turns> },
+    Ready { run: Box<GroupRun>, heads: Vec<Option<Head>>, turns: Option<Turns> },
 }
 
 impl Group {
@@ -134,8 +138,7 @@ impl Group {
     /// Attempts to run and commit the bundles, and responds to those that get a result. A deadline
     /// ends an attempt only before its append is sent; after that, only a definite outcome does.
     pub async fn attempt(&mut self) -> Result<AttemptResult, StoreError> {
-        let types: BTreeSet<_> = self.plan.partitions.iter().map(|one| &one.entity_type).collect();
-        for entity_type in types {
+        for entity_type in &self.types() {
             let active = || self.context.registry.handlers_of(entity_type);
             if let Err(error) = self.context.shared.wait_for_rules(active, self.limit()).await {
                 return if self.is_alone() { Err(error) } else { Ok(AttemptResult::HeldUp) };
@@ -144,16 +147,15 @@ impl Group {
         let (handlers, left_out) = self.handlers();
         self.snapshot = Snapshot::take(&self.context.shared.log, handlers);
         self.bundles.iter_mut().for_each(|bundle| bundle.was_tried = true);
-        let has_unique = |partition: &Partition| {
-            let rules = self.snapshot.catalog.rules.get(&partition.entity_type);
-            rules.is_some_and(|rules| rules.index.is_some())
+        if self.has_transactions() {
+            self.plan_callees();
+        }
+        let has_unique = |entity_type: &EntityType| {
+            self.snapshot.catalog.rules.get(entity_type).is_some_and(|rules| rules.index.is_some())
         };
-        self.ahead = self.context.latest_ahead.get().filter(|ahead| {
-            // Unique values are looked up in the database, which lacks the uncommitted states.
-            self.next.is_some()
-                && !self.plan.partitions.iter().any(has_unique)
-                && self.plan.entities.iter().any(|place| ahead.holds(&place.partition, &place.id))
-        });
+        // Unique values are looked up in the database, which lacks the uncommitted states.
+        let may_run_ahead = self.next.is_some() && !self.snapshot.handlers.keys().any(has_unique);
+        self.ahead = self.context.latest_ahead.get().filter(|_| may_run_ahead);
         let Ok(prepared) = timeout_at(self.limit(), self.prepare(left_out)).await else {
             return Ok(AttemptResult::HeldUp);
         };
@@ -171,34 +173,18 @@ impl Group {
         if self.snapshot.check(&self.context.shared.log, Accept::AnyCatalog).is_err() {
             return Ok(Prepared::Ended(AttemptResult::Lost));
         }
-        // An unresponsive database is reported as `storage-unavailable`, not as a bundle timeout.
-        // Its previous error, if any, is more informative.
-        let trouble = self.bundles[0].trouble.clone();
-        let silent = |_| {
-            Err(StoreError::Unavailable(
-                trouble.unwrap_or_else(|| "no response within the bundle timeout".into()),
-            ))
+        let Continue(found) = self.load(&mut left_out).await? else {
+            return Ok(Prepared::Ended(AttemptResult::Lost));
         };
-        let reading = async {
-            let lookup_first = self.lookup_first().await?;
-            try_join(self.look_up(|bundle| lookup_first[bundle]), self.read(true)).await
-        };
-        let (recorded, found) = timeout_at(self.limit(), reading).await.unwrap_or_else(silent)?;
-        self.bundles.iter_mut().for_each(|bundle| bundle.lookup_first = true);
-        for (bundle, recorded) in recorded {
-            if !self.take_recorded(bundle, recorded, found.as_deref(), &mut left_out).await? {
-                return Ok(Prepared::Ended(AttemptResult::Lost));
-            }
-        }
         if left_out.len() == self.bundles.len() {
             return Ok(Prepared::Ended(AttemptResult::Done));
         }
-        let Some(found) = found else {
+        let began = Instant::now();
+        let Some(mut run) = self.execute(found, left_out, true).await? else {
             return Ok(Prepared::Ended(self.blame(BundleError::TooLarge)));
         };
-        let began = Instant::now();
-        let mut run = self.execute(found, left_out).await?;
-        self.note_left_out(&run);
+        let entities = &self.plan.entities;
+        self.ahead.take_if(|ahead| !entities.iter().any(|it| ahead.holds(&it.partition, &it.id)));
         if !run.has_events() && self.ahead.is_none() && self.respond_unrecorded(&mut run).await? {
             return Ok(Prepared::Ended(AttemptResult::Done));
         }
@@ -223,13 +209,60 @@ impl Group {
         if !is_quick {
             return Ok(Prepared::Ended(AttemptResult::Lost));
         }
-        let BundleRun { left_out, .. } = run;
+        self.run_again(run.left_out, is_unchanged, heads, turns).await
+    }
+
+    /// Responds to the bundles that are recorded or can never commit, and reads the entities, unless
+    /// they are too large. Breaks if the attempt must be repeated.
+    async fn load(
+        &mut self,
+        left_out: &mut BTreeMap<usize, LeftOut>,
+    ) -> Result<ControlFlow<(), Option<Vec<LoadedEntity>>>, StoreError> {
+        // An unresponsive database is reported as `storage-unavailable`, not as a bundle timeout.
+        // Its previous error, if any, is more informative.
+        let trouble = self.bundles[0].trouble.clone();
+        let silent = |_| {
+            Err(StoreError::Unavailable(
+                trouble.unwrap_or_else(|| "no response within the bundle timeout".into()),
+            ))
+        };
+        let reading = async {
+            let lookup_first = self.lookup_first().await?;
+            let hopeless = self.hopeless(&lookup_first).await?;
+            let found =
+                try_join(self.look_up(|bundle| lookup_first[bundle]), self.read(true)).await?;
+            Ok((hopeless, found))
+        };
+        let (hopeless, (recorded, found)) =
+            timeout_at(self.limit(), reading).await.unwrap_or_else(silent)?;
+        self.bundles.iter_mut().for_each(|bundle| bundle.lookup_first = true);
+        for (bundle, recorded) in recorded {
+            if !self.take_recorded(bundle, recorded, found.as_deref(), left_out).await? {
+                return Ok(Break(()));
+            }
+        }
+        for (bundle, error) in hopeless {
+            self.respond(bundle, Err(error));
+            left_out.insert(bundle, LeftOut::Responded);
+        }
+        Ok(Continue(found))
+    }
+
+    /// Runs the handlers again while the turns are held.
+    async fn run_again(
+        &mut self,
+        left_out: BTreeMap<usize, LeftOut>,
+        may_use_cache: bool,
+        mut heads: Vec<Option<Head>>,
+        turns: Option<Turns>,
+    ) -> Result<Prepared, StoreError> {
+        let partitions = self.plan.partitions.clone();
         let too_slow = if self.is_alone() { AttemptResult::Lost } else { AttemptResult::TooMany };
         let mut run = {
             let mut again = std::pin::pin!(async {
                 // If the states have grown too large to read, the next attempt reports it.
-                let found = self.read(is_unchanged).await?.ok_or(StoreError::TooLarge)?;
-                self.execute(found, left_out).await
+                let found = self.read(may_use_cache).await?;
+                self.execute(found, left_out, may_use_cache).await?.ok_or(StoreError::TooLarge)
             });
             let Ok(run) = timeout(HELD_RUN_MAX, &mut again).await else {
                 // Let the handlers finish, because aborting them would restart their process.
@@ -239,8 +272,12 @@ impl Group {
             };
             run?
         };
-        self.note_left_out(&run);
         if run.has_events() {
+            // Transactions may need other partitions now. They append to those without their turns,
+            // or ids that come from a hot counter could starve them.
+            if self.plan.partitions != partitions {
+                heads = self.heads().await?;
+            }
             return Ok(Prepared::Ready { run: Box::new(run), heads, turns });
         }
         // Keep the turns, so that no local writer changes the states behind the rejections.
@@ -281,41 +318,36 @@ impl Group {
         self.context.shared.log.heads_of(&partitions).await
     }
 
-    /// Marks the bundles that the run left out because they must run alone.
-    fn note_left_out(&mut self, run: &BundleRun) {
-        for (bundle, _) in
-            run.left_out.iter().filter(|(_, left_out)| **left_out == LeftOut::RunsAlone)
-        {
-            self.bundles[*bundle].goes_alone = true;
-        }
-    }
-
+    /// Runs the handlers on the plan's entities. Returns `None` if the states are too large.
     async fn execute(
-        &self,
-        found: Vec<LoadedEntity>,
+        &mut self,
+        found: Option<Vec<LoadedEntity>>,
         left_out: BTreeMap<usize, LeftOut>,
-    ) -> Result<BundleRun, StoreError> {
+        may_use_cache: bool,
+    ) -> Result<Option<GroupRun>, StoreError> {
+        let Some(found) = found else { return Ok(None) };
         let _step = self.step(Phase::Handlers);
-        let Group { plan, bundles, context, snapshot, .. } = self;
-        BundleRun::new(plan, bundles, found, left_out, &context.shared, snapshot).await
+        let run = if self.has_transactions() {
+            self.run_transactions(found, left_out, may_use_cache).await?
+        } else {
+            let Group { plan, bundles, context, snapshot, .. } = &*self;
+            Some(BundleRun::run(plan, bundles, found, left_out, &context.shared, snapshot).await?)
+        };
+        for (bundle, left_out) in run.iter().flat_map(|run| &run.left_out) {
+            self.bundles[*bundle].goes_alone |= *left_out == LeftOut::RunsAlone;
+        }
+        Ok(run)
     }
 
     /// Returns the active handlers of all types, and fails bundles that name an unknown type.
     fn handlers(&mut self) -> (HandlersByType, BTreeMap<usize, LeftOut>) {
-        let (mut handlers, mut left_out): (HandlersByType, BTreeMap<usize, LeftOut>) =
-            Default::default();
+        let active =
+            |name: EntityType| Some((name.clone(), self.context.registry.handlers_of(&name)?));
+        let handlers: HandlersByType = self.types().into_iter().filter_map(active).collect();
+        let mut left_out = BTreeMap::new();
         for bundle in 0..self.bundles.len() {
-            let mut unknown = None;
-            for (index, Bundled { entity_type, .. }) in
-                self.bundles[bundle].commands.iter().enumerate()
-            {
-                if !handlers.contains_key(entity_type) {
-                    match self.context.registry.handlers_of(entity_type) {
-                        Some(found) => drop(handlers.insert(entity_type.clone(), found)),
-                        None => unknown = unknown.or(Some(index)),
-                    }
-                }
-            }
+            let mut commands = self.bundles[bundle].commands.iter();
+            let unknown = commands.position(|one| !handlers.contains_key(&one.entity_type));
             if let Some(index) = unknown {
                 self.respond(
                     bundle,
@@ -324,39 +356,51 @@ impl Group {
                 left_out.insert(bundle, LeftOut::Responded);
             }
         }
+        // The id of a root is looked up even if it only reads, like that of any single command.
+        let is_bundle = !self.has_transactions();
         self.plan.note_reads(&self.bundles, |Bundled { entity_type, command, .. }| {
-            handlers
-                .get(entity_type)
-                .is_some_and(|found| found.handlers.description().reads.contains(&command.name))
+            is_bundle
+                && handlers
+                    .get(entity_type)
+                    .is_some_and(|found| found.handlers.description().reads.contains(&command.name))
         });
         (handlers, left_out)
     }
 
-    /// Loads the entities, from the cache if allowed and otherwise from the database.
+    /// Loads the plan's entities. Returns `None` if they are too large.
     async fn read(&self, may_use_cache: bool) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
         let _step = self.step(Phase::Load);
+        self.read_some(&self.plan.entities, STATES_BYTES_MAX, may_use_cache).await
+    }
+
+    /// Loads entities, from the cache if allowed and otherwise from the database.
+    pub(super) async fn read_some(
+        &self,
+        entities: &[Address],
+        bytes_max: usize,
+        may_use_cache: bool,
+    ) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
         let shared = &self.context.shared;
         let known = |Address { partition, id, .. }: &Address| {
             let ahead =
                 self.ahead.as_ref().and_then(|ahead| ahead.state(partition, id, &self.snapshot));
             ahead.or_else(|| shared.cached(partition, id, &self.snapshot))
         };
-        self.plan
-            .read(&shared.log, &self.snapshot.catalog, |place| {
-                if may_use_cache && !place.is_condition { known(place) } else { None }
-            })
-            .await
+        plan::read(entities, (&shared.log, &self.snapshot.catalog), bytes_max, |place| {
+            if may_use_cache && !place.is_condition { known(place) } else { None }
+        })
+        .await
     }
 
     /// Returns whether the entities are unchanged since the run read them, which proves that it saw
     /// a consistent snapshot.
-    pub(super) async fn is_unchanged(&self, run: &BundleRun) -> Result<bool, StoreError> {
+    pub(super) async fn is_unchanged(&self, run: &GroupRun) -> Result<bool, StoreError> {
         Ok(changed(&self.context.shared.log, &self.entities_read(run, |_| true)).await?.is_empty())
     }
 
     fn entities_read<'r>(
         &'r self,
-        run: &'r BundleRun,
+        run: &'r GroupRun,
         wanted: impl Fn(usize) -> bool,
     ) -> Vec<ReadEntity<'r>> {
         let entity = |number: usize| ReadEntity {
@@ -368,7 +412,7 @@ impl Group {
     }
 
     /// Returns whether this node has committed a newer version of an entity since the run read it.
-    fn has_moved(&self, run: &BundleRun) -> bool {
+    fn has_moved(&self, run: &GroupRun) -> bool {
         let caches = &self.context.shared.caches;
         run.entities.iter().zip(&self.plan.entities).any(|(touched, place)| {
             let cached = caches
@@ -390,12 +434,12 @@ impl Group {
     /// `refusal`). Returns whether all were confirmed.
     pub(super) async fn respond_unrecorded(
         &mut self,
-        run: &mut BundleRun,
+        run: &mut GroupRun,
     ) -> Result<bool, StoreError> {
         if run.unrecorded.is_empty() {
             return Ok(true);
         }
-        let is_of_code = |result: &BundleResult| match result {
+        let is_of_code = |Unrecorded { result, .. }: &Unrecorded| match result {
             Err(BundleError::Refused { reason: Refusal::Failed(failure), .. }) => {
                 failure.is_of_code()
             }
@@ -403,8 +447,7 @@ impl Group {
         };
         let is_of_code = run.unrecorded.values().any(is_of_code);
         let recorded = self.look_up(|bundle| run.unrecorded.contains_key(&bundle)).await?;
-        let entities_of =
-            |bundle| self.plan.of_bundle(bundle).map(|at| self.plan.commands[at].entity);
+        let entities_of = |bundle: usize| run.unrecorded[&bundle].entities.iter().copied();
         let mut is_doubtful = vec![false; run.entities.len()];
         for entity in run.unrecorded.keys().flat_map(|bundle| entities_of(*bundle)) {
             is_doubtful[entity] = !run.is_written(entity);
@@ -425,7 +468,7 @@ impl Group {
         });
         let confirmed: Vec<usize> = confirmed.map(|(bundle, _)| bundle).collect();
         for bundle in confirmed {
-            if let Some(mut result) = run.unrecorded.remove(&bundle) {
+            if let Some(Unrecorded { mut result, .. }) = run.unrecorded.remove(&bundle) {
                 if self.bundles[bundle].may_still_land {
                     result = result.or(Err(BundleError::Whole(CommandError::OutcomeUnknown)));
                 }

@@ -5,10 +5,10 @@
 
 use super::group::Group;
 use super::id;
+use super::outcome::LeftOut;
 use super::plan::Part;
 use super::references::BUNDLE_BYTES_MAX;
 use super::request::Recorded;
-use super::run::LeftOut;
 use crate::partition::command::{BundleError, Bundled, CommandError, Refusal};
 use crate::partition::shared::RECORDED_BYTES_MAX;
 use quokka_core::{

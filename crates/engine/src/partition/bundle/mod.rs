@@ -2,17 +2,22 @@
 //!
 //! A bundle (`request`) waits in the node's `queue`. The `scheduler` takes all that are waiting as
 //! one `group`, which makes a `plan` of what they touch, looks up command ids that may be recorded
-//! (`lookup`), calls the handlers (`run`) and appends all events in one transaction (`commit`).
+//! (`lookup`), calls the handlers (`run`) and appends the events of their `outcome` together
+//! (`commit`).
+//!
+//! A transaction is scheduled and committed as a bundle whose only known command is its root. It
+//! differs in how it runs (`transaction_run`), and in what is checked before (`transaction`).
 
 mod blocked;
+mod callees;
 mod commit;
 mod context;
 mod group;
 #[cfg(test)]
 mod group_tests;
-mod guards;
 mod id;
 mod lookup;
+mod outcome;
 mod plan;
 mod queue;
 mod references;
@@ -22,6 +27,9 @@ mod run_ahead;
 mod scheduler;
 #[cfg(test)]
 mod tests;
+mod transaction;
+mod transaction_run;
+mod unique;
 
 pub(super) use context::BundleContext;
 pub use references::fill;

@@ -2,17 +2,16 @@
 
 use super::request::Bundle;
 use crate::partition::command::Bundled;
-use quokka_core::{EntityId, EntityType, LoadedEntity, Partition};
+use quokka_core::{EntityId, EntityKey, EntityType, LoadedEntity, Partition};
 use quokka_storage::log::{Catalog, Log};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
-/// The maximum total size of the states read for one run.
-const STATES_BYTES_MAX: usize = 16 << 20;
 /// From this many entities on, it pays to check first which of them are new.
 const MANY: usize = 8;
-/// What a group touches, computed before anything is read.
+
+/// What a group touches. For transactions, each run replaces the entities after those of the roots.
 pub(super) struct Plan {
     /// The distinct entities.
     pub entities: Vec<Address>,
@@ -26,6 +25,7 @@ pub(super) struct Plan {
 }
 
 /// The location of an entity's events.
+#[derive(Clone)]
 pub(super) struct Address {
     pub partition: Partition,
     pub id: EntityId,
@@ -33,6 +33,17 @@ pub(super) struct Address {
     pub is_shared: bool,
     /// Whether a command only reads it. No event then validates a cached state.
     pub is_condition: bool,
+}
+
+impl Address {
+    pub fn new(log: &Log, key: &EntityKey, is_condition: bool) -> Address {
+        let (partition, id) = (log.partition_of(key), key.entity_id.clone());
+        Address { partition, id, is_shared: false, is_condition }
+    }
+
+    pub fn key(&self) -> EntityKey {
+        EntityKey { entity_type: self.partition.entity_type.clone(), entity_id: self.id.clone() }
+    }
 }
 
 /// A command: its bundle's number, its index in the bundle, and its entity's number.
@@ -106,58 +117,62 @@ impl Plan {
         }
     }
 
-    /// The numbers and ids of the wanted entities, grouped by type.
-    fn by_type(
-        &self,
-        wanted: impl Fn(usize) -> bool,
-    ) -> BTreeMap<&EntityType, (Vec<usize>, Vec<EntityId>)> {
-        let mut by_type: BTreeMap<&EntityType, (Vec<usize>, Vec<EntityId>)> = BTreeMap::new();
-        for (number, address) in
-            self.entities.iter().enumerate().filter(|(number, _)| wanted(*number))
-        {
-            let (numbers, ids) = by_type.entry(&address.partition.entity_type).or_default();
-            numbers.push(number);
-            ids.push(address.id.clone());
-        }
-        by_type
+    /// The number of entities that the commands name. They come first.
+    pub fn named(&self) -> usize {
+        self.commands.iter().map(|part| part.entity + 1).max().unwrap_or(0)
     }
 
-    /// Loads the entities from `known` or else from the database. Returns `None` if they exceed the
-    /// size limit.
-    pub async fn read(
-        &self,
-        log: &Log,
-        catalog: &Catalog,
-        known: impl Fn(&Address) -> Option<LoadedEntity>,
-    ) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
-        let mut loaded: Vec<Option<LoadedEntity>> = self.entities.iter().map(known).collect();
-        let mut bytes = 0;
-        for (entity_type, (numbers, ids)) in self.by_type(|number| loaded[number].is_none()) {
-            if ids.len() >= MANY {
-                for ((number, id), may_exist) in numbers
-                    .into_iter()
-                    .zip(&ids)
-                    .zip(log.may_exist(catalog, entity_type, &ids).await?)
-                {
-                    loaded[number] = (!may_exist).then(|| LoadedEntity::read(id.clone(), None));
-                }
-            }
-        }
-        for (entity_type, (numbers, ids)) in self.by_type(|number| loaded[number].is_none()) {
-            let found = match log
-                .newest_seen(entity_type, &ids, STATES_BYTES_MAX.saturating_sub(bytes))
-                .await
-            {
-                Err(StoreError::TooLarge) => return Ok(None),
-                found => found?,
-            };
-            bytes += found.iter().flatten().map(|(stored, _)| stored.event.weight()).sum::<usize>();
-            for ((number, id), newest) in numbers.into_iter().zip(ids).zip(found) {
-                loaded[number] = Some(LoadedEntity::read(id, newest));
-            }
-        }
-        Ok(Some(loaded.into_iter().flatten().collect()))
+    /// Replaces the entities. The named ones must keep their numbers.
+    pub fn replace_entities(&mut self, entities: Vec<Address>) {
+        self.partitions = entities.iter().map(|place| place.partition.clone()).collect();
+        self.entities = entities;
     }
+}
+
+/// Loads entities from `known` or else from the database. Returns `None` if those in the database
+/// exceed `bytes_max`.
+pub(super) async fn read(
+    entities: &[Address],
+    (log, catalog): (&Log, &Catalog),
+    bytes_max: usize,
+    known: impl Fn(&Address) -> Option<LoadedEntity>,
+) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
+    let mut loaded: Vec<Option<LoadedEntity>> = entities.iter().map(known).collect();
+    let mut bytes = 0;
+    for (entity_type, (numbers, ids)) in missing_by_type(entities, &loaded) {
+        if ids.len() >= MANY {
+            let may_exist = log.may_exist(catalog, entity_type, &ids).await?;
+            for ((number, id), may_exist) in numbers.into_iter().zip(ids).zip(may_exist) {
+                loaded[number] = (!may_exist).then(|| LoadedEntity::read(id, None));
+            }
+        }
+    }
+    for (entity_type, (numbers, ids)) in missing_by_type(entities, &loaded) {
+        let found = match log.newest_seen(entity_type, &ids, bytes_max.saturating_sub(bytes)).await
+        {
+            Err(StoreError::TooLarge) => return Ok(None),
+            found => found?,
+        };
+        bytes += found.iter().flatten().map(|(stored, _)| stored.event.weight()).sum::<usize>();
+        for ((number, id), newest) in numbers.into_iter().zip(ids).zip(found) {
+            loaded[number] = Some(LoadedEntity::read(id, newest));
+        }
+    }
+    Ok(Some(loaded.into_iter().flatten().collect()))
+}
+
+/// The numbers and ids of the entities that are not loaded, grouped by type.
+fn missing_by_type<'e>(
+    entities: &'e [Address],
+    loaded: &[Option<LoadedEntity>],
+) -> BTreeMap<&'e EntityType, (Vec<usize>, Vec<EntityId>)> {
+    let mut by_type: BTreeMap<&EntityType, (Vec<usize>, Vec<EntityId>)> = BTreeMap::new();
+    for (number, address) in entities.iter().enumerate().filter(|(at, _)| loaded[*at].is_none()) {
+        let (numbers, ids) = by_type.entry(&address.partition.entity_type).or_default();
+        numbers.push(number);
+        ids.push(address.id.clone());
+    }
+    by_type
 }
 
 /// Groups the commands into steps. The commands of a lone bundle keep their order.

@@ -1,5 +1,6 @@
 //! The queue of a node's bundles. All that are waiting leave as one group, so a thousand callers of
-//! one entity cost little more than one. Each consecutive failure halves the next group.
+//! one entity cost little more than one. Each consecutive failure halves the next group. A group
+//! holds either bundles or transactions.
 
 use super::request::Bundle;
 use crate::partition::command::Bundled;
@@ -105,7 +106,13 @@ impl BundleQueue {
         let most = (GROUP_MAX >> waiting.failures.min(GROUP_MAX.ilog2())).max(1);
         let mut taken = Taken::default();
         let (mut commands, mut bytes, mut ids) = (0, 0, HashSet::new());
+        let mut other_kind = Vec::new();
         while let Some(bundle) = waiting.bundles.front() {
+            if taken.group.first().is_some_and(|it| it.is_transaction() != bundle.is_transaction())
+            {
+                other_kind.extend(waiting.bundles.pop_front());
+                continue;
+            }
             let weight = weigh(bundle).filter(|weight| {
                 *weight <= LARGE_MIN && bundle.commands.len() <= SHORT_MAX && !bundle.goes_alone
             });
@@ -127,6 +134,7 @@ impl BundleQueue {
             let bundle = waiting.take_first().filter(|bundle| !bundle.is_abandoned());
             if weight.is_some() { taken.group.extend(bundle) } else { taken.alone.extend(bundle) }
         }
+        other_kind.into_iter().rev().for_each(|bundle| waiting.bundles.push_front(bundle));
         Some(taken)
     }
 

@@ -1,4 +1,4 @@
-//! A bundle that a caller waits for: its commands, what is known about earlier attempts, and its
+//! A bundle or transaction that a caller waits for: its commands, what is known about earlier attempts, and its
 //! response.
 //!
 //! A bundle is committed if all its command ids are recorded. If only some are, they were used
@@ -7,14 +7,18 @@
 use super::id;
 use super::references::{BUNDLE_BYTES_MAX, Filler};
 use crate::partition::command::{
-    BundleError, BundleResult, Bundled, CommandError, Refusal, handler_time,
+    BundleError, BundleResult, Bundled, CommandError, CommandResult, Refusal, handler_time,
 };
 use crate::partition::handlers::ActiveHandlers;
 use crate::partition::metrics;
-use crate::partition::queue::RETRY_AFTER;
+use crate::partition::queue::{Envelope, RETRY_AFTER};
 use crate::partition::shared::Shared;
 use crate::partition::trace::Trace;
-use quokka_core::{Answer, BundleId, EntityType, EventOutcome, Replay, StoredEvent};
+use quokka_core::batch::HandlerFaultKind;
+use quokka_core::{
+    Answer, BundleId, CommandId, EntityKey, EntityType, EventOutcome, Failure, HandlerFault,
+    Replay, StoredEvent,
+};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -29,7 +33,7 @@ pub(super) struct Bundle {
     /// The time that handlers see, in milliseconds since 1970. It is the same for all attempts.
     pub now: i64,
     pub deadline: Instant,
-    began: Instant,
+    pub began: Instant,
     /// Whether it has been attempted.
     pub was_tried: bool,
     /// Whether the next attempt looks up its command ids first. Otherwise the unique keys detect
@@ -50,8 +54,23 @@ pub(super) struct Bundle {
     pub trouble: Option<String>,
     /// Set while a sampled bundle has no response.
     pub trace: Option<Arc<Trace>>,
+    /// The entities that a transaction used in its latest run, except that of its root.
+    pub discovered: Vec<EntityKey>,
+    /// Whether a transaction was too slow to run inside a handler process, or may have killed one.
+    pub is_stuck: bool,
+    /// How often a transaction's append conflicted on a key, and the commands that it ran last time.
+    pub conflicts: u32,
+    pub callees: Vec<(EntityKey, CommandId)>,
+    is_transaction: bool,
     /// `None` once the response has been sent.
-    caller: Option<oneshot::Sender<BundleResult>>,
+    caller: Option<Caller>,
+}
+
+/// Where the result goes.
+pub(super) enum Caller {
+    Bundle(oneshot::Sender<BundleResult>),
+    /// The caller of a transaction gets the result of its root.
+    Transaction(Box<Envelope>),
 }
 
 /// Which of a bundle's command ids are recorded.
@@ -73,15 +92,14 @@ impl Recorded {
 }
 
 impl Bundle {
-    pub fn new(
-        commands: Vec<Bundled>,
-        limit: Duration,
-        caller: oneshot::Sender<BundleResult>,
-    ) -> Bundle {
+    pub fn new(commands: Vec<Bundled>, limit: Duration, caller: Caller) -> Bundle {
         let began = Instant::now();
         Bundle {
             id: id::new(&commands),
-            now: handler_time(),
+            now: match &caller {
+                Caller::Bundle(_) => handler_time(),
+                Caller::Transaction(envelope) => envelope.now,
+            },
             deadline: began + limit,
             began,
             was_tried: false,
@@ -94,8 +112,18 @@ impl Bundle {
             trouble: None,
             trace: None,
             commands,
+            discovered: Vec::new(),
+            is_stuck: false,
+            conflicts: 0,
+            callees: Vec::new(),
+            is_transaction: matches!(caller, Caller::Transaction(_)),
             caller: Some(caller),
         }
+    }
+
+    /// Returns whether its only command is the root of a transaction.
+    pub fn is_transaction(&self) -> bool {
+        self.is_transaction
     }
 
     /// Returns whether the response has been sent.
@@ -105,7 +133,10 @@ impl Bundle {
 
     /// Returns whether the caller has stopped waiting.
     pub fn is_abandoned(&self) -> bool {
-        self.caller.as_ref().is_some_and(oneshot::Sender::is_closed)
+        self.caller.as_ref().is_some_and(|caller| match caller {
+            Caller::Bundle(sender) => sender.is_closed(),
+            Caller::Transaction(envelope) => envelope.is_unwanted(),
+        })
     }
 
     /// Sends the result to the caller and counts each command's outcome.
@@ -114,8 +145,24 @@ impl Bundle {
         handlers_of: impl Fn(&EntityType) -> Option<Arc<ActiveHandlers>>,
         result: BundleResult,
     ) {
-        let Some(caller) = self.caller.take() else { return };
-        for (index, Bundled { entity_type, command, .. }) in self.commands.iter().enumerate() {
+        let count = |Bundled { entity_type, command, .. }: &Bundled, result: &CommandResult| {
+            if let Some(handlers) = handlers_of(entity_type) {
+                let time = self.began.elapsed();
+                handlers.counters.count(&command.name, metrics::outcome(result), time);
+                handlers.counters.name_if_slow(&command.entity_id, &command.name, time);
+            }
+        };
+        let caller = match self.caller.take() {
+            None => return,
+            Some(Caller::Bundle(caller)) => caller,
+            Some(Caller::Transaction(envelope)) => {
+                let result = result_of_root(result);
+                count(&self.commands[0], &result);
+                self.trace = None;
+                return envelope.answer(result);
+            }
+        };
+        for (index, bundled) in self.commands.iter().enumerate() {
             let command_result = match &result {
                 Ok((answers, replay)) => answers
                     .get(index)
@@ -135,11 +182,7 @@ impl Bundle {
                     | BundleError::TimedOut { .. },
                 ) => Err(CommandError::Overloaded { retry_after: RETRY_AFTER }),
             };
-            if let Some(handlers) = handlers_of(entity_type) {
-                let time = self.began.elapsed();
-                handlers.counters.count(&command.name, metrics::outcome(&command_result), time);
-                handlers.counters.name_if_slow(&command.entity_id, &command.name, time);
-            }
+            count(bundled, &command_result);
         }
         if let Some(trace) = self.trace.take() {
             trace.bundle_answered(&result);
@@ -170,9 +213,9 @@ impl Bundle {
         events: &[StoredEvent],
         answers: Vec<Arc<Answer>>,
     ) -> BundleResult {
-        if let Some(index) =
-            answers.iter().position(|answer| answer.outcome == EventOutcome::Rejected)
-        {
+        // Only a transaction records its rejection.
+        let rejected = answers.iter().position(|answer| answer.outcome == EventOutcome::Rejected);
+        if let Some(index) = rejected.filter(|_| !self.is_transaction) {
             return Err(BundleError::Refused {
                 index,
                 reason: Refusal::Recorded(Box::new(Answer::clone(&answers[index]))),
@@ -220,4 +263,26 @@ impl Bundle {
         }
         Ok((answers, replay))
     }
+}
+
+/// Converts the result of a transaction into that of its root.
+fn result_of_root(result: BundleResult) -> CommandResult {
+    Err(match result {
+        Ok((mut answers, replay)) => {
+            return answers.pop().map(|root| (root, replay)).ok_or(CommandError::OutcomeUnknown);
+        }
+        Err(BundleError::Whole(error)) => error,
+        Err(BundleError::TimedOut { .. }) => CommandError::Overloaded { retry_after: RETRY_AFTER },
+        Err(BundleError::TooLarge) => {
+            let message = "the transaction is too large: the states that it uses, or its events, exceed the limit";
+            let fault = HandlerFault::new(HandlerFaultKind::Exception, message);
+            CommandError::Failed(Failure::HandlerFailed(fault))
+        }
+        Err(BundleError::Refused { reason, .. }) => match reason {
+            Refusal::Failed(failure) => CommandError::Failed(failure),
+            Refusal::UnknownEntityType => CommandError::UnknownEntityType,
+            Refusal::Reused(answer) | Refusal::Recorded(answer) => CommandError::Reused(answer),
+            Refusal::Rejected(_) => CommandError::Internal("a rejection was not recorded".into()),
+        },
+    })
 }

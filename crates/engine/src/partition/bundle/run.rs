@@ -1,5 +1,4 @@
-//! One run of the handlers for a group: the states that it read, the outcomes, and their events.
-//! A run has no effect until its events are appended.
+//! Runs the handlers for a group of bundles.
 //!
 //! A command sees one entity, so only the order per entity matters. Commands for entities that only
 //! one bundle touches run first, followed by those for shared entities, bundle by bundle. The
@@ -7,20 +6,21 @@
 //! have seen that change, so it is left out and the others run again. A lone bundle runs in its own
 //! order and stops at its first rejection or failure.
 
-use super::guards;
+use super::outcome::{GroupRun, LeftOut, Unrecorded, Write};
 use super::plan::{Part, Plan};
 use super::references::{FillError, Filler};
 use super::request::Bundle;
+use super::unique;
 use crate::partition::command::{BundleError, BundleResult, Bundled, Command, Refusal};
 use crate::partition::handlers::ActiveHandlers;
 use crate::partition::run::{task, weight};
 use crate::partition::shared::Shared;
 use crate::partition::snapshot::{HandlersByType, Snapshot};
-use crate::partition::state_encoder::{EntityChange, StateEncoder};
+use crate::partition::state_encoder::EntityChange;
 use quokka_core::unique::Claims;
 use quokka_core::{
-    AfterRefusal, BundlePart, Event, EventOutcome, Failure, Guards, Head, Invocation, Json,
-    LoadedEntity, Needs, Outcome, Partition, Replay, State, Work,
+    AfterRefusal, EventOutcome, Failure, Invocation, Json, LoadedEntity, Outcome, Replay, State,
+    Work,
 };
 use quokka_handler::Ran;
 use quokka_storage::store::StoreError;
@@ -33,43 +33,32 @@ const CALLS_MAX: usize = 32;
 /// The maximum number of runs while bundles keep being left out.
 const RUNS_MAX: usize = 3;
 
-/// The result of running the handlers for a group.
+/// A run in progress.
 pub(super) struct BundleRun {
     /// One for each of the plan's entities.
-    pub entities: Vec<EntityChange>,
+    entities: Vec<EntityChange>,
     /// The outcomes of the bundles that can commit, by command number in the plan.
     outcomes: Vec<Option<Outcome>>,
     /// Requests with resolved references, by command number.
     filled: HashMap<usize, Json>,
     /// The unique values that the outcomes claim and release.
-    pub claims: Vec<Claims>,
+    claims: Vec<Claims>,
     /// The results of bundles that write no event: failed, rejected or read-only ones.
-    pub unrecorded: BTreeMap<usize, BundleResult>,
+    unrecorded: BTreeMap<usize, BundleResult>,
     /// Bundles that are excluded from this run, with the reason.
-    pub left_out: BTreeMap<usize, LeftOut>,
-}
-
-/// Why a bundle is excluded from a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LeftOut {
-    /// It already has its response.
-    Responded,
-    /// It must run alone.
-    RunsAlone,
-    /// It did not fit and waits for another group.
-    Waits,
+    left_out: BTreeMap<usize, LeftOut>,
 }
 
 impl BundleRun {
     /// Runs the handlers on the loaded entities.
-    pub async fn new(
+    pub async fn run(
         plan: &Plan,
         bundles: &[Bundle],
         found: Vec<LoadedEntity>,
         left_out: BTreeMap<usize, LeftOut>,
         shared: &Shared,
         snapshot: &Snapshot<HandlersByType>,
-    ) -> Result<BundleRun, StoreError> {
+    ) -> Result<GroupRun, StoreError> {
         let entities = found
             .into_iter()
             .map(|before| EntityChange { after: before.clone(), before, is_read: true })
@@ -89,14 +78,14 @@ impl BundleRun {
             if run.left_out.len() == count {
                 run.answer_readers(plan, bundles);
                 run.drop_refused(plan)?;
-                return Ok(run);
+                return Ok(run.finish(plan, bundles));
             }
         }
         for bundle in 0..bundles.len() {
             run.left_out.entry(bundle).or_insert(LeftOut::RunsAlone);
         }
         run.begin(plan);
-        Ok(run)
+        Ok(run.finish(plan, bundles))
     }
 
     /// Resets the run to its initial state.
@@ -109,17 +98,6 @@ impl BundleRun {
 
     fn is_out(&self, bundle: usize) -> bool {
         self.unrecorded.contains_key(&bundle) || self.left_out.contains_key(&bundle)
-    }
-
-    /// Returns whether any bundle can commit.
-    pub fn has_events(&self) -> bool {
-        self.outcomes.iter().any(Option::is_some)
-    }
-
-    /// Returns whether a bundle that can commit changes the entity.
-    pub fn is_written(&self, entity: usize) -> bool {
-        let EntityChange { before, after, .. } = &self.entities[entity];
-        after.version > before.version
     }
 
     async fn run_once(
@@ -178,7 +156,7 @@ impl BundleRun {
         let bundles: Vec<usize> =
             (0..plan.firsts.len() - 1).filter(|bundle| !self.is_out(*bundle)).collect();
         let (claims, rejected) =
-            guards::claim(&shared.log, plan, &self.outcomes, &bundles, indexes).await?;
+            unique::claim(&shared.log, plan, &self.outcomes, &bundles, indexes).await?;
         self.claims = claims;
         for (number, rejection) in rejected {
             self.refuse(plan, number, Some(Refusal::Rejected(rejection)));
@@ -331,84 +309,29 @@ impl BundleRun {
         Ok(())
     }
 
-    /// Builds the events of the bundles that can commit, in partition order, numbered from each
-    /// partition's head.
-    pub fn events(
-        &mut self,
-        plan: &Plan,
-        bundles: &[Bundle],
-        snapshot: &Snapshot<HandlersByType>,
-        heads: Vec<Option<Head>>,
-    ) -> Vec<(Partition, Vec<Event>)> {
-        let mut appends: BTreeMap<&Partition, (Option<Head>, Vec<Event>)> = plan
-            .partitions
-            .iter()
-            .zip(heads)
-            .map(|(partition, head)| (partition, (head, Vec::new())))
-            .collect();
-        let happening =
-            || {
-                plan.commands.iter().enumerate().filter(|(_, part)| !part.reads).filter_map(
-                    |(number, part)| Some((number, part, self.outcomes[number].as_ref()?)),
-                )
-            };
-        let mut last = vec![0; self.entities.len()];
-        let (mut sizes, mut places) = (vec![0; bundles.len()], vec![0; plan.commands.len()]);
-        for (number, part, _) in happening() {
-            (last[part.entity], places[number]) = (number, sizes[part.bundle]);
-            sizes[part.bundle] += 1;
+    fn finish(mut self, plan: &Plan, bundles: &[Bundle]) -> GroupRun {
+        let (mut is_seen, mut writes) = (vec![false; self.entities.len()], Vec::new());
+        for (number, outcome) in self.outcomes.into_iter().enumerate() {
+            let Some(outcome) = outcome else { continue };
+            let Part { bundle, index, entity, reads } = plan.commands[number];
+            is_seen[entity] = true;
+            if !reads {
+                let command = bundles[bundle].commands[index].command.clone();
+                let request = self.filled.remove(&number).unwrap_or(command.request);
+                writes.push(Write {
+                    bundle,
+                    entity,
+                    command: Command { request, ..command },
+                    outcome,
+                });
+            }
         }
-        let mut rows: Vec<StateEncoder> =
-            self.entities.iter().map(|touched| StateEncoder::after(&touched.before)).collect();
-        for (number, Part { bundle, index, entity, .. }, outcome) in happening() {
-            let Bundle { id, commands, now, .. } = &bundles[*bundle];
-            let (Bundled { entity_type, command, .. }, partition) =
-                (&commands[*index], &plan.entities[*entity].partition);
-            let (Some((head, events)), Some(handlers)) =
-                (appends.get_mut(partition), snapshot.handlers.get(entity_type))
-            else {
-                continue;
-            };
-            let filled = self
-                .filled
-                .get(&number)
-                .map(|request| Command { request: request.clone(), ..command.clone() });
-            let command = filled.as_ref().unwrap_or(command);
-            let Some(event) = rows[*entity].event(
-                &self.entities[*entity],
-                number == last[*entity],
-                command,
-                outcome,
-                handlers,
-                *now,
-            ) else {
-                continue;
-            };
-            let needs = Needs {
-                event_before: head.clone().filter(|_| events.is_empty()),
-                archive: snapshot.catalog.fence,
-                ..event.needs
-            };
-            let bundle =
-                Some(BundlePart { id: id.clone(), size: sizes[*bundle], index: places[number] });
-            events.push(Event {
-                event_id: Head::id_of(head.as_ref()) + 1 + events.len() as u64,
-                bundle,
-                needs,
-                ..event
-            });
-        }
-        for (touched, rows) in self.entities.iter_mut().zip(rows) {
-            touched.after.rows = rows.kept;
-        }
-        if let Some(first) = appends.values_mut().find_map(|(_, events)| events.first_mut()) {
-            let unchanged = guards::unchanged(plan, &self.outcomes, &self.entities);
-            first.needs.guards = Guards { claims: self.claims.clone(), unchanged }.into_needed();
-        }
-        appends
-            .into_iter()
-            .filter(|(_, (_, events))| !events.is_empty())
-            .map(|(partition, (_, events))| (partition.clone(), events))
-            .collect()
+        let unrecorded = self.unrecorded.into_iter().map(|(bundle, result)| {
+            let entities =
+                plan.of_bundle(bundle).map(|number| plan.commands[number].entity).collect();
+            (bundle, Unrecorded { result, entities })
+        });
+        let BundleRun { entities, claims, left_out, .. } = self;
+        GroupRun { entities, is_seen, writes, claims, unrecorded: unrecorded.collect(), left_out }
     }
 }

@@ -8,11 +8,11 @@ use super::blocked::Admission;
 use super::context::BundleContext;
 use super::group::{AttemptResult, Group};
 use super::queue::Taken;
-use super::request::Bundle;
+use super::request::{Bundle, Caller};
 use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError};
-use crate::partition::queue::RETRY_AFTER;
+use crate::partition::queue::{Envelope, RETRY_AFTER};
 use crate::partition::trace::{Sampled, Trace};
-use quokka_core::Partition;
+use quokka_core::{CommandName, EntityKey, EntityType, Partition};
 use quokka_platform::backoff::Backoff;
 use quokka_storage::store::StoreError;
 use std::future::pending;
@@ -48,12 +48,12 @@ impl BundleContext {
             return Err(BundleError::Whole(CommandError::ShuttingDown));
         }
         let (caller, answer) = oneshot::channel();
-        let mut bundle = Bundle::new(commands, timeout, caller);
+        let mut bundle = Bundle::new(commands, timeout, Caller::Bundle(caller));
         bundle.trace = sampled.map(|sampled| {
             Trace::of_bundle(sampled, &bundle.commands, |name| self.registry.handlers_of(name))
         });
         let deadline = bundle.deadline;
-        if self.queue.commands() >= self.shared.options.queue_max {
+        if self.is_full() {
             self.respond(
                 &mut bundle,
                 Err(BundleError::Whole(CommandError::Overloaded { retry_after: RETRY_AFTER })),
@@ -66,6 +66,41 @@ impl BundleContext {
             // Its append was sent, and the outcome is not known yet.
             Ok(Err(_)) | Err(_) => Err(BundleError::Whole(CommandError::OutcomeUnknown)),
         }
+    }
+
+    /// Queues the root of a transaction.
+    pub fn submit_transaction(
+        self: &Arc<Self>,
+        entity_type: EntityType,
+        envelope: Envelope,
+    ) -> Result<(), CommandError> {
+        if self.shared.closing.is_cancelled() {
+            return Err(CommandError::ShuttingDown);
+        }
+        if self.is_full() {
+            return Err(CommandError::Overloaded { retry_after: RETRY_AFTER });
+        }
+        // From here on, the caller cannot know that the command had no effect. So it is given up
+        // early enough to tell the caller.
+        envelope.claim();
+        let timeout = envelope.deadline.saturating_duration_since(Instant::now());
+        let timeout = timeout - (timeout / 10).min(3 * POLL_INTERVAL);
+        let root = Bundled { entity_type, command: envelope.command.clone(), from: Vec::new() };
+        let trace = envelope.trace.clone();
+        let mut bundle = Bundle::new(vec![root], timeout, Caller::Transaction(Box::new(envelope)));
+        bundle.trace = trace;
+        self.serve(self.queue.put(vec![bundle]));
+        Ok(())
+    }
+
+    /// Whether the queue has no room.
+    pub fn is_full(&self) -> bool {
+        self.queue.commands() >= self.shared.options.queue_max
+    }
+
+    /// A hot entity that recent runs of a transaction have written.
+    pub fn hot_callee(&self, entity_type: &EntityType, command: &CommandName) -> Option<EntityKey> {
+        self.callees.hot(&(entity_type.clone(), command.clone()))
     }
 
     fn serve(self: &Arc<Self>, must_serve: bool) {
@@ -133,17 +168,19 @@ impl BundleContext {
         self.respond(bundle, Err(error));
     }
 
-    fn partition_of(&self, Bundled { entity_type, command, .. }: &Bundled) -> Partition {
-        Partition {
+    /// The partitions that a bundle is known to need.
+    fn partitions_of(&self, bundle: &Bundle) -> impl Iterator<Item = Partition> {
+        let named = bundle.commands.iter().map(|Bundled { entity_type, command, .. }| Partition {
             entity_type: entity_type.clone(),
             shard: self.shared.log.shards().shard_of(&command.entity_id),
-        }
+        });
+        named.chain(bundle.discovered.iter().map(|key| self.shared.log.partition_of(key)))
     }
 
     /// Estimates the size of a bundle's states. Returns `None` if the bundle would delay a group.
     fn weigh(&self, bundle: &Bundle) -> Option<usize> {
         if !self.blocked.is_empty()
-            && bundle.commands.iter().any(|command| self.blocked.holds(&self.partition_of(command)))
+            && self.partitions_of(bundle).any(|partition| self.blocked.holds(&partition))
         {
             return None;
         }
@@ -220,8 +257,7 @@ impl BundleContext {
     /// Waits until a bundle may run alone. Returns its permit and whether it probes a blocked
     /// partition, or `None` if the deadline passes first.
     async fn wait_for_permit(&self, bundle: &Bundle) -> Option<(OwnedSemaphorePermit, bool)> {
-        let partitions: Vec<Partition> =
-            bundle.commands.iter().map(|command| self.partition_of(command)).collect();
+        let partitions: Vec<Partition> = self.partitions_of(bundle).collect();
         loop {
             let place =
                 timeout_at(bundle.deadline, self.alone.clone().acquire_owned()).await.ok()?.ok()?;

@@ -1,5 +1,6 @@
 //! Loads modules, and runs batches on them.
 
+use super::calls::SchemaCache;
 use super::recorded;
 use super::session::{Limits, Session, Stop};
 use crate::js::language::context::LoadContext;
@@ -9,6 +10,7 @@ use crate::js::language::sources::module_file;
 use crate::js::process::protocol::{End, Flush, Keep, Load, Problem, Report};
 use crate::js::process::watch::Shared;
 use quokka_core::Work;
+use quokka_core::transaction::{Cursor, Entry};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,9 +19,10 @@ pub const LOAD_TIME_LIMIT: Duration = Duration::from_secs(2);
 
 /// All modules of a handler process.
 pub struct Engine {
-    shared: Arc<Shared>,
-    load: LoadContext,
-    modules: Vec<Option<Module>>,
+    pub(super) shared: Arc<Shared>,
+    pub(super) load: LoadContext,
+    pub(super) modules: Vec<Option<Module>>,
+    schemas: SchemaCache,
 }
 
 impl Engine {
@@ -29,6 +32,7 @@ impl Engine {
             shared: shared.clone(),
             load: LoadContext::new(&load, shared),
             modules: Vec::new(),
+            schemas: SchemaCache::default(),
         };
         shared.limit(LOAD_TIME_LIMIT);
         for entity_type in &load.modules {
@@ -70,30 +74,64 @@ impl Engine {
             return Ok(());
         }
         let end = loop {
-            let Some(loaded) = self.modules.get(module).and_then(Option::as_ref) else {
-                return Err("a module is not loaded".into());
-            };
-            match run_tasks(loaded, &self.shared, flush, limits, &mut work)? {
-                Stop::Finished => {
-                    recorded::end_batch(loaded, &keep, limits, &work);
-                    break End::Done;
-                }
-                Stop::NeedsNewProcess | Stop::Retry => break End::NeedsNewProcess,
-                Stop::NeedsNewRealm => {
-                    self.shared.idle();
-                    let entity_type = loaded.entity_type().clone();
-                    self.modules[module] = None;
-                    self.modules[module] =
-                        Module::load(&entity_type, &self.load).ok().map(|(module, _)| module);
-                    if self.modules[module].is_none() {
-                        break End::NeedsNewProcess;
-                    }
+            let run = |session: &mut Session<'_, '_>| run_tasks(session, flush, &mut work);
+            match self.with_session(module, limits, &[], run)?? {
+                Stop::Finished => break End::Done,
+                Stop::NeedsNewRealm if self.renew(module) => {}
+                Stop::NeedsNewRealm | Stop::NeedsNewProcess | Stop::Retry => {
+                    break End::NeedsNewProcess;
                 }
             }
         };
+        if let (End::Done, Some(loaded)) = (end, &self.modules[module]) {
+            recorded::end_batch(loaded, &keep, limits, &work);
+        }
         self.shared.idle();
         self.shared.output().flush(end);
         Ok(())
+    }
+
+    pub(super) fn module(&self, module: usize) -> Result<&Module, String> {
+        self.modules
+            .get(module)
+            .and_then(Option::as_ref)
+            .ok_or_else(|| "a module is not loaded".into())
+    }
+
+    /// Enters the realm of a module.
+    pub(super) fn with_session<T>(
+        &self,
+        module: usize,
+        limits: Limits,
+        journal: &[Entry],
+        run: impl FnOnce(&mut Session<'_, '_>) -> T,
+    ) -> Result<T, String> {
+        let module = self.module(module)?;
+        module.context().with(|ctx| {
+            let prelude = module.prelude(&ctx).map_err(|error| error.to_string())?;
+            Ok(run(&mut Session {
+                module,
+                ctx: &ctx,
+                prelude,
+                shared: &self.shared,
+                bytes_max: 0,
+                limits,
+                cursor: Cursor::new(journal),
+                schemas: &self.schemas,
+                unwrap: None,
+                has_changed_resident: false,
+                stop: Stop::Finished,
+            }))
+        })
+    }
+
+    /// Recreates the realm of a module. Returns false on failure.
+    pub(super) fn renew(&mut self, module: usize) -> bool {
+        self.shared.idle();
+        let entity_type = self.modules[module].take().map(|old| old.entity_type().clone());
+        let loaded = entity_type.and_then(|name| Module::load(&name, &self.load).ok());
+        self.modules[module] = loaded.map(|(module, _)| module);
+        self.modules[module].is_some()
     }
 }
 
@@ -106,45 +144,17 @@ pub fn too_slow(file: String) -> Problem {
     Problem { file, place: None, message }
 }
 
-fn run_tasks(
-    module: &Module,
-    shared: &Shared,
-    flush: Flush,
-    limits: Limits,
-    work: &mut Work,
-) -> Result<Stop, String> {
-    module.context().with(|ctx| {
-        let prelude = module.prelude(&ctx).map_err(|error| error.to_string())?;
-        let mut session = Session {
-            module,
-            ctx: &ctx,
-            prelude,
-            shared,
-            bytes_max: work.row_bytes_max,
-            limits,
-            unwrap: None,
-            has_changed_resident: false,
-            stop: Stop::Finished,
-        };
-        while session.stop == Stop::Finished {
-            let entity = work.tasks.get(work.done).map(|task| task.entity);
-            session.has_changed_resident = false;
-            let Some(outcome) = work.run_next(&mut session) else { break };
-            if session.stop == Stop::Retry {
-                break;
-            }
-            if let Some(entity) = entity {
-                session.settle(&work.entities[entity].id, &outcome)?;
-            }
-            let mut output = shared.output();
-            output.push(&outcome)?;
-            if flush == Flush::EachCommand {
-                output.flush(End::More);
-            }
+fn run_tasks(session: &mut Session<'_, '_>, flush: Flush, work: &mut Work) -> Result<Stop, String> {
+    while session.stop == Stop::Finished {
+        let Some(outcome) = session.run_next(work)? else { break };
+        let mut output = session.shared.output();
+        output.push(&outcome)?;
+        if flush == Flush::EachCommand {
+            output.flush(End::More);
         }
-        if session.stop == Stop::NeedsNewRealm && !session.take_texts(work) {
-            session.stop = Stop::NeedsNewProcess;
-        }
-        Ok(session.stop)
-    })
+    }
+    if session.stop == Stop::NeedsNewRealm && !session.take_texts(work) {
+        session.stop = Stop::NeedsNewProcess;
+    }
+    Ok(session.stop)
 }

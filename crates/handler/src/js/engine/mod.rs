@@ -10,7 +10,9 @@
 //! those objects.
 
 mod batches;
+mod calls;
 mod recorded;
 mod session;
+mod transactions;
 
 pub use batches::{Engine, too_slow};

@@ -88,6 +88,8 @@ enum RerunReason {
     Failed,
     /// It cannot be recorded, or recording is too slow.
     NotWorthRecording,
+    /// It waits for the result of a call, and runs again only when it has that.
+    Suspended(Failure),
 }
 
 impl From<Failure> for RerunReason {
@@ -170,6 +172,7 @@ impl<'js> Session<'_, 'js> {
         }
         recording.undo().map_err(|error| self.lost(error))?;
         let decision = match decided {
+            Err(RerunReason::Suspended(failure)) => return Err(failure),
             Err(again) => {
                 if matches!(again, RerunReason::NotWorthRecording) {
                     command.plain_next.set(self.limits.plain_next);
@@ -209,6 +212,10 @@ impl<'js> Session<'_, 'js> {
             HandlerResult::Rejected(parts) => {
                 return Ok(Decided::AsItIs(self.rejection(call, parts)?));
             }
+            HandlerResult::Discarded(failure) if self.cursor.is_suspended() => {
+                return Err(RerunReason::Suspended(failure));
+            }
+            HandlerResult::Discarded(_) => return Err(RerunReason::Failed),
         };
         let response = self.response(call, &accepted)?;
         check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;

@@ -1,6 +1,7 @@
 //! Runs the commands of a batch in order, on one module. Resident states are handled in
 //! [`super::recorded`].
 
+use super::calls::SchemaCache;
 use crate::integers::Integers;
 use crate::js::language::context::LoadContext;
 use crate::js::language::exports::Command;
@@ -14,8 +15,11 @@ use crate::schema::Schema;
 use quokka_core::batch::{Call, Decision, Execute, HandlerFaultKind, SchemaError};
 use quokka_core::json::write_string;
 use quokka_core::tasks::{Firing, Requested};
+use quokka_core::transaction::Cursor;
 use quokka_core::unique::{UniqueChange, UniqueValue};
-use quokka_core::{Change, CommandName, Creates, EntityId, Failure, HandlerFault, Json};
+use quokka_core::{
+    Change, CommandName, Creates, EntityId, Failure, HandlerFault, Json, Outcome, Work,
+};
 use rquickjs::function::Args;
 use rquickjs::{Array, Ctx, Error, Function, Object, Type, Value};
 
@@ -63,6 +67,9 @@ pub struct Session<'a, 'js> {
     pub(super) shared: &'a Shared,
     pub(super) bytes_max: usize,
     pub(super) limits: Limits,
+    /// The journal of a command that is part of a transaction.
+    pub(super) cursor: Cursor<'a>,
+    pub(super) schemas: &'a SchemaCache,
     /// Maps a recording proxy to its target. `None` unless a command is being recorded.
     pub(super) unwrap: Option<Function<'js>>,
     /// Whether the last command changed a resident state.
@@ -75,6 +82,8 @@ pub enum HandlerResult<'js> {
     Accepted(Accepted<'js>),
     /// Code, message, details, and the last rejection created, as in [`Accepted::forgotten`].
     Rejected([Value<'js>; 4]),
+    /// The run of a transaction does not count: it is suspended, or made an invalid call.
+    Discarded(Failure),
 }
 
 /// The result of a handler that accepted its command.
@@ -101,6 +110,7 @@ pub enum Document {
     Response,
     Details,
     Tasks,
+    Request,
 }
 
 impl Execute for Session<'_, '_> {
@@ -156,6 +166,17 @@ impl Execute for Session<'_, '_> {
 }
 
 impl<'js> Session<'_, 'js> {
+    /// Runs the next command. Returns `None` if there is none, or if it must run in another process.
+    pub(super) fn run_next(&mut self, work: &mut Work) -> Result<Option<Outcome>, String> {
+        let Some(entity) = work.tasks.get(work.done).map(|task| task.entity) else {
+            return Ok(None);
+        };
+        (self.bytes_max, self.has_changed_resident) = (work.row_bytes_max, false);
+        let outcome = work.run_next(self).filter(|_| self.stop != Stop::Retry);
+        outcome.iter().try_for_each(|outcome| self.settle(&work.entities[entity].id, outcome))?;
+        Ok(outcome)
+    }
+
     fn within_limits<T>(
         &mut self,
         run: impl FnOnce(&mut Self) -> Result<T, Failure>,
@@ -227,11 +248,19 @@ impl<'js> Session<'_, 'js> {
             (None, None) => return Err(self.retry()),
         };
         let state = self.read_state(&text)?;
-        let mut accepted =
-            match self.invoke(call, state).map_err(|error| self.engine_failure(error))? {
-                HandlerResult::Accepted(accepted) => accepted,
-                HandlerResult::Rejected(parts) => return self.rejection(call, parts),
-            };
+        if !command.uses.is_empty() {
+            self.module.host().hold_lines();
+        }
+        let result = self.invoke(call, state);
+        // Only the last run of a transaction logs.
+        for line in self.module.host().take_lines().iter().filter(|_| !self.cursor.is_suspended()) {
+            eprintln!("{line}");
+        }
+        let mut accepted = match result.map_err(|error| self.handler_failure(error, command))? {
+            HandlerResult::Accepted(accepted) => accepted,
+            HandlerResult::Rejected(parts) => return self.rejection(call, parts),
+            HandlerResult::Discarded(failure) => return Err(failure),
+        };
         let response = self.response(call, &accepted)?;
         if command.reads {
             check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;
@@ -357,7 +386,8 @@ impl<'js> Session<'_, 'js> {
         // Ignore a failure on the stored state, because the command may repair it.
         let unique_before = call.exists.then(|| self.unique_of(&unique, &state).ok()).flatten();
         self.module.host().begin(call.entity_id, call.command_id);
-        let schema = self.module.command(call.command).and_then(|command| command.request.as_ref());
+        let command = self.module.command(call.command).ok_or(Error::Unknown)?;
+        let schema = command.request.as_ref();
         let request =
             to_js(self.ctx, call.request, schema.and_then(Schema::integers).map(Integers::root))?;
         let caller = match call.caller {
@@ -368,14 +398,27 @@ impl<'js> Session<'_, 'js> {
             Some(firing) => to_js(self.ctx, &firing.for_handler(), None)?,
             None => Value::new_null(self.ctx.clone()),
         };
-        let mut arguments = Args::new(self.ctx.clone(), 10);
+        let mut arguments = Args::new(self.ctx.clone(), 12);
         arguments.push_args([handle, this, state, request])?;
         arguments.push_arg(call.entity_id.as_str())?;
         arguments.push_arg(call.version as f64)?;
         arguments.push_arg(call.command_id.as_str())?;
         arguments.push_arg(call.now as f64)?;
         arguments.push_args([caller, task])?;
-        let answer: Array<'js> = arguments.apply(&self.prelude.invoke)?;
+        let answer: Array<'js> = if command.uses.is_empty() {
+            arguments.apply(&self.prelude.invoke)?
+        } else {
+            let requests = Array::new(self.ctx.clone())?;
+            arguments.push_args([self.results()?, requests.clone()])?;
+            let answer = self.module.host().suspendable(|| arguments.apply(&self.prelude.invoke));
+            // Serializing the requests may run script, which must not find an exception pending.
+            let thrown = matches!(answer, Err(Error::Exception)).then(|| self.ctx.catch());
+            match (self.follow(call.command, &requests, answer.is_err()), thrown) {
+                (Err(failure), _) => return Ok(HandlerResult::Discarded(failure)),
+                (Ok(()), Some(thrown)) => return Err(self.ctx.throw(thrown)),
+                (Ok(()), None) => answer?,
+            }
+        };
         let part = |index| answer.get::<Value<'js>>(index);
         if part(0)?.as_bool() != Some(true) {
             return Ok(HandlerResult::Rejected([part(1)?, part(2)?, part(3)?, part(4)?]));
@@ -426,8 +469,17 @@ impl<'js> Session<'_, 'js> {
             _ => Some(self.write(details, Document::Details)?),
         };
         let code = text(code);
+        let message = rquickjs::String::from_str(self.ctx.clone(), &text(message));
+        let message = message.map_err(|error| self.engine_failure(error))?;
+        let message = self.write(message.into_value(), Document::Response)?;
+        let mut quoted = String::new();
+        write_string(&mut quoted, &code);
+        let field = details.as_ref().map(|details| ("details", details.as_str()));
+        let fields = [Some(("code", quoted.as_str())), field, Some(("message", message.as_str()))];
+        let rejection = Json::object(fields.into_iter().flatten());
         // In production, a rejection takes effect even if it does not match `rejects`.
         if self.module.is_dev()
+            && !self.is_passed_on(&rejection)
             && let Some(command) = self.module.command(call.command)
             && let Some(reason) =
                 command.undeclared(&code, details.as_ref().unwrap_or(&Json::null()))
@@ -436,15 +488,7 @@ impl<'js> Session<'_, 'js> {
             let fault = self.module.fault_at(HandlerFaultKind::Exception, &message, &text(made));
             return Err(Failure::HandlerFailed(fault));
         }
-        let message = rquickjs::String::from_str(self.ctx.clone(), &text(message));
-        let message = message.map_err(|error| self.engine_failure(error))?;
-        let message = self.write(message.into_value(), Document::Response)?;
-        let mut quoted = String::new();
-        write_string(&mut quoted, &code);
-        let details = details.as_ref().map(|details| ("details", details.as_str()));
-        let fields =
-            [Some(("code", quoted.as_str())), details, Some(("message", message.as_str()))];
-        Ok(Decision::Reject { rejection: Json::object(fields.into_iter().flatten()) })
+        Ok(Decision::Reject { rejection })
     }
 
     /// Serializes a document that the handler produced.
@@ -474,6 +518,9 @@ impl<'js> Session<'_, 'js> {
             Document::State => Failure::StateInvalid(vec![error]),
             Document::Response => Failure::ResponseInvalid(vec![error]),
             Document::Tasks => self.exception(&format!("invalid task options: {error}")),
+            Document::Request => {
+                self.exception(&format!("invalid request in context.run: {error}"))
+            }
             Document::Details => {
                 let pointer = format!("/details{}", error.pointer);
                 Failure::ResponseInvalid(vec![SchemaError { pointer, ..error }])
@@ -481,7 +528,7 @@ impl<'js> Session<'_, 'js> {
         })
     }
 
-    fn exception(&self, message: &str) -> Failure {
+    pub(super) fn exception(&self, message: &str) -> Failure {
         self.failure(HandlerFaultKind::Exception, message)
     }
 
@@ -492,6 +539,23 @@ impl<'js> Session<'_, 'js> {
     pub(super) fn failure(&self, kind: HandlerFaultKind, message: &str) -> Failure {
         let message = format!("{}: {message}", self.module.file());
         Failure::HandlerFailed(HandlerFault::new(kind, message))
+    }
+
+    /// Like [`Session::engine_failure`], with a hint if the command lacks `uses`.
+    fn handler_failure(&mut self, error: Error, command: &Command) -> Failure {
+        let mut failure = self.engine_failure(error);
+        if let Failure::HandlerFailed(fault) = &mut failure
+            && command.uses.is_empty()
+            && fault.message.ends_with("not a function")
+            && self
+                .module
+                .line_of(fault)
+                .is_some_and(|it| it.contains("run(") || it.contains("read("))
+        {
+            fault.message +=
+                " (only a command that declares `uses` has context.run and context.read)";
+        }
+        failure
     }
 
     /// Converts an engine error into the failure of the command.

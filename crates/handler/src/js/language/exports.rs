@@ -5,6 +5,7 @@ use super::reshape::duplicate_name;
 use super::sources::locate;
 use crate::CommandSchemas;
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
+use quokka_core::transaction::Uses;
 use quokka_core::{CommandName, Creates, Json};
 
 use crate::js::process::protocol::Problem;
@@ -27,6 +28,8 @@ pub struct Command {
     pub reads: bool,
     /// Whether only the server may send it.
     pub is_internal: bool,
+    /// What it may run and read.
+    pub uses: Uses,
     /// The command's definition object, which is `this` in the handler.
     pub object: Persistent<Object<'static>>,
     /// The handler.
@@ -214,12 +217,14 @@ impl<'js> Reader<'_, 'js> {
         let (mut creates, mut handle, mut request, mut response) =
             (Creates::Never, None, None, None);
         let (mut reads, mut is_internal, mut rejects) = (false, false, None);
+        let mut uses = Uses::default();
         for (key, value) in self.members(object, &path) {
             let path = ["commands", name, key.as_str()];
             match key.as_str() {
                 "creates" => creates = self.creates(&value, &path).unwrap_or(creates),
                 "reads" => reads = self.flag(&value, &path),
                 "internal" => is_internal = self.flag(&value, &path),
+                "uses" => uses = self.uses(&value, &path),
                 "request" => request = self.schema(&value, &path),
                 "response" => response = self.schema(&value, &path),
                 "rejects" => rejects = self.rejects(&value, &path),
@@ -230,7 +235,10 @@ impl<'js> Reader<'_, 'js> {
                 _ => self.unknown(
                     &path,
                     "key",
-                    &["handle", "creates", "reads", "internal", "request", "response", "rejects"],
+                    &[
+                        "handle", "creates", "reads", "internal", "uses", "request", "response",
+                        "rejects",
+                    ],
                 ),
             }
         }
@@ -247,6 +255,7 @@ impl<'js> Reader<'_, 'js> {
             creates,
             reads,
             is_internal,
+            uses,
             object,
             handle,
             request,
@@ -261,6 +270,24 @@ impl<'js> Reader<'_, 'js> {
             self.problem(path, "must be true or false");
         }
         value.as_bool() == Some(true)
+    }
+
+    fn uses(&mut self, value: &Value<'js>, path: &[&str]) -> Uses {
+        let mut uses = Uses::default();
+        let targets = value.as_array().map(|list| list.iter().collect::<Result<Vec<String>, _>>());
+        match targets {
+            Some(Ok(targets)) => {
+                for error in targets.iter().filter_map(|target| uses.add(target).err()) {
+                    self.problem(path, error);
+                }
+            }
+            _ if value.is_undefined() => {}
+            _ => {
+                self.ctx.catch();
+                self.problem(path, "must be an array of strings: [\"order.place\", \"discount\"]");
+            }
+        }
+        uses
     }
 
     fn rejects(&mut self, value: &Value<'js>, path: &[&str]) -> Option<BTreeMap<String, Schema>> {

@@ -1,4 +1,5 @@
-//! The host functions available to handlers: deterministic random numbers and logging.
+//! The host functions available to handlers: deterministic random numbers, logging, and the
+//! suspension of a transaction.
 
 use crate::js::process::protocol::{ERROR_PREFIX, LOG_PREFIX};
 use crate::random::{Dice, RandomKey};
@@ -24,6 +25,8 @@ pub struct Host {
     complaints: RefCell<BTreeSet<String>>,
     /// Buffered lines of a command that may run again. `None` if lines are written immediately.
     held: RefCell<Option<Vec<String>>>,
+    /// Whether the running transaction needs the result of a call. `None` if none is running.
+    suspension: Cell<Option<bool>>,
 }
 
 impl Host {
@@ -38,7 +41,27 @@ impl Host {
             lines_left: Cell::new(LOG_LINES_MAX),
             complaints,
             held,
+            suspension: Cell::new(None),
         }
+    }
+
+    /// Runs a handler that may be suspended.
+    pub fn suspendable<T>(&self, handler: impl FnOnce() -> T) -> T {
+        self.suspension.set(Some(false));
+        let result = handler();
+        self.suspension.set(None);
+        result
+    }
+
+    /// Marks the running handler as suspended. Returns false if none is running.
+    pub fn suspend(&self) -> bool {
+        self.suspension.set(self.suspension.get().map(|_| true));
+        self.is_suspended()
+    }
+
+    /// Whether the engine must interrupt the handler, which may have caught its suspension.
+    pub fn is_suspended(&self) -> bool {
+        self.suspension.get() == Some(true)
     }
 
     /// Starts buffering log lines.

@@ -76,8 +76,11 @@ impl Module {
         let memory = Memory::new(from.memory_limit);
         let runtime = Runtime::new_with_alloc(memory.allocator()).map_err(broken)?;
         runtime.set_max_stack_size(STACK_MAX);
-        let shared = from.shared.clone();
-        runtime.set_interrupt_handler(Some(Box::new(move || shared.is_overrun())));
+        let host = Rc::new(Host::new(entity_type, from.random));
+        let (shared, watched) = (from.shared.clone(), host.clone());
+        runtime.set_interrupt_handler(Some(Box::new(move || {
+            shared.is_overrun() || watched.is_suspended()
+        })));
         let is_stained = Rc::new(Cell::new(false));
         let stain = is_stained.clone();
         // Creating a promise can leave a job in the queue. Commands never run jobs, so the realm is
@@ -86,7 +89,6 @@ impl Module {
         let imports = Imports::new(from.scripts.clone());
         runtime.set_loader(imports.clone(), imports.clone());
         let context = Context::custom::<Intrinsics>(&runtime).map_err(broken)?;
-        let host = Rc::new(Host::new(entity_type, from.random));
         let loaded: Result<_, Vec<Problem>> = context.with(|ctx| {
             let prelude = Prelude::run(&ctx, &host, from.is_dev).map_err(broken)?;
             let evaluated = evaluate(&ctx, &file, &imports)?;
@@ -101,6 +103,7 @@ impl Module {
             exports;
         let reading = commands.iter().filter(|(_, command)| command.reads);
         let internal = commands.iter().filter(|(_, command)| command.is_internal);
+        let transactions = commands.iter().filter(|(_, command)| !command.uses.is_empty());
         is_stained.set(false);
         let manifest = Manifest {
             commands: commands
@@ -110,6 +113,9 @@ impl Module {
             entity_id_max,
             reads: reading.map(|(name, _)| name.clone()).collect(),
             internal: internal.map(|(name, _)| name.clone()).collect(),
+            uses: transactions
+                .map(|(name, command)| (name.clone(), command.uses.clone()))
+                .collect(),
             shape: reshape.len() as u32,
             reshape_names: reshape_names.clone(),
             functions: Functions { reshape, unique: unique.keys().cloned().collect() },
@@ -277,6 +283,12 @@ impl Module {
             return self.fault(HandlerFaultKind::MemoryLimit, place, message, stack);
         }
         self.fault(kind, place, &message, stack)
+    }
+
+    /// The line of source code at which a fault occurred.
+    pub fn line_of(&self, fault: &HandlerFault) -> Option<&str> {
+        let Trace { file, line, .. } = fault.trace.as_deref()?;
+        self.files.get(file)?.lines().nth((*line as usize).checked_sub(1)?)
     }
 
     /// Creates a fault at the position given by a stack trace.

@@ -2,7 +2,7 @@
 // commands share, disables code generation from strings, and makes time and randomness per-command.
 //
 // Handlers can catch errors from this file and store them. Do not change their text or position.
-(function (random, log, isDev) {
+(function (random, log, isDev, suspend) {
   "use strict";
   const { apply, construct, defineProperty, deleteProperty, getOwnPropertyDescriptor, getPrototypeOf, ownKeys } = Reflect;
   const { freeze } = Object;
@@ -283,7 +283,7 @@
   const notFired = { value: null };
 
   // Runs one command. `Prelude::invoke` in prelude.rs documents the result.
-  const invoke = (handle, command, state, request, entityId, version, commandId, commandTime, caller, task) => {
+  const invoke = (handle, command, state, request, entityId, version, commandId, commandTime, caller, task, results, requests) => {
     now = commandTime;
     made = undefined;
     tasks = unnamedCalls = undefined;
@@ -323,7 +323,7 @@
     };
     // Not enumerable, so that a handler that stores its context keeps storing the same fields.
     defineProperty(context, "task", task ? { value: freeze(task) } : notFired);
-    freeze(context);
+    freeze(results ? withTransaction(context, results, requests) : context);
     try {
       const response = apply(handle, command, [state, request, context]);
       isRunning = false;
@@ -375,6 +375,30 @@
       } catch {}
     }
     return value;
+  };
+
+  // Adds `run` and `read` to a context. A result is [true, value] or [false, rejection]. The first
+  // request without one suspends the handler, which later starts again with one more result.
+  const suspension = freeze({});
+  const withTransaction = (context, results, requests) => {
+    const next = (method, request) => {
+      if (requests.length <= results.length) {
+        requests.push(request);
+      }
+      const result = results[requests.length - 1];
+      if (result === undefined) {
+        throw suspend() ? suspension : new TypeError(`${method}: the command is over`);
+      }
+      const value = result[1];
+      if (result[0]) {
+        return value;
+      }
+      throw new Rejection(value.code, value.message, value.details);
+    };
+    const run = (type, id, command, request) => next("run", [type, id, command, copy(request)]);
+    defineProperty(context, "run", { value: run });
+    defineProperty(context, "read", { value: (type, id) => next("read", [type, id]) });
+    return context;
   };
 
   return { renew, invoke, reshape, unique, unbox };

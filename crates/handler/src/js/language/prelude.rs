@@ -18,6 +18,9 @@ pub struct Prelude<'js> {
     /// - `[true, response, state, unthrown rejection, deletes, named tasks, unnamed calls, cancels
     ///   all earlier tasks]`
     /// - `[false, code, message, details, last rejection created]`
+    ///
+    /// For a transaction, it also takes the results of finished calls, and an array to which it adds
+    /// `[type, id, command, request]` for each call and `[type, id]` for each read.
     pub invoke: Function<'js>,
     /// Runs a function of `reshape`.
     pub reshape: Function<'js>,
@@ -55,7 +58,9 @@ impl<'js> Prelude<'js> {
                 );
             },
         )?;
-        let made: Object<'js> = prelude.call((random, log, is_dev))?;
+        let suspended = host.clone();
+        let suspend = Function::new(ctx.clone(), move || suspended.suspend())?;
+        let made: Object<'js> = prelude.call((random, log, is_dev, suspend))?;
         let plain = ctx.globals().get::<_, Object<'js>>("Object")?.get("prototype")?;
         Ok(Prelude {
             renew: made.get("renew")?,

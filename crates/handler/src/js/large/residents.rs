@@ -65,6 +65,11 @@ impl Residents {
         true
     }
 
+    /// Marks all states as having another copy.
+    pub fn allow_eviction(&mut self) {
+        self.0.iter_mut().for_each(|resident| resident.is_only_copy = false);
+    }
+
     /// Evicts all states.
     pub fn clear(&mut self) {
         self.0.clear();

@@ -168,11 +168,17 @@ impl Places {
         state.history.suspicion(&[call]) != Suspicion::None
     }
 
+    /// Records that a command has tied up a process on an entity.
+    pub fn note_failure(&self, module: usize, entity_id: &EntityId, command: &CommandName) {
+        let call = Call { module, command: command.clone(), entity: entity_id.clone() };
+        self.state.lock().history.note(call, true, Instant::now());
+        self.has_suspects.store(true, Relaxed);
+    }
+
     /// Records the outcomes of a batch's commands, starting at index `first`.
     pub fn note(&self, module: usize, work: &Work, first: usize, outcomes: &[Outcome]) {
         let mut state = self.state.lock();
-        let has_failed = |outcome: &Outcome| matches!(outcome, Outcome::Failed(Failure::HandlerFailed(HandlerFault { kind, .. })) if hangs(*kind));
-        if state.history.commands.is_empty() && !outcomes.iter().any(has_failed) {
+        if state.history.commands.is_empty() && !outcomes.iter().any(hangs) {
             return;
         }
         let now = Instant::now();
@@ -187,7 +193,7 @@ impl Places {
                 command: task.command.clone(),
                 entity: work.entities[task.entity].id.clone(),
             };
-            state.history.note(call, has_failed(outcome), now);
+            state.history.note(call, hangs(outcome), now);
         }
         state.history.forget(now);
         self.has_suspects.store(!state.history.commands.is_empty(), Relaxed);
@@ -299,8 +305,11 @@ impl History {
     }
 }
 
-/// Whether a fault of this kind ties up a process.
-fn hangs(kind: HandlerFaultKind) -> bool {
+/// Whether a command with this outcome has tied up a process.
+pub fn hangs(outcome: &Outcome) -> bool {
+    let Outcome::Failed(Failure::HandlerFailed(HandlerFault { kind, .. })) = outcome else {
+        return false;
+    };
     matches!(
         kind,
         HandlerFaultKind::TimeLimit | HandlerFaultKind::MemoryLimit | HandlerFaultKind::Crash

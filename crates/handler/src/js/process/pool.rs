@@ -76,7 +76,7 @@ pub struct Worker {
 }
 
 /// How an exchange with a process ended.
-enum Ended {
+pub(super) enum Ended {
     Reported(End),
     Died(String),
 }
@@ -125,7 +125,7 @@ impl Worker {
     }
 
     /// Sends a message, and collects at most `items_max` items of the response.
-    async fn exchange<T: DeserializeOwned>(
+    pub(super) async fn exchange<T: DeserializeOwned>(
         &mut self,
         message: &[u8],
         items: &mut Vec<T>,
@@ -224,7 +224,7 @@ async fn log(errors: ChildStderr, is_quiet: bool) {
 pub struct Pool {
     start: Start,
     idle: Mutex<Vec<Worker>>,
-    places: Arc<Places>,
+    pub(super) places: Arc<Places>,
     shared_calls: SharedCalls,
     /// The last name assigned to a resident state.
     last_name: AtomicU64,
@@ -242,33 +242,21 @@ impl Pool {
         })
     }
 
-    fn idle(&self) -> parking_lot::MutexGuard<'_, Vec<Worker>> {
+    pub(super) fn idle(&self) -> parking_lot::MutexGuard<'_, Vec<Worker>> {
         self.idle.lock()
     }
 
     /// Picks an idle process, preferring one that holds the batch's large states, then one without
     /// resident states. Starts a new process if none is idle.
-    async fn worker(
+    pub(super) async fn worker(
         &self,
-        module: usize,
-        work: &Work,
-        large: &[usize],
+        states_held: impl Fn(&Worker) -> usize,
     ) -> Result<Worker, HandlersUnavailable> {
         let idle = {
             let mut idle = self.idle();
-            let known = |worker: &Worker| {
-                large
-                    .iter()
-                    .filter(|entity| held_name(worker, module, work, **entity).is_some())
-                    .count()
-            };
-            let best = if large.is_empty() {
-                None
-            } else {
-                (0..idle.len())
-                    .max_by_key(|at| known(&idle[*at]))
-                    .filter(|at| known(&idle[*at]) > 0)
-            };
+            let best = (0..idle.len())
+                .max_by_key(|at| states_held(&idle[*at]))
+                .filter(|at| states_held(&idle[*at]) > 0);
             let best = best
                 .or_else(|| idle.iter().rposition(|worker| worker.held.is_empty()))
                 .or(idle.len().checked_sub(1));
@@ -364,7 +352,7 @@ impl Pool {
         module: usize,
         work: &mut Work,
     ) -> Result<Option<Ran>, HandlersUnavailable> {
-        let mut worker = self.worker(module, work, &[]).await?;
+        let mut worker = self.worker(|_| 0).await?;
         let message = encode(module, Flush::AtEnd, Keep::Large(Vec::new()), work)?;
         for entity in &work.entities {
             worker.held.forget(module, &entity.id);
@@ -409,7 +397,10 @@ impl Pool {
                 advance(&mut work, &outcomes, first, texts);
             }
             let large = if may_keep { self.large(&work) } else { Vec::new() };
-            let mut worker = self.worker(module, &work, &large).await?;
+            let states_held = |worker: &Worker| {
+                large.iter().filter_map(|entity| held_name(worker, module, &work, *entity)).count()
+            };
+            let mut worker = self.worker(states_held).await?;
             let names: Vec<Named> =
                 large.iter().map(|entity| self.name(&worker, module, &work, *entity)).collect();
             let keep = if may_keep { Keep::Large(names.clone()) } else { Keep::Nothing };
@@ -446,15 +437,11 @@ impl Pool {
                     self.idle().push(worker);
                     continue;
                 }
-                Ended::Reported(End::NeedsNewProcess | End::More) => {
+                Ended::Reported(End::NeedsNewProcess | End::More | End::Paused | End::Stuck) => {
                     may_keep = may_keep && outcomes.len() > before
                 }
                 Ended::Reported(End::Overran) => {
-                    outcomes.push(failed(
-                        HandlerFaultKind::TimeLimit,
-                        "the handler used more CPU time than allowed, and its process was killed"
-                            .into(),
-                    ));
+                    outcomes.push(overran());
                     deaths = 0;
                 }
                 Ended::Died(error) => {
@@ -502,7 +489,7 @@ impl Pool {
     }
 
     /// Starts a replacement process in the background, and then releases the slot.
-    fn replace(self: &Arc<Self>, place: Place) {
+    pub(super) fn replace(self: &Arc<Self>, place: Place) {
         let pool = Arc::downgrade(self);
         tokio::spawn(async move {
             let Some(pool) = pool.upgrade() else { return };
@@ -565,10 +552,16 @@ fn encode(
     message.map_err(|error| HandlersUnavailable(format!("cannot send the batch: {error}")))
 }
 
-fn gone() -> HandlersUnavailable {
+pub(super) fn gone() -> HandlersUnavailable {
     HandlersUnavailable("the handler pool has shut down".into())
 }
 
-fn failed(kind: HandlerFaultKind, message: String) -> Outcome {
+/// The outcome of a command that ignored the interrupt at its time limit.
+pub(super) fn overran() -> Outcome {
+    let message = "the handler used more CPU time than allowed, and its process was killed";
+    failed(HandlerFaultKind::TimeLimit, message.into())
+}
+
+pub(super) fn failed(kind: HandlerFaultKind, message: String) -> Outcome {
     Outcome::Failed(Failure::HandlerFailed(HandlerFault::new(kind, message)))
 }

@@ -1,12 +1,14 @@
 //! The protocol between the server and a handler process, over standard input and output.
 //!
 //! The server sends one [`Message`] at a time: first [`Message::Load`], then batches. The process
-//! responds with length-prefixed frames of items, in order: one [`Report`] per module, or one
-//! [`quokka_core::Outcome`] per command. The last frame says how the response ended. Both sides are
-//! the same build, so the format is not versioned.
+//! responds with length-prefixed frames of items, in order: one [`Report`] per module, one
+//! [`quokka_core::Outcome`] per command, or one result per step or transaction. The last frame says
+//! how the response ended. Both sides are the same build, so the format is not versioned.
 
 use crate::random::RandomKey;
+use crate::transactions::Sequence;
 use crate::{Functions, Schemas};
+use quokka_core::transaction::{Entry, Uses};
 use quokka_core::{CommandName, Creates, EntityType, Work};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -37,6 +39,17 @@ pub enum Message<'a> {
         /// The batch.
         work: Cow<'a, Work>,
     },
+    /// Run one step of a transaction, without resident states.
+    Step {
+        /// The module's index in [`Load::modules`].
+        module: usize,
+        /// The command.
+        work: Cow<'a, Work>,
+        /// The results of its calls so far.
+        journal: Cow<'a, [Entry]>,
+    },
+    /// Run transactions whose types are all among the modules.
+    Transact(Cow<'a, Sequence>),
 }
 
 /// When a process reports outcomes.
@@ -108,6 +121,8 @@ pub struct Manifest {
     pub reads: BTreeSet<CommandName>,
     /// The commands that only the server may send.
     pub internal: BTreeSet<CommandName>,
+    /// What each transaction may run and read.
+    pub uses: BTreeMap<CommandName, Uses>,
     /// As [`crate::Description::shape`].
     pub shape: u32,
     /// As [`crate::Handlers::reshape_names`].
@@ -164,6 +179,11 @@ pub enum End {
     /// A resident state that the batch refers to is missing. Nothing has run, and the process waits
     /// for the next message.
     Missing,
+    /// The remaining transactions were not started, for lack of time or room. The process waits for
+    /// the next message.
+    Paused,
+    /// The next transaction is too slow to run with others. The process waits for the next message.
+    Stuck,
 }
 
 /// The size of a frame header: the length of the rest, the [`End`], and the number of items.
@@ -180,6 +200,8 @@ impl End {
             End::NeedsNewProcess => 2,
             End::Overran => 3,
             End::Missing => 4,
+            End::Paused => 5,
+            End::Stuck => 6,
         };
         header[5..].copy_from_slice(&items.to_le_bytes());
         header
@@ -195,6 +217,8 @@ impl End {
             2 => End::NeedsNewProcess,
             3 => End::Overran,
             4 => End::Missing,
+            5 => End::Paused,
+            6 => End::Stuck,
             _ => return None,
         };
         Some((end, u32::from_le_bytes([e, f, g, h]), u32::from_le_bytes([a, b, c, d]) as usize))

@@ -164,7 +164,7 @@ fn end_if_still_running(shared: &Shared, command: u64) {
 }
 
 /// The CPU time that the process has used.
-fn cpu_time() -> Duration {
+pub fn cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(
         u64::try_from(time.tv_sec).unwrap_or_default(),

@@ -20,6 +20,7 @@
 
 mod idle;
 mod lines;
+mod order;
 pub mod outbox;
 
 use super::commands;
@@ -38,10 +39,11 @@ use hyper::http::request::Parts;
 use idle::LastSeen;
 use lines::{Lines, parse_line};
 pub use lines::{ParsedCommand, parse_command};
+use order::Order;
 use outbox::Outbox;
 use quokka_core::{CommandId, CommandName, EntityId, EntityType};
 use quokka_engine::cluster::{Asker, Pending};
-use quokka_engine::partition::WhenFull;
+use quokka_engine::partition::{Command, WhenFull};
 use quokka_platform::access::{Access, Reason};
 use std::net::IpAddr;
 use std::pin::pin;
@@ -107,6 +109,7 @@ pub async fn run(
             untraced: shared.app.asker(&head, request_id.trace_id()),
             slots,
             window,
+            order: Order::default(),
             seen: &seen,
             is_full: &is_full,
             begun: Some(begun),
@@ -186,6 +189,11 @@ impl Window {
         let _throttle = self.throttle.place(singles).await;
         Ok(Share { _place, _bytes, _throttle })
     }
+
+    /// Waits until only the line that holds the newest share is in flight.
+    async fn drain(&self) {
+        let _ = self.places.acquire_many(WINDOW as u32 - 1).await;
+    }
 }
 
 /// Why reading the body stops.
@@ -214,6 +222,7 @@ struct Reader<'a> {
     untraced: Asker<'a>,
     slots: mpsc::UnboundedSender<Slot>,
     window: Window,
+    order: Order,
     seen: &'a LastSeen,
     /// Cancelled when no more results can be buffered.
     is_full: &'a CancellationToken,
@@ -292,7 +301,7 @@ impl Reader<'_> {
         }
     }
 
-    async fn take(&self, number: u64, line: Result<Bytes, Problem>) -> Result<(), Halt> {
+    async fn take(&mut self, number: u64, line: Result<Bytes, Problem>) -> Result<(), Halt> {
         let _kept_waiting = self.seen.keep_waiting();
         let bytes = line.as_ref().map_or(0, Bytes::len);
         let share = tokio::select! {
@@ -306,8 +315,18 @@ impl Reader<'_> {
             () = self.shared.stop.cancelled() => {}
         }
         let asker = if number <= TRACED_LINES_MAX { self.asker } else { self.untraced };
-        let outcome = match line {
-            Ok(line) => self.submit(&line, asker).await,
+        let outcome = match line.and_then(|line| self.prepare(&line)) {
+            Ok((entity_type, command)) => {
+                let is_transaction =
+                    self.shared.app.partitions.is_transaction(&entity_type, &command.name);
+                if self.order.must_wait(&entity_type, &command.entity_id, is_transaction) {
+                    self.is_full
+                        .run_until_cancelled(self.window.drain())
+                        .await
+                        .ok_or(Halt::Full)?;
+                }
+                self.submit(entity_type, command, asker).await
+            }
             Err(problem) => Outcome::Failed(problem),
         };
         if self.answer(number, outcome, Some(share)) { Ok(()) } else { Err(Halt::Gone) }
@@ -333,19 +352,17 @@ impl Reader<'_> {
         while let Next::Data(_) = self.next(&mut body).await {}
     }
 
-    async fn submit(&self, line: &[u8], asker: Asker<'_>) -> Outcome {
+    fn prepare(&self, line: &[u8]) -> Result<(EntityType, Command), Problem> {
         if self.shared.stop.is_cancelled() {
-            return Outcome::Failed(Problem::shutting_down());
+            return Err(Problem::shutting_down());
         }
         if self.access.has_ended() {
-            return Outcome::Failed(Problem::unauthenticated(Reason::Ended));
+            return Err(Problem::unauthenticated(Reason::Ended));
         }
-        let prepare =
-            |line: ParsedCommand| line.prepare(&self.shared.app, self.access, self.headers);
-        let (entity_type, command) = match parse_line(line).and_then(prepare) {
-            Ok(prepared) => prepared,
-            Err(problem) => return Outcome::Failed(problem),
-        };
+        parse_line(line)?.prepare(&self.shared.app, self.access, self.headers)
+    }
+
+    async fn submit(&self, entity_type: EntityType, command: Command, asker: Asker<'_>) -> Outcome {
         let (entity_id, command_id, name) =
             (command.entity_id.clone(), command.command_id.clone(), command.name.clone());
         match self
@@ -423,7 +440,7 @@ impl Writer<'_> {
         };
         match answered.result.and_then(|found| commands::may_see(self.access, found)) {
             Ok((answer, replay)) => {
-                self.app.views.wait_for_sync_views(std::slice::from_ref(&answer.position)).await;
+                commands::wait_for_sync_views(self.app, &answer).await;
                 command_response::write_line(
                     &mut self.buffer,
                     &answer,

@@ -124,6 +124,10 @@ fn prepare(
             let from = std::mem::take(&mut command.from);
             check_references(index, &command.request, &from)?;
             let (entity_type, command) = command.prepare(app, access, headers)?;
+            if app.partitions.is_transaction(&entity_type, &command.name) {
+                let detail = "this command is a transaction, which cannot be part of a bundle: send it on its own";
+                return Err(Problem::invalid_request(detail).with_entity(&entity_type, &command.entity_id));
+            }
             Ok(Bundled { entity_type, command, from })
         });
         bundle.push(prepared.map_err(|problem| problem.in_bundle(index, request_id))?);

@@ -14,6 +14,7 @@ use quokka_core::{
 };
 use quokka_engine::cluster::link::Handled;
 use quokka_engine::partition::{Command, CommandError, WhenFull};
+use quokka_handler::uses;
 use quokka_platform::access::{Access, Right};
 use quokka_storage::log::{Found, When};
 use std::sync::Arc;
@@ -125,7 +126,7 @@ pub async fn run(
     };
     let mut response = match handled.result.and_then(|found| may_see(access, found)) {
         Ok((answer, replay)) => {
-            app.views.wait_for_sync_views(std::slice::from_ref(&answer.position)).await;
+            wait_for_sync_views(app, &answer).await;
             command_response::respond(&answer, replay, &app.identity, request_id)
         }
         Err(error) => {
@@ -148,6 +149,20 @@ pub async fn run(
         response.headers_mut().insert(LOCATION, location);
     }
     Ok(response)
+}
+
+/// Waits until the sync views have applied a command's event, and the others of its transaction.
+pub async fn wait_for_sync_views(app: &App, answer: &Answer) {
+    let (position, entity_type) = (&answer.position, &answer.position.partition.entity_type);
+    let is_transaction = app.partitions.is_transaction(entity_type, &answer.command);
+    if is_transaction && answer.is_recorded() {
+        let callees =
+            uses::reach(&app.partitions.handlers(), entity_type, &answer.command).commands;
+        let types: Vec<EntityType> = callees.into_iter().map(|(name, _)| name).collect();
+        app.views.wait_for_sync_views_of(position, &types).await;
+    } else {
+        app.views.wait_for_sync_views(std::slice::from_ref(position)).await;
+    }
 }
 
 /// Reads the request of a command. An empty body is `null`.

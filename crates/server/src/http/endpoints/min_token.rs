@@ -19,7 +19,7 @@ pub fn source<const N: usize>(
     let places = match min.as_deref() {
         None => return Ok(Source::primary(log)),
         Some("any") => Vec::new(),
-        Some(token) => places(log, token)?,
+        Some(token) => places(log, read(log, token)?),
     };
     Ok(match app.feed.tail().replica() {
         Some(replica) => Source::not_before(replica, places),
@@ -27,17 +27,21 @@ pub fn source<const N: usize>(
     })
 }
 
-/// The last event of each partition that a token covers.
-pub fn places(log: &Log, token: &str) -> Result<Vec<(Partition, u64)>, Problem> {
+/// Parses a token of any kind.
+pub fn read(log: &Log, token: &str) -> Result<Cut, Problem> {
     let cut = Cut::read(token, &log.identity(), usize::from(log.shards().get()));
-    let cut = cut.map_err(|_| {
+    cut.map_err(|_| {
         Problem::new(
             Code::InvalidToken,
             "the token was issued by another database, was issued before a restore or a failover \
              that lost commits, or was altered",
         )
-    })?;
-    Ok(match cut {
+    })
+}
+
+/// The last event of each partition that a token covers.
+pub fn places(log: &Log, cut: Cut) -> Vec<(Partition, u64)> {
+    match cut {
         Cut::Answer(Position { partition, event_id }) => vec![(partition, event_id)],
         Cut::Entity(cut) => {
             let entity = EntityKey { entity_type: cut.entity_type, entity_id: cut.entity_id };
@@ -53,5 +57,5 @@ pub fn places(log: &Log, token: &str) -> Result<Vec<(Partition, u64)>, Problem> 
             }
             places
         }
-    })
+    }
 }

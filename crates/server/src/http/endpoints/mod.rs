@@ -4,6 +4,7 @@
 //! checks permissions again for every entity type or view that the query or the body names.
 
 pub mod bulk;
+pub mod bundle_events;
 pub mod bundles;
 pub mod commands;
 pub mod console;

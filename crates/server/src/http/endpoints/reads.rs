@@ -28,7 +28,9 @@ pub const PAGE_BYTES: usize = 8 * 1024 * 1024;
 
 /// The parameters of an entity, and of its history. `min` chooses the [`Source`].
 pub const OF_ENTITY: [&str; 3] = ["version", "at", "min"];
-const OF_HISTORY: [&str; 5] = ["after", "limit", "order", "include", "min"];
+const OF_HISTORY: [&str; 6] = ["after", "limit", "order", "include", "command", "min"];
+/// How many events are searched for one page of a history that is filtered by command.
+const SEARCHED_MAX: usize = 1000;
 
 /// Parses a `type/id` parameter, and checks that the caller has the permission on that entity.
 pub fn entity_parameter<'t>(
@@ -155,6 +157,7 @@ struct Page {
     after: Option<Version>,
     limit: usize,
     shows_state: bool,
+    command: Option<String>,
 }
 
 /// Reads the parameter `include`.
@@ -176,7 +179,7 @@ pub fn parse_order(order: Option<&str>) -> Result<Order, Problem> {
 }
 
 fn page(query: Option<&str>) -> Result<Page, Problem> {
-    let [after, limit, order, include, _] = request::parameters(query, OF_HISTORY)?;
+    let [after, limit, order, include, command, _] = request::parameters(query, OF_HISTORY)?;
     let order = parse_order(order.as_deref())?;
     let shows_state = includes_state(include.as_deref())?;
     let after = after.as_deref().map(|after| {
@@ -188,6 +191,7 @@ fn page(query: Option<&str>) -> Result<Page, Problem> {
         after: after.transpose()?,
         limit: request::limit(limit.as_deref())?,
         shows_state,
+        command: command.map(String::from),
     })
 }
 
@@ -200,17 +204,24 @@ pub async fn events(shared: &Shared, entity: EntityKey, parts: &Parts) -> HttpRe
 
 /// One page of an entity's history.
 pub async fn history(source: &Source, entity: &EntityKey, query: Option<&str>) -> HttpResult {
-    let Page { order, after, limit, shows_state } = page(query)?;
+    let Page { order, after, limit, shows_state, command } = page(query)?;
+    let searched = if command.is_some() { SEARCHED_MAX } else { limit };
     let content = if shows_state { Content::Whole } else { Content::WithoutState };
     let found = source
-        .history(entity, order, after, (limit, PAGE_BYTES), content)
+        .history(entity, order, after, (searched, PAGE_BYTES), content)
         .await
         .map_err(Problem::store)?;
-    let History { events, has_more } = found.ok_or_else(|| entity_not_found(entity))?;
+    let History { mut events, has_more } = found.ok_or_else(|| entity_not_found(entity))?;
     if events.iter().any(|stored| stored.event.is_erased()) {
         return Err(Problem::erased().with_entity(&entity.entity_type, &entity.entity_id));
     }
-    let next = events.last().map(|last| last.event.version).filter(|_| has_more);
+    let mut next = events.last().map(|last| last.event.version).filter(|_| has_more);
+    events
+        .retain(|stored| command.as_ref().is_none_or(|name| name == stored.event.command.as_str()));
+    if events.len() > limit {
+        events.truncate(limit);
+        next = events.last().map(|last| last.event.version);
+    }
     let mut out = String::from("{\"events\":[");
     for (number, stored) in events.into_iter().enumerate() {
         if number > 0 {

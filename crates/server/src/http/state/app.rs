@@ -105,6 +105,8 @@ pub struct Shared {
     pub archive_tasks: [Arc<Coalesced<Result<Job, Stopped>>>; 3],
     /// Limits concurrent erasures.
     pub erasures: Arc<Semaphore>,
+    /// Held during a search for the events of a bundle, which takes many reads.
+    pub bundle_searches: tokio::sync::Mutex<()>,
     pub reloads: Arc<Coalesced<Reloaded>>,
     /// Cancelled when shutdown begins.
     pub stop: CancellationToken,
@@ -133,6 +135,7 @@ impl Shared {
             subscriptions: Subscriptions::new(options.unread_max),
             archive_tasks: Default::default(),
             erasures: Arc::new(Semaphore::new(ERASURES_MAX)),
+            bundle_searches: Default::default(),
             reloads: Arc::default(),
             stop,
             stop_reading,

@@ -4,6 +4,8 @@ use crate::http::endpoints::min_token;
 use crate::http::protocol::{Code, Problem};
 use crate::http::state::App;
 use humantime_serde::re::humantime::parse_duration;
+use quokka_core::feed_token::Cut;
+use quokka_handler::uses;
 use quokka_platform::access::{Access, Right};
 use quokka_views::LiveView;
 use quokka_views::sink::SinkError;
@@ -64,8 +66,20 @@ impl Wait {
         view: Arc<LiveView>,
     ) -> Result<Arc<LiveView>, Problem> {
         let Some(token) = self.token else { return Ok(view) };
-        let places = min_token::places(app.partitions.log(), &token)?;
-        let waited = app.views.wait(&view.name, &places, Instant::now() + self.time).await;
+        let (cut, until) =
+            (min_token::read(app.partitions.log(), &token)?, Instant::now() + self.time);
+        // A token does not say whether its command was a transaction.
+        let mut callees = match &cut {
+            Cut::Answer(root) => {
+                uses::written_by(&app.partitions.handlers(), &root.partition.entity_type)
+            }
+            Cut::Entity(_) | Cut::Types(_) => Vec::new(),
+        };
+        callees.retain(|name| view.definition.is_from(name));
+        let heads = app.views.current_heads(&callees, until).await.map_err(Problem::store)?;
+        let mut places = min_token::places(app.partitions.log(), cut);
+        places.extend(heads.into_iter().map(|head| (head.partition, head.event_id)));
+        let waited = app.views.wait(&view.name, &places, until).await;
         match waited {
             Ok(Some(view)) => Ok(view),
             Ok(None) => find_view(app, access, view.name.as_str()).await,

@@ -1,11 +1,8 @@
-//! The guards of a group's append, in addition to the keys of its events: unique values, and
-//! entities that are only read. One lookup before the append finds the holders of all unique
-//! values.
+//! The unique values of a group of bundles. One lookup before the append finds all their holders.
 
 use super::plan::Plan;
-use crate::partition::state_encoder::EntityChange;
 use quokka_core::unique::{Claims, Ledger, UniqueIndex};
-use quokka_core::{EntityKey, Json, Outcome, Unchanged};
+use quokka_core::{Json, Outcome};
 use quokka_storage::log::Log;
 use quokka_storage::store::StoreError;
 
@@ -56,29 +53,4 @@ pub(super) async fn claim(
     }
     let claims = ledgers.into_iter().filter_map(|(ledger, index)| ledger.claims(index));
     Ok((claims.collect(), rejected))
-}
-
-/// The entities that these outcomes read without changing them.
-pub(super) fn unchanged(
-    plan: &Plan,
-    outcomes: &[Option<Outcome>],
-    entities: &[EntityChange],
-) -> Vec<Unchanged> {
-    let mut is_seen = vec![false; entities.len()];
-    for (part, outcome) in plan.commands.iter().zip(outcomes) {
-        is_seen[part.entity] |= outcome.is_some();
-    }
-    let mut unchanged = Vec::new();
-    for (number, EntityChange { before, after, .. }) in entities.iter().enumerate() {
-        if is_seen[number] && after.version == before.version {
-            let entity_type = plan.entities[number].partition.entity_type.clone();
-            let entity = EntityKey { entity_type, entity_id: before.id.clone() };
-            unchanged.push(Unchanged {
-                entity,
-                version: before.version,
-                committed_at: before.seen,
-            });
-        }
-    }
-    unchanged
 }

@@ -1,0 +1,68 @@
+//! What transactions need to know about entity types: their commands, and what each one may use.
+
+use crate::{CommandName, EntityType, Json};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The targets that a command declares in `uses`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Uses {
+    /// The types whose states it may read.
+    pub reads: BTreeSet<EntityType>,
+    /// The commands that it may run.
+    pub commands: BTreeSet<(EntityType, CommandName)>,
+}
+
+impl Uses {
+    /// Adds `type` or `type.command`.
+    pub fn add(&mut self, target: &str) -> Result<(), String> {
+        let invalid = |error| format!("{target:?} is not \"type\" or \"type.command\": {error}");
+        match target.split_once('.') {
+            None => self.reads.insert(EntityType::new(target).map_err(invalid)?),
+            Some((entity_type, command)) => self.commands.insert((
+                EntityType::new(entity_type).map_err(invalid)?,
+                CommandName::new(command).map_err(invalid)?,
+            )),
+        };
+        Ok(())
+    }
+
+    /// Whether the command uses nothing, and so is not a transaction.
+    pub fn is_empty(&self) -> bool {
+        self.reads.is_empty() && self.commands.is_empty()
+    }
+
+    /// The types of all targets.
+    pub fn types(&self) -> impl Iterator<Item = &EntityType> {
+        self.reads.iter().chain(self.commands.iter().map(|(entity_type, _)| entity_type))
+    }
+}
+
+/// The entity types that some transactions can reach.
+pub type Interfaces = BTreeMap<EntityType, Interface>;
+
+/// An entity type.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Interface {
+    /// The maximum length of an entity id.
+    pub entity_id_max: usize,
+    /// The schema version.
+    pub shape: u32,
+    /// The state schema, if it has 64-bit integers.
+    pub integers: Option<Json>,
+    /// The commands.
+    pub commands: BTreeMap<CommandName, Signature>,
+}
+
+/// A command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Signature {
+    /// Whether it is read-only.
+    pub reads: bool,
+    /// What it may run and read.
+    pub uses: Uses,
+    /// The response schema, if it has 64-bit integers.
+    pub integers: Option<Json>,
+    /// Likewise for the details of its rejections, by code.
+    pub integers_of_details: BTreeMap<String, Json>,
+}

@@ -1,0 +1,278 @@
+//! Runs the functions of an entity type that is written in Rust.
+
+use super::merge;
+use super::{Context, Handle};
+use crate::random::RandomKey;
+use crate::schema::Schema;
+use crate::transactions::{Location, Runtime};
+use crate::{Description, Handlers, HandlersUnavailable, Ran};
+use async_trait::async_trait;
+use quokka_core::batch::{self, Decision, Execute, HandlerFaultKind, SchemaError};
+use quokka_core::transaction::{Cursor, Entry, Progress, Uses};
+use quokka_core::unique::{UniqueChange, UniqueValue};
+use quokka_core::{
+    Change, CommandName, Creates, EntityId, EntityType, Failure, HandlerFault, Json, Outcome, Work,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+pub(super) type Run = Box<dyn Fn(&Context<'_>) -> Result<Decision, Failure> + Send + Sync>;
+
+pub(super) type Reshape = Box<dyn Fn(&mut serde_json::Value) + Send + Sync>;
+pub(super) type Unique = Box<dyn Fn(&Json) -> Result<Json, Failure> + Send + Sync>;
+
+pub(super) struct Command {
+    pub creates: Creates,
+    pub reads: bool,
+    pub is_internal: bool,
+    pub uses: Uses,
+    pub run: Run,
+    pub request: Option<Schema>,
+}
+
+/// Deserializes the request and state, calls a handler, and serializes the result.
+pub(super) fn call<Signature, H: Handle<Signature>>(
+    handler: &H,
+    new: fn() -> Option<H::State>,
+    context: &Context<'_>,
+) -> Result<Decision, Failure> {
+    let request = read(context.call.request, Failure::InvalidRequest)?;
+    // An empty object is treated as the state of a new entity.
+    let before =
+        context.call.state.text().ok_or_else(|| exception("the state is not loaded".into()))?;
+    let (mut state, stored) = match new().filter(|_| *before == Json::empty_object()) {
+        Some(state) => (state, None),
+        None => (read(before, Failure::StateInvalid)?, Some(before)),
+    };
+    // Round-trip the stored state, to distinguish unknown fields from those that the handler
+    // removes.
+    let known = stored.map(|_| write(&state, Failure::StateInvalid)).transpose()?;
+    let response = match handler.handle(request, &mut state, context) {
+        Ok(response) => write(&response, Failure::ResponseInvalid)?,
+        Err(rejection) => return Ok(Decision::Reject { rejection: rejection.document()? }),
+    };
+    if context.is_deleted.get() {
+        return Ok(Decision::Accept {
+            response,
+            state: Change::Deleted,
+            unique: None,
+            tasks: None,
+        });
+    }
+    let mut after = write(&state, Failure::StateInvalid)?;
+    if let (Some(stored), Some(known)) = (stored, known) {
+        after =
+            merge::keep_unknown(stored, &known, after, |merged| merged.parse::<H::State>().is_ok())
+                .map_err(|error| invalid(Failure::StateInvalid, "", error))?;
+    }
+    Ok(Decision::Accept { response, state: after.into(), unique: None, tasks: None })
+}
+
+pub(super) fn read<T: DeserializeOwned>(
+    document: &Json,
+    failure: fn(Vec<SchemaError>) -> Failure,
+) -> Result<T, Failure> {
+    let mut reader = serde_json::Deserializer::from_str(document.as_str());
+    serde_path_to_error::deserialize(&mut reader)
+        .map_err(|error| invalid(failure, &pointer(error.path()), error.inner()))
+}
+
+pub(super) fn write<T: Serialize>(
+    value: &T,
+    failure: fn(Vec<SchemaError>) -> Failure,
+) -> Result<Json, Failure> {
+    Json::from_serialize(value).map_err(|error| invalid(failure, "", error))
+}
+
+/// Converts a path into a JSON pointer.
+fn pointer(path: &serde_path_to_error::Path) -> String {
+    use serde_path_to_error::Segment;
+    let mut pointer = String::new();
+    for segment in path {
+        match segment {
+            Segment::Seq { index } => pointer.push_str(&format!("/{index}")),
+            Segment::Map { key } => {
+                pointer.push_str(&format!("/{}", key.replace('~', "~0").replace('/', "~1")))
+            }
+            Segment::Enum { .. } | Segment::Unknown => {}
+        }
+    }
+    pointer
+}
+
+pub(super) fn invalid(
+    failure: fn(Vec<SchemaError>) -> Failure,
+    pointer: &str,
+    message: impl std::fmt::Display,
+) -> Failure {
+    failure(vec![SchemaError { pointer: pointer.to_owned(), message: message.to_string() }])
+}
+
+pub(super) fn exception(message: String) -> Failure {
+    Failure::HandlerFailed(HandlerFault::new(HandlerFaultKind::Exception, message))
+}
+
+pub(crate) struct Code {
+    pub(super) entity_type: EntityType,
+    pub(super) commands: BTreeMap<CommandName, Command>,
+    pub(super) state: Option<Schema>,
+    pub(super) reshape: Vec<Reshape>,
+    pub(super) unique: BTreeMap<String, Unique>,
+    pub(super) random: RandomKey,
+}
+
+/// Runs commands, with the journal of the one that is part of a transaction.
+struct Session<'a> {
+    code: &'a Code,
+    cursor: Cursor<'a>,
+}
+
+impl Code {
+    /// As [`Handlers::step`].
+    pub(crate) fn step(&self, mut work: Work, journal: &[Entry]) -> Progress {
+        let mut session = Session { code: self, cursor: Cursor::new(journal) };
+        let outcome = work.run_next(&mut session).unwrap_or(Outcome::NoRoom);
+        session.cursor.progress(outcome)
+    }
+
+    fn call(
+        &self,
+        command: &Command,
+        call: batch::Call<'_>,
+        cursor: &mut Cursor<'_>,
+    ) -> Result<Decision, Failure> {
+        if let Some(schema) = &command.request {
+            schema.check(call.request).map_err(Failure::InvalidRequest)?;
+        }
+        let random = || self.random.dice(&self.entity_type, call.entity_id, call.command_id);
+        *cursor = Cursor::new(cursor.journal());
+        let cursor = RefCell::new(cursor);
+        let results = |request| cursor.borrow_mut().next(request).map(|entry| entry.result.clone());
+        let context = Context::new(call, &random, (!command.uses.is_empty()).then_some(&results));
+        let decision = without_panic(|| (command.run)(&context));
+        if let Some(reason) = context.misuse.take() {
+            return Err(exception(format!("{}.{}: {reason}", self.entity_type, call.command)));
+        }
+        cursor.borrow().check()?;
+        let (response, state) = match decision?? {
+            Decision::Accept { state: Change::Deleted, .. } if command.reads => {
+                return Err(exception("delete: the command only reads".into()));
+            }
+            Decision::Accept { .. } if command.reads && context.has_tasks() => {
+                return Err(exception("tasks: the command only reads".into()));
+            }
+            Decision::Accept { response, .. } if command.reads => {
+                return Ok(Decision::Read(response));
+            }
+            Decision::Accept { response, state, .. } => (response, state),
+            decision => return Ok(decision),
+        };
+        let writes = |name: &CommandName| self.commands.get(name).is_some_and(|one| !one.reads);
+        let tasks = context.checked_tasks(&self.entity_type, writes).map_err(exception)?;
+        let mut after = Vec::new();
+        if let Change::Whole(state) = &state {
+            self.check_state(state)?;
+            after = self.values(state)?;
+        }
+        let before = call.state.text().filter(|_| call.exists).map(|state| self.values(state).ok());
+        let is_same =
+            self.unique.is_empty() || before.as_ref().and_then(Option::as_ref) == Some(&after);
+        let before = before.map(Option::unwrap_or_default);
+        let unique = (!is_same).then(|| Box::new(UniqueChange { before, after }));
+        Ok(Decision::Accept { response, state, unique, tasks })
+    }
+
+    fn check_state(&self, state: &Json) -> Result<(), Failure> {
+        self.state
+            .as_ref()
+            .map_or(Ok(()), |schema| schema.check(state))
+            .map_err(Failure::StateInvalid)
+    }
+
+    fn values(&self, state: &Json) -> Result<Vec<UniqueValue>, Failure> {
+        let mut values = Vec::new();
+        for (name, value) in &self.unique {
+            values.extend(UniqueValue::new(name, without_panic(|| value(state))??.as_str()));
+        }
+        Ok(values)
+    }
+}
+
+fn without_panic<T>(run: impl FnOnce() -> T) -> Result<T, Failure> {
+    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
+        let text =
+            panic.downcast_ref::<&str>().copied().or_else(|| Some(panic.downcast_ref::<String>()?));
+        exception(format!("the handler panicked: {}", text.unwrap_or("no message")))
+    })
+}
+
+impl Execute for Session<'_> {
+    fn creates(&self, command: &CommandName) -> Option<Creates> {
+        self.code.commands.get(command).map(|command| command.creates)
+    }
+
+    fn execute(&mut self, call: batch::Call<'_>) -> Result<Decision, Failure> {
+        let command = self.code.commands.get(call.command).ok_or(Failure::UnknownCommand)?;
+        self.code.call(command, call, &mut self.cursor)
+    }
+
+    fn reads(&self, command: &CommandName) -> bool {
+        self.code.commands.get(command).is_some_and(|command| command.reads)
+    }
+
+    fn reshape(&mut self, _: &EntityId, state: &Json, shape: u32) -> Result<Json, Failure> {
+        let mut state = read(state, Failure::StateInvalid)?;
+        without_panic(|| self.code.reshape[shape as usize](&mut state))?;
+        write(&state, Failure::StateInvalid)
+    }
+
+    fn check(&mut self, state: &Json) -> Result<(), Failure> {
+        self.code.check_state(state)
+    }
+
+    fn unique(&mut self, state: &Json) -> Result<Vec<UniqueValue>, Failure> {
+        self.code.values(state)
+    }
+}
+
+pub(super) struct NativeHandlers {
+    pub description: Description,
+    pub code: Arc<Code>,
+}
+
+#[async_trait]
+impl Handlers for NativeHandlers {
+    fn description(&self) -> &Description {
+        &self.description
+    }
+
+    fn is_internal(&self, command: &CommandName) -> bool {
+        self.code.commands.get(command).is_some_and(|command| command.is_internal)
+    }
+
+    fn uses(&self, command: &CommandName) -> Option<&Uses> {
+        Some(&self.code.commands.get(command)?.uses).filter(|uses| !uses.is_empty())
+    }
+
+    async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
+        let code = self.code.clone();
+        let running = tokio::task::spawn_blocking(move || {
+            Ran::whole(work, &mut Session { code: &code, cursor: Cursor::default() })
+        });
+        running.await.map_err(|error| HandlersUnavailable(error.to_string()))
+    }
+
+    async fn step(&self, work: Work, journal: &[Entry]) -> Result<Progress, HandlersUnavailable> {
+        let (code, journal) = (self.code.clone(), journal.to_vec());
+        let running = tokio::task::spawn_blocking(move || code.step(work, &journal));
+        running.await.map_err(|error| HandlersUnavailable(error.to_string()))
+    }
+
+    fn runtime(&self) -> Option<Runtime> {
+        Some(Runtime(Location::Server(self.code.clone())))
+    }
+}

@@ -1,0 +1,109 @@
+//! Follows and checks the `uses` of commands across entity types.
+
+use crate::{HandlerSet, Handlers};
+use quokka_core::transaction::{Interface, Signature, Uses};
+use quokka_core::{CommandName, EntityType, Json};
+
+/// A command whose `uses` is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{command} {reason}")]
+pub struct InvalidUses {
+    /// The command's type.
+    pub entity_type: EntityType,
+    /// The command.
+    pub command: CommandName,
+    /// What is wrong, as in "uses order.place, which does not exist".
+    pub reason: String,
+}
+
+/// Everything that a command uses, directly or through the commands that it runs.
+pub fn reach(handlers: &HandlerSet, entity_type: &EntityType, command: &CommandName) -> Uses {
+    let (mut all, mut callers) = (Uses::default(), vec![(entity_type, command)]);
+    while let Some((entity_type, command)) = callers.pop() {
+        let Some(uses) = handlers.get(entity_type).and_then(|code| code.uses(command)) else {
+            continue;
+        };
+        all.reads.extend(uses.reads.iter().cloned());
+        let new = uses.commands.iter().filter(|callee| all.commands.insert((*callee).clone()));
+        callers.extend(new.map(|(entity_type, command)| (entity_type, command)));
+    }
+    all
+}
+
+/// The types whose entities the transactions of a type can change, in addition to their roots.
+pub fn written_by(handlers: &HandlerSet, entity_type: &EntityType) -> Vec<EntityType> {
+    let commands = handlers.get(entity_type).into_iter().flat_map(|code| code.commands().keys());
+    let callees = commands.flat_map(|command| reach(handlers, entity_type, command).commands);
+    let writes = |(name, command): &(EntityType, CommandName)| {
+        handlers.get(name).is_some_and(|code| !code.description().reads.contains(command))
+    };
+    let mut types: Vec<EntityType> = callees.filter(writes).map(|(name, _)| name).collect();
+    types.sort();
+    types.dedup();
+    types
+}
+
+/// Finds unknown targets, cycles, and read-only commands that use commands that write.
+pub fn check(handlers: &HandlerSet) -> Vec<InvalidUses> {
+    let mut found = Vec::new();
+    for (entity_type, code) in handlers {
+        for (command, uses) in code.commands().keys().filter_map(|it| Some((it, code.uses(it)?))) {
+            let mut reasons = Vec::new();
+            for target in uses.reads.iter().filter(|target| !handlers.contains_key(*target)) {
+                reasons.push(format!("uses {target}, which is not an entity type"));
+            }
+            let only_reads = code.description().reads.contains(command);
+            for (target, name) in &uses.commands {
+                match handlers.get(target).map(|callee| callee.description()) {
+                    None => reasons
+                        .push(format!("uses {target}.{name}, but {target} is not an entity type")),
+                    Some(callee) if !callee.commands.contains_key(name) => {
+                        reasons.push(format!(
+                            "uses {target}.{name}, but {target} has no such command"
+                        ));
+                    }
+                    Some(callee) if only_reads && !callee.reads.contains(name) => {
+                        reasons.push(format!("only reads, but uses {target}.{name}, which writes"));
+                    }
+                    Some(_) => {}
+                }
+            }
+            let own = (entity_type.clone(), command.clone());
+            if reach(handlers, entity_type, command).commands.contains(&own) {
+                reasons.push("uses itself, directly or through other commands".into());
+            }
+            let (entity_type, command) = own;
+            found.extend(reasons.into_iter().map(|reason| InvalidUses {
+                entity_type: entity_type.clone(),
+                command: command.clone(),
+                reason,
+            }));
+        }
+    }
+    found
+}
+
+/// Describes a type for the transaction driver.
+pub fn interface(code: &dyn Handlers) -> Interface {
+    let description = code.description();
+    let with_integers =
+        |schema: Option<&Json>| schema.filter(|it| it.as_str().contains("int64\"")).cloned();
+    let signature = |name: &CommandName| {
+        let schemas = description.schemas.commands.get(name);
+        let details = schemas.and_then(|schemas| schemas.rejects.as_ref()).into_iter().flatten();
+        Signature {
+            reads: description.reads.contains(name),
+            uses: code.uses(name).cloned().unwrap_or_default(),
+            integers: with_integers(schemas.and_then(|schemas| schemas.response.as_ref())),
+            integers_of_details: details
+                .filter_map(|(code, schema)| Some((code.clone(), with_integers(Some(schema))?)))
+                .collect(),
+        }
+    };
+    Interface {
+        entity_id_max: description.entity_id_max,
+        shape: description.shape,
+        integers: with_integers(description.schemas.state.as_ref()),
+        commands: code.commands().keys().map(|name| (name.clone(), signature(name))).collect(),
+    }
+}
