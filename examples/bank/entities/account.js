@@ -35,6 +35,16 @@ function add(state, amount) {
   return { balance: sum };
 }
 
+/** @type {(state: Account.State, amount: bigint) => { balance: bigint }} */
+function subtract(state, amount) {
+  const lowest = state.vip ? -VIP_OVERDRAFT : 0n;
+  if (state.balance - amount < lowest) {
+    throw reject("insufficient_funds", "balance too low", { balance: state.balance });
+  }
+  state.balance -= amount;
+  return { balance: state.balance };
+}
+
 /** @type {Account.Commands} */
 export const commands = {
   // Opens an account. All fields are optional, and so is the request itself.
@@ -72,12 +82,39 @@ export const commands = {
     response: balanceResponse,
     rejects: { insufficient_funds: balanceResponse },
     handle(state, request) {
-      const lowest = state.vip ? -VIP_OVERDRAFT : 0n;
-      if (state.balance - request.amount < lowest) {
-        throw reject("insufficient_funds", "balance too low", { balance: state.balance });
+      return subtract(state, request.amount);
+    },
+  },
+
+  // Moves money to another account. It is a transaction: both accounts change, or neither does.
+  transfer: {
+    uses: ["account.receive"],
+    request: {
+      type: "object",
+      properties: { to: { type: "string", pattern: "^[0-9A-Za-z_-]{1,20}$" }, amount: cents },
+      required: ["to", "amount"],
+      additionalProperties: false,
+    },
+    response: balanceResponse,
+    rejects: { insufficient_funds: balanceResponse },
+    handle(state, { to, amount }, context) {
+      const response = subtract(state, amount);
+      context.run("account", to, "receive", { amount });
+      return response;
+    },
+  },
+
+  // The other half of a transfer. Its rejection reaches the sender, so it reveals no balance.
+  receive: {
+    internal: true,
+    request: amountRequest,
+    response: balanceResponse,
+    rejects: { recipient_full: true },
+    handle(state, { amount }) {
+      if (state.balance + amount > BALANCE_MAX) {
+        throw reject("recipient_full", "the recipient's account cannot hold this amount");
       }
-      state.balance -= request.amount;
-      return { balance: state.balance };
+      return add(state, amount);
     },
   },
 };
