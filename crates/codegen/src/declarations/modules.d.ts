@@ -47,9 +47,9 @@ export interface Context<State> {
   /** The timer or call that triggered this command, or `null` if a caller sent it. */
   readonly task: Context.Task | null;
   /** Schedules a command. Replaces this entity's timer or call with the same name. */
-  schedule<Name extends string, Type extends string = string, Run extends string = Name>(
-    name: Name,
-    options: Context.Timer & Context.Target<Type, Run>,
+  schedule<Name extends string, Type extends string, Run extends string = Name, Request = null>(
+    name: Context.Literal<Name>,
+    options: Context.Timer<Type, Run, Request> & Context.Target<Type, Run, Request>,
   ): void;
   /** Sends an HTTP request after the commit, at least once. It never replaces another call. */
   call(options: Context.Call): void;
@@ -80,19 +80,48 @@ export declare namespace Context {
     [Type in keyof $Targets]: Type | `${Type}.${keyof $Targets[Type]["commands"] & string}`;
   }[keyof $Targets];
 
-  /** Checks the target of a timer with `on`, if its type and command are literals. */
-  type Target<Type, Run> = { on?: readonly [Type, string]; run?: Run } & (string extends Type
+  /** Any string. `Text` is inferred only from a literal, so generic callers are not checked. */
+  type Literal<Text extends string> = `${Text}` | (string & {});
+
+  /**
+   * Checks the target of a timer with `on`, and refuses only what cannot be valid at run time.
+   * `{} extends Record<Text, 0>` means that `Text` is not a literal.
+   */
+  type Target<Type extends string, Run extends string, Request> = {} extends Record<Type, 0>
     ? unknown
     : Type extends keyof $Targets
-      ? TargetCommand<$Targets[Type]["commands"], Run>
-      : { on: readonly [keyof $Targets, string] });
-  type TargetCommand<Commands, Run> = string extends Run
+      ? TargetCommand<$Targets[Type]["commands"], Run, Request>
+      : { on: readonly [keyof $Targets, string] };
+  type TargetCommand<Commands, Run extends string, Request> = {} extends Record<Run, 0>
     ? unknown
     : Run extends keyof Commands
-      ? [] extends Arguments<Commands[Run]>
-        ? { request?: Arguments<Commands[Run]>[0] }
-        : { request: Arguments<Commands[Run]>[0] }
+      ? TargetRequest<Request, Arguments<Commands[Run]>[0]>
       : { run: keyof Commands };
+  type TargetRequest<Given, Wanted> =
+    true extends MayFit<Given, Wanted> ? unknown : { request: Wanted };
+
+  /** Whether two types, and their top-level fields, can be the same kind of JSON value. */
+  type MayFit<Given, Wanted> = object extends Given ? true
+    : Given extends { toJSON: unknown } ? true
+    : Wanted extends unknown
+      ? Kind<Given> & Kind<Wanted> extends never ? false
+      : Kind<Wanted> extends "object" ? (Misfits<Given, Wanted> extends never ? true : false)
+      : true
+    : never;
+  type Misfits<Given, Wanted> = keyof {
+    [Key in keyof Wanted as Key extends keyof Given
+      ? Kind<Given[Key]> & Kind<Wanted[Key]> extends never ? Key : never
+      : {} extends Field<Wanted, Key> ? never : Key]: 0;
+  };
+  type Field<Of, Key extends keyof Of> = { [Same in Key]: Of[Same] };
+  type Kind<Of> = {} extends Of ? string
+    : Of extends { toJSON: unknown } ? string
+    : Of extends string ? "string"
+    : Of extends number | bigint ? "number"
+    : Of extends boolean ? "boolean"
+    : Of extends readonly unknown[] ? "array"
+    : Of extends object ? "object"
+    : "null";
 
   interface Task {
     readonly name: string;
@@ -108,7 +137,7 @@ export declare namespace Context {
   type Time = number | bigint | string | Date;
 
   /** Runs once (`in` or `at`), repeatedly (`every`, from `in` or `at` if given), or `daily`. */
-  type Timer = (
+  type Timer<Type extends string = string, Run extends string = string, Request = unknown> = (
     | { in: Duration; at?: never; every?: Duration; daily?: never; zone?: never }
     | { in?: never; at: Time; every?: Duration; daily?: never; zone?: never }
     | { in?: never; at?: never; every: Duration; daily?: never; zone?: never }
@@ -117,10 +146,10 @@ export declare namespace Context {
     /** The maximum extra delay. The actual delay is derived from the entity id. */
     spread?: Duration;
     /** The command to run. Defaults to the name of the timer. */
-    run?: string;
-    request?: unknown;
+    run?: Literal<Run>;
+    request?: Request | {} | null;
     /** The target entity. Defaults to this one. */
-    on?: readonly [type: string, id: string];
+    on?: readonly [type: Literal<Type>, id: string];
   };
 
   /** `path` is appended to the configured address. `url` requires `any = true` there. */
