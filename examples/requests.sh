@@ -1,7 +1,9 @@
 # Shell functions that every example's try.sh sources. They send requests to a server (BASE, by
 # default http://127.0.0.1:9865), and print and check the responses. Set TOKEN if the server
 # requires authentication, and CA to the PEM file of a private certificate authority. With --secure,
-# the script starts such a server itself (QUOKKA names the binary, by default quokka).
+# the script starts such a server itself (QUOKKA names the binary, by default quokka). If the script
+# has set `customer` and `customer_rules`, that server also has a token with those access rules,
+# limited to the entities with that id.
 BASE=${BASE:-http://127.0.0.1:9865}
 export BASE
 
@@ -15,22 +17,48 @@ ask() {
   curl ${CA:+--cacert "$CA"} ${TOKEN:+-H "Authorization: Bearer $TOKEN"} "$@"
 }
 
-# Starts a server with TLS and a token, which runs until the script exits.
+customer_token='' secure_place='' secure_pid=''
+
+# Stops the server that `secure` started, if any.
+stop_server() {
+  [ -z "$secure_pid" ] || kill "$secure_pid" 2>/dev/null || true
+  [ -z "$secure_place" ] || rm -rf "$secure_place"
+}
+
+# Starts a server with TLS and tokens, which runs until the script exits.
 secure() {
-  quokka=${QUOKKA:-quokka} place=$(mktemp -d)
-  trap 'kill "${server:-}" 2>/dev/null || true; rm -rf "$place"' EXIT
+  secure_place=$(mktemp -d)
+  quokka=${QUOKKA:-quokka} place=$secure_place example=$(dirname "$0")
+  trap stop_server EXIT
   "$quokka" cert ca --folder "$place" >/dev/null
   "$quokka" cert node server --host 127.0.0.1 --folder "$place" >/dev/null
   "$quokka" token new try --role service >"$place/quokka.toml" 2>"$place/token"
   printf '[tls]\ncertificate = "%s/server.pem"\nkey = "%s/server-key.pem"\n' "$place" "$place" >>"$place/quokka.toml"
   TOKEN=$(grep -o 'qk_[A-Za-z0-9_-]*' "$place/token") CA=$place/ca.pem
-  "$quokka" serve --config "$place/quokka.toml" --listen 127.0.0.1:0 --storage "sqlite:$place/quokka.sqlite" >"$place/said" 2>"$place/log" &
-  server=$!
+  if [ -n "${customer_rules:-}" ]; then
+    printf '[auth.roles.customer]\nrules = [%s]\nentity = "{sub}"\n' "$customer_rules" \
+      >>"$place/quokka.toml"
+    "$quokka" token new "$customer" --role customer >>"$place/quokka.toml" 2>"$place/token"
+    customer_token=$(grep -o 'qk_[A-Za-z0-9_-]*' "$place/token")
+  fi
+  # The types of an example with views are not built in.
+  [ ! -d "$example/views" ] || set -- --entities "$example/entities" --views "$example/views"
+  "$quokka" serve --config "$place/quokka.toml" --listen 127.0.0.1:0 \
+    --storage "sqlite:$place/quokka.sqlite" "$@" >"$place/said" 2>"$place/log" &
+  secure_pid=$!
   until BASE=$(sed -n 's/^quokka listens on //p' "$place/said") && [ -n "$BASE" ]; do
-    kill -0 "$server" 2>/dev/null || { cat "$place/log" >&2; fail "the server did not start"; }
+    kill -0 "$secure_pid" 2>/dev/null || { cat "$place/log" >&2; fail "the server did not start"; }
     sleep 0.1
   done
   echo "# Started a server at $BASE, with its own certificate and token"
+}
+
+# as_customer FUNCTION [arguments]: runs it with the customer's token, if there is one
+as_customer() {
+  service_token=${TOKEN:-}
+  TOKEN=${customer_token:-$service_token}
+  "$@"
+  TOKEN=$service_token
 }
 
 # need_type ENTITY_TYPE: exits unless the server is running and has the type
@@ -55,6 +83,16 @@ post() {
   status=$1 path=$2 body=$3
   shift 3
   request "$status" POST "$path" -H 'Content-Type: application/json' "$@" -d "$body"
+}
+
+# contains TEXT: exits unless the last response contains TEXT
+contains() {
+  case $answer in *"$1"*) ;; *) fail "expected $1 in the response" ;; esac
+}
+
+# field NAME: prints a string field of the last response
+field() {
+  printf '%s' "$answer" | sed -n "s/.*\"$1\":\"\([^\"]*\)\".*/\1/p"
 }
 
 [ "${1:-}" != --secure ] || secure

@@ -2,28 +2,27 @@
 # Simulates a ticket sale, and prints the requests and responses. It needs a server (BASE, by
 # default http://127.0.0.1:9865) that was started with
 #   --entities examples/tickets/entities --views examples/tickets/views
-# Each run uses a new event. Exits with 1 if a response has an unexpected status.
+# With --secure, it starts its own server with TLS and tokens, and Bob uses a token for his own
+# entity. Each run uses a new event and new customers. Exits with 1 on an unexpected response.
 set -eu
+event=$(printf '%.14s' "$(date +%s)$$")
+bob=$event-bob
+customer=$bob customer_rules='"command:customer.*", "read:customer", "view:order.customer"'
 . "$(dirname "$0")/../requests.sh"
-curl -sf -o /dev/null "$BASE/v1/entities/payment" || fail "no server at $BASE with these types: quokka serve --entities examples/tickets/entities --views examples/tickets/views"
+ask -sf -o /dev/null "$BASE/v1/entities/payment" || fail "no server at $BASE with these types: quokka serve --entities examples/tickets/entities --views examples/tickets/views"
 buyers=${BUYERS:-300}
-event="$(date +%s)$$"
-event=$(printf '%.14s' "$event")
 folder=$(mktemp -d)
-trap 'kill "${follower:-}" 2>/dev/null || true; rm -rf "$folder"' EXIT
+trap 'kill "${follower:-}" 2>/dev/null || true; rm -rf "$folder"; stop_server' EXIT
+seat="{\"event\":\"$event\",\"category\":\"stalls\",\"count\":1}"
 
-# order NUMBER CUSTOMER: prints the bundle that reserves a seat and places the order. The order
-# takes its seats and its price from the event's response.
-order() {
-  printf '{"commands":[
-  {"entity_type":"event","entity_id":"%s","command":"reserve","command_id":"o%s","request":{"category":"stalls","count":1}},
-  {"entity_type":"order","entity_id":"%s-%s","command":"place","command_id":"place","request":{"customer":"%s","event":"%s"},
-   "from":{"/category":[0,"/category"],"/seats":[0,"/seats"],"/total":[0,"/total"]}}]}' "$event" "$1" "$event" "$1" "$2" "$event"
+# run STATUS CUSTOMER COMMAND COMMAND_ID REQUEST
+run() {
+  post "$1" "/v1/entities/customer/$2/$3" "$5" -H "Idempotency-Key: $4"
 }
 
 # sold: how many seats the event has sold
 sold() {
-  curl -sSf "$BASE/v1/entities/event/$event" | sed 's/.*"stalls":{"free":\([0-9]*\).*/\1/' | awk '{ print 100 - $1 }'
+  ask -sSf "$BASE/v1/entities/event/$event" | sed 's/.*"stalls":{"free":\([0-9]*\).*/\1/' | awk '{ print 100 - $1 }'
 }
 
 # shown FREE: waits until the live query has reported FREE free seats
@@ -38,31 +37,40 @@ shown() {
 
 echo "# 100 seats"
 post 200 "/v1/entities/event/$event/announce" '{"title":"Jazz at the harbour","categories":[{"name":"stalls","price":1250,"seats":100}]}' -H 'Idempotency-Key: announce'
-curl -sSfN -H 'Accept: text/event-stream' "$BASE/v1/views/category?event=$event" >"$folder/live" &
+curl -sSfN ${CA:+--cacert "$CA"} ${TOKEN:+-H "Authorization: Bearer $TOKEN"} \
+  -H 'Accept: text/event-stream' "$BASE/v1/views/category?event=$event" >"$folder/live" &
 follower=$!
 shown 100
 
 echo
-echo "# Bob orders one seat; a retry returns the same order"
-post 200 /v1/bundles "$(order bob bob)"
-post 200 /v1/bundles "$(order bob bob)"
+echo "# Bob registers and buys one seat in a transaction; a retry returns the same order"
+as_customer run 200 "$bob" register register "{\"name\":\"Bob\",\"email\":\"$bob@example.org\"}"
+as_customer run 200 "$bob" buy buy-1 "$seat"
+order=$(field order)
+as_customer run 200 "$bob" buy buy-1 "$seat"
+contains "\"order\":\"$order\""
 
 echo
-echo "# He pays the amount that the order specifies"
-post 200 /v1/bundles "{\"commands\":[
-  {\"entity_type\":\"order\",\"entity_id\":\"$event-bob\",\"command\":\"pay\",\"command_id\":\"pay\"},
-  {\"entity_type\":\"payment\",\"entity_id\":\"$event-bob\",\"command\":\"receive\",\"command_id\":\"pay\",\"request\":{\"order\":\"$event-bob\"},\"from\":{\"/amount\":[0,\"/total\"]}}]}"
+echo "# No client can reserve a seat without an order, because that command is internal"
+post 404 "/v1/entities/event/$event/reserve" '{"category":"stalls","count":1}'
 
 echo
-echo "# The sale: $buyers concurrent buyers for the other 99"
-number=0
-while [ "$number" -lt "$buyers" ]; do
-  number=$((number + 1))
-  order "$number" "c$number" >"$folder/$number"
-  [ "$number" = 1 ] || echo next
-  printf 'url = "%s/v1/bundles"\nheader = "Content-Type: application/json"\ndata = "@%s"\noutput = /dev/null\nwrite-out = "%%{http_code}\\n"\n' "$BASE" "$folder/$number"
-done >"$folder/requests"
-curl -sS --no-progress-meter --parallel --parallel-max 300 --config "$folder/requests" | sort | uniq -c
+echo "# The box office records Bob's payment, which must match the order"
+post 422 "/v1/entities/payment/$event-cash/receive" "{\"order\":\"$order\",\"amount\":1}"
+post 200 "/v1/entities/payment/$event-cash/receive" "{\"order\":\"$order\",\"amount\":1250}"
+
+echo
+echo "# The sale: $buyers customers register, and then compete for the other 99 seats"
+for number in $(seq "$buyers"); do
+  printf '{"entity_type":"customer","entity_id":"%s","command":"register",' "$event-$number"
+  printf '"request":{"name":"Buyer","email":"%s@example.org"}}\n' "$event-$number"
+done | ask -sSf -o /dev/null -H 'Content-Type: application/x-ndjson' --data-binary @- \
+  "$BASE/v1/commands"
+ask -sS --no-progress-meter --parallel --parallel-max 100 -o /dev/null -w '%{http_code}\n' \
+  -H 'Content-Type: application/json' -H 'Idempotency-Key: buy-1' -d "$seat" \
+  "$BASE/v1/entities/customer/$event-[1-$buyers]/buy" >"$folder/statuses"
+sort "$folder/statuses" | uniq -c
+! grep -qvx -e 200 -e 422 "$folder/statuses" || fail "expected status 200 or 422"
 [ "$(sold)" = 100 ] || fail "$(sold) of 100 seats are sold"
 
 echo
@@ -71,22 +79,36 @@ shown 0
 grep '^data:' "$folder/live"
 
 echo
-echo "# One order is cancelled, and its seat goes to somebody else"
-winner=$(curl -sSfg "$BASE/v1/views/order?event=$event&status=reserved&limit=1&min=$(curl -sSf "$BASE/v1/feed?types=order&since=now" | sed 's/.*"next_batch":"\([^"]*\)".*/\1/')" |
-  sed 's/.*"key":"\([^"]*\)".*/\1/')
-post 422 /v1/bundles "$(order late late)"
-post 200 /v1/bundles "{\"commands\":[
-  {\"entity_type\":\"order\",\"entity_id\":\"$winner\",\"command\":\"cancel\",\"command_id\":\"cancel\"},
-  {\"entity_type\":\"event\",\"entity_id\":\"$event\",\"command\":\"release\",\"command_id\":\"cancel-$winner\",\"from\":{\"/category\":[0,\"/category\"],\"/seats\":[0,\"/seats\"]}}]}"
-post 200 /v1/bundles "$(order late late)"
-token=$(printf '%s' "$answer" | sed -n 's/.*"token":"\([^"]*\)".*/\1/p')
+echo "# Bob is too late for a second seat, and cannot cancel the order of another customer"
+now=$(ask -sSf "$BASE/v1/feed?types=order&since=now" | sed 's/.*"next_batch":"\([^"]*\)".*/\1/')
+answer=$(ask -sSfg "$BASE/v1/views/order?event=$event&status=reserved&limit=1&min=$now")
+order=$(field key) winner=$(field customer)
+as_customer run 422 "$bob" buy buy-2 "$seat"
+contains sold_out
+as_customer run 422 "$bob" cancel cancel-1 "{\"order\":\"$order\"}"
+contains no_such_order
+
+if [ -n "$customer_token" ]; then
+  echo
+  echo "# His token cannot act as that customer, read the order, or record a payment"
+  as_customer run 403 "$winner" cancel cancel-1 "{\"order\":\"$order\"}"
+  as_customer request 403 GET "/v1/entities/order/$order"
+  as_customer post 403 "/v1/entities/payment/$bob/receive" "{\"order\":\"$order\",\"amount\":1250}"
+fi
+
+echo
+echo "# Its owner cancels it. A retry still gets the rejection, so Bob buys with a new key"
+run 200 "$winner" cancel cancel-1 "{\"order\":\"$order\"}"
+as_customer run 422 "$bob" buy buy-2 "$seat"
+as_customer run 200 "$bob" buy buy-3 "$seat"
+token=$(field token)
 
 echo
 echo "# The free seats, the sales, the top events by revenue, and Bob's orders"
 request 200 GET "/v1/views/category?event=$event&min=$token"
 request 200 GET "/v1/views/order?by=status&event=$event&sum=total&count&min=$token"
 request 200 GET "/v1/views/order?status=paid&by=event&order=-sum.total&limit=3"
-request 200 GET "/v1/views/order?customer=bob&order=-placed_at&limit=1"
+as_customer request 200 GET "/v1/views/order?customer=$bob&order=-placed_at&min=$token"
 
 echo
 echo "# Expiry and the payment provider, on separate servers with a movable clock"

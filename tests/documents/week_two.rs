@@ -27,21 +27,26 @@ fn the_change_takes_under_thirty_lines() {
 on_each_engine!(no_request_fails_during_the_deployment, meanwhile);
 async fn meanwhile(place: Place) {
     let code = Code::new("");
-    for file in ["entities/customer.js", "entities/order.js", "views/order.js"] {
-        code.write(file, &example(file));
+    for entity_type in ["customer", "event", "order", "payment"] {
+        let file = format!("entities/{entity_type}.js");
+        code.write(&file, &example(&file));
     }
+    code.write("views/order.js", &example("views/order.js"));
     let setup = code.on(&place).set("cluster.topology", "elected");
     let cluster = Nodes::start(vec![setup; 2]).await;
     cluster.agree(&cluster.all()).await;
     let nodes: Vec<Api> = cluster.bases().iter().map(|base| Api::at(base)).collect();
     let person = |id: &str| json!({"name": "Ann Mary Lee", "email": format!("{id}@example.org")});
-    let order = json!({"customer": "c", "event": "e", "category": "c", "seats": [1], "total": 1});
+    let categories = json!([{"name": "c", "price": 1, "seats": 100_000}]);
+    nodes[0].ok("event/e/announce", json!({"title": "E", "categories": categories})).await;
+    let seat = json!({"event": "e", "category": "c", "count": 1});
     let (bought, is_done) = (Cell::new(0), Cell::new(false));
     let buy = async |node: &Api| {
         let id = format!("c{}", bought.replace(bought.get() + 1));
         node.ok(&format!("customer/{id}/register"), person(&id)).await;
-        has(&node.bundle(&[line(&format!("order/{id}/place"), "p", order.clone())]).await, 200, "");
-        node.ok(&format!("order/{id}/pay"), json!(null)).await;
+        let placed = node.ok(&format!("customer/{id}/buy"), seat.clone()).await;
+        let payment = json!({"order": placed["response"]["order"], "amount": 1});
+        node.ok(&format!("payment/{id}/receive"), payment).await;
         has(&node.get(&format!("entities/customer/{id}")).await, 200, "Lee");
     };
     join_all((0..20).map(|_| buy(&nodes[1]))).await;
@@ -63,12 +68,10 @@ async fn meanwhile(place: Place) {
         is_done.set(true);
     });
     let node = &nodes[1];
-    let placed =
-        [line("customer/c0/is_registered", "", json!(null)), line("order/o/place", "p", order)];
-    has(&node.bundle(&placed).await, 422, "entity-not-found");
+    has(&node.command("customer/c0/buy", "", seat.clone()).await, 404, "entity-not-found");
     has(&node.command("customer/c0/register", "", person("C9")).await, 422, "not-unique");
     node.ok("customer/c0/register", person("c0")).await;
-    has(&node.bundle(&placed).await, 200, "");
+    node.ok("customer/c0/buy", seat.clone()).await;
     assert!(node.all("order").await.iter().all(|one| one["state"]["currency"] == "EUR"));
     assert!(
         node.all("customer").await.iter().all(|one| one["state"]["name"]["given"] == "Ann Mary")

@@ -1,9 +1,9 @@
-//! A ticket sale: many buyers compete for the seats of one event, each with a bundle that reserves
-//! a seat and places an order.
+//! A ticket sale: many buyers compete for the seats of one event, each with a transaction that
+//! reserves a seat and places an order.
 
 use super::load::history;
 use crate::support::place::{Place, on_each_engine};
-use crate::support::quokka::{Reply, Setup, client, get, send};
+use crate::support::quokka::{Reply, Setup, client, get, post, send};
 use serde_json::{Value, json};
 use std::collections::HashSet;
 use std::path::Path;
@@ -14,29 +14,36 @@ use std::time::Duration;
 const BUYERS: usize = 1000;
 const SEATS: usize = 100;
 
-fn bundle(buyer: usize) -> Value {
-    let request = json!({ "customer": format!("c{buyer}"), "event": "jazz" });
-    let from =
-        json!({ "/category": [0, "/category"], "/seats": [0, "/seats"], "/total": [0, "/total"] });
-    json!({ "commands": [
-        { "entity_type": "event", "entity_id": "jazz", "command": "reserve", "command_id": format!("r{buyer}"), "request": { "category": "stalls", "count": 1 } },
-        { "entity_type": "order", "entity_id": format!("o{buyer}"), "command": "place", "command_id": "place", "request": request, "from": from },
-    ] })
+const SEAT: &str = r#"{"event":"jazz","category":"stalls","count":1}"#;
+
+/// Registers the customers `c0`, `c1` …, so that the first order of `cN` is `cN-1`.
+async fn register(client: &reqwest::Client, base: &str) {
+    let line = |buyer: usize| {
+        let line = json!({
+            "entity_type": "customer",
+            "entity_id": format!("c{buyer}"),
+            "command": "register",
+            "request": { "name": "Ann", "email": format!("c{buyer}@example.org") },
+        });
+        format!("{line}\n")
+    };
+    let request = client
+        .post(format!("{base}/v1/commands"))
+        .header("content-type", "application/x-ndjson")
+        .body((0..BUYERS).map(line).collect::<String>());
+    let reply = send(request).await.unwrap();
+    assert_eq!(reply.body.matches(r#""status":200"#).count(), BUYERS, "{}", reply.body);
 }
 
-/// Retries the bundle until it is accepted or rejected. Returns whether the buyer got a seat.
+/// Retries the purchase until it is accepted or rejected. Returns whether the buyer got a seat.
 async fn buy(client: &reqwest::Client, base: &str, buyer: usize) -> bool {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(90);
+    let path = format!("customer/c{buyer}/buy");
     loop {
-        match send(client.post(format!("{base}/v1/bundles")).json(&bundle(buyer))).await {
+        match post(client, base, &path, "buy", SEAT).await {
             Ok(Reply { status: 200, .. }) => return true,
             Ok(reply) if reply.status == 422 => {
-                assert_eq!(
-                    reply.json()["problem"]["rejection"]["code"],
-                    "sold_out",
-                    "{}",
-                    reply.body
-                );
+                assert_eq!(reply.json()["rejection"]["code"], "sold_out", "{}", reply.body);
                 return false;
             }
             Ok(Reply { status: 503 | 504, .. }) | Err(_) => {
@@ -61,6 +68,7 @@ async fn sale(place: Place) {
         .header("idempotency-key", "a")
         .json(&announced);
     assert_eq!(send(announced).await.unwrap().status, 200);
+    register(&client, &base).await;
     let sold = Arc::new(AtomicUsize::new(0));
     let buyers: Vec<_> = (0..BUYERS)
         .map(|buyer| {
@@ -85,7 +93,7 @@ async fn sale(place: Place) {
     assert_eq!(winners.len(), SEATS);
     let mut seats = HashSet::new();
     for buyer in &winners {
-        let order = get(&client, &server.base, &format!("/v1/entities/order/o{buyer}"))
+        let order = get(&client, &server.base, &format!("/v1/entities/order/c{buyer}-1"))
             .await
             .unwrap()
             .json();
@@ -93,17 +101,14 @@ async fn sale(place: Place) {
         seats.insert(order["state"]["seats"][0].as_u64().unwrap());
     }
     assert_eq!(seats, (1..=SEATS as u64).collect());
-    // The rejected bundles left no events.
+    // The rejected purchases left no events on the event, and no orders.
     assert_eq!(history(&client, &server.base, "event/jazz").await.len(), 1 + SEATS);
     let loser = (0..BUYERS).find(|buyer| !winners.contains(buyer)).unwrap();
-    assert_eq!(
-        get(&client, &server.base, &format!("/v1/entities/order/o{loser}")).await.unwrap().status,
-        404
-    );
+    let order = format!("/v1/entities/order/c{loser}-1");
+    assert_eq!(get(&client, &server.base, &order).await.unwrap().status, 404);
     // A retry gets the original response.
-    let again = send(client.post(format!("{}/v1/bundles", server.base)).json(&bundle(winners[0])))
-        .await
-        .unwrap();
+    let path = format!("customer/c{}/buy", winners[0]);
+    let again = post(&client, &server.base, &path, "buy", SEAT).await.unwrap();
     assert_eq!(
         (again.status, again.header("idempotency-replayed")),
         (200, Some("true")),

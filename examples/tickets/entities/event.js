@@ -62,6 +62,7 @@ export const commands = {
   },
 
   reserve: {
+    internal: true,
     request: {
       type: "object",
       properties: { category: name, count: { type: "integer", minimum: 1, maximum: 10 } },
@@ -82,6 +83,7 @@ export const commands = {
   },
 
   release: {
+    internal: true,
     request: { type: "object", properties: { category: name, seats: numbers }, required: ["category", "seats"], additionalProperties: false },
     response: left,
     rejects: { no_such_category: unknown, not_sold: { type: "object", properties: { seats: numbers }, required: ["seats"] } },

@@ -4,7 +4,9 @@
 
 /** @import { Context, Payment } from "./quokka" */
 
-const order = { type: "string", minLength: 1, maxLength: 20 };
+export const id = { maxLength: 40 };
+
+const order = { type: "string", pattern: "^[0-9A-Za-z_-]{1,40}$" };
 const amount = { type: "integer", minimum: 0, description: "integer cents" };
 const card = { type: "string", minLength: 1, maxLength: 200, description: "the provider's token for a card" };
 const status = { enum: ["asked", "declined", "received", "refunding", "refunded", "unclear"], description: "set if the provider was called" };
@@ -20,13 +22,23 @@ function giveBack(state, context) {
   context.call("provider", { to: "provider", path: `/${context.entityId}/refund`, then: "refund_answered" });
 }
 
+/** @type {(state: Payment.State, context: Context<Payment.State>) => void} */
+function settle({ order, amount }, context) {
+  context.run("order", order, "settle", { payment: context.entityId, amount });
+}
+
 // The provider reports that it has collected the money, possibly not for the first time.
 /** @type {(state: Payment.State, context: Context<Payment.State>) => void} */
 function taken(state, context) {
   if (state.status === "asked" || state.status === "declined") {
+    try {
+      settle(state, context);
+    } catch {
+      // The order has rejected the money, for example because it has expired.
+      return giveBack(state, context);
+    }
     state.status = "received";
     context.cancel("provider");
-    context.schedule("settle", { in: 0, on: ["order", state.order], request: { payment: context.entityId, amount: state.amount } });
   } else if (state.status && state.status !== "received") {
     // The refund may have reached the provider before the charge.
     giveBack(state, context);
@@ -35,16 +47,19 @@ function taken(state, context) {
 
 /** @type {Payment.Commands} */
 export const commands = {
+  // Records the payment only if the order accepts it.
   receive: {
+    uses: ["order.settle"],
     creates: true,
     request: { type: "object", properties: { order, amount }, required: ["order", "amount"], additionalProperties: false },
-    handle(state, request) {
-      Object.assign(state, request);
+    handle(state, request, context) {
+      settle(Object.assign(state, request), context);
       return {};
     },
   },
 
   charge: {
+    internal: true,
     creates: true,
     request: { type: "object", properties: { order, amount, card }, required: ["order", "amount", "card"], additionalProperties: false },
     handle(state, { order, amount, card }, context) {
@@ -56,6 +71,7 @@ export const commands = {
 
   charge_answered: {
     internal: true,
+    uses: ["order.settle"],
     /** @param {Context.Answer} answer */
     handle(state, answer, context) {
       if (answer.failed === undefined && answer.status < 300) taken(state, context);
@@ -66,10 +82,11 @@ export const commands = {
   },
 
   // The provider's notification, which your server forwards.
-  confirm: { request: nothing, handle: (state, request, context) => taken(state, context) },
-
-  // The order does not need the money.
-  refund: { internal: true, request: nothing, handle: (state, request, context) => giveBack(state, context) },
+  confirm: {
+    uses: ["order.settle"],
+    request: nothing,
+    handle: (state, request, context) => taken(state, context),
+  },
 
   refund_answered: {
     internal: true,

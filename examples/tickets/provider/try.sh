@@ -14,19 +14,15 @@ esac
 BASE=$QUOKKA_URL CA='' TOKEN=''
 . "$here/../../requests.sh"
 
-# buy NAME: reserves a seat
+# buy NAME: registers a customer and reserves a seat, which creates the order NAME-1
 buy() {
-  post 200 /v1/bundles "{\"commands\":[
-  {\"entity_type\":\"event\",\"entity_id\":\"jazz\",\"command\":\"reserve\",\"request\":{\"category\":\"stalls\",\"count\":1}},
-  {\"entity_type\":\"order\",\"entity_id\":\"$1\",\"command\":\"place\",\"request\":{\"customer\":\"$1\",\"event\":\"jazz\"},
-   \"from\":{\"/category\":[0,\"/category\"],\"/seats\":[0,\"/seats\"],\"/total\":[0,\"/total\"]}}]}" >/dev/null
-}
+  post 200 "/v1/entities/customer/$1/register" "{\"name\":\"$1\",\"email\":\"$1@example.org\"}"
+  post 200 "/v1/entities/customer/$1/buy" '{"event":"jazz","category":"stalls","count":1}'
+} >/dev/null
 
-# charge NAME CARD: charges the order's total through the provider
+# charge NAME CARD: pays that order through the provider, which creates the payment NAME-2
 charge() {
-  post 200 /v1/bundles "{\"commands\":[
-  {\"entity_type\":\"order\",\"entity_id\":\"$1\",\"command\":\"due\"},
-  {\"entity_type\":\"payment\",\"entity_id\":\"$1\",\"command\":\"charge\",\"request\":{\"order\":\"$1\",\"card\":\"$2\"},\"from\":{\"/amount\":[0,\"/total\"]}}]}" >/dev/null
+  post 200 "/v1/entities/customer/$1/pay" "{\"order\":\"$1-1\",\"card\":\"$2\"}" >/dev/null
 }
 
 advance() {
@@ -54,9 +50,9 @@ echo "# Ann, Bob, Cem and Dan have reserved the four seats." \
   "Ann's card is charged, and the provider also sends two notifications"
 charge ann visa
 advance 1s
-for _ in 1 2; do request 200 POST /v1/entities/payment/ann/confirm >/dev/null; done
-is order/ann '"status":"paid"'
-is provider/ann '"holds":1250'
+for _ in 1 2; do request 200 POST /v1/entities/payment/ann-2/confirm >/dev/null; done
+is order/ann-1 '"status":"paid"'
+is provider/ann-2 '"holds":1250'
 
 echo
 echo "# Bob's card is declined. For Cem and Dan the provider does not respond"
@@ -64,21 +60,21 @@ charge bob empty
 charge cem slow
 charge dan slow
 advance 11m
-is payment/bob '"status":"declined"'
-for name in bob cem dan; do is "order/$name" '"status":"expired"'; done
+is payment/bob-2 '"status":"declined"'
+for name in bob cem dan; do is "order/$name-1" '"status":"expired"'; done
 is event/jazz '"free":3'
 
 echo
 echo "# The provider collects Cem's money late. His seat is gone, so he is refunded"
-curl -sSf -o /dev/null -X POST "$PROVIDER/cem/wake"
+curl -sSf -o /dev/null -X POST "$PROVIDER/cem-2/wake"
 advance 1day
-is payment/cem '"status":"refunded"'
-is provider/cem '"holds":0'
+is payment/cem-2 '"status":"refunded"'
+is provider/cem-2 '"holds":0'
 
 echo
 echo "# It never responds for Dan. It may have collected the money, so a refund is requested"
 advance 3days
-is payment/dan '"status":"refunded"'
-is provider/dan '"holds":0'
-is order/ann '"status":"paid"'
-is provider/ann '"holds":1250'
+is payment/dan-2 '"status":"refunded"'
+is provider/dan-2 '"holds":0'
+is order/ann-1 '"status":"paid"'
+is provider/ann-2 '"holds":1250'

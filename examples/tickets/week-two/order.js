@@ -1,12 +1,15 @@
 // A customer's reserved seats, until the order is paid, is cancelled or expires after ten minutes.
+// Every command is internal: only customers, payments and the timer change an order.
 
 /** @import { Order, Reshape } from "./quokka" */
 
-const id = { type: "string", minLength: 1, maxLength: 20 };
+export const id = { maxLength: 40 };
+
+const reference = { type: "string", minLength: 1, maxLength: 40 };
 const category = { type: "string", minLength: 1, maxLength: 50 };
 const seats = { type: "array", items: { type: "integer", minimum: 1 }, minItems: 1 };
 const total = { type: "integer", minimum: 0, description: "integer cents" };
-const placed = { customer: id, event: id, category, seats, total };
+const placed = { customer: reference, event: reference, category, seats, total };
 const members = Object.keys(placed);
 const status = { enum: ["reserved", "paid", "cancelled", "expired"] };
 const nothing = { type: ["object", "null"], additionalProperties: false };
@@ -14,7 +17,7 @@ const rejects = { not_reserved: { type: "object", properties: { status }, requir
 
 export const state = {
   type: "object",
-  properties: { ...placed, currency: { enum: ["EUR"] }, status, payment: id },
+  properties: { ...placed, currency: { enum: ["EUR"] }, status, payment: reference },
   required: [...members, "currency", "status"],
   additionalProperties: false,
 };
@@ -27,17 +30,20 @@ function mustBeReserved({ status }) {
   if (status !== "reserved") throw reject("not_reserved", `the order is ${status}`, { status });
 }
 
-/** @type {(to: Order.State["status"]) => Order.Commands["pay"]} */
-function move(to) {
+// A transaction that closes the order and returns its seats to the event.
+/** @type {(to: "cancelled" | "expired") => Order.Commands["cancel"]} */
+function close(to) {
   return {
+    internal: true,
+    uses: ["event.release"],
     request: nothing,
-    response: { type: "object", properties: { category, seats, total }, required: ["category", "seats", "total"] },
     rejects,
     handle(state, request, context) {
       mustBeReserved(state);
       state.status = to;
       context.cancel("expire");
-      return { category: state.category, seats: state.seats, total: state.total };
+      const { event, category, seats } = state;
+      context.run("event", event, "release", { category, seats });
     },
   };
 }
@@ -45,6 +51,7 @@ function move(to) {
 /** @type {Order.Commands} */
 export const commands = {
   place: {
+    internal: true,
     creates: true,
     request: { type: "object", properties: placed, required: members, additionalProperties: false },
     response: { type: "object", properties: { status }, required: ["status"] },
@@ -54,42 +61,26 @@ export const commands = {
       return { status: "reserved" };
     },
   },
-  pay: move("paid"),
-  cancel: move("cancelled"),
+  cancel: close("cancelled"),
+  expire: close("expired"),
 
-  due: {
-    reads: true,
-    request: nothing,
-    response: { type: "object", properties: { total }, required: ["total"] },
-    rejects,
-    handle(state) {
-      mustBeReserved(state);
-      return { total: state.total };
-    },
-  },
-
-  expire: {
-    request: nothing,
-    rejects,
-    handle(state, request, context) {
-      mustBeReserved(state);
-      state.status = "expired";
-      context.schedule("release", { in: 0, on: ["event", state.event], request: { category: state.category, seats: state.seats } });
-    },
-  },
-
-  // A payment reports that the provider has collected money. The order keeps or refunds it.
+  // Accepts the money of a payment.
   settle: {
     internal: true,
-    request: { type: "object", properties: { payment: id, amount: total }, required: ["payment", "amount"], additionalProperties: false },
+    request: {
+      type: "object",
+      properties: { payment: reference, amount: total },
+      required: ["payment", "amount"],
+      additionalProperties: false,
+    },
+    rejects: { ...rejects, wrong_amount: { type: "object", properties: { total } } },
     handle(state, { payment, amount }, context) {
-      if (state.status === "reserved" && amount === state.total) {
-        Object.assign(state, { status: "paid", payment });
-        context.cancel("expire");
-      } else {
-        // A timer name per payment, so that a second refund does not replace the first.
-        context.schedule(`refund_${context.version}`, { in: 0, on: ["payment", payment], run: "refund" });
+      mustBeReserved(state);
+      if (amount !== state.total) {
+        throw reject("wrong_amount", "the order has a different total", { total: state.total });
       }
+      Object.assign(state, { status: "paid", payment });
+      context.cancel("expire");
     },
   },
 };

@@ -1,4 +1,4 @@
-import { entity, equal, refuses, test, together } from "quokka:test";
+import { entity, equal, refuses, test } from "quokka:test";
 
 test("a charge cannot exceed the balance", () => {
   const alice = entity("account", "alice");
@@ -22,13 +22,16 @@ test("a payment that is sent twice counts once", () => {
   alice.is({ balance: 100n });
 });
 
-test("a transfer is atomic", () => {
-  const [alice, bob] = [entity("account", "alice"), entity("account", "bob")];
-  alice.open({ amount: 10n });
-  const transfer = () => {
-    bob.deposit({ amount: 20n });
-    alice.charge({ amount: 20n });
-  };
-  refuses(() => together(transfer), "insufficient_funds");
-  bob.is(null);
+test("a transfer changes both accounts once, or neither", () => {
+  const alice = entity("account", "alice").given({ balance: 100n });
+  const bob = entity("account", "bob").given({ balance: 0n });
+  entity("account", "full").given({ balance: 1_000_000_000_000_000_000n });
+  equal(alice.transfer({ to: "bob", amount: 30n }, { id: "rent" }), { balance: 70n });
+  equal(alice.transfer({ to: "bob", amount: 30n }, { id: "rent" }), { balance: 70n });
+  refuses(() => alice.transfer({ to: "bob", amount: 71n }), "insufficient_funds");
+  refuses(() => alice.transfer({ to: "full", amount: 1n }), "recipient_full");
+  refuses(() => alice.transfer({ to: "nobody", amount: 1n }), "entity-not-found");
+  refuses(() => alice.transfer({ to: "alice", amount: 1n }), "reentrant-call");
+  alice.is({ balance: 70n });
+  bob.is({ balance: 30n });
 });

@@ -1,13 +1,16 @@
-import { advance, answer, entity, equal, refuses, test, together } from "quokka:test";
+import { advance, answer, entity, equal, refuses, test } from "quokka:test";
 
 const jazz = entity("event", "jazz");
-const order = entity("order", "o1");
-const [first, second, third] = ["p1", "p2", "p3"].map((id) => entity("payment", id));
+const ann = entity("customer", "ann");
+// Ann's order and payments get their ids from the versions of her entity.
+const order = entity("order", "ann-1");
+const [first, second] = ["ann-2", "ann-3"].map((id) => entity("payment", id));
 
 /** Reserves both seats for 5000 cents. Returns a mock provider whose responses can get lost. */
 function begin() {
   jazz.announce({ title: "Jazz", categories: [{ name: "stalls", price: 2500, seats: 2 }] });
-  together(() => order.place({ customer: "ann", event: "jazz", ...jazz.reserve({ category: "stalls", count: 2 }) }));
+  ann.register({ name: "Ann Lee", email: "ann@example.org" });
+  ann.buy({ event: "jazz", category: "stalls", count: 2 });
   const provider = { holds: /** @type {Record<string, number>} */ ({}), silentOn: /** @type {string[]} */ ([]) };
   const seen = new Set();
   answer("provider", ({ id, path, body }) => {
@@ -21,7 +24,7 @@ function begin() {
   return provider;
 }
 
-const charge = (payment = first, card = "visa") => together(() => payment.charge({ order: "o1", amount: order.due().total, card }));
+const charge = (card = "visa") => ann.pay({ order: "ann-1", card });
 const free = () => jazz.state.categories.stalls.free;
 
 test("a card pays in the last second, and the provider confirms it three times", () => {
@@ -33,9 +36,9 @@ test("a card pays in the last second, and the provider confirms it three times",
   advance("1day");
   first.confirm();
   advance("1day");
-  order.is({ status: "paid", payment: "p1" });
+  order.is({ status: "paid", payment: "ann-2" });
   first.is({ status: "received" });
-  equal([provider.holds, free()], [{ p1: 5000 }, 0]);
+  equal([provider.holds, free()], [{ "ann-2": 5000 }, 0]);
 });
 
 test("a notification pays the order if the responses are lost", () => {
@@ -46,7 +49,7 @@ test("a notification pays the order if the responses are lost", () => {
   first.confirm();
   advance("4days");
   order.is({ status: "paid" });
-  equal([provider.holds, free()], [{ p1: 5000 }, 0]);
+  equal([provider.holds, free()], [{ "ann-2": 5000 }, 0]);
 });
 
 test("a response after the expiry leads to a refund", () => {
@@ -54,8 +57,8 @@ test("a response after the expiry leads to a refund", () => {
   provider.silentOn = ["charge"];
   charge();
   advance("10m 1s");
-  equal([provider.holds, free()], [{ p1: 5000 }, 2]);
-  refuses(() => charge(second), "not_reserved", { status: "expired" });
+  equal([provider.holds, free()], [{ "ann-2": 5000 }, 2]);
+  refuses(() => charge(), "not_reserved", { status: "expired" });
   provider.silentOn = [];
   advance("1h");
   order.is({ status: "expired" });
@@ -72,7 +75,7 @@ test("a refund is requested after three silent days, and again after a late noti
   advance("2h");
   first.is({ status: "refunded" });
   equal([provider.holds, free()], [{}, 2]);
-  provider.holds.p1 = 5000;
+  provider.holds["ann-2"] = 5000;
   first.confirm();
   advance("1s");
   equal(provider.holds, {});
@@ -92,25 +95,27 @@ test("a refund without a response needs manual review", () => {
 
 test("after a card was declined, another one pays", () => {
   const provider = begin();
-  charge(first, "empty");
+  charge("empty");
   advance("1s");
   first.is({ status: "declined" });
-  charge(second);
+  charge();
   advance("1h");
-  order.is({ status: "paid", payment: "p2" });
-  equal(provider.holds, { p2: 5000 });
+  order.is({ status: "paid", payment: "ann-3" });
+  equal(provider.holds, { "ann-3": 5000 });
 });
 
 test("two of three concurrent payments are refunded", () => {
   const provider = begin();
-  [first, second, third].forEach((payment) => charge(payment));
+  ["visa", "amex", "jcb"].forEach((card) => charge(card));
   advance("1h");
   equal(provider.holds, { [String(order.state.payment)]: 5000 });
 });
 
 test("an order is not paid by too little money", () => {
   const provider = begin();
-  first.charge({ order: "o1", amount: 1, card: "visa" });
+  const cash = entity("payment", "cash");
+  refuses(() => cash.receive({ order: "ann-1", amount: 1 }), "wrong_amount", { total: 5000 });
+  first.charge({ order: "ann-1", amount: 1, card: "visa" });
   advance("1s");
   order.is({ status: "reserved" });
   equal(provider.holds, {});

@@ -1,63 +1,73 @@
-import { advance, entity, equal, refuses, test, together, view } from "quokka:test";
+import { advance, entity, equal, refuses, test, view } from "quokka:test";
 
 const jazz = entity("event", "jazz");
-const announce = () => jazz.announce({ title: "Jazz", categories: [{ name: "stalls", price: 2500, seats: 3 }] });
+const ann = entity("customer", "ann");
 
-/** @type {(order: string, count: number) => void} */
-const buy = (order, count) =>
-  together(() => {
-    const reserved = jazz.reserve({ category: "stalls", count });
-    entity("order", order).place({ customer: "ann", event: "jazz", ...reserved });
-  });
+function begin() {
+  jazz.announce({ title: "Jazz", categories: [{ name: "stalls", price: 2500, seats: 3 }] });
+  ann.register({ name: "Ann Lee", email: "ann@example.org" });
+}
+
+/** @param {number} count */
+const buy = (count) => ann.buy({ event: "jazz", category: "stalls", count });
+
+/** @param {{ order: string, total: number }} bought */
+const payCash = ({ order, total }) => entity("payment", "cash").receive({ order, amount: total });
 
 test("each seat is sold once", () => {
-  announce();
-  buy("o1", 2);
-  refuses(() => buy("o2", 2), "sold_out", { free: 1 });
-  entity("order", "o1").is({ seats: [1, 2], total: 5000 });
-  entity("order", "o2").is(null);
+  begin();
+  equal(buy(2), { order: "ann-1", seats: [1, 2], total: 5000 });
+  refuses(() => buy(2), "sold_out", { free: 1 });
+  entity("order", "ann-1").is({ customer: "ann", seats: [1, 2], total: 5000 });
+  entity("order", "ann-2").is(null);
 });
 
 test("seats of a cancelled order are sold again", () => {
-  announce();
-  buy("o1", 3);
-  together(() => {
-    const { category, seats } = entity("order", "o1").cancel();
-    jazz.release({ category, seats });
-  });
-  buy("o2", 1);
-  entity("order", "o2").is({ seats: [1] });
+  begin();
+  const { order } = buy(3);
+  ann.cancel({ order });
+  refuses(() => ann.cancel({ order }), "not_reserved", { status: "cancelled" });
+  equal(buy(1).seats, [1]);
   equal(view("category", { event: "jazz" }).map(({ free }) => free), [2]);
 });
 
+test("a customer cannot cancel or pay the order of another", () => {
+  begin();
+  const { order } = buy(1);
+  const eve = entity("customer", "eve").given({ ...ann.state, email: "eve@example.org" });
+  refuses(() => eve.cancel({ order }), "no_such_order");
+  refuses(() => eve.pay({ order, card: "visa" }), "no_such_order");
+  refuses(() => eve.cancel({ order: "unknown" }), "no_such_order");
+  entity("order", order).is({ status: "reserved" });
+});
+
 test("an order expires after ten minutes, and its seats are sold again", () => {
-  announce();
-  buy("o1", 3);
+  begin();
+  const bought = buy(3);
   advance("9m 59s");
-  refuses(() => buy("o2", 1), "sold_out");
-  advance("2s");
-  entity("order", "o1").is({ status: "expired" });
-  refuses(() => entity("order", "o1").pay(), "not_reserved", { status: "expired" });
-  refuses(() => entity("order", "o1").cancel(), "not_reserved");
-  buy("o2", 3);
-  entity("order", "o2").is({ seats: [1, 2, 3] });
+  refuses(() => buy(1), "sold_out");
+  advance("1s");
+  entity("order", bought.order).is({ status: "expired" });
+  refuses(() => payCash(bought), "not_reserved", { status: "expired" });
+  entity("payment", "cash").is(null);
+  refuses(() => ann.cancel({ order: bought.order }), "not_reserved");
+  equal(buy(3).seats, [1, 2, 3]);
 });
 
 test("an order that is paid in the last second does not expire", () => {
-  announce();
-  buy("o1", 3);
+  begin();
+  const bought = buy(3);
   advance("9m 59s");
-  entity("order", "o1").pay();
-  equal(entity("order", "o1").tasks, {});
+  payCash(bought);
+  equal(entity("order", bought.order).tasks, {});
   advance("1day");
-  entity("order", "o1").is({ status: "paid" });
-  refuses(() => buy("o2", 1), "sold_out");
+  entity("order", bought.order).is({ status: "paid" });
+  refuses(() => buy(1), "sold_out");
 });
 
 test("the view sums the paid orders", () => {
-  announce();
-  buy("o1", 2);
-  buy("o2", 1);
-  entity("order", "o1").pay();
+  begin();
+  payCash(buy(2));
+  buy(1);
   equal(view("order", "status=paid&by=event&sum=total"), [{ event: "jazz", sum: { total: 5000 } }]);
 });
