@@ -1,6 +1,7 @@
 // What the types allow and disallow. This file is type-checked but never run.
 
 import * as awkward from "./clients/awkward/index.js";
+import * as bank from "./clients/bank/index.js";
 import { connect, QuokkaError, Rejected } from "./clients/suite/index.js";
 
 export async function commands(): Promise<bigint[]> {
@@ -29,6 +30,19 @@ export function details(error: unknown): bigint | undefined {
   // @ts-expect-error: they are also unknown for an undeclared code.
   if (error.code === "closed") error.details.balance;
   return error.code === "insufficient_funds" ? error.details.balance : undefined;
+}
+
+export async function transfer(alice: bank.Account): Promise<bigint | string> {
+  // @ts-expect-error: an internal command cannot be sent.
+  alice.receive;
+  try {
+    return (await alice.transfer({ to: "bob", amount: 1n })).balance;
+  } catch (error) {
+    if (!(error instanceof bank.Rejected)) throw error;
+    // The rejections include those of the callee and of its target.
+    if (error.code === "recipient_full") return error.message;
+    return error.code === "entity-not-found" ? error.details.entity_id : error.code;
+  }
 }
 
 export async function awkwardNames(quokka: awkward.Quokka): Promise<bigint | undefined> {
