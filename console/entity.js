@@ -3,8 +3,8 @@
 import { fetchReply, path, Problem, request, withQuery } from "./api.js";
 import { changes, find } from "./changes.js";
 import {
-  badge, button, card, copier, count, documentHref, empty, failure, fill, h, input, latest, main,
-  replaceHash, repeat, search, size, time,
+  badge, button, card, copier, count, documentHref, empty, failure, fill, form, h, input, latest,
+  link, main, replaceHash, repeat, search, size, time,
 } from "./dom.js";
 import { brief, isObject, keyText, stringify } from "./json.js";
 import { pending } from "./tasks.js";
@@ -12,6 +12,8 @@ import { tree } from "./tree.js";
 
 /** How many versions are listed, and how many changes or matches are shown initially. */
 const [LISTED, SHOWN] = [15, 20];
+/** How many pages of a filtered history are searched for a match before the user must continue. */
+const PAGES_MAX = 10;
 
 /** Reads an entity's versions: as events if the caller has permission, otherwise as states. */
 class Versions {
@@ -31,6 +33,25 @@ class Versions {
   /** @type {(query: object) => Promise<any[]>} */
   async events(query) {
     return (await request(`${this.path}/events`, query, this.signal)).events;
+  }
+
+  /**
+   * A page of one command's events before a version, newest first. Skips pages without a match.
+   * @type {(command: string, before: number) => Promise<{ events: any[], next: number | null }>}
+   */
+  async matching(command, before) {
+    for (let pages = 1; ; pages++) {
+      const query = { command, order: "desc", after: before, limit: LISTED };
+      const page = await request(`${this.path}/events`, query, this.signal);
+      if (page.events.length || !page.next || pages === PAGES_MAX) return page;
+      before = page.next;
+    }
+  }
+
+  /** @type {(command: string, after: number) => Promise<boolean>} */
+  async mayHaveRun(command, after) {
+    const page = await request(`${this.path}/events`, { command, after, limit: 1 }, this.signal);
+    return page.events.length > 0 || page.next !== null;
   }
 
   /** @type {(known: number) => Promise<number>} */
@@ -85,14 +106,14 @@ export async function entity({ offer, query, signal }, type, id) {
   }
   const [errorBox, pollErrorBox, commandBox, changed] = [h("div"), h("div"), h("div"), h("div")];
   const slider = new Slider(newest, Number(query.get("version")) || newest, () => load());
-  const [state, list] = [stateCard(), historyCard(versions, slider)];
+  const [state, list] = [stateCard(), historyCard(versions, slider, query.get("command") ?? "")];
   const load = latest(signal, errorBox, async () => {
     const { version } = slider;
     const [event, { state: before }] =
       await Promise.all([versions.at(version), versions.at(version - 1), list.load()]);
     const found = changes(orEmpty(before, event.state), orEmpty(event.state, before));
     fill(commandBox, type.hasHistory
-      ? commandCard(event)
+      ? commandCard(event, versions)
       : offer.refusal("see the command history", `history:${type.name}`));
     fill(changed, changesCard(found, before, event.state));
     state.show(event.state, found);
@@ -100,7 +121,8 @@ export async function entity({ offer, query, signal }, type, id) {
     // Browsers rate-limit URL changes, and a slider moves faster than that.
     setTimeout(() => {
       if (signal.aborted || version !== slider.version) return;
-      replaceHash(documentHref(type.name, id, version < slider.newest ? version : undefined));
+      const place = { version: version < slider.newest ? version : null, command: list.command() };
+      replaceHash(withQuery(documentHref(type.name, id), place));
     }, 300);
   });
   const [tasks] =
@@ -164,31 +186,100 @@ class Slider {
   }
 }
 
-/** @type {(versions: Versions, slider: Slider) => { node: Node, load: () => Promise<void> }} */
-function historyCard(versions, slider) {
+/**
+ * Lists the versions around the selected one or, if `command` is set, the events of that command.
+ * @param {Versions} versions
+ * @param {Slider} slider
+ * @param {string} command
+ */
+function historyCard(versions, slider, command) {
   const list = h("div.history");
   /** @type {Map<number, HTMLElement>} */
   let rows = new Map();
+  // A filtered page ends before the version `before`, or follows the document if that is 0.
+  let [before, shown] = [0, { command: "", before: 0, newest: 0 }];
+  /** @type {(version: number) => void} */
+  const turn = (version) => ((before = version), slider.moved());
+  const apply = () => ((command = only.value.trim()), turn(0));
+  const oninput = () => only.value || apply();
+  const only = search("Filter by command", { placeholder: "Command", value: command, oninput });
   /** @type {(event: any) => [number, HTMLElement]} */
   const row = ({ version, command, rejected, committed_at }) => [version, button([
     h("span.dim", version),
     h(rejected ? "s.name" : "span.name", { title: rejected && "rejected" }, command),
     time(committed_at),
   ], () => slider.go(version))];
+  /** @type {(wanted: typeof shown) => Promise<void>} */
+  async function filter({ command, before, newest }) {
+    if (command === shown.command && before === shown.before) {
+      if (before || newest === shown.newest) return;
+      if (!(await versions.mayHaveRun(command, shown.newest))) return;
+    }
+    const { events, next } = await versions.matching(command, before || newest + 1);
+    rows = new Map(events.map(row));
+    fill(list, [...rows.values()],
+      !rows.size && empty(next ? `No matches back to version ${next}.` : "No matches."),
+      h("div.pages",
+        before > 0 && button("Newest", () => turn(0)), next && button("Older", () => turn(next))));
+  }
   async function load() {
     const { version, newest } = slider;
-    if (versions.hasHistory && !rows.has(version)) {
+    const wanted = { command, before, newest };
+    if (!versions.hasHistory) return;
+    if (command) {
+      await filter(wanted);
+    } else if (shown.command || !rows.has(version)) {
       const after = Math.max(0, Math.min(version + (LISTED >> 1), newest) - LISTED);
       rows = new Map((await versions.events({ after, limit: LISTED })).reverse().map(row));
       fill(list, [...rows.values()]);
     }
+    shown = wanted;
     for (const [its, row] of rows) row.ariaCurrent = its === version ? "true" : null;
   }
-  return { node: card("History", null, list), load };
+  return { node: card("History", form("tools", apply, only), list), load, command: () => command };
 }
 
-/** @param {any} event */
-function commandCard(event) {
+/**
+ * Links the id of a callee to the calling entity, and that of a task's command to the event that
+ * set the task. A client's id has no spaces, so it matches neither.
+ * @type {(commandId: string) => [name: string, value: any]}
+ */
+function origin(commandId) {
+  const called = commandId.match(/^via (\S+)\/(\S+) (\S+) /);
+  if (called) {
+    const [, type, id, command] = called;
+    return ["called by", [link(documentHref(type, id), false, `${type}/${id}`), `, ${command}`]];
+  }
+  const [, type, id, version] = commandId.match(/^(\S+)\/(\S+) \S+ (\d+) /) ?? [];
+  return ["scheduled by", type &&
+    link(documentHref(type, id, Number(version)), false, `${type}/${id}, version ${version}`)];
+}
+
+/**
+ * The events of a transaction or bundle. They are loaded on request, because the server must search
+ * for them.
+ * @type {(event: any, versions: Versions) => HTMLElement}
+ */
+function bundleEvents({ version, bundle }, { path, signal }) {
+  /** @type {(event: any) => HTMLElement} */
+  const row = ({ entity_type: type, entity_id: id, version, index, command }) => {
+    const name = `${type}/${id}, version ${version}`;
+    return h("li", { value: index + 1 },
+      index === bundle.index ? name : link(documentHref(type, id, version), false, name),
+      `, ${command}`);
+  };
+  const [list, errorBox] = [h("div"), h("div")];
+  const show = latest(signal, errorBox, async () => {
+    const { size, events } = await request(`${path}/events/${version}/bundle`, {}, signal);
+    fill(list, h("ol", events.map(row)), size > events.length &&
+      h("p.dim", `${count(size - events.length, "event")} not found or not permitted`));
+  });
+  fill(list, button("Show events", show));
+  return h("div", list, errorBox);
+}
+
+/** @type {(event: any, versions: Versions) => HTMLElement} */
+function commandCard(event, versions) {
   const { command, command_id, rejected, caller, bundle } = event;
   const tasks = Object.entries(event.tasks ?? {});
   const set = tasks.filter(([, options]) => options);
@@ -201,7 +292,11 @@ function commandCard(event) {
     h("dl",
       fact("command id", h("code", command_id)),
       fact("caller", caller?.subject),
-      fact("bundle", bundle && [h("code", bundle.id), `, ${bundle.index + 1} of ${bundle.size}`]),
+      fact(...origin(command_id)),
+      fact("bundle", bundle && [
+        h("code", bundle.id), `, ${bundle.index + 1} of ${bundle.size}`,
+        bundle.size > 1 && bundleEvents(event, versions),
+      ]),
       fact("request", tree(event.request)),
       fact(rejected ? "rejection" : "response", tree(event.response)),
       fact("scheduled", set.length > 0 && tree(Object.fromEntries(set))),

@@ -14,7 +14,8 @@ import { field, follow, launch, press, sees, seesVersion, undescribed, visit } f
 /** Odd and beyond 2^53: a double rounds it to 9007199254740992. */
 const LARGE = "9007199254740993";
 const MARKUP = `<img src=x onerror="document.title='run'">`;
-const [ADMIN, ANN, GONE] = ["admin", "ann", "gone"].map((name) => `qk_${name}${"x".repeat(40)}`);
+const [ADMIN, ANN, AUDITOR, GONE] =
+  ["admin", "ann", "auditor", "gone"].map((name) => `qk_${name}${"x".repeat(40)}`);
 
 const project = newProject();
 copyFileSync("examples/bank/entities/account.js", `${project}/entities/account.js`);
@@ -24,6 +25,9 @@ writeFileSync(`${project}/entities/note.js`, `
   export const commands = {
     put: { creates: "if-missing", handle: put },
     pay: { creates: "if-missing", request: { type: "object", properties }, handle: put },
+    gift: { creates: true, uses: ["account.transfer"], handle(state, { from, to }, context) {
+      context.run("account", from, "transfer", { to, amount: 1 });
+    } },
     mark: { handle: (state, { at }) => ((state.items[at].price = 1), {}) },
   };`);
 const ALARM = `
@@ -56,6 +60,9 @@ const settings = `${readFileSync(`${project}/quokka.toml`)}
   [auth.roles.customer]
   rules = ["command:account.charge", "read:account", "view:order.customer"]
   entity = "{sub}"
+  [auth.roles.auditor]
+  rules = ["history:account"]
+  ${section("auditor", AUDITOR, "auditor")}
   ${section("admin", ADMIN, "admin")}
   ${section("ann", ANN, "customer")}`;
 writeFileSync(`${project}/quokka.toml`, settings + section("gone", GONE, "service"));
@@ -149,6 +156,83 @@ signedIn("the slider shows each command's changes and response", {}, async (page
   await page.waitForURL(/version=2$/);
   await page.reload();
   await seesVersion(page, 2);
+});
+
+signedIn("an event leads to its caller and the rest of its transaction", {}, async (page, open) => {
+  await send("account/fay/open", { amount: 10 });
+  await send("account/gus/open", {});
+  await send("note/gift/gift", { from: "fay", to: "gus" });
+  await open("documents/account/gus");
+  await sees(page, "dl", "called byaccount/fay, transfer");
+  await follow(page, "account/fay");
+  await sees(page, "dl", "called bynote/gift, gift");
+  await press(page, "Show events");
+  await follow(page, "note/gift, version 1");
+  await sees(page, "h2", "gift accepted");
+  await press(page, "Show events");
+  await sees(page, "dd li", "receive");
+  assert.deepEqual(await page.locator("dd li").allInnerTexts(), [
+    "account/gus, version 2, receive",
+    "account/fay, version 2, transfer",
+    "note/gift, version 1, gift",
+  ]);
+});
+
+signedIn("a bundle counts the events that are hidden", { token: AUDITOR }, async (page, open) => {
+  const commands = [
+    { entity_type: "note", entity_id: "hal", command: "put", request: {} },
+    { entity_type: "account", entity_id: "hal", command: "open" },
+    { entity_type: "account", entity_id: "ida", command: "open" },
+  ];
+  const headers = { "Content-Type": "application/json" };
+  await server.ask("/v1/bundles", { method: "POST", headers, body: JSON.stringify({ commands }) });
+  await open("documents/account/hal");
+  await press(page, "Show events");
+  await sees(page, "dd", /account\/ida, version 1, open1 event not found or not permitted/);
+});
+
+signedIn("a timer's event leads to the event that set it", {}, async (page, open) => {
+  await send("alarm/clock/set", {}, "alarm/clock");
+  const on = ["account", "jo"];
+  await send("alarm/clock/set", { pay: { in: 0, on, run: "deposit", request: { amount: 1 } } });
+  await send("alarm/clock/set", {});
+  while (!(await versionOf("account/jo").catch(() => 0))) await setTimeout(50);
+  await open("documents/account/jo");
+  await follow(page, "alarm/clock, version 2");
+  await sees(page, "dl", /scheduled.*deposit/s);
+  await field(page, "Version").fill("1");
+  await seesVersion(page, 1);
+  assert.equal(await page.locator("dl a").count(), 0);
+});
+
+signedIn("a history is filtered by command", {}, async (page, open) => {
+  // The server searches 1,000 events for a page, so the first page of `open` is empty.
+  await send("account/kim/open", {});
+  const line = { entity_type: "account", entity_id: "kim", command: "deposit" };
+  const body = `${JSON.stringify({ ...line, request: { amount: 1 } })}\n`.repeat(1020);
+  const headers = { "Content-Type": "application/x-ndjson" };
+  await server.ask("/v1/commands", { method: "POST", headers, body });
+  const filter = (command) =>
+    field(page, "Filter by command").fill(command).then(() => page.keyboard.press("Enter"));
+  const startsWith = (text) => sees(page, ".history > :first-child", text);
+  await open("documents/account/kim");
+  await filter("open");
+  await page.getByRole("button", { name: /^1\s*open/ }).click();
+  await page.waitForURL(/version=1&command=open$/);
+  await page.reload();
+  await startsWith(/^1open/);
+  await filter("");
+  await startsWith(/^15deposit/);
+  await open("documents/account/kim?command=charge");
+  await startsWith("No matches.");
+  await send("account/kim/charge", { amount: 1 });
+  await startsWith(/^1022charge/);
+  await filter("deposit");
+  await startsWith(/^1021deposit/);
+  await press(page, "Older");
+  await startsWith(/^1006deposit/);
+  await press(page, "Newest");
+  await startsWith(/^1021deposit/);
 });
 
 signedIn("the list is paginated and jumps to an id", { failures: /404/ }, async (page, open) => {
@@ -450,7 +534,8 @@ test("after a restore, calls are shown as held and can be released", async (t) =
   execFileSync("python3", ["-c", script, `${project}/${file}`, `
     UPDATE quokka_log SET restored = restored + 1;
     UPDATE quokka_tasks SET due_at = NULL, attempts = 36, reason = 'it broke';`]);
-  await restored.send("alarm/a/set", { mail: { to: "post", body: { text: "Wake up" } } });
+  const mail = { to: "post", body: { text: "Wake up" }, then: "ring" };
+  await restored.send("alarm/a/set", { mail });
   await visit(browser, restored.base, { name: t.name }, async (page) => {
     await page.goto(`${restored.base}/console#/tasks?of=alarm`);
     await sees(page, ".task", /bellstuck.*36 failed attempts\. it broke/);
@@ -461,6 +546,8 @@ test("after a restore, calls are shown as held and can be released", async (t) =
     await press(page, "Release");
     await page.locator(".notice", { hasText: "Calls are held" }).waitFor({ state: "detached" });
     await page.locator(".task", { hasText: "mail" }).waitFor({ state: "detached" });
+    await page.goto(`${restored.base}/console#/documents/alarm/a`);
+    await sees(page, "dl", /mail.*scheduled byalarm\/a, version 2/s);
   });
 });
 
