@@ -1,6 +1,5 @@
 //! The interface that handlers implement, whatever their language.
 
-use crate::transactions::Runtime;
 use async_trait::async_trait;
 use quokka_core::batch::Execute;
 use quokka_core::transaction::{Entry, Progress, Uses};
@@ -8,6 +7,7 @@ use quokka_core::{
     CommandName, Creates, EntityId, EntityType, HandlerVersion, Json, Outcome, State, Work,
 };
 use sha2::{Digest, Sha256};
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ pub struct Functions {
 
 /// The handlers of one entity type, at one version of their code.
 #[async_trait]
-pub trait Handlers: Send + Sync + 'static {
+pub trait Handlers: Any + Send + Sync {
     /// Describes the type and its commands.
     fn description(&self) -> &Description;
 
@@ -136,12 +136,6 @@ pub trait Handlers: Send + Sync + 'static {
     /// journal.
     async fn step(&self, work: Work, _journal: &[Entry]) -> Result<Progress, HandlersUnavailable> {
         Ok(Progress::Finished(self.run(work).await?.outcomes.pop().unwrap_or(Outcome::NoRoom)))
-    }
-
-    /// Where the code runs. Transactions whose types share a runtime run there without a round trip
-    /// for each step.
-    fn runtime(&self) -> Option<Runtime> {
-        None
     }
 }
 

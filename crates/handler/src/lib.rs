@@ -13,6 +13,7 @@ pub mod random;
 pub mod retired;
 mod schema;
 mod schema_errors;
+mod sequence;
 pub mod system_commands;
 mod targets;
 pub mod transactions;

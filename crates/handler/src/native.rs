@@ -11,11 +11,12 @@
 
 mod code;
 mod context;
+mod failure;
 mod merge;
 mod rejection;
 mod tasks;
 
-pub(crate) use code::Code;
+pub(crate) use code::{Code, NativeHandlers};
 pub use context::Context;
 pub use rejection::Rejection;
 pub use tasks::{Call, Fired, Timer};
@@ -24,7 +25,7 @@ use super::contract::{CommandSchemas, Functions, Schemas, name_unique};
 use super::random::RandomKey;
 use super::schema::Schema;
 use super::{Description, Handlers};
-use code::{Command, NativeHandlers, Reshape, Run, Unique, call, read, write};
+use code::{Command, Reshape, Run, Unique, call, read, write};
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
 use quokka_core::transaction::Uses;
 use quokka_core::{CommandName, Creates, EntityType, Failure, HandlerVersion, Json};

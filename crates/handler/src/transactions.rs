@@ -1,54 +1,24 @@
 //! Runs a sequence of transactions on the handlers of several types.
 //!
-//! If all types share a runtime, the whole sequence runs there. Otherwise the server sends each step
-//! to its handlers. That is slower, but each step is scheduled and supervised like any command, so
-//! it is also used for a transaction that is slow or has killed its process.
+//! If all types are in one pool of processes, or all are written in Rust, the whole sequence runs
+//! there. Otherwise the server sends each step to its handlers. That is slower, but each step is
+//! scheduled and supervised like any command, so it is also used for a transaction that is slow or
+//! has killed its process.
 
-use crate::js::Pool;
-use crate::native::Code;
+pub use crate::sequence::{Sequence, Transacted};
+
+use crate::js::JsHandlers;
+use crate::native::{Code, NativeHandlers};
+use crate::sequence::TIME_SLICE;
 use crate::{HandlerSet, HandlersUnavailable};
 use quokka_core::batch::HandlerFaultKind;
-use quokka_core::transaction::{Finished, Root, Setup, Transaction, World};
+use quokka_core::transaction::{Transaction, World};
 use quokka_core::{EntityType, Failure, HandlerFault};
-use serde::{Deserialize, Serialize};
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// No further transaction of a sequence starts after this time, so that other work gets its turn.
-pub(crate) const TIME_SLICE: Duration = Duration::from_millis(50);
-
-/// Where the handlers of a type run.
-#[derive(Clone)]
-pub struct Runtime(pub(crate) Location);
-
-#[derive(Clone)]
-pub(crate) enum Location {
-    /// In the processes of a pool, as the module with this index.
-    Pool(Arc<Pool>, usize),
-    Server(Arc<Code>),
-}
-
-/// Transactions that run one after another.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sequence {
-    /// The states before the first one.
-    pub setup: Setup,
-    /// Their roots.
-    pub roots: Vec<Root>,
-    /// No further transaction starts once the results have this size.
-    pub bytes_max: usize,
-}
-
-/// The results of the first transactions of a sequence.
-#[derive(Debug, Default)]
-pub struct Transacted {
-    /// Their results. Some transactions may not have started, for lack of time or room.
-    pub finished: Vec<Finished>,
-    /// How many of the next ones may be too slow or may crash, and must run [`stepwise`].
-    pub stuck: usize,
-}
 
 /// Runs transactions in the fastest way that their handlers allow. `handlers` holds the types that
 /// they can reach. Unless one is stuck, at least one finishes.
@@ -60,10 +30,11 @@ pub async fn run(
     let mut pools = BTreeMap::new();
     let mut codes = BTreeMap::new();
     for (name, code) in handlers {
-        match code.runtime() {
-            Some(Runtime(Location::Pool(pool, module))) => drop(pools.insert(name, (pool, module))),
-            Some(Runtime(Location::Server(code))) => drop(codes.insert(name.clone(), code)),
-            None => {}
+        let code: &dyn Any = &**code;
+        if let Some(JsHandlers { pool, place, .. }) = code.downcast_ref() {
+            pools.insert(name, (pool, *place));
+        } else if let Some(NativeHandlers { code, .. }) = code.downcast_ref() {
+            codes.insert(name.clone(), code.clone());
         }
     }
     if codes.len() == handlers.len() {

@@ -47,7 +47,7 @@ fn node(store: &Arc<MemoryStore>) -> Partitions {
     node_with(store, code, |options| options.batch_bytes_max = 1 << 20)
 }
 
-fn fired(task: &TaskKey, pending: &Pending, missed: u64) -> Command {
+pub(super) fn fired(task: &TaskKey, pending: &Pending, missed: u64) -> Command {
     let options: Value = pending.set.options.parse().unwrap();
     let next = options.get("every").map(|_| pending.planned + EVERY * (1 + missed as i64));
     let firing = Firing {
@@ -114,7 +114,7 @@ async fn within_a_batch_the_order_of_commands_decides() {
 }
 
 /// Checks the log against an independent model of tasks. Returns the number of task runs.
-fn check(seed: u64, store: &MemoryStore) -> usize {
+pub(super) fn check(seed: u64, store: &MemoryStore) -> usize {
     // The version that set each task, and its next time if a run has revealed it. A repeating timer
     // that is set again may keep an earlier version; the next run shows which.
     type Candidates = Vec<(u64, Option<i64>)>;

@@ -7,7 +7,6 @@ use super::options::Options;
 use super::process::pool::{Pool, Start, Worker};
 use super::process::protocol::Problem;
 use super::process::protocol::{self, End, Load, Message};
-use crate::transactions::{Location, Runtime};
 use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, uses};
 use async_trait::async_trait;
 use quokka_core::transaction::{Entry, Progress, Uses};
@@ -180,15 +179,15 @@ fn ignored_files(sources: &Sources, needed: &BTreeMap<String, String>) -> Vec<Pr
 }
 
 /// The handlers of one entity type.
-struct JsHandlers {
+pub(crate) struct JsHandlers {
     description: Description,
     files: BTreeMap<String, String>,
     internal: BTreeSet<CommandName>,
     uses: BTreeMap<CommandName, Uses>,
     reshape_names: Vec<String>,
     warnings: Vec<String>,
-    place: usize,
-    pool: Arc<Pool>,
+    pub place: usize,
+    pub pool: Arc<Pool>,
 }
 
 #[async_trait]
@@ -227,9 +226,5 @@ impl Handlers for JsHandlers {
 
     async fn step(&self, work: Work, journal: &[Entry]) -> Result<Progress, HandlersUnavailable> {
         self.pool.step(self.place, work, journal).await
-    }
-
-    fn runtime(&self) -> Option<Runtime> {
-        Some(Runtime(Location::Pool(self.pool.clone(), self.place)))
     }
 }

@@ -1,17 +1,17 @@
 //! Runs the functions of an entity type that is written in Rust.
 
+use super::failure::{exception, invalid};
 use super::merge;
 use super::{Context, Handle};
 use crate::random::RandomKey;
 use crate::schema::Schema;
-use crate::transactions::{Location, Runtime};
 use crate::{Description, Handlers, HandlersUnavailable, Ran};
 use async_trait::async_trait;
-use quokka_core::batch::{self, Decision, Execute, HandlerFaultKind, SchemaError};
+use quokka_core::batch::{self, Decision, Execute, SchemaError};
 use quokka_core::transaction::{Cursor, Entry, Progress, Uses};
 use quokka_core::unique::{UniqueChange, UniqueValue};
 use quokka_core::{
-    Change, CommandName, Creates, EntityId, EntityType, Failure, HandlerFault, Json, Outcome, Work,
+    Change, CommandName, Creates, EntityId, EntityType, Failure, Json, Outcome, Work,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -102,18 +102,6 @@ fn pointer(path: &serde_path_to_error::Path) -> String {
         }
     }
     pointer
-}
-
-pub(super) fn invalid(
-    failure: fn(Vec<SchemaError>) -> Failure,
-    pointer: &str,
-    message: impl std::fmt::Display,
-) -> Failure {
-    failure(vec![SchemaError { pointer: pointer.to_owned(), message: message.to_string() }])
-}
-
-pub(super) fn exception(message: String) -> Failure {
-    Failure::HandlerFailed(HandlerFault::new(HandlerFaultKind::Exception, message))
 }
 
 pub(crate) struct Code {
@@ -239,7 +227,7 @@ impl Execute for Session<'_> {
     }
 }
 
-pub(super) struct NativeHandlers {
+pub(crate) struct NativeHandlers {
     pub description: Description,
     pub code: Arc<Code>,
 }
@@ -270,9 +258,5 @@ impl Handlers for NativeHandlers {
         let (code, journal) = (self.code.clone(), journal.to_vec());
         let running = tokio::task::spawn_blocking(move || code.step(work, &journal));
         running.await.map_err(|error| HandlersUnavailable(error.to_string()))
-    }
-
-    fn runtime(&self) -> Option<Runtime> {
-        Some(Runtime(Location::Server(self.code.clone())))
     }
 }

@@ -1,6 +1,6 @@
 //! Rejections of Rust handlers.
 
-use super::code::{exception, invalid};
+use super::failure::{exception, invalid};
 use quokka_core::{Failure, Json};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

@@ -29,6 +29,8 @@ mod scheduler;
 mod tests;
 mod transaction;
 mod transaction_run;
+#[cfg(test)]
+mod transaction_tests;
 mod unique;
 
 pub(super) use context::BundleContext;

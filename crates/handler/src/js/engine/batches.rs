@@ -1,7 +1,7 @@
 //! Loads modules, and runs batches on them.
 
-use super::calls::SchemaCache;
 use super::recorded;
+use super::schema_cache::SchemaCache;
 use super::session::{Limits, Session, Stop};
 use crate::js::language::context::LoadContext;
 use crate::js::language::mistakes;

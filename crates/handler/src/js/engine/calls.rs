@@ -9,20 +9,6 @@ use quokka_core::{CommandName, Failure, Json};
 use rquickjs::{Array, Error, Value};
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use std::cell::RefCell;
-use std::collections::HashMap;
-use std::rc::Rc;
-
-/// The 64-bit integers of callees' schemas. A callee's module may be in another process.
-#[derive(Default)]
-pub struct SchemaCache(RefCell<HashMap<Json, Option<Rc<Integers>>>>);
-
-impl SchemaCache {
-    fn integers(&self, schema: &Json) -> Option<Rc<Integers>> {
-        let compile = || Some(Rc::new(Integers::of(&schema.parse().ok()?).ok()??));
-        self.0.borrow_mut().entry(schema.clone()).or_insert_with(compile).clone()
-    }
-}
 
 #[derive(Deserialize)]
 struct Details<'j> {

@@ -12,6 +12,7 @@
 mod batches;
 mod calls;
 mod recorded;
+mod schema_cache;
 mod session;
 mod transactions;
 

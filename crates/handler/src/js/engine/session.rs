@@ -1,7 +1,7 @@
 //! Runs the commands of a batch in order, on one module. Resident states are handled in
 //! [`super::recorded`].
 
-use super::calls::SchemaCache;
+use super::schema_cache::SchemaCache;
 use crate::integers::Integers;
 use crate::js::language::context::LoadContext;
 use crate::js::language::exports::Command;

@@ -8,7 +8,7 @@ use super::session::{Limits, Stop};
 use crate::js::process::places::hangs;
 use crate::js::process::protocol::{End, Keep};
 use crate::js::process::watch::cpu_time;
-use crate::transactions::{Sequence, TIME_SLICE};
+use crate::sequence::{Sequence, TIME_SLICE};
 use quokka_core::transaction::{Entry, Finished, Progress, Transaction, World};
 use quokka_core::{EntityKey, Work};
 use std::ops::ControlFlow::{self, Break, Continue};

@@ -6,7 +6,7 @@
 //! how the response ended. Both sides are the same build, so the format is not versioned.
 
 use crate::random::RandomKey;
-use crate::transactions::Sequence;
+use crate::sequence::Sequence;
 use crate::{Functions, Schemas};
 use quokka_core::transaction::{Entry, Uses};
 use quokka_core::{CommandName, Creates, EntityType, Work};

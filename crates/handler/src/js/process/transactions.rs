@@ -3,7 +3,7 @@
 use super::pool::{Ended, Pool, failed, gone, overran};
 use super::protocol::{End, Message, frame};
 use crate::HandlersUnavailable;
-use crate::transactions::{Sequence, Transacted};
+use crate::sequence::{Sequence, Transacted};
 use quokka_core::batch::HandlerFaultKind;
 use quokka_core::transaction::{Entry, Progress, Root};
 use quokka_core::{EntityType, Work};

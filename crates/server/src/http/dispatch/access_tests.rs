@@ -70,6 +70,8 @@ async fn every_route_admits_only_authorized_callers() {
         ("GET /v1/entities/account/bob", "admin service"),
         ("GET /v1/entities/account/alice/events", "admin service alice"),
         ("GET /v1/entities/account/bob/events", "admin service"),
+        ("GET /v1/entities/account/alice/events/1/bundle", "admin service alice"),
+        ("GET /v1/entities/account/bob/events/1/bundle", "admin service"),
         ("GET /v1/entities/account/alice/commands/k", "admin service alice"),
         ("GET /v1/entities/account/bob/commands/k", "admin service"),
         ("POST /v1/commands", KNOWN),
