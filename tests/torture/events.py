@@ -167,7 +167,7 @@ class Events:
 
 
 def is_system(event):
-    """Whether quokka sent the command itself: for a task, a migration or an erasure."""
+    """Whether quokka sent the command itself: for a task, a callee, a migration or an erasure."""
     return " " in event.id or event.command.isupper()
 
 

@@ -38,7 +38,8 @@ def migrated_source(entity_type, level=0, spelling=0, build=0):
     """`level` is the length of `reshape`, each of whose functions adds 1 to a state's `level`.
     `spelling` changes only the text of `unique`, and `build` only that of the file."""
     steps = "".join(f"  (state) => {{ state.level += {n + 1} - {n}; }},\n" for n in range(level))
-    text = (ENTITIES / f"{entity_type}.js").read_text() + (ENTITIES / "aiming.js").read_text()
+    names = (entity_type, "aiming", "transacting")
+    text = "".join((ENTITIES / f"{name}.js").read_text() for name in names)
     return (
         f'// build {build}\nconst TYPE = "{entity_type}";\nconst LEVEL = {level};\n'
         f"export const reshape = [\n{steps}];\n"

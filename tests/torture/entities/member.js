@@ -26,11 +26,8 @@ export const commands = {
       return { member: context.entityId, version: context.version };
     },
   },
-  later: {
-    handle(state, { name, ms, run, request }, context) {
-      context.schedule(name, { in: ms, run, request });
-    },
-  },
+  later: { handle: later },
+  perform: performer(),
   apply: {
     handle(state, { nonce }, context) {
       const call = { to: "provider", body: body(context, "apply", nonce), then: "admitted" };

@@ -1,5 +1,5 @@
-// Money that moves through bundles, timers and calls. Its sum is the same after every commit.
-// A timer or call that completes twice adds a million.
+// Money that moves through bundles, transactions, timers and calls. Its sum is the same after every
+// commit. A timer or call that completes twice adds a million.
 function take(state, amount) {
   if (state.balance < amount) throw reject("insufficient_funds", "balance too low");
   state.balance -= amount;
@@ -80,6 +80,54 @@ export const commands = {
       delete state.paying[task.name];
     },
   },
+  pay: {
+    uses: ["member", "payer.deposit", "payer.collect"],
+    handle(state, { to, treasury, amount, member }, context) {
+      const { trace, see, run } = tracer(context);
+      see(`payer/${context.entityId}`, "balance", state.balance);
+      see(member, "team", context.read(...member.split("/"))?.team);
+      run(to, "deposit", { amount: amount - 1 });
+      run(treasury, "collect", { amount: 1 });
+      // Checked last, so that there are writes to roll back.
+      if (state.balance < amount) throw reject("insufficient_funds", "balance too low", { saw: trace.saw });
+      state.balance -= amount;
+      return trace;
+    },
+  },
+  collect: {
+    internal: true,
+    uses: ["account.open"],
+    handle(state, { amount }, context) {
+      const { trace, see, run } = tracer(context);
+      see(`payer/${context.entityId}`, "receipts", state.receipts);
+      state.balance += amount;
+      state.receipts = (state.receipts ?? 0) + 1;
+      run(`account/receipt${state.receipts}`, "open", { amount: 0 });
+      return trace;
+    },
+  },
+  // Always fails, because an exception in a callee cannot be caught.
+  spill: {
+    uses: ["payer.deposit", "account.leak"],
+    handle(state, { to }, context) {
+      context.run(...to.split("/"), "deposit", { amount: 1e6 });
+      try {
+        context.run("account", "x0", "leak");
+      } catch {}
+    },
+  },
+  show: { reads: true, handle: (state, request, { version }) => ({ state, version }) },
+  audit: {
+    reads: true,
+    uses: ["payer", "payer.show"],
+    handle: (state, { read, shown }, context) => [
+      { entity: `payer/${context.entityId}`, state, version: context.version },
+      ...read.map((entity) => ({ entity, state: context.read(...entity.split("/")) })),
+      ...shown.map((entity) => ({ entity, ...context.run(...entity.split("/"), "show") })),
+    ],
+  },
+  later: { handle: later },
+  perform: performer(),
   aim: { handle: aim },
   unaim: { handle: unaim },
   note: { handle: note },

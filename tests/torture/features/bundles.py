@@ -93,7 +93,8 @@ def seen(event):
 
 
 def stats(history, events):
-    bundles = {event.bundle for event in events.last if event.bundle}
+    sent = [attempts[0] for attempts in events.attempts.values() if attempts[0].via == "bundle"]
+    bundles = {event.bundle for one in sent if (event := events.recorded((one.entity, one.id)))}
     return {"bundles": len(bundles), "conditions": sum(bool(seen(event)) for event in events.last)}
 
 

@@ -121,6 +121,7 @@ def check_errors(history, events, report):
         elif (
             attempt.kind == "no"
             and code not in EXPECTED
+            and (attempt.command, code) != ("spill", "handler-failed")
             and model.type_of(entities[0]) in model.MIGRATED
         ):
             report("unexpected", what)

@@ -87,6 +87,8 @@ def check_refusal(history, events, event, holders, freed_by, report):
     name = event.response.details.name
     request = event.request.body if event.command == "admitted" else event.request
     value = (name, request[FIELDS[name]])
+    if any((step.call[2] or {}).get(FIELDS[name]) == value[1] for step in request.steps or []):
+        return  # A callee may have claimed it, and was rolled back with its root.
     if fired := firing(event):
         since = -math.inf if fired.cause else fired.planned / 1000 - history.epoch
     else:
