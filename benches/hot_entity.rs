@@ -4,15 +4,17 @@
 //!
 //! ```text
 //! cargo bench --bench hot_entity -- [--seconds N] [--rounds N] [--cqrs-es] [--json] URL ...
+//! cargo bench --bench hot_entity -- --transactions [--seconds N] [--rounds N] URL ...
 //! ```
 //!
 //! The servers and the load generator are separate processes, so their CPU time is reported
-//! separately. The benchmark writes to the databases in the URLs, and to a second one with the
-//! suffix `_views` for each. It prints the median round; each ratio compares loads of one round.
+//! separately. The benchmark writes to the databases in the URLs, and to others whose names
+//! begin with theirs. It prints the median round; each ratio compares loads of one round.
 
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
 mod server;
+mod transactions;
 
 use clap::Parser;
 use mysql_async::prelude::Queryable;
@@ -46,6 +48,9 @@ struct Args {
     /// Build the package in `benches/cqrs_es`, and measure it too.
     #[arg(long)]
     cqrs_es: bool,
+    /// Compare transactions with bundles instead.
+    #[arg(long, conflicts_with_all = ["cqrs_es", "json"])]
+    transactions: bool,
     /// Print a line of JSON for each database instead of a table.
     #[arg(long)]
     json: bool,
@@ -139,6 +144,10 @@ fn main() {
     let cqrs_es = args.cqrs_es.then(build_cqrs_es);
     for url in &args.urls {
         let bench = Bench::new(&args, url, cqrs_es.clone());
+        if args.transactions {
+            transactions::compare(&bench, args.rounds);
+            continue;
+        }
         let mut measured: Vec<(&Case, Vec<Measurement>)> =
             CASES.iter().filter(|case| bench.can(case)).map(|case| (case, Vec::new())).collect();
         for _ in 0..args.rounds {
@@ -256,10 +265,6 @@ impl Bench {
         let (engine, found_pid) = runtime.block_on(async {
             (store::open(&options(url)).await.unwrap().engine(), database_pid(url).await)
         });
-        let views_url = match url.split_once('?') {
-            Some((database, options)) => format!("{database}_views?{options}"),
-            None => format!("{url}_views"),
-        };
         let views = tempfile::tempdir().unwrap();
         let view = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/views/account_by_owner.js");
         std::fs::copy(view, views.path().join("account_by_owner.js")).unwrap();
@@ -271,7 +276,7 @@ impl Bench {
             database_pid: args.database_pid.or(found_pid),
             server: Server::start(url, &[]),
             server_with_view: Server::start(
-                &views_url,
+                &with_suffix(url, "_views"),
                 &["--views", views.path().to_str().unwrap()],
             ),
             cqrs_es,
@@ -365,8 +370,8 @@ impl Bench {
     /// What a service would do without quokka: a row for the balance, one for each deposit, and a
     /// transaction around both. `with_new` also credits a new account, which adds two rows.
     async fn sql_transactions(&self, connections: usize, with_new: bool) -> Measurement {
-        let pool = mysql_async::Pool::new(self.url.as_str());
-        let mut conn = pool.get_conn().await.unwrap();
+        let options = mysql_async::Opts::from_url(&self.url).unwrap();
+        let mut conn = mysql_async::Conn::new(options.clone()).await.unwrap();
         for sql in [
             "DROP TABLE IF EXISTS bench_balance, bench_deposit",
             "CREATE TABLE bench_balance (id VARCHAR(64) PRIMARY KEY, balance BIGINT NOT NULL) \
@@ -379,7 +384,7 @@ impl Bench {
         }
         let start = Instant::now();
         let clients: Vec<_> = (0..connections)
-            .map(|_| tokio::spawn(sql_client(pool.clone(), start + self.duration, with_new)))
+            .map(|_| tokio::spawn(sql_client(options.clone(), start + self.duration, with_new)))
             .collect();
         let mut times = Vec::new();
         for client in clients {
@@ -391,8 +396,8 @@ impl Bench {
 }
 
 /// One client's transactions.
-async fn sql_client(pool: mysql_async::Pool, until: Instant, with_new: bool) -> Vec<Duration> {
-    let mut conn = pool.get_conn().await.unwrap();
+async fn sql_client(options: mysql_async::Opts, until: Instant, with_new: bool) -> Vec<Duration> {
+    let mut conn = mysql_async::Conn::new(options).await.unwrap();
     let mut times = Vec::new();
     while Instant::now() < until {
         let start = Instant::now();
@@ -450,6 +455,14 @@ fn measurement(mut times: Vec<Duration>, rows: usize, took: Duration) -> Measure
         p50_ms: ms(50),
         p99_ms: ms(99),
         ..Measurement::default()
+    }
+}
+
+/// The URL of another database on the same server.
+fn with_suffix(url: &str, suffix: &str) -> String {
+    match url.split_once('?') {
+        Some((database, options)) => format!("{database}{suffix}?{options}"),
+        None => format!("{url}{suffix}"),
     }
 }
 

@@ -20,5 +20,6 @@ mod store;
 mod support;
 mod tasks;
 mod tls;
+mod transactions;
 mod transfer;
 mod view;

@@ -237,12 +237,12 @@ signedIn("a history is filtered by command", {}, async (page, open) => {
 
 signedIn("the list is paginated and jumps to an id", { failures: /404/ }, async (page, open) => {
   const lines = Array.from({ length: 60 }, (_, at) => JSON.stringify({
-    entity_type: "payment", entity_id: `p-${100 + at}`, command: "receive",
-    request: { order: "o-1", amount: at },
+    entity_type: "customer", entity_id: `p-${100 + at}`, command: "register",
+    request: { name: "Pat", email: `pat${at}@example.org` },
   }));
   const headers = { "Content-Type": "application/x-ndjson" };
   await server.ask("/v1/commands", { method: "POST", headers, body: lines.join("\n") });
-  await open("documents/payment");
+  await open("documents/customer");
   assert.equal(await page.locator("tbody tr").count(), 50);
   await follow(page, "Next page");
   await sees(page, "tbody tr:first-child", "p-150");
@@ -439,7 +439,7 @@ signedIn("view query results stay up to date", { failures: /400/ }, async (page,
   await field(page, "Value").fill("bob");
   await press(page, "Run query");
   await sees(page, "tbody tr:only-child", "o-2");
-  await send("order/o-2/pay", {});
+  await send("order/o-2/settle", { payment: "p-1", amount: 700 });
   await sees(page, "tbody tr:only-child", "paid");
   await follow(page, "total");
   await sees(page, ".notice", "no index serves this query");

@@ -2,7 +2,7 @@
 
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
@@ -14,6 +14,11 @@ export function newProject() {
   const directory = mkdtempSync(join(tmpdir(), "quokka-console-"));
   process.on("exit", () => rmSync(directory, { recursive: true, force: true, maxRetries: 5 }));
   execFileSync(binary, ["new", "shop", "--template", "tickets"], { cwd: directory });
+  // The tests send the commands of events and orders directly.
+  for (const file of ["event.js", "order.js"]) {
+    const path = join(directory, "shop/entities", file);
+    writeFileSync(path, readFileSync(path, "utf8").replaceAll("internal: true,", ""));
+  }
   return join(directory, "shop");
 }
 

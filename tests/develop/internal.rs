@@ -63,9 +63,9 @@ fn making_a_command_internal_is_a_breaking_change() {
 }
 
 #[test]
-fn the_ticket_shop_keeps_settlements_refunds_and_call_results_internal() {
+fn the_ticket_shop_keeps_settlements_and_call_results_internal() {
     let printed = Project::from_template("tickets").run(&["check", "--entities", "entities"], 0);
-    for command in ["settle", "charge_answered", "refund", "refund_answered"] {
+    for command in ["settle", "charge_answered", "refund_answered"] {
         has(&printed, &[&format!(" {command} (internal)")]);
     }
 }

@@ -3,7 +3,7 @@
 mod dev;
 mod internal;
 mod language;
-mod project;
+pub mod project;
 mod replay;
 mod tasks;
 mod testing;

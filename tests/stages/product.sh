@@ -54,6 +54,7 @@ stage_examples() {
   run_rust_example
   run_examples "sqlite:$place/quokka.sqlite"
   QUOKKA=$binary run_example examples/bank/try.sh --secure
+  QUOKKA=$binary run_example examples/tickets/try.sh --secure
   start_database mariadb "${TEST_MARIADB_URL:-}"
   run_examples "$url/quokka_examples"
   start_database mysql9 "${TEST_MYSQL_URL:-}"

@@ -8,6 +8,6 @@ mod internal;
 mod life;
 mod operating;
 mod order;
-mod provider;
+pub mod provider;
 mod timed;
 mod timers;

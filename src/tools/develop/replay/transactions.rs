@@ -11,7 +11,7 @@ use crate::tools::develop::transaction::{self, Start};
 use anyhow::Context;
 use quokka_core::origin::Via;
 use quokka_core::transaction::{Finished, Root};
-use quokka_core::{CommandId, EntityKey, Event, LoadedEntity, StoredEvent};
+use quokka_core::{CommandId, EntityKey, Event, EventOutcome, LoadedEntity, StoredEvent};
 use quokka_storage::log::{Found, When};
 
 /// An entity that changed this close to a commit, in microseconds, may have done so before or after.
@@ -48,8 +48,24 @@ impl Replay<'_> {
         if lines.is_empty() && outcome.event_outcome() == Some(then.outcome) {
             lines = self.compare_calls(&finished, &stored.event).await?;
         }
-        // The former holders of unique values are unknown.
-        Ok((lines.is_empty() || (is_exact && finished.wanted.is_empty())).then_some(lines))
+        let is_certain =
+            lines.is_empty() || (is_exact && self.had_claimed(&finished, then).await?);
+        Ok(is_certain.then_some(lines))
+    }
+
+    /// Whether each command that claims a unique value was accepted then. Otherwise the value may
+    /// have been taken, and its former holders are unknown.
+    async fn had_claimed(&self, finished: &Finished, then: &Happened) -> anyhow::Result<bool> {
+        let mut claimed = 0;
+        for write in &finished.writes {
+            let count = write.outcome.unique().map_or(0, |change| change.wanted().count());
+            let key = &finished.seen[write.entity];
+            if count > 0 && self.recorded(key, write.command_id.clone()).await?.is_some() {
+                claimed += count;
+            }
+        }
+        Ok(finished.wanted.is_empty()
+            || (then.outcome == EventOutcome::Accepted && claimed == finished.wanted.len()))
     }
 
     async fn recorded(

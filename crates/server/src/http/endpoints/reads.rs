@@ -182,6 +182,9 @@ fn page(query: Option<&str>) -> Result<Page, Problem> {
     let [after, limit, order, include, command, _] = request::parameters(query, OF_HISTORY)?;
     let order = parse_order(order.as_deref())?;
     let shows_state = includes_state(include.as_deref())?;
+    if command.as_deref() == Some("") {
+        return Err(Problem::invalid_query("command", "command must not be empty"));
+    }
     let after = after.as_deref().map(|after| {
         request::version(after)
             .ok_or_else(|| Problem::invalid_query("after", "after must be a version number"))

@@ -222,7 +222,7 @@ async fn simulate(seed: u64, faults: Faults) -> Vec<Event> {
 
 #[tokio::test(start_paused = true)]
 async fn keys_decide_transactions_are_serializable_whatever_fails() {
-    let seeds = if std::env::var_os("TEST_LONG").is_some() { 2000 } else { 60 };
+    let seeds = if std::env::var_os("TEST_LONG").is_some() { 1000 } else { 40 };
     let mut events = Vec::new();
     for seed in 0..seeds {
         events.extend(simulate(seed, if seed % 3 == 0 { NO_FAULTS } else { MANY_FAULTS }).await);

@@ -1,0 +1,88 @@
+//! Errors that cannot be caught, and limits. They record nothing, and affect no other transaction.
+
+use super::*;
+use futures_util::future::join_all;
+
+fn nested(depth: usize) -> Value {
+    (0..depth).fold(json!([]), |steps, level| json!([["run", format!("level{level}"), steps]]))
+}
+
+#[tokio::test]
+async fn a_failed_transaction_records_nothing_and_logs_the_cause() {
+    let (place, code) = (Place::sqlite().unwrap(), code());
+    let server = setup(&place, &code).start();
+    let docs = Docs::at(&server.base);
+    let large = json!(["run", "b", [["set", "n", 1], ["delete"], ["fill", 1]]]);
+    let large =
+        json!(["run", "c", [["run", "d", [["fill", 900_000]]], ["run", "d", [["delete"]]], large]]);
+    for (step, cause) in [
+        (json!(["run", "b", [["throw"]]]), "broken"),
+        (json!(["run", "b", [["set", "n", "text"]]]), "doc.any1: the new state is invalid"),
+        (json!(["run", "not an id", []]), "invalid id of doc"),
+        (json!(["read", 7]), "the entity id must be a string"),
+        (json!(["undeclared"]), "in `uses`"),
+        (json!(["repeat", 64, ["read", "b"]]), "at most 64 calls and reads"),
+        (nested(9)[0].take(), "at most 8 levels"),
+        (json!(["repeat", 12, large]), "states of the transaction exceed"),
+    ] {
+        let steps = json!([["run", "first", [["add", 1]]], ["try", step]]);
+        assert_eq!(docs.run("a", steps).await, "500 handler-failed", "{cause}");
+        server.has_logged(cause).await;
+    }
+    assert_eq!(docs.get("feed?rejected=true").await.json()["events"], json!([]));
+    assert_eq!(docs.run("a", json!([["repeat", 64, ["read", "b"]]])).await, json!([]));
+    assert!(docs.run("a", nested(8)).await.is_array());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_that_hangs_fails_alone() {
+    let (place, code) = (Place::sqlite().unwrap(), code());
+    let server = setup(&place, &code).set("handlers.time_limit", "300ms").start();
+    let docs = Docs::at(&server.base);
+    let run = async |number: usize| {
+        let last = match number {
+            10 => json!(["spin"]),
+            20 => json!(["hang"]),
+            _ => json!(["add", 1]),
+        };
+        let steps = json!([["run", "hot", [["add", 1]]], ["run", format!("c{number}"), [last]]]);
+        docs.run(&format!("r{number}"), steps).await
+    };
+    for (number, result) in join_all((0..30).map(run)).await.into_iter().enumerate() {
+        match number {
+            10 | 20 => assert_eq!(result, "500 handler-failed"),
+            _ => assert_eq!(result[1], json!([1]), "{number}: {result}"),
+        }
+    }
+    assert_eq!(docs.state("hot").await, json!({"n": 28}));
+}
+
+#[tokio::test]
+async fn bounded_a_transaction_does_not_load_more_than_its_limit() {
+    let (place, code) = (Place::sqlite().unwrap(), code());
+    let server = setup(&place, &code).set("commands.cache_max", "4 MiB");
+    let server = server.set("feed.memory_max", "1 MiB").start();
+    let docs = Docs::at(&server.base);
+    for number in 0..64 {
+        let filled = docs.send(&format!("d{number}/plain"), "", &json!([["fill", 900_000]])).await;
+        assert_eq!(filled.status, 200);
+    }
+    let steps = |count, step: fn(String) -> Value| (0..count).map(move |at| step(format!("d{at}")));
+    let (read, run) = (|id| json!(["read", id]), |id| json!(["run", id, [["add", 1]]]));
+    for (steps, is_accepted) in [
+        (steps(64, read), false),
+        (steps(64, run), false),
+        (steps(8, read), true),
+        (steps(8, run), true),
+    ] {
+        let before = server.reset_peak();
+        let result = docs.run("a", steps.collect()).await;
+        let growth = server.peak().saturating_sub(before);
+        assert!(growth < 64 << 20, "grew by {growth} bytes");
+        assert!(
+            if is_accepted { result.is_array() } else { result == "500 handler-failed" },
+            "{result}"
+        );
+    }
+    assert_eq!(docs.events("a").await.len(), 2);
+}

@@ -1,0 +1,33 @@
+//! Transactions in `quokka test` and `quokka replay`.
+
+use super::*;
+use crate::develop::project::{Project, has};
+
+const FILE: &str = "entities/doc.js";
+
+#[test]
+fn tests_run_transactions_with_their_timers_and_unique_values() {
+    let test = "import { test, entity, advance } from 'quokka:test';
+    test('a refund', () => {
+      const [a, b, c] = ['a', 'b', 'c'].map((id) => entity('doc', id));
+      a.any0([['run', 'b', [['set', 'name', 'x'], ['timer', 't', '1m', [['run', 'c', [['add', 2]]]]]]]]);
+      a.any0([['try', ['run', 'c', [['add', 5], ['set', 'name', 'x']]]]]);
+      advance('1m');
+      b.is({ name: 'x' });
+      c.is({ n: 2 });
+    });";
+    let project = Project::with(&[(FILE, DOC), ("entities/tests/doc.js", test)]);
+    has(&project.run(&["test"], 0), &["1 test passed"]);
+}
+
+#[tokio::test]
+async fn replay_reports_changed_calls() {
+    let (place, project) = (Place::sqlite().unwrap(), Project::with(&[(FILE, DOC)]));
+    let server = place.setup().entities(&project.path().join("entities")).start();
+    let steps = json!([["add", 1], ["next", 5, [["set", "name", "x"]]]]);
+    assert_eq!(Docs::at(&server.base).run("a", steps).await, json!([1, []]));
+    let replay = |code| project.run(&["replay", "--storage", &place.url()], code);
+    has(&replay(0), &["doc: 2 commands, 0 would differ"]);
+    project.replace(FILE, "% count}`, steps)", "% count}`, [...steps, ['set', 'more', 1]])");
+    has(&replay(1), &["the request to doc/d1 any1 had", "1 command of 2 would differ"]);
+}
