@@ -225,4 +225,4 @@ def torn_audit(history: History) -> None:
 
 @plants("listed-bundle")
 def missing_in_bundle(history: History) -> None:
-    history.listed_bundles[0].places.pop()
+    history.listed_bundles[0].places.clear()
