@@ -59,7 +59,7 @@ async fn a_handler_cannot_catch_its_suspension() {
     let docs = Docs::at(&server.base);
     let call = json!(["run", "b", [["add", 1]]]);
     let steps = json!([["try", call], ["add", 1], ["retry", call], ["try", ["read", "b"]]]);
-    assert_eq!(docs.run("a", steps).await, json!([[1], 1, [2], 2]));
+    assert_eq!(docs.run("a", steps).await, json!([[1], 1, 2]));
 }
 
 #[tokio::test]

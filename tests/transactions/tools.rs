@@ -31,3 +31,30 @@ async fn replay_reports_changed_calls() {
     project.replace(FILE, "% count}`, steps)", "% count}`, [...steps, ['set', 'more', 1]])");
     has(&replay(1), &["the request to doc/d1 any1 had", "1 command of 2 would differ"]);
 }
+
+#[tokio::test]
+async fn replay_does_not_blame_the_code_for_reads_of_uncertain_order() {
+    let (place, project) = (Place::sqlite().unwrap(), Project::with(&[(FILE, DOC)]));
+    let server = place.setup().entities(&project.path().join("entities")).start();
+    let docs = Docs::at(&server.base);
+    let (add, delete) = (json!([["add", 1]]), json!([["delete"]]));
+    for (id, steps) in [
+        ("slow", &add),
+        ("brief", &add),
+        ("a", &json!([["read", "brief"]])),
+        ("b", &json!([["read", "slow"]])),
+        ("brief", &delete),
+        ("slow", &add),
+    ] {
+        assert!(docs.run(id, steps.clone()).await.is_array());
+    }
+    server.stop();
+    // `brief` lives only during the commit of `a`. The last change of `slow` began before `b`.
+    let seconds = "CASE entity_id WHEN 'slow' THEN 10 * version WHEN 'b' THEN 30 ELSE 40 END";
+    let update = format!("UPDATE doc SET committed_at = 1700000000000000 + 1000000 * {seconds}");
+    crate::archive::execute(&place, &update).await;
+    let replay = |code| project.run(&["replay", "--storage", &place.url()], code);
+    has(&replay(0), &["0 would differ", "while those changed): 2"]);
+    project.replace(FILE, "found && (found.n ?? 0)", "found && found.n + 5");
+    has(&replay(1), &["doc/b version 1", "while those changed): 1"]);
+}

@@ -11,11 +11,21 @@ use crate::tools::develop::transaction::{self, Start};
 use anyhow::Context;
 use quokka_core::origin::Via;
 use quokka_core::transaction::{Finished, Root};
-use quokka_core::{CommandId, EntityKey, Event, EventOutcome, LoadedEntity, StoredEvent};
+use quokka_core::{CommandId, EntityKey, Event, EventOutcome, Place, StoredEvent};
 use quokka_storage::log::{Found, When};
+use std::sync::atomic::{AtomicI64, Ordering};
 
-/// An entity that changed this close to a commit, in microseconds, may have done so before or after.
+/// Commits whose times are this close, in microseconds, may have happened in either order.
 const AMBIGUOUS: i64 = 1_000_000;
+
+/// The result of running a transaction again.
+struct Rerun {
+    differences: String,
+    /// Whether the differences could be caused by the states or unique values that it was given.
+    is_ambiguous: bool,
+    /// When the entities that it only read had last changed.
+    changes: Vec<i64>,
+}
 
 impl Replay<'_> {
     /// Describes the differences, if there are any. Returns `None` if they prove nothing.
@@ -24,6 +34,30 @@ impl Replay<'_> {
         then: &Happened,
         stored: &StoredEvent,
     ) -> anyhow::Result<Option<String>> {
+        let Rerun { differences, is_ambiguous, changes } = self.rerun(then, stored, None).await?;
+        if differences.is_empty() {
+            return Ok(Some(differences));
+        }
+        if is_ambiguous {
+            return Ok(None);
+        }
+        // An event has the time at which its append began. One that waited for a lock was
+        // committed later, so the transaction may not have seen it.
+        for unseen in changes {
+            if self.rerun(then, stored, Some(unseen)).await?.differences.is_empty() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(differences))
+    }
+
+    /// Runs the transaction, without the changes at the time `unseen` of entities that it only read.
+    async fn rerun(
+        &self,
+        then: &Happened,
+        stored: &StoredEvent,
+        unseen: Option<i64>,
+    ) -> anyhow::Result<Rerun> {
         let (entity_type, entity_id) =
             (self.handlers.entity_type().clone(), then.before.id.clone());
         let start = Start {
@@ -35,22 +69,34 @@ impl Replay<'_> {
             holders: Default::default(),
             row_bytes_max: ROW_BYTES_MAX,
         };
-        let mut is_exact = true;
+        let (mut is_ambiguous, mut changes, now) = (false, Vec::new(), stored.committed_at);
         let load = async |key: &EntityKey, command_id| {
-            let (entity, is_known) =
-                self.entity_before(key, command_id, stored.committed_at).await?;
-            is_exact &= is_known;
-            Ok(entity)
+            if let Some(event) = self.recorded(key, command_id).await? {
+                let before = self.before(&key.entity_type, &event, None).await?;
+                return Ok(loaded(&key.entity_id, before.as_ref().map(|entry| entry.event())));
+            }
+            let Some(change) = self.last_change(key, now + AMBIGUOUS).await? else {
+                return Ok(loaded(&key.entity_id, None));
+            };
+            changes.push(change);
+            let is_unseen = unseen.is_some_and(|time| (change - time).abs() < AMBIGUOUS);
+            let time = if is_unseen { change } else { now };
+            let found = self.log.entity(key, When::Time(time - 1)).await?;
+            is_ambiguous |= change > now - AMBIGUOUS || found == Found::Erased;
+            Ok(match found {
+                Found::Event(stored) => loaded(&key.entity_id, Some(&stored.event)),
+                _ => loaded(&key.entity_id, None),
+            })
         };
         let finished = transaction::run(self.all, start, load).await?;
         let outcome = finished.outcome().context("no outcome")?;
-        let mut lines = again::compare(then, outcome, again::state_after(&then.before, outcome));
-        if lines.is_empty() && outcome.event_outcome() == Some(then.outcome) {
-            lines = self.compare_calls(&finished, &stored.event).await?;
+        let mut differences =
+            again::compare(then, outcome, again::state_after(&then.before, outcome));
+        if differences.is_empty() && outcome.event_outcome() == Some(then.outcome) {
+            differences = self.compare_calls(&finished, &stored.event).await?;
         }
-        let is_certain =
-            lines.is_empty() || (is_exact && self.had_claimed(&finished, then).await?);
-        Ok(is_certain.then_some(lines))
+        is_ambiguous |= !differences.is_empty() && !self.had_claimed(&finished, then).await?;
+        Ok(Rerun { differences, is_ambiguous, changes })
     }
 
     /// Whether each command that claims a unique value was accepted then. Otherwise the value may
@@ -81,32 +127,21 @@ impl Replay<'_> {
         Ok(found.pop().flatten().map(|stored| stored.event))
     }
 
-    /// An entity as a transaction found it, and whether that is certain.
-    async fn entity_before(
-        &self,
-        key: &EntityKey,
-        command_id: CommandId,
-        time: i64,
-    ) -> anyhow::Result<(LoadedEntity, bool)> {
-        let new = LoadedEntity::new(key.entity_id.clone());
+    /// The time of an entity's last event up to `limit`.
+    async fn last_change(&self, key: &EntityKey, limit: i64) -> anyhow::Result<Option<i64>> {
         if !self.tables.contains(&key.entity_type) {
-            return Ok((new, true));
+            return Ok(None);
         }
-        if let Some(event) = self.recorded(key, command_id).await? {
-            let before = self.before(&key.entity_type, &event, None).await?;
-            return Ok((
-                loaded(&event.entity_id, before.as_ref().map(|entry| entry.event())),
-                true,
-            ));
-        }
-        let at = |time| self.log.entity(key, When::Time(time));
-        let found = at(time - 1).await?;
-        let is_known = at(time - AMBIGUOUS).await? == found && at(time + AMBIGUOUS).await? == found;
-        Ok(match found {
-            Found::Event(stored) => (loaded(&key.entity_id, Some(&stored.event)), is_known),
-            Found::Nothing | Found::NotThen(_) | Found::Absent(_) => (new, is_known),
-            Found::Erased => (new, false),
-        })
+        let latest = AtomicI64::new(i64::MIN);
+        let is_within = |place: &Place| {
+            let is_within = place.committed_at <= limit;
+            if is_within {
+                latest.fetch_max(place.committed_at, Ordering::Relaxed);
+            }
+            is_within
+        };
+        let version = self.log.last_version(key, is_within).await?;
+        Ok((version > 0).then(|| latest.into_inner()))
     }
 
     /// Compares the commands that a transaction runs now with the recorded ones.
