@@ -44,11 +44,14 @@ const CASES: &[Case] = &[
 /// Measures all cases, and prints a table.
 pub fn compare(bench: &Bench, rounds: usize) {
     let entities = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/transactions");
-    let config = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&config, "[cluster]\ntopology = 'elected'").unwrap();
-    let node = ["--entities", entities, "--config", config.path().to_str().unwrap()];
-    let one = [Server::start(&with_suffix(&bench.url, "_one"), &node[..2])];
-    let two = [0, 1].map(|_| Server::start(&with_suffix(&bench.url, "_two"), &node));
+    let one = [Server::start(&with_suffix(&bench.url, "_one"), &["--entities", entities])];
+    let two = ["a", "b"].map(|node| {
+        let config = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&config, format!("[cluster]\ntopology = 'elected'\nnode = '{node}'"))
+            .unwrap();
+        let arguments = ["--entities", entities, "--config", config.path().to_str().unwrap()];
+        Server::start(&with_suffix(&bench.url, "_two"), &arguments)
+    });
     let (mut measured, mut sql) = (vec![Vec::new(); CASES.len()], Vec::new());
     for round in 0..rounds {
         for (case, pairs) in CASES.iter().zip(&mut measured) {

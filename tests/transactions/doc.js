@@ -21,6 +21,9 @@ function perform(depth, state, steps, context, results = []) {
       const found = context.read("doc", id);
       return found && (found.n ?? 0);
     },
+    unless(id, steps) {
+      if (actions.read(id) === null) perform(depth, state, steps, context, results);
+    },
     try(step) {
       try {
         return actions[step[0]](...step.slice(1));
@@ -34,6 +37,7 @@ function perform(depth, state, steps, context, results = []) {
     retry(step) {
       while (actions.try(step) === "caught");
     },
+    later: (step) => void (async () => actions[step[0]](...step.slice(1)))(),
     undeclared: () => context.run("doc", "other", "plain", []),
     timer: (name, delay, steps) => context.schedule(name, { in: delay, run: "any0", request: steps }),
     cancel: (name) => context.cancel(name),
@@ -41,6 +45,9 @@ function perform(depth, state, steps, context, results = []) {
     context: () => [context.task?.name ?? null, context.now, Math.random()],
     // Native code cannot be interrupted, so the process is killed.
     hang: () => "x".repeat(4e6).indexOf("x".repeat(2e6) + "y"),
+    work(rounds) {
+      for (let index = 0; index < rounds; index++);
+    },
     spin() {
       for (;;);
     },

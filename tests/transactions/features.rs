@@ -112,3 +112,21 @@ async fn history_and_erasure(place: Place) {
     let (is_fine, printed) = setup(&place, &code).run(&["verify"]);
     assert!(is_fine, "{printed}");
 }
+
+#[tokio::test]
+async fn retries_keep_their_responses_when_a_command_becomes_a_transaction() {
+    let (place, code) = (Place::sqlite().unwrap(), code());
+    let mut commands = ["a", "b"].map(|id| line(id, "plain", json!([["add", 1]])));
+    commands.iter_mut().for_each(|command| command["command_id"] = json!("bundled"));
+    let send_all = async || {
+        let server = setup(&place, &code).start();
+        let (docs, bundle) = (Docs::at(&server.base), json!({"commands": commands}).to_string());
+        let single = docs.send("a/plain", "single", &json!([["add", 1]])).await;
+        [single, docs.post("bundles", "application/json", bundle).await]
+            .map(|it| (it.status, it.body))
+    };
+    let original = send_all().await;
+    assert_eq!((original[0].0, original[1].0), (200, 200));
+    code.write("doc.js", &format!("{DOC}commands.plain.uses = ['doc'];"));
+    assert_eq!(send_all().await, original);
+}

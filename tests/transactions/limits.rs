@@ -20,7 +20,8 @@ async fn a_failed_transaction_records_nothing_and_logs_the_cause() {
         (json!(["run", "b", [["set", "n", "text"]]]), "doc.any1: the new state is invalid"),
         (json!(["run", "not an id", []]), "invalid id of doc"),
         (json!(["read", 7]), "the entity id must be a string"),
-        (json!(["undeclared"]), "in `uses`"),
+        (json!(["undeclared"]), "which is not in `uses`"),
+        (json!(["later", ["run", "b", [["reject", "no"]]]]), "must not use promises"),
         (json!(["repeat", 64, ["read", "b"]]), "at most 64 calls and reads"),
         (nested(9)[0].take(), "at most 8 levels"),
         (json!(["repeat", 12, large]), "states of the transaction exceed"),
@@ -85,4 +86,44 @@ async fn bounded_a_transaction_does_not_load_more_than_its_limit() {
         );
     }
     assert_eq!(docs.events("a").await.len(), 2);
+}
+
+#[tokio::test]
+async fn entities_that_a_transaction_does_not_use_do_not_count() {
+    let (place, code) = (Place::sqlite().unwrap(), code());
+    let server = setup(&place, &code).start();
+    let docs = Docs::at(&server.base);
+    let fill = async |ids: &[&str], bytes: usize| {
+        for id in ids {
+            let filled = docs.send(&format!("{id}/plain"), "", &json!([["fill", bytes]])).await;
+            assert_eq!(filled.status, 200);
+        }
+    };
+    fill(&["small", "x", "y", "z"], 1).await;
+    // The server learns to load these in advance.
+    let reads = json!([["read", "x"], ["read", "y"], ["read", "z"]]);
+    for _ in 0..4 {
+        assert_eq!(docs.run("a", reads.clone()).await, json!([0, 0, 0]));
+    }
+    fill(&["x", "y", "z"], 3_600_000).await;
+    // A first run assumes that `small` does not exist.
+    assert_eq!(docs.run("a", json!([["unless", "small", reads]])).await, json!([]));
+    assert_eq!(docs.run("a", reads).await, "500 handler-failed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_transaction_commits_although_its_entity_is_busy() {
+    let (place, code) = (Place::sqlite().unwrap(), code());
+    let server = setup(&place, &code).set("commands.timeout", "2m").start();
+    let (docs, add) = (Docs::at(&server.base), json!([["add", 1]]));
+    let busy = async {
+        loop {
+            assert_eq!(docs.send("hot/plain", "", &add).await.status, 200);
+        }
+    };
+    let slow = docs.run("a", json!([["run", "hot", add], ["run", "b", [["work", 1_000_000]]]]));
+    tokio::select! {
+        () = busy => {}
+        result = slow => assert!(result.is_array(), "{result}"),
+    }
 }

@@ -24,12 +24,15 @@ fn tests_run_transactions_with_their_timers_and_unique_values() {
 async fn replay_reports_changed_calls() {
     let (place, project) = (Place::sqlite().unwrap(), Project::with(&[(FILE, DOC)]));
     let server = place.setup().entities(&project.path().join("entities")).start();
-    let steps = json!([["add", 1], ["next", 5, [["set", "name", "x"]]]]);
+    let steps =
+        json!([["repeat", 1, ["run", "b", []]], ["add", 1], ["next", 5, [["set", "name", "x"]]]]);
     assert_eq!(Docs::at(&server.base).run("a", steps).await, json!([1, []]));
     let replay = |code| project.run(&["replay", "--storage", &place.url()], code);
-    has(&replay(0), &["doc: 2 commands, 0 would differ"]);
+    has(&replay(0), &["doc: 3 commands, 0 would differ"]);
     project.replace(FILE, "% count}`, steps)", "% count}`, [...steps, ['set', 'more', 1]])");
-    has(&replay(1), &["the request to doc/d1 any1 had", "1 command of 2 would differ"]);
+    has(&replay(1), &["the request to doc/d1 any1 had", "1 command of 3 would differ"]);
+    project.write(FILE, &DOC.replace("index < count", "index < 0"));
+    has(&replay(1), &["it no longer runs doc/b any1", "1 command of 3 would differ"]);
 }
 
 #[tokio::test]

@@ -245,7 +245,11 @@ impl<'w> Transaction<'w> {
             Some(name) => Some(("run", format!("{entity_type}.{name}"))),
         };
         if let Some((method, target)) = undeclared {
-            return Err(self.invalid(format!("context.{method} needs \"{target:.100}\" in `uses`")));
+            let reason = format!(
+                "context.{method} of \"{target:.100}\", which is not in `uses`: {}",
+                caller.uses
+            );
+            return Err(self.invalid(reason));
         }
         if let Some(name) = &command
             && !self.signature(&entity_type, name)?.reads

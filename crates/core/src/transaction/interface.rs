@@ -38,6 +38,13 @@ impl Uses {
     }
 }
 
+impl std::fmt::Display for Uses {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let commands = self.commands.iter().map(|(target, name)| format!("{target}.{name}"));
+        f.debug_list().entries(self.reads.iter().map(ToString::to_string).chain(commands)).finish()
+    }
+}
+
 /// The entity types that some transactions can reach.
 pub type Interfaces = BTreeMap<EntityType, Interface>;
 

@@ -42,6 +42,9 @@ pub(super) trait Work: Send + Sync {
         concurrency
     }
 
+    /// Removes the time-sorted tasks that must wait until an earlier one has ended.
+    fn hold_back(&self, _rows: &mut Vec<Row>) {}
+
     /// Reorders time-sorted tasks for throughput, if they cannot all start at once.
     fn group(&self, _rows: &mut [Row]) {}
 
@@ -204,6 +207,7 @@ impl TaskPoller {
         let (store, limit) = (self.tasks.store(), work.read_at_once(concurrency));
         let (mut rows, read_at) = (tasks::due(store, wanted, since, limit).await?, Instant::now());
         let are_any = !rows.is_empty();
+        work.hold_back(&mut rows);
         rows.retain(|row| !self.in_flight.contains_key(&row.task));
         rows.truncate(limit - self.in_flight.len());
         if rows.len() > concurrency {

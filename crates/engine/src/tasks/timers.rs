@@ -6,14 +6,18 @@ use super::runner::Tasks;
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quokka_core::EntityKey;
 use quokka_core::tasks::{Cause, OutsideCall, Timer, Wanted};
 use quokka_storage::store::StoreError;
 use quokka_storage::store::tasks::Row;
+use std::collections::HashMap;
 
 /// While clients are sending commands, the concurrency limit of timers is divided by this.
 const CLIENT_LOAD_DIVISOR: usize = 4;
 /// The maximum number of tasks that one poll reads.
 const READ_MAX: usize = 1000;
+/// Timers that are due within this many milliseconds of each other need not keep their order.
+const UNORDERED_WITHIN: i64 = 60_000;
 
 pub(super) struct Timers(pub Tasks);
 
@@ -26,6 +30,29 @@ impl Work for Timers {
 
     fn read_at_once(&self, concurrency: usize) -> usize {
         (concurrency * 8).min(READ_MAX).max(concurrency)
+    }
+
+    /// A partition's queue keeps commands in order, but transactions do not pass through it.
+    fn hold_back(&self, rows: &mut Vec<Row>) {
+        // For each target, the time of its first timer, and of its first that is a transaction.
+        let mut firsts: HashMap<EntityKey, (i64, Option<i64>)> = HashMap::new();
+        rows.retain(|row| {
+            let (Ok(Wanted::Timer(Timer { run, on, .. })), Some(due_at)) =
+                (row.wanted(), row.due_at)
+            else {
+                return true;
+            };
+            let target = on.unwrap_or_else(|| row.task.entity.clone());
+            let is_transaction = self.0.partitions().is_transaction(&target.entity_type, &run);
+            let (first, first_transaction) = firsts.entry(target).or_insert((due_at, None));
+            let earlier = if is_transaction {
+                first_transaction.get_or_insert(due_at);
+                Some(*first)
+            } else {
+                *first_transaction
+            };
+            earlier.is_none_or(|earlier| due_at - earlier < UNORDERED_WITHIN)
+        });
     }
 
     /// The commands of one partition share a read, a run of the handlers and a commit. The sort is

@@ -4,15 +4,16 @@
 //! which versions it only read, so those are found by its commit time. If that is ambiguous, a
 //! difference proves nothing, and the command counts as not checked.
 
-use super::{ROW_BYTES_MAX, Replay, loaded};
+use super::{BYTES_MAX, ROW_BYTES_MAX, Replay, loaded};
 use crate::tools::develop::again::{self, Happened};
 use crate::tools::develop::show::differences;
 use crate::tools::develop::transaction::{self, Start};
 use anyhow::Context;
 use quokka_core::origin::Via;
 use quokka_core::transaction::{Finished, Root};
-use quokka_core::{CommandId, EntityKey, Event, EventOutcome, Place, StoredEvent};
-use quokka_storage::log::{Found, When};
+use quokka_core::{CommandId, EntityKey, Event, EventOutcome, Place, StoredEvent, Version};
+use quokka_storage::log::{BundleMember, Found, Sequence, When};
+use quokka_storage::store::Content;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 /// Commits whose times are this close, in microseconds, may have happened in either order.
@@ -34,7 +35,21 @@ impl Replay<'_> {
         then: &Happened,
         stored: &StoredEvent,
     ) -> anyhow::Result<Option<String>> {
-        let Rerun { differences, is_ambiguous, changes } = self.rerun(then, stored, None).await?;
+        let mut rerun = self.rerun(then, stored, &[], None).await?;
+        // If calls have moved, their ids no longer find their events. This search does, slowly.
+        let mut callees = Vec::new();
+        if let Some(part) = stored.event.bundle.as_ref().filter(|part| part.size > 1)
+            && !rerun.differences.is_empty()
+            && Via::of(&stored.event.command_id).is_none()
+        {
+            callees = self
+                .log
+                .bundle_members((&part.id, part.size), stored.committed_at, self.tables)
+                .await?;
+            callees.retain(|member| member.index != part.index);
+            rerun = self.rerun(then, stored, &callees, None).await?;
+        }
+        let Rerun { differences, is_ambiguous, changes } = rerun;
         if differences.is_empty() {
             return Ok(Some(differences));
         }
@@ -44,7 +59,7 @@ impl Replay<'_> {
         // An event has the time at which its append began. One that waited for a lock was
         // committed later, so the transaction may not have seen it.
         for unseen in changes {
-            if self.rerun(then, stored, Some(unseen)).await?.differences.is_empty() {
+            if self.rerun(then, stored, &callees, Some(unseen)).await?.differences.is_empty() {
                 return Ok(None);
             }
         }
@@ -56,6 +71,7 @@ impl Replay<'_> {
         &self,
         then: &Happened,
         stored: &StoredEvent,
+        callees: &[BundleMember],
         unseen: Option<i64>,
     ) -> anyhow::Result<Rerun> {
         let (entity_type, entity_id) =
@@ -71,9 +87,14 @@ impl Replay<'_> {
         };
         let (mut is_ambiguous, mut changes, now) = (false, Vec::new(), stored.committed_at);
         let load = async |key: &EntityKey, command_id| {
-            if let Some(event) = self.recorded(key, command_id).await? {
-                let before = self.before(&key.entity_type, &event, None).await?;
-                return Ok(loaded(&key.entity_id, before.as_ref().map(|entry| entry.event())));
+            let written = match callees.iter().find(|member| member.entity == *key) {
+                Some(member) => Some(member.version),
+                None => self.recorded(key, command_id).await?.map(|event| event.version),
+            };
+            if let Some(version) = written {
+                let before = self.event(key, version - 1).await?;
+                is_ambiguous |= before.as_ref().is_some_and(Event::is_erased);
+                return Ok(loaded(&key.entity_id, before.as_ref()));
             }
             let Some(change) = self.last_change(key, now + AMBIGUOUS).await? else {
                 return Ok(loaded(&key.entity_id, None));
@@ -93,20 +114,30 @@ impl Replay<'_> {
         let mut differences =
             again::compare(then, outcome, again::state_after(&then.before, outcome));
         if differences.is_empty() && outcome.event_outcome() == Some(then.outcome) {
-            differences = self.compare_calls(&finished, &stored.event).await?;
+            differences = self.compare_calls(&finished, &stored.event, callees).await?;
         }
-        is_ambiguous |= !differences.is_empty() && !self.had_claimed(&finished, then).await?;
+        is_ambiguous |=
+            !differences.is_empty() && !self.had_claimed(&finished, then, callees).await?;
         Ok(Rerun { differences, is_ambiguous, changes })
     }
 
     /// Whether each command that claims a unique value was accepted then. Otherwise the value may
     /// have been taken, and its former holders are unknown.
-    async fn had_claimed(&self, finished: &Finished, then: &Happened) -> anyhow::Result<bool> {
+    async fn had_claimed(
+        &self,
+        finished: &Finished,
+        then: &Happened,
+        callees: &[BundleMember],
+    ) -> anyhow::Result<bool> {
         let mut claimed = 0;
         for write in &finished.writes {
             let count = write.outcome.unique().map_or(0, |change| change.wanted().count());
             let key = &finished.seen[write.entity];
-            if count > 0 && self.recorded(key, write.command_id.clone()).await?.is_some() {
+            let was_written =
+                callees.iter().any(|it| it.entity == *key && it.command == write.command);
+            if count > 0
+                && (was_written || self.recorded(key, write.command_id.clone()).await?.is_some())
+            {
                 claimed += count;
             }
         }
@@ -125,6 +156,15 @@ impl Replay<'_> {
         let mut found =
             self.log.find(&key.entity_type, &[(key.entity_id.clone(), command_id)]).await?;
         Ok(found.pop().flatten().map(|stored| stored.event))
+    }
+
+    async fn event(&self, key: &EntityKey, version: Version) -> anyhow::Result<Option<Event>> {
+        if version == 0 {
+            return Ok(None);
+        }
+        let sequence = Sequence::Entity(key, Content::Whole);
+        let mut found = self.log.entries_down_from(&sequence, version, 1, BYTES_MAX).await?;
+        Ok(found.pop().map(|entry| entry.event().clone()))
     }
 
     /// The time of an entity's last event up to `limit`.
@@ -149,11 +189,16 @@ impl Replay<'_> {
         &self,
         Finished { writes, seen, .. }: &Finished,
         root: &Event,
+        callees: &[BundleMember],
     ) -> anyhow::Result<String> {
-        let mut lines = String::new();
+        let (mut lines, mut unmatched) = (String::new(), callees.to_vec());
         for write in &writes[..writes.len() - 1] {
             let (key, command) = (&seen[write.entity], &write.command);
-            let recorded = self.recorded(key, write.command_id.clone()).await?;
+            let found = unmatched.iter().position(|it| it.entity == *key && it.command == *command);
+            let recorded = match found {
+                Some(at) => self.event(key, unmatched.remove(at).version).await?,
+                None => self.recorded(key, write.command_id.clone()).await?,
+            };
             lines += &match recorded.filter(|event| event.command == *command) {
                 None => format!("\n    now it also runs {key} {command}"),
                 Some(event) => {
@@ -161,6 +206,9 @@ impl Replay<'_> {
                     differences([&had, "now"], [Some(&event.request), Some(&write.request)])
                 }
             };
+        }
+        for BundleMember { entity, command, .. } in unmatched {
+            lines += &format!("\n    it no longer runs {entity} {command}");
         }
         // The size of a callee's bundle includes the events of its callers.
         let size = root.bundle.as_ref().map_or(1, |part| part.size as usize);

@@ -60,6 +60,10 @@ impl Callees {
         });
     }
 
+    pub fn forget(&self, command: &(EntityType, CommandName)) {
+        self.0.lock().remove(command);
+    }
+
     /// The entities that a command will probably use, each with whether it may write it.
     pub fn expected(&self, command: &(EntityType, CommandName)) -> Vec<(EntityKey, bool)> {
         let all = self.0.lock();

@@ -36,6 +36,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long handlers may run while the workers of their partitions wait for their turn.
 const HELD_RUN_MAX: Duration = Duration::from_millis(50);
+/// The same for a transaction that runs alone. It may be slow because it has many calls.
+const HELD_ALONE_MAX: Duration = Duration::from_secs(1);
 /// How long a group, or a lone bundle, waits for its remaining turns while it holds the others.
 const GROUP_WAIT_MAX: Duration = Duration::from_secs(1);
 const ALONE_WAIT_MAX: Duration = Duration::from_millis(300);
@@ -181,14 +183,17 @@ impl Group {
         }
         let began = Instant::now();
         let Some(mut run) = self.execute(found, left_out, true).await? else {
-            return Ok(Prepared::Ended(self.blame(BundleError::TooLarge)));
+            let is_certain = !self.has_transactions() || self.stop_guessing();
+            let result =
+                if is_certain { self.blame(BundleError::TooLarge) } else { AttemptResult::TooMany };
+            return Ok(Prepared::Ended(result));
         };
         let entities = &self.plan.entities;
         self.ahead.take_if(|ahead| !entities.iter().any(|it| ahead.holds(&it.partition, &it.id)));
         if !run.has_events() && self.ahead.is_none() && self.respond_unrecorded(&mut run).await? {
             return Ok(Prepared::Ended(AttemptResult::Done));
         }
-        let is_quick = began.elapsed() < HELD_RUN_MAX;
+        let is_quick = began.elapsed() < self.held_run_max();
         let turns = match self.take_turns().await {
             Ok(turns) => turns,
             Err(tried) => return Ok(Prepared::Ended(tried)),
@@ -207,9 +212,24 @@ impl Group {
             return Ok(Prepared::Ready { run: Box::new(run), heads, turns });
         }
         if !is_quick {
-            return Ok(Prepared::Ended(AttemptResult::Lost));
+            return Ok(Prepared::Ended(self.too_slow(AttemptResult::Lost)));
         }
         self.run_again(run.left_out, is_unchanged, heads, turns).await
+    }
+
+    fn held_run_max(&self) -> Duration {
+        let is_patient = self.has_transactions() && self.is_alone() && self.bundles[0].goes_alone;
+        if is_patient { HELD_ALONE_MAX } else { HELD_RUN_MAX }
+    }
+
+    /// The result of an attempt whose handlers are too slow to run while the turns are held. A lone
+    /// bundle leaves the queue, where its retries would delay all others.
+    fn too_slow(&mut self, of_group: AttemptResult) -> AttemptResult {
+        if !self.is_alone() {
+            return of_group;
+        }
+        self.bundles[0].goes_alone = true;
+        AttemptResult::Lost
     }
 
     /// Responds to the bundles that are recorded or can never commit, and reads the entities, unless
@@ -257,20 +277,25 @@ impl Group {
         turns: Option<Turns>,
     ) -> Result<Prepared, StoreError> {
         let partitions = self.plan.partitions.clone();
-        let too_slow = if self.is_alone() { AttemptResult::Lost } else { AttemptResult::TooMany };
-        let mut run = {
+        let limit = self.held_run_max();
+        let (run, turns) = {
             let mut again = std::pin::pin!(async {
                 // If the states have grown too large to read, the next attempt reports it.
                 let found = self.read(may_use_cache).await?;
                 self.execute(found, left_out, may_use_cache).await?.ok_or(StoreError::TooLarge)
             });
-            let Ok(run) = timeout(HELD_RUN_MAX, &mut again).await else {
-                // Let the handlers finish, because aborting them would restart their process.
-                drop(turns);
-                again.await?;
-                return Ok(Prepared::Ended(too_slow));
-            };
-            run?
+            match timeout(limit, &mut again).await {
+                Ok(run) => (Some(run?), turns),
+                Err(_) => {
+                    // Let the handlers finish, because aborting them would restart their process.
+                    drop(turns);
+                    again.await?;
+                    (None, None)
+                }
+            }
+        };
+        let Some(mut run) = run else {
+            return Ok(Prepared::Ended(self.too_slow(AttemptResult::TooMany)));
         };
         if run.has_events() {
             // Transactions may need other partitions now. They append to those without their turns,

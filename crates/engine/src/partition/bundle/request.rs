@@ -1,5 +1,5 @@
-//! A bundle or transaction that a caller waits for: its commands, what is known about earlier attempts, and its
-//! response.
+//! A bundle or transaction that a caller waits for: its commands, what is known about earlier
+//! attempts, and its response.
 //!
 //! A bundle is committed if all its command ids are recorded. If only some are, they were used
 //! outside the bundle, or the database has lost the others (see `id`).
@@ -58,6 +58,8 @@ pub(super) struct Bundle {
     pub discovered: Vec<EntityKey>,
     /// Whether a transaction was too slow to run inside a handler process, or may have killed one.
     pub is_stuck: bool,
+    /// Whether a transaction must not load entities on speculation, because they were too large.
+    pub loads_on_demand: bool,
     /// How often a transaction's append conflicted on a key, and the commands that it ran last time.
     pub conflicts: u32,
     pub callees: Vec<(EntityKey, CommandId)>,
@@ -114,6 +116,7 @@ impl Bundle {
             commands,
             discovered: Vec::new(),
             is_stuck: false,
+            loads_on_demand: false,
             conflicts: 0,
             callees: Vec::new(),
             is_transaction: matches!(caller, Caller::Transaction(_)),

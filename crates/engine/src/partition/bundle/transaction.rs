@@ -8,14 +8,19 @@ use super::request::Bundle;
 use crate::partition::command::{BundleError, Bundled, CommandError};
 use crate::partition::fired::TASK_IS_GONE;
 use crate::partition::shared::RECORDED_BYTES_MAX;
+use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::origin::Via;
 use quokka_core::tasks::Firing;
-use quokka_core::{CommandName, EntityType};
+use quokka_core::{CommandName, EntityId, EntityKey, EntityType};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeSet, HashSet};
 
 /// After this many key conflicts, the command ids of a transaction's callees are looked up.
 const CONFLICTS_MIN: u32 = 3;
+/// The limits for guessing entities from a request: its size, their number, and the size of each.
+const REQUEST_BYTES_MAX: usize = 512;
+const GUESSES_MAX: usize = 4;
+const GUESS_BYTES_MAX: usize = 2048;
 
 impl Bundle {
     /// The type and name of a transaction's root.
@@ -56,12 +61,52 @@ impl Group {
         let expected =
             self.root_commands().into_iter().flat_map(|it| self.context.callees.expected(&it));
         let discovered = self.bundles.iter().flat_map(|bundle| &bundle.discovered);
-        for (key, may_write) in expected.chain(discovered.map(|key| (key.clone(), true))) {
+        let named = self.bundles.iter().flat_map(|bundle| self.named_in_request(bundle));
+        let guesses = expected.chain(discovered.cloned().chain(named).map(|key| (key, true)));
+        for (key, may_write) in guesses.filter(|_| !self.loads_on_demand()) {
             if self.snapshot.handlers.contains_key(&key.entity_type) && known.insert(key.clone()) {
                 entities.push(Address::new(&self.context.shared.log, &key, !may_write));
             }
         }
         self.plan.replace_entities(entities);
+    }
+
+    /// The small cached entities whose ids are strings in a short request. Loading them needs no
+    /// query, and usually saves a round.
+    fn named_in_request(&self, bundle: &Bundle) -> Vec<EntityKey> {
+        let (shared, request) = (&self.context.shared, &bundle.commands[0].command.request);
+        if request.len() > REQUEST_BYTES_MAX {
+            return Vec::new();
+        }
+        let values = request.as_str().split('"').skip(1).step_by(2);
+        let ids = values.filter_map(|text| EntityId::new(text, ENTITY_ID_LIMIT).ok());
+        let keys = ids.flat_map(|id| {
+            let key = move |name: &EntityType| EntityKey {
+                entity_type: name.clone(),
+                entity_id: id.clone(),
+            };
+            self.snapshot.handlers.keys().map(key)
+        });
+        let is_cached = |key: &EntityKey| {
+            let found =
+                shared.cached(&shared.log.partition_of(key), &key.entity_id, &self.snapshot);
+            found.and_then(|it| it.state).is_some_and(|state| state.len() <= GUESS_BYTES_MAX)
+        };
+        keys.filter(is_cached).take(GUESSES_MAX).collect()
+    }
+
+    /// Whether it loads only entities that its transaction certainly uses, one in each round.
+    pub(super) fn loads_on_demand(&self) -> bool {
+        self.is_alone() && self.bundles[0].loads_on_demand
+    }
+
+    /// Called when the states have exceeded the size limit, perhaps because of entities that no
+    /// transaction really uses. Returns whether that was already ruled out.
+    pub(super) fn stop_guessing(&mut self) -> bool {
+        self.root_commands().iter().for_each(|command| self.context.callees.forget(command));
+        let [bundle] = &mut self.bundles[..] else { return false };
+        bundle.goes_alone = true;
+        std::mem::replace(&mut bundle.loads_on_demand, true)
     }
 
     /// Remembers the command ids of the callees after an append has conflicted on a key.

@@ -270,18 +270,33 @@ impl<'g> Rounds<'g> {
             }
             self.holders.entry(entity_type).or_default().extend(holders);
         }
+        let keys: Vec<&EntityKey> =
+            keys.iter().chain(finished.iter().flat_map(|it| &it.seen)).collect();
+        let on_demand = self.group.loads_on_demand();
+        for keys in keys.chunks(if on_demand { 1 } else { keys.len().max(1) }) {
+            tainted.entities.extend(self.add_entities(keys).await?);
+            // The calls after a wrong assumption may not be the real ones.
+            if on_demand && !tainted.entities.is_empty() {
+                break;
+            }
+        }
+        Ok(tainted)
+    }
+
+    /// Loads the entities that are not loaded yet, and returns those of them that exist.
+    async fn add_entities(&mut self, keys: &[&EntityKey]) -> Result<Vec<EntityKey>, Abort> {
         let first = self.addresses.len();
-        for key in finished.iter().flat_map(|it| &it.seen).chain(&keys) {
+        for key in keys {
             if !self.numbers.contains_key(key) {
-                self.numbers.insert(key.clone(), self.addresses.len());
+                self.numbers.insert((*key).clone(), self.addresses.len());
                 self.addresses.push(Address::new(&self.group.context.shared.log, key, false));
             }
         }
         let found = self.load(&self.addresses[first..], self.may_use_cache).await?;
         let existing = self.addresses[first..].iter().zip(&found).filter(|(_, it)| it.version > 0);
-        tainted.entities.extend(existing.map(|(address, _)| address.key()));
+        let existing = existing.map(|(address, _)| address.key()).collect();
         self.entities.extend(found.into_iter().map(Revisions::new));
-        if self.states_bytes() > STATES_BYTES_MAX { Err(Abort::TooLarge) } else { Ok(tainted) }
+        if self.states_bytes() > STATES_BYTES_MAX { Err(Abort::TooLarge) } else { Ok(existing) }
     }
 
     fn states_bytes(&self) -> usize {

@@ -73,7 +73,8 @@ impl<'js> Session<'_, 'js> {
         let text = |index: usize, what: &str| {
             arguments.get::<String>(index).map_err(|_| {
                 self.ctx.catch();
-                let method = if is_run { "run" } else { "read" };
+                let method =
+                    if is_run { "run(type, id, command, request)" } else { "read(type, id)" };
                 self.exception(&format!(
                     "command {command}: context.{method}: the {what} must be a string"
                 ))

@@ -410,10 +410,20 @@ impl<'js> Session<'_, 'js> {
         } else {
             let requests = Array::new(self.ctx.clone())?;
             arguments.push_args([self.results()?, requests.clone()])?;
+            let promises = self.module.promises();
             let answer = self.module.host().suspendable(|| arguments.apply(&self.prelude.invoke));
             // Serializing the requests may run script, which must not find an exception pending.
             let thrown = matches!(answer, Err(Error::Exception)).then(|| self.ctx.catch());
-            match (self.follow(call.command, &requests, answer.is_err()), thrown) {
+            // A promise would swallow rejections, and the calls after an `await` would never run.
+            let followed = match self.module.promises() == promises {
+                true => self.follow(call.command, &requests, answer.is_err()),
+                false => Err(self.exception(&format!(
+                    "command {}: a transaction must not use promises or async functions; \
+                     context.run and context.read return their results directly",
+                    call.command
+                ))),
+            };
+            match (followed, thrown) {
                 (Err(failure), _) => return Ok(HandlerResult::Discarded(failure)),
                 (Ok(()), Some(thrown)) => return Err(self.ctx.throw(thrown)),
                 (Ok(()), None) => answer?,

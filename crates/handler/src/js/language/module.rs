@@ -59,6 +59,8 @@ pub struct Module {
     file: String,
     files: Rc<BTreeMap<String, String>>,
     is_stained: Rc<Cell<bool>>,
+    /// The number of events of promises.
+    promises: Rc<Cell<u64>>,
     memory: Rc<Memory>,
     is_dev: bool,
 }
@@ -82,10 +84,14 @@ impl Module {
             shared.is_overrun() || watched.is_suspended()
         })));
         let is_stained = Rc::new(Cell::new(false));
-        let stain = is_stained.clone();
+        let promises = Rc::new(Cell::new(0));
+        let (stain, counted) = (is_stained.clone(), promises.clone());
         // Creating a promise can leave a job in the queue. Commands never run jobs, so the realm is
         // recreated to keep them from accumulating.
-        runtime.set_promise_hook(Some(Box::new(move |_, _, _, _| stain.set(true))));
+        runtime.set_promise_hook(Some(Box::new(move |_, _, _, _| {
+            stain.set(true);
+            counted.set(counted.get() + 1);
+        })));
         let imports = Imports::new(from.scripts.clone());
         runtime.set_loader(imports.clone(), imports.clone());
         let context = Context::custom::<Intrinsics>(&runtime).map_err(broken)?;
@@ -151,6 +157,7 @@ impl Module {
                 file,
                 files,
                 is_stained,
+                promises,
                 memory,
                 is_dev: from.is_dev,
             },
@@ -266,6 +273,11 @@ impl Module {
     /// Whether a command has left something behind, so that the realm must be recreated.
     pub fn is_stained(&self) -> bool {
         self.is_stained.get()
+    }
+
+    /// A number that grows whenever script creates a promise.
+    pub fn promises(&self) -> u64 {
+        self.promises.get()
     }
 
     /// The prelude functions of this realm.

@@ -338,7 +338,7 @@
       noTasks = "the command is over";
       if (Rejection.isOne(thrown)) {
         return [false, thrown.code, thrown.message, thrown.details, made];
-      }
+      } else if (thrown === suspension) return []; // Cheaper than another throw.
       throw thrown;
     }
   };

@@ -124,10 +124,6 @@ fn prepare(
             let from = std::mem::take(&mut command.from);
             check_references(index, &command.request, &from)?;
             let (entity_type, command) = command.prepare(app, access, headers)?;
-            if app.partitions.is_transaction(&entity_type, &command.name) {
-                let detail = "this command is a transaction, which cannot be part of a bundle: send it on its own";
-                return Err(Problem::invalid_request(detail).with_entity(&entity_type, &command.entity_id));
-            }
             Ok(Bundled { entity_type, command, from })
         });
         bundle.push(prepared.map_err(|problem| problem.in_bundle(index, request_id))?);
@@ -266,6 +262,18 @@ fn refused(
         // Erasure removed the evidence of an earlier commit, so do not claim that nothing changed.
         Refusal::Failed(Failure::Erased) => {
             return Problem::erased().with_entity(entity_type, entity_id);
+        }
+        Refusal::Failed(Failure::UnknownCommand)
+            if app.partitions.is_transaction(entity_type, &command.name)
+                && !app
+                    .partitions
+                    .handlers()
+                    .get(entity_type)
+                    .is_some_and(|it| it.is_internal(&command.name)) =>
+        {
+            let detail = "this command is a transaction, which cannot be part of a bundle: \
+                          send it on its own";
+            named(Problem::invalid_request(detail))
         }
         Refusal::Failed(failure) => of_command(CommandError::Failed(failure)),
         Refusal::UnknownEntityType => of_command(CommandError::UnknownEntityType),
