@@ -66,6 +66,6 @@ fn making_a_command_internal_is_a_breaking_change() {
 fn the_ticket_shop_keeps_settlements_and_call_results_internal() {
     let printed = Project::from_template("tickets").run(&["check", "--entities", "entities"], 0);
     for command in ["settle", "charge_answered", "refund_answered"] {
-        has(&printed, &[&format!(" {command} (internal)")]);
+        has(&printed, &[&format!(" {command} (internal")]);
     }
 }

@@ -33,6 +33,17 @@ pub struct Behind {
     pub events: u64,
 }
 
+/// How many events are missing up to these positions. An empty partition has no offset.
+fn missing_events<'w>(
+    wanted: impl IntoIterator<Item = &'w (Partition, u64)>,
+    reached: &HashMap<Partition, u64>,
+) -> u64 {
+    let missing = |(partition, event_id): &(Partition, u64)| {
+        event_id.saturating_sub(reached.get(partition).copied().unwrap_or(0))
+    };
+    wanted.into_iter().map(missing).sum()
+}
+
 impl Views {
     /// The offsets of a generation, if this node updates it and knows them.
     fn reached_here(
@@ -131,11 +142,7 @@ impl Views {
                 let of_view = wanted
                     .iter()
                     .filter(|(partition, _)| shown.definition.is_from(&partition.entity_type));
-                of_view
-                    .map(|(partition, event_id)| {
-                        event_id.saturating_sub(reached.get(partition).copied().unwrap_or(0))
-                    })
-                    .sum::<u64>()
+                missing_events(of_view, reached)
             };
             if missing(&HashMap::new()) == 0 {
                 return Ok(Some(shown));
@@ -207,12 +214,7 @@ impl Views {
         let until = Instant::now() + Duration::from_millis(question.wait_ms).min(PEER_WAIT_MAX);
         self.refresh_log(&places, until).await;
         let is_there = |progress: &Progress| {
-            let reached = progress.reached.as_ref();
-            reached.is_some_and(|reached| {
-                places.iter().all(|(partition, event_id)| {
-                    reached.get(partition).is_some_and(|reached| reached >= event_id)
-                })
-            })
+            progress.reached.as_ref().is_some_and(|reached| missing_events(&places, reached) == 0)
         };
         timeout_at(until, progress.wait_for(is_there)).await.is_ok_and(|waited| waited.is_ok())
     }
@@ -254,6 +256,8 @@ impl Views {
                 heads.push(Position { event_id: recent.head(&partition), partition });
             }
         }
+        // Nodes before 0.14.0 would wait for the offset of an empty partition.
+        heads.retain(|head| head.event_id > 0);
         Ok(heads)
     }
 
