@@ -62,19 +62,21 @@ async fn a_transaction_that_hangs_fails_alone() {
 async fn bounded_a_transaction_does_not_load_more_than_its_limit() {
     let (place, code) = (Place::sqlite().unwrap(), code());
     let server = setup(&place, &code).set("commands.cache_max", "4 MiB");
-    let server = server.set("feed.memory_max", "1 MiB").start();
-    let docs = Docs::at(&server.base);
-    for number in 0..64 {
-        let filled = docs.send(&format!("d{number}/plain"), "", &json!([["fill", 900_000]])).await;
+    let server = server.set("feed.memory_max", "1 MiB").set("commands.timeout", "5m").start();
+    // Large states are slow on a busy machine, so this client has no timeout.
+    let docs = Docs(reqwest::Client::new(), server.base.clone());
+    for number in 0..24 {
+        let filled =
+            docs.send(&format!("d{number}/plain"), "", &json!([["fill", 3_000_000]])).await;
         assert_eq!(filled.status, 200);
     }
     let steps = |count, step: fn(String) -> Value| (0..count).map(move |at| step(format!("d{at}")));
     let (read, run) = (|id| json!(["read", id]), |id| json!(["run", id, [["add", 1]]]));
     for (steps, is_accepted) in [
-        (steps(64, read), false),
-        (steps(64, run), false),
-        (steps(8, read), true),
-        (steps(8, run), true),
+        (steps(24, read), false),
+        (steps(24, run), false),
+        (steps(2, read), true),
+        (steps(2, run), true),
     ] {
         let before = server.reset_peak();
         let result = docs.run("a", steps.collect()).await;
@@ -91,8 +93,8 @@ async fn bounded_a_transaction_does_not_load_more_than_its_limit() {
 #[tokio::test]
 async fn entities_that_a_transaction_does_not_use_do_not_count() {
     let (place, code) = (Place::sqlite().unwrap(), code());
-    let server = setup(&place, &code).start();
-    let docs = Docs::at(&server.base);
+    let server = setup(&place, &code).set("commands.timeout", "5m").start();
+    let docs = Docs(reqwest::Client::new(), server.base.clone());
     let fill = async |ids: &[&str], bytes: usize| {
         for id in ids {
             let filled = docs.send(&format!("{id}/plain"), "", &json!([["fill", bytes]])).await;

@@ -160,8 +160,9 @@ def check(history: History, events: Events, report: Report) -> None:
     for one in history.audits:
         if surplus := one.total - OPENING_BALANCE * len(PAYERS):
             report("audit", f"node {one.node} at {one.began:.1f} s: the total is off by {surplus}")
+    by_version = {event.version: bundle_of(event) for event in events.by_entity[TREASURY]}
     for listed in history.listed_bundles:
-        bundle = bundles[bundle_of(events.by_entity[TREASURY][listed.version - 1])]
+        bundle = bundles[by_version.get(listed.version)]
         expected = [[one.entity, one.version] for one in bundle if one.entity not in events.closed]
         if [place for place in listed.places if place[0] not in events.closed] != expected:
             report("listed-bundle", f"{listed.places} instead of {expected}")
