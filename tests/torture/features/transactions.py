@@ -45,6 +45,7 @@ async def begin(me: Client) -> None:
     await me.do(*later(paid, "first_payment", 0))
     await me.do(*refused)
     await me.do(root, "perform", {"steps": [{"call": refused}, {"call": paid}]})
+    await audit(me)
 
 
 def choose(draw: Draw) -> Command:
