@@ -109,8 +109,10 @@ async fn history_and_erasure(place: Place) {
     assert_eq!(docs.send("a/any0", "secret-key", &steps).await.body, original.body);
     assert_eq!(docs.run("a", steps).await, "erased");
     assert_eq!(docs.run("a", json!([["read", "c"]])).await, json!([null]));
-    let (is_fine, printed) = setup(&place, &code).run(&["verify"]);
-    assert!(is_fine, "{printed}");
+    for command in ["verify", "replay"] {
+        let (is_fine, printed) = setup(&place, &code).run(&[command]);
+        assert!(is_fine, "{printed}");
+    }
 }
 
 #[tokio::test]

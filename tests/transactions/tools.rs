@@ -57,7 +57,7 @@ async fn replay_does_not_blame_the_code_for_reads_of_uncertain_order() {
     let update = format!("UPDATE doc SET committed_at = 1700000000000000 + 1000000 * {seconds}");
     crate::archive::execute(&place, &update).await;
     let replay = |code| project.run(&["replay", "--storage", &place.url()], code);
-    has(&replay(0), &["0 would differ", "while those changed): 2"]);
+    has(&replay(0), &["0 would differ", "or are erased): 2"]);
     project.replace(FILE, "found && (found.n ?? 0)", "found && found.n + 5");
-    has(&replay(1), &["doc/b version 1", "while those changed): 1"]);
+    has(&replay(1), &["doc/b version 1", "or are erased): 1"]);
 }

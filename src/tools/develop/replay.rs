@@ -55,7 +55,7 @@ impl std::fmt::Display for Found {
         if self.unchecked > 0 {
             write!(
                 f,
-                "\n  not checked (transactions that read entities while those changed): {}",
+                "\n  not checked (transactions whose entities were changing, or are erased): {}",
                 self.unchecked
             )?;
         }

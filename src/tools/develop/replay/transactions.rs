@@ -92,9 +92,8 @@ impl Replay<'_> {
                 None => self.recorded(key, command_id).await?.map(|event| event.version),
             };
             if let Some(version) = written {
-                let before = self.event(key, version - 1).await?;
-                is_ambiguous |= before.as_ref().is_some_and(Event::is_erased);
-                return Ok(loaded(&key.entity_id, before.as_ref()));
+                is_ambiguous |= self.event(key, version).await?.is_some_and(|it| it.is_erased());
+                return Ok(loaded(&key.entity_id, self.event(key, version - 1).await?.as_ref()));
             }
             let Some(change) = self.last_change(key, now + AMBIGUOUS).await? else {
                 return Ok(loaded(&key.entity_id, None));
