@@ -132,3 +132,40 @@ async fn retries_keep_their_responses_when_a_command_becomes_a_transaction() {
     code.write("doc.js", &format!("{DOC}commands.plain.uses = ['doc'];"));
     assert_eq!(send_all().await, original);
 }
+
+on_each_engine!(an_import_keeps_transactions_and_their_timers, export_and_import);
+async fn export_and_import(target: Place) {
+    let (source, code) = (Place::sqlite().unwrap(), code());
+    let call = json!(["run", "b", [["add", 1]]]);
+    let requests = [
+        json!([call, ["run", "c", [["timer", "later", "1h", [call]]]]]),
+        json!([call, ["reject", "no"]]),
+    ];
+    let send_all = async |docs: &Docs| {
+        let mut results = Vec::new();
+        for (key, steps) in requests.iter().enumerate() {
+            results.push(result(&docs.send("a/any0", &key.to_string(), steps).await));
+        }
+        results.push(docs.get("entities/doc/b/events/1/bundle").await.json());
+        results
+    };
+    let server = setup(&source, &code).start();
+    let original = send_all(&Docs::at(&server.base)).await;
+    server.stop();
+    let folder = Folder::new(&[]);
+    let file = folder.path().join("all.jsonl").display().to_string();
+    for (place, arguments) in
+        [(&source, &["export", "--to", &file][..]), (&target, &["import", &file])]
+    {
+        let (is_fine, printed) = setup(place, &code).run(arguments);
+        assert!(is_fine, "{printed}");
+    }
+
+    let server = setup(&target, &code).start();
+    let docs = Docs::at(&server.base);
+    assert_eq!(send_all(&docs).await, original);
+    assert_eq!(docs.state("b").await, json!({"n": 1}));
+    let ran = docs.post("entities/doc/c/tasks/later/run", "application/json", String::new()).await;
+    assert!(ran.status < 300, "{}", ran.body);
+    until("the timer has run", async || docs.state("b").await["n"] == 2).await;
+}
