@@ -34,6 +34,11 @@ impl Work for Timers {
 
     /// A partition's queue keeps commands in order, but transactions do not pass through it.
     fn hold_back(&self, rows: &mut Vec<Row>) {
+        let times = || rows.iter().filter_map(|row| row.due_at);
+        if times().max().zip(times().min()).is_none_or(|(max, min)| max - min < UNORDERED_WITHIN) {
+            // Without a backlog, no options need to be parsed.
+            return;
+        }
         // For each target, the time of its first timer, and of its first that is a transaction.
         let mut firsts: HashMap<EntityKey, (i64, Option<i64>)> = HashMap::new();
         rows.retain(|row| {
