@@ -215,6 +215,30 @@ async fn a_bundle_that_times_out_writes_nothing() {
     assert!(node.run_bundle(commands[..5].to_vec()).await.is_ok());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slow_bundle_for_a_busy_entity_does_not_delay_other_bundles() {
+    let store = MemoryStore::simulated(3, 4, NO_FAULTS);
+    let node = node_with(&store, Slow::set(&Arc::default()), |options| {
+        options.bundle_timeout = Duration::from_secs(60)
+    });
+    let busy = async {
+        for number in 0.. {
+            run_to_string(&node, "hot", &number.to_string(), "add 1").await;
+        }
+    };
+    let other = async {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        run(&node, &[("b", "1", "add 1")]).await
+    };
+    tokio::select! {
+        () = busy => unreachable!(),
+        slow = run(&node, &[("hot", "slow", "add 1"), ("a", "1", "add 1")]) => {
+            panic!("the slow bundle ended first: {}", told(&slow));
+        }
+        other = other => assert_eq!(told(&other), "First 1"),
+    }
+}
+
 /// A long bundle takes several handler calls, each on the states from the previous call, whether
 /// those are returned whole or as patches.
 #[tokio::test(start_paused = true)]
