@@ -1,5 +1,5 @@
-//! `quokka view`: lists or rebuilds views, and retries or skips their dead letters. The table is
-//! the `Display` of [`ViewsStatus`].
+//! `quokka view`: lists, rebuilds or drops views, and retries or skips their dead letters. The
+//! table is the `Display` of [`ViewsStatus`].
 
 use crate::tools::client::{Client, Trust};
 use crate::tools::terminal::{PROGRESS_EVERY, print_response, progress_bar};
@@ -21,7 +21,9 @@ Examples:
   # Retry the dead letters after fixing their cause
   quokka view retry account_by_owner
   # Skip the dead letters of one entity
-  quokka view skip account_by_owner --entity account/alice";
+  quokka view skip account_by_owner --entity account/alice
+  # Remove the stored copies of a type's documents, after removing its `query` export
+  quokka view drop _product";
 
 /// The arguments of `quokka view`.
 #[derive(Debug, Clone, Args)]
@@ -66,6 +68,11 @@ pub enum ViewAction {
         #[arg(long, value_name = "ENTITY")]
         entity: Option<String>,
     },
+    /// Permanently remove the rows and metadata of a view that no node serves any more
+    Drop {
+        /// Name of the view, or _TYPE for a queryable type
+        name: String,
+    },
 }
 
 pub(super) async fn run(args: &ViewArgs) -> anyhow::Result<()> {
@@ -78,6 +85,10 @@ pub(super) async fn run(args: &ViewArgs) -> anyhow::Result<()> {
         ViewAction::Rebuild { name } => rebuild(&client, name).await?,
         ViewAction::Retry { name, entity } => dead_letters(&client, name, "retry", entity).await?,
         ViewAction::Skip { name, entity } => dead_letters(&client, name, "skip", entity).await?,
+        ViewAction::Drop { name } => (
+            client.delete(&format!("/v1/admin/views/{name}")).await?,
+            format!("{name} was dropped"),
+        ),
     };
     print_response(args.json, &response, text)
 }

@@ -95,6 +95,11 @@ pub trait Handlers: Any + Send + Sync {
         None
     }
 
+    /// The `query` export, which the views crate validates. `None` unless the type is queryable.
+    fn query(&self) -> Option<&Json> {
+        None
+    }
+
     /// The maximum length of an entity id.
     fn entity_id_max(&self) -> usize {
         self.description().entity_id_max

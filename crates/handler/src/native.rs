@@ -126,6 +126,7 @@ pub struct Entity {
     state: Option<Schema>,
     reshape: Vec<Reshape>,
     unique: BTreeMap<String, Unique>,
+    query: Option<Json>,
     errors: Vec<String>,
 }
 
@@ -151,6 +152,7 @@ impl Entity {
             state: None,
             reshape: Vec::new(),
             unique: BTreeMap::new(),
+            query: None,
             errors: Vec::new(),
         }
     }
@@ -265,6 +267,17 @@ impl Entity {
         self
     }
 
+    /// Makes the documents of this type queryable at `GET /v1/entities/TYPE`.
+    ///
+    /// The definition has the same fields as the `query` export of a JavaScript module, such as
+    /// `json!({ "indexes": [["owner"]] })`. It is validated when the server starts.
+    #[must_use]
+    pub fn query(mut self, definition: &serde_json::Value) -> Entity {
+        let text = Json::from_serialize(definition);
+        self.query = text.map_err(|error| self.errors.push(format!("query: {error}"))).ok();
+        self
+    }
+
     /// Sets the handler version that is stored with each event: 1 to 16 printable ASCII characters,
     /// without spaces.
     ///
@@ -359,8 +372,17 @@ impl Entity {
     /// Fails if the type has no commands, if a name, version, id length or schema is invalid, or if
     /// a command or unique constraint is defined twice. The error lists every problem.
     pub fn build(self, random: RandomKey) -> Result<Arc<dyn Handlers>, EntityError> {
-        let Entity { name, version, entity_id_max, commands, state, reshape, unique, mut errors } =
-            self;
+        let Entity {
+            name,
+            version,
+            entity_id_max,
+            commands,
+            state,
+            reshape,
+            unique,
+            query,
+            mut errors,
+        } = self;
         if commands.is_empty() && errors.is_empty() {
             errors.push("at least one command is required".into());
         }
@@ -395,7 +417,7 @@ impl Entity {
             functions: Functions { reshape: Vec::new(), unique: unique.keys().cloned().collect() },
         };
         let code = Arc::new(Code { entity_type, commands, state, reshape, unique, random });
-        Ok(Arc::new(NativeHandlers { description, code }))
+        Ok(Arc::new(NativeHandlers { description, query, code }))
     }
 }
 

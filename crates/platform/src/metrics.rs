@@ -232,6 +232,11 @@ impl ViewMetrics {
     }
 }
 
+/// Counts a value that a generated view stored as null, because it does not fit its column.
+pub fn count_unfit_values(view: &EntityType) {
+    counter!(VIEW_UNFIT_VALUES_TOTAL, "view" => view.to_string()).increment(1);
+}
+
 /// The metrics of the archive.
 #[derive(Debug)]
 pub struct ArchiveMetrics {

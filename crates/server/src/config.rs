@@ -162,6 +162,8 @@ pub struct Views {
     /// The interval at which the database is polled for events that other nodes committed.
     #[serde(with = "humantime_serde")]
     pub poll: Duration,
+    /// The most documents or rows that a query without a suitable index examines.
+    pub scan_max: usize,
 }
 
 /// `[archive]`: old events in files.
@@ -475,7 +477,11 @@ impl Default for Config {
                 retry_for: Duration::from_secs(2),
             },
             entities: Entities { path: None },
-            views: Views { path: None, poll: Duration::from_millis(100) },
+            views: Views {
+                path: None,
+                poll: Duration::from_millis(100),
+                scan_max: quokka_views::scan::ROWS_DEFAULT_MAX,
+            },
             archive: Archive {
                 url: None,
                 after: Duration::from_secs(90 * 86_400),

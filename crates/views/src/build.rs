@@ -259,7 +259,7 @@ impl Builder {
                 self.set_reason(reason, None).await;
                 self.metrics.set(events, age, updater.dead_letters());
                 publication = self.show(&**sink, publication).await;
-            } else if events > NEAR {
+            } else if events > NEAR || updater.is_seeding() {
                 self.set_reason(reason, None).await;
             } else if self.has_caught_up(&mut switch, &updater, reason).await {
                 updater.save().await?;

@@ -277,6 +277,20 @@ impl Catalog {
         Ok(())
     }
 
+    /// Deletes the offsets of all generations of a view.
+    pub async fn delete_offsets(&self, view: &EntityType) -> Result<(), StoreError> {
+        self.delete(OFFSETS, Expr::col("view").eq(view.as_str())).await
+    }
+
+    /// Deletes the offsets of a view that has no generations. An updater may have saved them just
+    /// after the view was dropped, and a new generation of the same number must not start there.
+    pub async fn delete_orphaned_offsets(&self, view: &EntityType) -> Result<(), StoreError> {
+        let is_of_view = || Expr::col("view").eq(view.as_str());
+        let generations =
+            Query::select().from(VIEWS).expr(Expr::cust("1")).and_where(is_of_view()).take();
+        self.delete(OFFSETS, is_of_view().and(Expr::exists(generations).not())).await
+    }
+
     /// Adds dead letters. Existing ones get the new reason.
     pub async fn put_dead_letters(
         &self,

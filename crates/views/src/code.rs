@@ -4,6 +4,7 @@ use super::catalog::Generation;
 use super::error::Stopped;
 use super::module::{Module, load_sources};
 use super::views::Views;
+use super::{documents, generated};
 use quokka_core::EntityType;
 use quokka_handler::js::Sources;
 use std::sync::Arc;
@@ -18,6 +19,9 @@ impl Views {
         let own = self.0.modules.load().get(view).cloned();
         if let Some(own) = own.filter(|own| own.version == generation.version) {
             return Ok(own);
+        }
+        if let Some(entity_type) = documents::type_of(view.as_str()) {
+            return Ok(Arc::new(generated::module(entity_type, generation.definition.clone())));
         }
         let lacking =
             || Stopped::Unavailable("this node lacks the code of this version of the view".into());

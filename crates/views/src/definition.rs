@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The longest name of a column.
-const COLUMN_MAX: usize = 48;
+pub(super) const COLUMN_MAX: usize = 48;
 /// The most columns.
 const COLUMNS_MAX: usize = 100;
 /// The most indexes.
@@ -97,7 +97,20 @@ impl Definition {
     /// Validates the definition, and returns all errors.
     pub fn faults(&self, known: &KnownNames) -> Vec<Fault<'_>> {
         let mut faults = self.reference_faults(known);
-        faults.extend(self.column_faults());
+        faults.extend(self.name_faults());
+        faults.extend(self.layout_faults());
+        faults
+    }
+
+    /// Validates the number of columns, the indexes and the search.
+    pub(super) fn layout_faults(&self) -> Vec<Fault<'_>> {
+        let mut faults = Vec::new();
+        if self.columns.len() > COLUMNS_MAX || self.indexes.len() > INDEXES_MAX {
+            faults.push((
+                vec!["columns"],
+                format!("a view can have at most {COLUMNS_MAX} columns and {INDEXES_MAX} indexes"),
+            ));
+        }
         faults.extend(self.index_faults());
         for name in self.search.iter().filter(|name| self.columns.get(*name) != Some(&Kind::String))
         {
@@ -148,14 +161,8 @@ impl Definition {
         faults
     }
 
-    fn column_faults(&self) -> Vec<Fault<'_>> {
+    fn name_faults(&self) -> Vec<Fault<'_>> {
         let mut faults = Vec::new();
-        if self.columns.len() > COLUMNS_MAX || self.indexes.len() > INDEXES_MAX {
-            faults.push((
-                vec!["columns"],
-                format!("a view can have at most {COLUMNS_MAX} columns and {INDEXES_MAX} indexes"),
-            ));
-        }
         for name in self.columns.keys().filter(|name| !is_column_name(name)) {
             let message = format!(
                 "the column {name:?} has an invalid name: use 1 to {COLUMN_MAX} characters of \

@@ -2,7 +2,8 @@
 //!
 //! A view is a [`Definition`] and a function that maps an event to changes of rows. Each version of
 //! its code, and each rebuild, creates a *generation* with its own rows in a [`sink`]. A new
-//! generation replaces the current one once it has caught up.
+//! generation replaces the current one once it has caught up. The view of a queryable type is
+//! [`generated`].
 //!
 //! [`Views`] updates the views that this node owns, and tells readers where the rows are.
 //! Ownership is only a hint: two updaters cost work, never correctness. `updater.rs` explains why
@@ -17,9 +18,12 @@ mod dead_letters;
 pub mod definition;
 mod deleted;
 pub mod document;
+pub mod documents;
 mod erase;
 mod error;
 mod fence;
+pub mod fields;
+pub mod generated;
 mod imports;
 mod lag;
 mod mapper;
@@ -33,9 +37,13 @@ mod position;
 mod progress;
 pub mod query;
 mod registry;
+mod removal;
 mod remove_source;
+pub mod scan;
 mod search;
+pub mod select;
 pub mod sink;
+mod state_schema;
 pub mod status;
 mod updater;
 pub mod value;
@@ -50,4 +58,5 @@ pub use native::{RecordedEvent, View, ViewError};
 pub use owners::{Owners, Question};
 pub use places::{QueryPlace, Reads};
 pub use position::Behind;
+pub use removal::DropError;
 pub use views::{LiveView, Parts, Sinks, Views};

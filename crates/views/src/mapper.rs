@@ -1,5 +1,6 @@
 //! Maps events to row changes. The view's function sees every state in the newest schema version of
-//! its type. It never sees a deletion, which instead removes all contributions of the entity.
+//! its type. A hand-written one never sees a deletion, which instead removes all contributions of
+//! the entity.
 
 use super::change::Change;
 use super::document::{Document, Sourced};
@@ -86,11 +87,12 @@ impl Mapper<'_> {
         shape_max: u32,
     ) -> Result<Mapped, StoreError> {
         let shaped = self.in_shape(entries, shape_max).await?;
-        let has_state = |entry: &&Arc<Entry>| !entry.event().is_deletion();
-        let given: Vec<Arc<Entry>> = shaped.iter().flatten().filter(has_state).cloned().collect();
+        let is_mapped =
+            |entry: &&Arc<Entry>| self.module.is_generated() || !entry.event().is_deletion();
+        let given: Vec<Arc<Entry>> = shaped.iter().flatten().filter(is_mapped).cloned().collect();
         let mut mapped = self.module.map.map_prefix(&given).await.map_err(unavailable)?.into_iter();
         let changes = shaped.into_iter().map_while(|entry| match entry {
-            Ok(entry) if has_state(&&entry) => mapped.next(),
+            Ok(entry) if is_mapped(&&entry) => mapped.next(),
             other => Some(other.map(|_| Vec::new())),
         });
         Ok(changes.collect())
@@ -107,7 +109,7 @@ impl Mapper<'_> {
             let is_behind = |entry: &Entry| {
                 entry.partition.entity_type == *entity_type
                     && entry.event().shape < rules.shape.min(shape_max)
-                    && !entry.event().is_deletion()
+                    && entry.event().state.is_some()
             };
             let behind: Vec<usize> =
                 (0..entries.len()).filter(|at| is_behind(&entries[*at])).collect();
@@ -123,11 +125,7 @@ impl Mapper<'_> {
                 .await
                 .map_err(unavailable)?;
             for (at, made) in behind.into_iter().zip(made) {
-                shaped[at] = made.map(|made| {
-                    let mut stored = entries[at].stored.clone();
-                    (stored.event.state, stored.event.shape) = (Some(made.state), shape);
-                    Arc::new(Entry::new(entries[at].partition.clone(), stored))
-                });
+                shaped[at] = self.module.migrated(&entries[at], made.map(|it| it.state), shape);
             }
         }
         Ok(shaped)
@@ -146,6 +144,9 @@ impl Mapper<'_> {
         since: Since,
         last: Version,
     ) -> Result<BTreeSet<String>, StoreError> {
+        if self.module.is_generated() {
+            return Ok([entity.entity_id.to_string()].into());
+        }
         let newest = self.partitions.log().rules(&entity.entity_type).shape;
         let (mut history, mut keys) = (self.history(entity, since, last), BTreeSet::new());
         while let Some(mut entries) = history.page().await? {

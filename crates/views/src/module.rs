@@ -9,17 +9,18 @@
 use super::catalog::Code;
 use super::change::{self, Change};
 use super::definition::{Definition, KnownNames};
-use super::{imports, members};
+use super::{documents, imports, members};
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use quokka_core::{
-    AfterRefusal, CommandId, CommandName, EntityId, EntityType, Failure, Invocation, Json,
-    LoadedEntity, Outcome, Work,
+    AfterRefusal, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, Failure,
+    Invocation, Json, LoadedEntity, Outcome, Work,
 };
 use quokka_handler::js::{self, LoadError, Options, Problem, Sources};
 use quokka_handler::{HandlerSet, Handlers, HandlersUnavailable};
 use quokka_storage::log::Entry;
 use serde_json::value::RawValue;
+use sha2::{Digest, Sha256};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -76,6 +77,33 @@ pub struct Module {
 }
 
 impl Module {
+    /// Whether it is the generated view of a queryable type. Each event then replaces or deletes the
+    /// row with its entity's id, so earlier events never matter.
+    pub fn is_generated(&self) -> bool {
+        documents::type_of(self.name.as_str()).is_some()
+    }
+
+    /// Whether an event changes the view. A rejection changes only the version of a document.
+    pub fn applies(&self, event: &Event) -> bool {
+        event.outcome == EventOutcome::Accepted || (self.is_generated() && event.state.is_some())
+    }
+
+    /// The event to map, given the result of migrating its state. If that failed, a generated view
+    /// shows the stored state, as a read by id does.
+    pub(super) fn migrated(
+        &self,
+        entry: &Arc<Entry>,
+        made: Result<Json, String>,
+        shape: u32,
+    ) -> Result<Arc<Entry>, String> {
+        if made.is_err() && self.is_generated() {
+            return Ok(entry.clone());
+        }
+        let mut stored = entry.stored.clone();
+        (stored.event.state, stored.event.shape) = (Some(made?), shape);
+        Ok(Arc::new(Entry::new(entry.partition.clone(), stored)))
+    }
+
     /// Errors in its source that would otherwise appear only when events arrive. Each names its
     /// file.
     pub fn problems(&self) -> Vec<Problem> {
@@ -84,6 +112,14 @@ impl Module {
         let source = files.get(&file);
         source.map(|source| members::check(&file, source, &self.definition)).unwrap_or_default()
     }
+}
+
+/// The version of a view without source files. Column positions depend on the definition, so a
+/// changed definition is a new version even if the function is the same.
+pub(super) fn version_of(function: &str, definition: &Definition) -> String {
+    // Serializing a definition cannot fail.
+    let text = serde_json::to_string(definition).unwrap_or_default();
+    data_encoding::HEXLOWER.encode(&Sha256::digest(format!("{function}\n{text}"))[..8])
 }
 
 /// The source of a module that exposes a view's exports as commands. It is hashed into the version

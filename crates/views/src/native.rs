@@ -3,14 +3,13 @@
 
 use super::change::{self, Change};
 use super::definition::{Definition, KnownNames};
-use super::module::{Map, Mapped, Module};
+use super::module::{Map, Mapped, Module, version_of};
 use async_trait::async_trait;
 use quokka_core::{CommandName, EntityId, EntityType, Json, Version};
 use quokka_handler::HandlersUnavailable;
 use quokka_storage::log::Entry;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sha2::{Digest, Sha256};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -144,13 +143,7 @@ impl View {
         if !errors.is_empty() {
             return Err(failed(errors));
         }
-        // Column positions depend on the definition, so a changed definition is a new version even
-        // if the author's version string is the same.
-        let text =
-            serde_json::to_string(&definition).map_err(|error| failed(vec![error.to_string()]))?;
-        let mut version =
-            data_encoding::HEXLOWER.encode(&Sha256::digest(format!("{version}\n{text}")));
-        version.truncate(16);
+        let version = version_of(&version, &definition);
         let definition = Arc::new(definition);
         Ok(Module {
             name,

@@ -4,6 +4,7 @@ use super::catalog::{Generation, GenerationStatus};
 use super::owners::Question;
 use super::progress::{Progress, UpdateTask};
 use super::sink::{Sink, SinkError};
+use super::updater::types_of;
 use super::views::{LiveView, Views};
 use futures_util::future::join_all;
 use quokka_core::{EntityType, Partition, Position, ShardId};
@@ -193,6 +194,33 @@ impl Views {
             if Instant::now() >= until {
                 return Err(behind);
             }
+        }
+    }
+
+    /// Waits until a generated view has copied the existing documents. Its first generation is live
+    /// before that, but its results would be arbitrarily incomplete. Returns false on timeout.
+    pub async fn wait_until_filled(
+        &self,
+        view: &LiveView,
+        until: Instant,
+    ) -> Result<bool, SinkError> {
+        let sink = Arc::downgrade(&view.sink);
+        if self.0.filled.lock().get(&view.name).is_some_and(|known| known.ptr_eq(&sink)) {
+            return Ok(true);
+        }
+        let types = types_of(&view.definition);
+        loop {
+            let reached = self.reached(&view.name, view.generation, &*view.sink).await?;
+            if reached.values().any(|event_id| *event_id > 0)
+                || self.0.parts.tail.log().heads_seen(&types).await?.is_empty()
+            {
+                self.0.filled.lock().insert(view.name.clone(), sink);
+                return Ok(true);
+            }
+            if Instant::now() >= until {
+                return Ok(false);
+            }
+            sleep(READ_EVERY / 4).await;
         }
     }
 

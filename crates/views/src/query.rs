@@ -212,15 +212,7 @@ pub fn after_prefix(prefix: &str) -> Option<String> {
 /// range and sort fields. Otherwise, the error names the index that is needed.
 pub fn plan(definition: &Definition, filter: &Filter, wanted: &[Ordering]) -> Result<Plan, String> {
     let compared = ComparedFields::of(filter);
-    let mut wanted: Vec<Ordering> = wanted
-        .iter()
-        .copied()
-        .filter(|ordering| !compared.equal.contains(&ordering.field))
-        .collect();
-    // Keys are unique, so sort fields after the key have no effect.
-    if let Some(at) = wanted.iter().position(|ordering| ordering.field == Field::Key) {
-        wanted.truncate(at + 1);
-    }
+    let wanted = effective_order(filter, wanted);
     let has_words = filter.words.is_some();
     if !has_words && let Some(plan) = by_index(definition, &compared, &wanted) {
         return Ok(plan);
@@ -230,6 +222,32 @@ pub fn plan(definition: &Definition, filter: &Filter, wanted: &[Ordering]) -> Re
         return check_order(definition, &wanted).map(|()| sorted(wanted));
     }
     Err(missing_index(definition, compared, &wanted))
+}
+
+/// The sort keys that can make a difference.
+pub(super) fn effective_order(filter: &Filter, wanted: &[Ordering]) -> Vec<Ordering> {
+    // An untyped parameter can equal both a string and a number.
+    let is_fixed = |field: Field| {
+        filter.tests.iter().any(|(compared, test)| {
+            *compared == field && matches!(test, Test::Equal(it) if !matches!(it, Value::Json(_)))
+        })
+    };
+    let mut wanted: Vec<Ordering> =
+        wanted.iter().copied().filter(|it| !is_fixed(it.field)).collect();
+    // Keys are unique, so sort fields after the key have no effect.
+    if let Some(at) = wanted.iter().position(|ordering| ordering.field == Field::Key) {
+        wanted.truncate(at + 1);
+    }
+    wanted
+}
+
+/// All indexes with their fields, starting with the primary key.
+pub(super) fn indexes(definition: &Definition) -> impl Iterator<Item = (Index, Vec<Field>)> {
+    let column = |name: &String| definition.column(name).map(|(column, _)| Field::Column(column));
+    let declared = definition.indexes.iter().enumerate().map(move |(at, index)| {
+        (Index::Declared(at), index.iter().filter_map(column).chain([Field::Key]).collect())
+    });
+    std::iter::once((Index::Key, vec![Field::Key])).chain(declared)
 }
 
 /// The distinct fields that a query compares.
@@ -260,7 +278,7 @@ fn check_order(definition: &Definition, wanted: &[Ordering]) -> Result<(), Strin
         if definition.columns.get(name) == Some(&Kind::String) && !definition.is_indexed(name) {
             return Err(format!(
                 "rows cannot be ordered or grouped by {name}: it is not indexed, so it may \
-                 contain long strings"
+                 contain long strings. Index it, or allow scans (scans: true)"
             ));
         }
     }
@@ -268,7 +286,7 @@ fn check_order(definition: &Definition, wanted: &[Ordering]) -> Result<(), Strin
 }
 
 /// A plan that scans and sorts.
-fn sorted(mut order: Vec<Ordering>) -> Plan {
+pub(super) fn sorted(mut order: Vec<Ordering>) -> Plan {
     let is_descending = order.first().is_some_and(|first| first.is_descending);
     if order.iter().all(|ordering| ordering.field != Field::Key) {
         order.push(Ordering { field: Field::Key, is_descending });
@@ -276,7 +294,7 @@ fn sorted(mut order: Vec<Ordering>) -> Plan {
     Plan { order, index: None }
 }
 
-fn has_one_direction(wanted: &[Ordering]) -> bool {
+pub(super) fn has_one_direction(wanted: &[Ordering]) -> bool {
     wanted.iter().all(|ordering| ordering.is_descending == wanted[0].is_descending)
 }
 
@@ -294,11 +312,7 @@ fn by_index(
         return None;
     }
     let is_descending = wanted.first().is_some_and(|first| first.is_descending);
-    let column = |name: &String| definition.column(name).map(|(column, _)| Field::Column(column));
-    let declared = definition.indexes.iter().enumerate().map(|(at, index)| {
-        (Index::Declared(at), index.iter().filter_map(column).chain([Field::Key]).collect())
-    });
-    for (index, fields) in std::iter::once((Index::Key, vec![Field::Key])).chain(declared) {
+    for (index, fields) in indexes(definition) {
         let (first, rest) = fields.split_at(compared.equal.len().min(fields.len()));
         let serves_equal = compared.equal.len() == first.len()
             && first.iter().all(|field| compared.equal.contains(field));
@@ -343,9 +357,9 @@ fn missing_index(definition: &Definition, compared: ComparedFields, wanted: &[Or
     }
     let place =
         if definition.indexes.len() < INDEXES_MAX { "" } else { ", in place of another one" };
-    let scans = if is_sortable.is_ok() { ", or scans: true" } else { "" };
     format!(
-        "no index serves this query: it needs {listed} in the indexes of the view{place}{scans}"
+        "no index serves this query: it needs {listed} in the indexes of the view{place}, or \
+         scans: true"
     )
 }
 

@@ -4,6 +4,7 @@ use super::build;
 use super::catalog::{Catalog, Generation, GenerationStatus};
 use super::module::Module;
 use super::places::QueryPlaces;
+use super::scan;
 use super::sink::SinkError;
 use super::views::{Inner, LiveView, Parts, Views};
 use arc_swap::ArcSwap;
@@ -40,6 +41,8 @@ impl Views {
             without_updater: Mutex::default(),
             slow: Mutex::default(),
             queries: QueryPlaces::default(),
+            scan_max: scan::ROWS_DEFAULT_MAX.into(),
+            filled: Mutex::default(),
             own_generations: Mutex::default(),
             restarts: AtomicBool::new(false),
             refresh_now: Notify::new(),
@@ -178,6 +181,10 @@ impl Views {
             definition: module.definition.clone(),
             reason: None,
         };
+        if newest.is_none() {
+            // Only a user who may delete can have dropped a view, so this may fail.
+            let _ = self.0.catalog.delete_orphaned_offsets(&module.name).await;
+        }
         self.0.catalog.insert_generation(&module.name, &generation, module.code.as_ref()).await?;
         self.0.own_generations.lock().insert(module.name.clone(), number);
         Ok(())

@@ -8,6 +8,7 @@
 
 mod erasures;
 mod retries;
+mod seed;
 
 use super::catalog::{Catalog, DeadLetter};
 use super::definition::Definition;
@@ -18,12 +19,13 @@ use super::fence::Fence;
 use super::mapper::{Mapper, sourced};
 use super::module::Module;
 use super::sink::{self, Offset, Sink};
-use quokka_core::{EntityKey, EntityType, EventOutcome, Partition, ShardId, StoredEvent, Version};
+use quokka_core::{EntityKey, EntityType, Partition, ShardId, StoredEvent, Version};
 use quokka_engine::partition::Partitions;
 use quokka_platform::clock::now_micros;
 use quokka_storage::log::{self, Entry, Tail};
 use quokka_storage::store::{Store, StoreError};
 use retries::RetryScan;
+use seed::Seed;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -88,6 +90,8 @@ pub struct Updater {
     read_start: log::ReadStart,
     /// Changes whenever the log has lost events: see [`fingerprint`].
     restored: u64,
+    /// `None` once the updater follows the log.
+    seed: Option<Seed>,
 }
 
 /// Identifies an event, to detect that the log was replaced. Erasing the event does not change it.
@@ -114,7 +118,7 @@ impl Updater {
     pub async fn new(parts: Parts) -> Result<Updater, Stopped> {
         parts.sink.prepare().await?;
         let fence = Fence::load(&*parts.store).await?;
-        let offsets = parts.sink.offsets().await?;
+        let mut offsets = parts.sink.offsets().await?;
         if !parts.tail.log().is_sure() {
             // The tail may still hold events that a failover has lost.
             parts.tail.log().look().await?;
@@ -130,6 +134,7 @@ impl Updater {
         } else {
             0
         };
+        let seed = Seed::begin(&parts, &mut offsets, restored).await?;
         check_length(&parts.tail, &offsets)?;
         let mut newest_at = None;
         for (partition, offset) in &offsets {
@@ -179,6 +184,7 @@ impl Updater {
             turn: 0,
             read_start,
             restored,
+            seed,
         })
     }
 
@@ -193,6 +199,11 @@ impl Updater {
     /// How many events failed, or are blocked by one that failed.
     pub fn dead_letters(&self) -> u64 {
         self.dead_letters
+    }
+
+    /// Whether it is still copying the newest states, so that rows are missing.
+    pub fn is_seeding(&self) -> bool {
+        self.seed.is_some()
     }
 
     /// The entities with dead letters.
@@ -229,10 +240,13 @@ impl Updater {
         if self.dead_letters > 0 && Instant::now() >= self.retry_at {
             self.retry_dead_letters().await?;
         }
+        if self.is_seeding() {
+            return self.seed_next().await;
+        }
         let (before, started) = (self.parts.tail.log().read_start(), Instant::now());
         let entries = self.read().await?;
         if !entries.is_empty() {
-            let letters = self.apply(&entries).await?;
+            let letters = self.apply(self.to_apply(&entries)).await?;
             self.add_dead_letters(&letters).await?;
             self.newest_at =
                 entries.iter().map(|entry| entry.stored.committed_at).max().unwrap_or_default();
@@ -369,18 +383,27 @@ impl Updater {
         behind
     }
 
-    /// Applies events, except those of entities with dead letters; returns the new dead letters.
-    async fn apply(&self, entries: &[Arc<Entry>]) -> Result<Vec<DeadLetter>, Stopped> {
-        let accepted = entries.iter().filter(|entry| {
-            entry.event().outcome == EventOutcome::Accepted
-                && !self.fence.erasing.contains(&entity_of(entry))
+    /// The events that change the view. For a generated view, only the last one of each entity.
+    fn to_apply(&self, entries: &[Arc<Entry>]) -> Vec<Arc<Entry>> {
+        let (module, mut met) = (&self.parts.module, HashSet::new());
+        let newest_first = entries.iter().rev().filter(|entry| {
+            module.applies(entry.event())
+                && (!module.is_generated() || met.insert(&entry.event().entity_id))
         });
-        let mut rest: Vec<Arc<Entry>> = accepted.cloned().collect();
+        let mut found: Vec<Arc<Entry>> = newest_first.cloned().collect();
+        found.reverse();
+        found
+    }
+
+    /// Applies events, except those that wait for a dead letter; returns the new dead letters.
+    async fn apply(&self, mut rest: Vec<Arc<Entry>>) -> Result<Vec<DeadLetter>, Stopped> {
+        rest.retain(|entry| !self.fence.erasing.contains(&entity_of(entry)));
+        let keeps_order = !self.parts.module.is_generated();
         let (mut letters, mut failed) = (Vec::new(), HashSet::new());
         while !rest.is_empty() {
             let (blocked, mut due): (Vec<_>, Vec<_>) = rest.into_iter().partition(|entry| {
                 let entity = entity_of(entry);
-                self.waiting.contains(&entity) || failed.contains(&entity)
+                keeps_order && (self.waiting.contains(&entity) || failed.contains(&entity))
             });
             letters.extend(blocked.iter().map(|entry| dead_letter(entry, None)));
             let failures = self.apply_each(&due).await?;
@@ -399,6 +422,9 @@ impl Updater {
     /// failure. Returns the error, if any, for each event.
     async fn apply_each(&self, entries: &[Arc<Entry>]) -> Result<Vec<Option<String>>, Stopped> {
         let mut failures = self.apply_changes(entries).await?;
+        if self.parts.module.is_generated() {
+            return Ok(failures);
+        }
         let entries = &entries[..failures.len()];
         let (mut deletions, mut places, mut failed) = (Vec::new(), Vec::new(), HashSet::new());
         for (at, entry) in entries.iter().enumerate() {
@@ -429,7 +455,7 @@ impl Updater {
         Mapper { module, partitions, skipped: Some(&self.skipped) }
     }
 
-    /// Like `apply_each`, but ignores deletions.
+    /// Like `apply_each`, but ignores deletions unless the view is generated.
     async fn apply_changes(&self, entries: &[Arc<Entry>]) -> Result<Vec<Option<String>>, Stopped> {
         let mapped = self.mapper().map(entries).await?;
         let (entries, mut failures) = (&entries[..mapped.len()], vec![None; mapped.len()]);

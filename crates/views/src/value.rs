@@ -104,6 +104,18 @@ impl Kind {
         })
     }
 
+    /// The smallest value other than null. It is null for JSON, whose values have no order.
+    pub fn least(self) -> Value {
+        match self {
+            Kind::String => Value::Text(String::new()),
+            Kind::Integer => Value::Integer(i64::MIN),
+            Kind::Number => Value::Number(f64::MIN),
+            Kind::Boolean => Value::Boolean(false),
+            Kind::Time => Value::Time(TIME_MIN),
+            Kind::Json => Value::Null,
+        }
+    }
+
     /// Describes the valid values, for error messages.
     pub fn expected(self) -> &'static str {
         match self {

@@ -6,6 +6,7 @@ use super::module::Module;
 use super::owners::{Owners, Question};
 use super::places::{QueryPlace, QueryPlaces, Reads};
 use super::progress::UpdateTask;
+use super::scan::Budget;
 use super::sink::database::Database;
 use super::sink::{Sink, SinkError, SinkFactory};
 use arc_swap::ArcSwap;
@@ -16,8 +17,8 @@ use quokka_handler::js;
 use quokka_storage::log::Tail;
 use quokka_storage::store::Store;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -63,6 +64,10 @@ pub(super) struct Inner {
     pub slow: Mutex<HashMap<EntityType, Instant>>,
     /// Limits concurrent queries, which may read many rows, to leave connections for commands.
     pub queries: QueryPlaces,
+    /// The most rows that a scan reads.
+    pub scan_max: AtomicUsize,
+    /// The generated views that are known to be filled, each with the sink of that generation.
+    pub filled: Mutex<HashMap<EntityType, Weak<dyn Sink>>>,
     /// The generation of this node's code, for the views in which that is the newest one.
     pub own_generations: Mutex<HashMap<EntityType, u32>>,
     /// Whether all update tasks are to be restarted.
@@ -140,6 +145,17 @@ impl Views {
     /// All views, by name.
     pub fn live(&self) -> Arc<BTreeMap<EntityType, Arc<LiveView>>> {
         self.0.live.load_full()
+    }
+
+    /// Sets `views.scan_max`.
+    pub fn set_scan_max(&self, rows: usize) {
+        self.0.scan_max.store(rows.max(1), Ordering::Relaxed);
+    }
+
+    /// The budget of one scan.
+    pub fn budget(&self) -> Budget {
+        let partitions = Some(self.0.parts.partitions.clone());
+        Budget { rows_max: self.0.scan_max.load(Ordering::Relaxed), partitions }
     }
 
     /// Waits for a query slot. Returns `None` on timeout.

@@ -49,7 +49,7 @@ impl Code {
         let options = options(config);
         let handlers = handlers(config, &options).await?;
         let failed = |error| shown(config.views.path.as_deref(), error);
-        let views = faultless_views(config, handlers.keys(), &options).await.map_err(failed)?;
+        let views = faultless_views(config, &handlers, &[], &options).await.map_err(failed)?;
         let of_views = views.iter().flat_map(|view| view.map.warnings());
         for warning in handlers.values().flat_map(|handlers| handlers.warnings()).chain(of_views) {
             say(format!("warning: {warning}"));

@@ -111,6 +111,9 @@ fn add_for_views(draft: &mut Draft<'_>) {
     draft.add("POST /v1/admin/views/{view}/rebuild", "rebuild_view", |it, _| {
         of_view(it, "Rebuild a view while the current generation serves reads", "Rebuilding")
     });
+    draft.add("DELETE /v1/admin/views/{view}", "drop_view", |it, _| {
+        of_view(it, "Permanently remove a view that no node serves", "Dropped").problems(&[409])
+    });
 }
 
 /// These cover all entity types at once, because operators may have access to none of them.

@@ -10,7 +10,7 @@ use super::process::protocol::{self, End, Load, Message};
 use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, uses};
 use async_trait::async_trait;
 use quokka_core::transaction::{Entry, Progress, Uses};
-use quokka_core::{CommandName, EntityId, EntityType, HandlerVersion, Work};
+use quokka_core::{CommandName, EntityId, EntityType, HandlerVersion, Json, Work};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -64,6 +64,7 @@ pub async fn load_without_logging(
     label: &str,
     options: &Options,
 ) -> Result<HandlerSet, LoadError> {
+    let sources = &sources.clone().with_built_in();
     let needed = sources.needed();
     let mut ignored_files = ignored_files(sources, &needed);
     let message = Message::Load(Load {
@@ -153,6 +154,7 @@ pub async fn load_without_logging(
                 files,
                 internal: manifest.internal,
                 uses: manifest.uses,
+                query: manifest.query,
                 reshape_names: manifest.reshape_names,
                 warnings,
                 place,
@@ -184,6 +186,7 @@ pub(crate) struct JsHandlers {
     files: BTreeMap<String, String>,
     internal: BTreeSet<CommandName>,
     uses: BTreeMap<CommandName, Uses>,
+    query: Option<Json>,
     reshape_names: Vec<String>,
     warnings: Vec<String>,
     pub place: usize,
@@ -202,6 +205,10 @@ impl Handlers for JsHandlers {
 
     fn uses(&self, command: &CommandName) -> Option<&Uses> {
         self.uses.get(command)
+    }
+
+    fn query(&self) -> Option<&Json> {
+        self.query.as_ref()
     }
 
     fn files(&self) -> Option<&BTreeMap<String, String>> {

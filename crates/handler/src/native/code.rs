@@ -229,6 +229,7 @@ impl Execute for Session<'_> {
 
 pub(crate) struct NativeHandlers {
     pub description: Description,
+    pub query: Option<Json>,
     pub code: Arc<Code>,
 }
 
@@ -236,6 +237,10 @@ pub(crate) struct NativeHandlers {
 impl Handlers for NativeHandlers {
     fn description(&self) -> &Description {
         &self.description
+    }
+
+    fn query(&self) -> Option<&Json> {
+        self.query.as_ref()
     }
 
     fn is_internal(&self, command: &CommandName) -> bool {

@@ -11,7 +11,7 @@ use quokka_views::catalog::{Catalog, Generation, GenerationStatus};
 use quokka_views::definition::DATABASE;
 use quokka_views::sink::Sink;
 use quokka_views::sink::database::Database;
-use quokka_views::{Module, Sinks, Stopped, module};
+use quokka_views::{Module, Sinks, Stopped, documents, generated, module};
 use std::sync::Arc;
 
 /// What is needed to check a generation.
@@ -109,6 +109,10 @@ async fn load(
             };
             reshapers.insert(name, handlers);
         }
+    }
+    if let Some(entity_type) = documents::type_of(view.as_str()) {
+        let module = generated::module(entity_type, definition.clone());
+        return Ok(Ok(Loaded { module, sink, reshapers }));
     }
     let Some(files) = Catalog::new(store.clone()).code(view, *number).await? else {
         return Ok(Err("its code is in Rust".into()));

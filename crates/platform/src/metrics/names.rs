@@ -34,6 +34,8 @@ names! {
         "Events not yet applied to a view, by view. 0 on nodes that do not update the view.";
     gauge VIEW_LAG_SECONDS = "quokka_view_lag_seconds",
         "Approximate time by which a view lags behind the log, by view.";
+    counter VIEW_UNFIT_VALUES_TOTAL = "quokka_view_unfit_values_total",
+        "Values of a queryable type that were indexed as null because they do not fit, by view.";
     gauge VIEW_DEAD_LETTERS = "quokka_view_dead_letters",
         "Events that a view failed to apply, or that are waiting behind one, by view.";
     counter ARCHIVE_EVENTS = "quokka_archive_events_total",

@@ -9,7 +9,7 @@ use super::routes::{self, Endpoint, Flag, Match};
 use crate::http::admin::{archive, clock, cluster, handlers, monitoring, tasks, views};
 use crate::http::endpoints::{
     Target, bulk, bundle_events, bundles, commands, console, documents, erase, feed, openapi,
-    problem_pages, read_view, reads,
+    problem_pages, read_type, read_view, reads,
 };
 use crate::http::policy::{ClientAddress, ListenAddress, Needs, authorize};
 use crate::http::protocol::{
@@ -170,7 +170,7 @@ async fn call(
             let entity = entity(Right::SomeCommand)?;
             commands::look_up(app, access, entity, command_id, parts, request_id).boxed()
         }
-        (ListEntities, _) => documents::list(shared, access, entity_type, parts).boxed(),
+        (ListEntities, _) => read_type(shared, access, entity_type, parts).boxed(),
         (ReadEntity, _) => documents::one(app, entity(Right::Read)?, parts).boxed(),
         (EraseEntity, _) => {
             erase::run(shared, access, entity(Right::Erase)?, query, request_id).boxed()
@@ -199,6 +199,7 @@ async fn call(
             views::settle(app, access, view, Settle::Skip, query).boxed()
         }
         (RebuildView, [view, ..]) => views::rebuild(app, access, view, query).boxed(),
+        (DropView, [view, ..]) => views::drop(app, view, query).boxed(),
         (ListTasks, _) => tasks::list(app, access, query).boxed(),
         (CancelTask, task) => tasks::cancel(app, access, task, query, request_id).boxed(),
         (RunTask, task) => tasks::run(app, access, task, query).boxed(),

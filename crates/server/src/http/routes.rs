@@ -74,7 +74,7 @@ macro_rules! routes {
 
 // Endpoint: [methods] template, metric label, [flags], access requirement;
 routes! {
-    ListEntities: [GET HEAD] "/v1/entities/{type}", "list", [Json],
+    ListEntities: [GET HEAD] "/v1/entities/{type}", "list", [],
         |[entity_type, ..]| Needs::Right(Right::Read(entity_type));
     ReadEntity: [GET HEAD] "/v1/entities/{type}/{id}", "entity", [Json],
         |[entity_type, id, _]| Needs::On(Right::Read(entity_type), id);
@@ -114,6 +114,7 @@ routes! {
     SkipDeadLetters: [POST] "/v1/admin/views/{view}/dead-letters/skip", "admin", [],
         |_| admin(Area::Views);
     RebuildView: [POST] "/v1/admin/views/{view}/rebuild", "admin", [], |_| admin(Area::Views);
+    DropView: [DELETE] "/v1/admin/views/{view}", "admin", [NotEmpty], |_| admin(Area::Views);
 
     ListTasks: [GET HEAD] "/v1/tasks", "admin", [Json], |_| admin(Area::Tasks);
     ReleaseCalls: [POST] "/v1/admin/tasks/release", "admin", [Json], |_| admin(Area::Tasks);

@@ -20,6 +20,7 @@ use quokka_storage::log::Log;
 use quokka_storage::store::format::{self, OLDEST_PROGRAM, OLDEST_SCHEMA};
 use quokka_storage::store::scan::Table;
 use quokka_storage::store::{self, Inspection, OpenError, Store, StoreError};
+use quokka_views::generated;
 
 /// Loads and validates everything that [`serve`] would, inspects the database without changing it,
 /// and returns a human-readable report.
@@ -48,12 +49,14 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
             commands.join(", ")
         ));
     }
-    for warning in handlers.values().flat_map(|handlers| handlers.warnings()) {
+    let unfit = handlers.values().flat_map(|handlers| generated::warnings(&**handlers));
+    for warning in handlers.values().flat_map(|handlers| handlers.warnings()).cloned().chain(unfit)
+    {
         found.push_str(&format!("\nwarning: {warning}"));
     }
     let inspection = store::inspect(&store_options(&config)?).await?;
     let tables = &inspection.tables;
-    let views = faultless_views(&config, handlers.keys().chain(tables), &options)
+    let views = faultless_views(&config, &handlers, tables, &options)
         .await
         .map_err(|error| in_folder(config.views.path.as_deref(), error))?;
     for view in &views {
@@ -87,7 +90,7 @@ pub async fn declared(config: &Config, served: &Declared) -> Result<Declared, Se
         .map_err(|error| in_folder(config.entities.path.as_deref(), error))?;
     let there: Vec<EntityType> =
         served.entities.keys().filter_map(|name| EntityType::new(name).ok()).collect();
-    let views = faultless_views(config, handlers.keys().chain(&there), &options)
+    let views = faultless_views(config, &handlers, &there, &options)
         .await
         .map_err(|error| in_folder(config.views.path.as_deref(), error))?;
     Ok(Declared::of(&handlers, views.iter().map(|view| (&view.name, &*view.definition))))
@@ -156,7 +159,7 @@ async fn check_database(
             }
         }
     }
-    let has_views = config.views.path.is_some();
+    let has_views = config.views.path.is_some() || handlers.values().any(|it| it.query().is_some());
     let is_needed = |privilege: &&str| match *privilege {
         "SELECT" | "INSERT" | "UPDATE" => true,
         "CREATE" => handlers.keys().any(|entity_type| !tables.contains(entity_type)),

@@ -7,8 +7,8 @@ use quokka_handler::js::{self, LoadError, Sources};
 use quokka_handler::retired::Retired;
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_storage::store::{self, Store, imports};
-use quokka_views::Module;
 use quokka_views::definition::KnownNames;
+use quokka_views::{Module, generated};
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
@@ -27,21 +27,29 @@ pub fn js_options(config: &Config, random: RandomKey) -> js::Options {
 
 /// Loads the entity types in `entities.path`, or the built-in examples.
 pub async fn load(config: &Config, options: &js::Options) -> Result<HandlerSet, LoadError> {
-    match &config.entities.path {
-        Some(folder) => js::load(folder, options).await,
-        None => js::load_sources(&built_in(), "examples", options).await,
-    }
+    let handlers = match &config.entities.path {
+        Some(folder) => js::load(folder, options).await?,
+        None => js::load_sources(&built_in(), "examples", options).await?,
+    };
+    generated::modules(&handlers).map_err(LoadError::Sources)?;
+    Ok(handlers)
 }
 
-/// The view modules of the configuration, which may refer to these entity types.
+/// The views of the queryable types, then the view modules of the configuration. Those may refer to
+/// these handlers' types, and to `others`.
 pub(super) async fn load_views(
     config: &Config,
-    types: impl Iterator<Item = &EntityType>,
+    handlers: &HandlerSet,
+    others: &[EntityType],
     options: &js::Options,
 ) -> Result<Vec<Module>, LoadError> {
-    let Some(folder) = &config.views.path else { return Ok(Vec::new()) };
-    let entities = config.entities.path.as_deref();
-    quokka_views::module::load_beside(folder, entities, &known(config, types), options).await
+    let mut modules = generated::modules(handlers).map_err(LoadError::Sources)?;
+    if let Some(folder) = &config.views.path {
+        let (entities, known) =
+            (config.entities.path.as_deref(), known(config, handlers.keys().chain(others)));
+        modules.extend(quokka_views::module::load_beside(folder, entities, &known, options).await?);
+    }
+    Ok(modules)
 }
 
 /// The entity types and sinks that views may refer to.
@@ -65,10 +73,11 @@ pub(super) fn known<'t>(
 /// Like [`load_views`], but also fails on errors that would otherwise appear only with events.
 pub async fn faultless_views(
     config: &Config,
-    types: impl Iterator<Item = &EntityType>,
+    handlers: &HandlerSet,
+    others: &[EntityType],
     options: &js::Options,
 ) -> Result<Vec<Module>, LoadError> {
-    let views = load_views(config, types, options).await?;
+    let views = load_views(config, handlers, others, options).await?;
     let problems: Vec<js::Problem> = views.iter().flat_map(Module::problems).collect();
     if problems.is_empty() { Ok(views) } else { Err(LoadError::Sources(problems)) }
 }

@@ -91,10 +91,10 @@ pub(super) fn partition_options(config: &Config, store: &dyn Store) -> partition
     }
 }
 
-pub(super) fn feed_options(config: &Config) -> feed::Options {
+pub(super) fn feed_options(config: &Config, has_views: bool) -> feed::Options {
     let config::Feed { followers_max, memory_max, poll } = &config.feed;
     // The feed and the views share one poller of the log.
-    let poll = if config.views.path.is_some() { config.views.poll.min(*poll) } else { *poll };
+    let poll = if has_views { config.views.poll.min(*poll) } else { *poll };
     feed::Options {
         followers_max: *followers_max,
         tail: TailOptions { memory_max: memory_max.as_usize(), poll },

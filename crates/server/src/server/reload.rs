@@ -46,7 +46,7 @@ pub(super) fn reload(loaded: Arc<Loaded>) -> Reload {
             refuse_imports(&**store, &mut handlers)
                 .await
                 .map_err(|error| ReloadError::Unavailable(error.to_string()))?;
-            let modules = load_views(config, handlers.keys(), options).await.map_err(failed)?;
+            let modules = load_views(config, &handlers, &[], options).await.map_err(failed)?;
             let old_nodes = cluster.nodes_without_rules().await;
             let mut warnings = keeper
                 .serve(&handlers, &Occasion::Reload { old_nodes })

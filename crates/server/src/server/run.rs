@@ -37,7 +37,7 @@ use quokka_storage::log::Log;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::folder::Folder;
 use quokka_storage::store::{self, Store};
-use quokka_views::{Module, View, Views};
+use quokka_views::{Module, View, Views, generated};
 use sd_notify::NotifyState;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -97,6 +97,12 @@ impl Builder {
         if let Some(invalid) = uses::check(&handlers).first() {
             let (entity_type, errors) =
                 (invalid.entity_type.to_string(), vec![invalid.to_string()]);
+            return Err(EntityError { entity_type, errors }.into());
+        }
+        if let Err(problems) = generated::modules(&handlers) {
+            let entity_type = problems.first().map(|first| first.file.clone()).unwrap_or_default();
+            let own = problems.into_iter().filter(|problem| problem.file == entity_type);
+            let errors = own.map(|problem| problem.message).collect();
             return Err(EntityError { entity_type, errors }.into());
         }
         run(config, store, Origin::Rust(handlers, self.views), self.reread, None).await
@@ -177,7 +183,7 @@ async fn prepare_code(
     if let Err(error) = store::format::record(store).await {
         tracing::info!(%error, "cannot record the schema in quokka_formats");
     }
-    let mut modules = load_views(config, handlers.keys(), &options)
+    let mut modules = load_views(config, &handlers, &[], &options)
         .await
         .map_err(|error| in_folder(config.views.path.as_deref(), error))?;
     let known = known(config, handlers.keys());
@@ -242,9 +248,14 @@ async fn run(
     let connector = certificates.connector().clone();
     let cluster = join_cluster(&config, address, &partitions, &store, connector);
     let replica = watched.as_ref().map(|watched| watched.replica.clone());
-    let feed = Feed::start_with(&feed_options(&config), partitions.log().clone(), replica);
+    let feed = Feed::start_with(
+        &feed_options(&config, !modules.is_empty()),
+        partitions.log().clone(),
+        replica,
+    );
     let sinks = if ready.is_some() { local::sinks(&config, &store) } else { sinks(&config)? };
     let views = start_views(&feed, &cluster, &store, sinks, &js, modules);
+    views.set_scan_max(config.views.scan_max);
     views.wait_until_ready(VIEWS_MAX).await;
     let background = CancellationToken::new();
     let task_options = tasks::Options { running_max: config.tasks.running_max };

@@ -7,7 +7,7 @@ use crate::error::Stopped;
 use crate::mapper::sourced;
 use crate::module::Mapped;
 use crate::module::Module;
-use quokka_core::{Event, EventOutcome, Partition, SystemCommand, Version};
+use quokka_core::{Event, Partition, SystemCommand, Version};
 use quokka_handler::{HandlerSet, system_commands};
 use quokka_storage::log::{Entry, Log, Sequence};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -67,7 +67,7 @@ impl Replay<'_> {
                     self.log.entries_after(&sequence, after, *end, EVENTS_MAX, BYTES_MAX).await?;
                 after += page.len() as u64;
                 page.retain(|entry| {
-                    entry.event().outcome == EventOutcome::Accepted && !entry.event().is_deletion()
+                    self.module.applies(entry.event()) && !entry.event().is_deletion()
                 });
                 let mapped = self.map(partition, &page, &mut expected).await?;
                 for (entry, changes) in page.iter().zip(mapped) {
@@ -144,11 +144,7 @@ impl Replay<'_> {
             let made =
                 system_commands::run(&**handlers, SystemCommand::Show, shape, &behind).await?;
             for (at, made) in places.into_iter().zip(made) {
-                shaped[at] = made.map(|made| {
-                    let mut stored = entries[at].stored.clone();
-                    (stored.event.state, stored.event.shape) = (Some(made.state), shape);
-                    Arc::new(Entry::new(partition.clone(), stored))
-                });
+                shaped[at] = self.module.migrated(&entries[at], made.map(|it| it.state), shape);
             }
         }
         let given: Vec<Arc<Entry>> = shaped.iter().flatten().cloned().collect();
@@ -166,6 +162,10 @@ impl Replay<'_> {
     ) {
         let (source, version) = (source_of(entry), entry.event().version);
         let has_passed = self.progress.has_passed(&source, entry);
+        if self.module.is_generated() && self.progress.waiting.contains_key(&source) {
+            // The updater applies only some of the events around a dead letter.
+            expected.ambiguous_sources.insert(source.clone());
+        }
         let is_excluded =
             removals.erased.contains(&source) || self.progress.is_skipped(&source, version);
         let changes = match changes {

@@ -140,8 +140,8 @@ pub trait Sink: Send + Sync + 'static {
     }
 
     /// Returns a copy of the sink whose `find` and `group` see only the rows that pass all tests of
-    /// at least one alternative. Returns `None` if that is unsupported; callers who need it get
-    /// 403.
+    /// at least one alternative, and any earlier restrictions. Returns `None` if that is
+    /// unsupported; callers who need it get 403.
     fn restricted(&self, _alternatives: Vec<Vec<(Field, Test)>>) -> Option<Arc<dyn Sink>> {
         None
     }
@@ -154,6 +154,11 @@ pub trait Sink: Send + Sync + 'static {
 
     /// Publishes this generation to external readers under the view's name.
     async fn show(&self) -> Result<(), SinkError>;
+
+    /// Undoes [`Sink::show`] for all generations, if [`Sink::remove`] does not.
+    async fn hide(&self) -> Result<(), SinkError> {
+        Ok(())
+    }
 
     /// Removes all rows of this generation.
     async fn remove(&self) -> Result<(), SinkError>;

@@ -1,8 +1,9 @@
 //! The sink that stores rows in the same database as the log.
 //!
-//! Any application may read them through the SQL view `quokka_view_NAME`. The underlying table also
-//! holds the origin of each row, and deleted rows. A row is changed only if it is still at the
-//! revision that was read, and each statement is atomic.
+//! Any application may read them through the SQL view `quokka_view_NAME`, or
+//! `quokka_documents_TYPE` for a queryable type. The underlying table also holds the origin of each
+//! row, and deleted rows. A row is changed only if it is still at the revision that was read, and
+//! each statement is atomic.
 
 mod groups;
 mod place;
@@ -11,6 +12,7 @@ mod tables;
 use super::{Documents, Groups, Offset, Read, Sink, SinkError, Written};
 use crate::definition::{Definition, KEY};
 use crate::document::Document;
+use crate::documents;
 use crate::fence;
 use crate::query::{Field, Filter, GroupQuery, Index, Ordering, Plan, Query, Test};
 use crate::search;
@@ -55,10 +57,12 @@ pub struct Database {
     generation: u32,
     definition: Arc<Definition>,
     table: String,
+    /// The SQL names of the columns.
+    columns: Vec<String>,
     /// See [`Sink::fenced`].
     fence: Option<u64>,
     /// See [`Sink::restricted`].
-    restriction: Option<Vec<Vec<(Field, Test)>>>,
+    restrictions: Vec<Vec<Vec<(Field, Test)>>>,
 }
 
 impl From<StoreError> for SinkError {
@@ -75,27 +79,40 @@ impl Database {
         generation: u32,
         definition: Arc<Definition>,
     ) -> Database {
+        let sql_name = |column: &String| match documents::type_of(view.as_str()) {
+            Some(_) => documents::sql_name(column),
+            None => column.clone(),
+        };
         // Databases limit names to 64 characters.
         Database {
             store,
             view: view.clone(),
             generation,
+            columns: definition.columns.keys().map(sql_name).collect(),
             definition,
             table: format!("quokka_v{generation}_{view}"),
             fence: None,
-            restriction: None,
+            restrictions: Vec::new(),
         }
     }
 
-    /// Forces MySQL and MariaDB to use the planned index. Their statistics for a table that has
-    /// just grown are stale, so they might choose another index and scan every row.
-    fn force(&self, select: &mut SelectStatement, index: Option<Index>) {
+    /// A query of the table that must use the planned index. The database's statistics may be stale
+    /// or missing, so it might choose another index and scan every row.
+    fn forced(&self, mut select: SelectStatement, index: Option<Index>) -> Sql {
+        let dialect = self.store.dialect();
         let index = match index {
-            Some(Index::Key) => "PRIMARY".to_owned(),
+            None => return dialect.query(&select),
             Some(Index::Declared(number)) => self.index_name(number),
-            None => return,
+            Some(Index::Key) if dialect != Dialect::Sqlite => "PRIMARY".to_owned(),
+            Some(Index::Key) => format!("sqlite_autoindex_{}_1", self.table),
         };
-        select.force_index(name(&index), IndexHintScope::All);
+        let mut sql = dialect.query(select.force_index(name(&index), IndexHintScope::All));
+        if dialect == Dialect::Sqlite {
+            // sea-query has no index hints for SQLite.
+            let from = format!(" FROM {}", self.quoted(&self.table));
+            sql.text = sql.text.replacen(&from, &format!("{from} INDEXED BY {index}"), 1);
+        }
+        sql
     }
 
     fn has_words(&self) -> bool {
@@ -103,7 +120,10 @@ impl Database {
     }
 
     fn column(&self, field: Field) -> Expr {
-        Expr::col(name(field.name(&self.definition)))
+        match field {
+            Field::Key => Expr::col(KEY),
+            Field::Column(column) => Expr::col(name(&self.columns[column])),
+        }
     }
 
     fn passes(&self, tests: &[(Field, Test)]) -> Condition {
@@ -128,10 +148,8 @@ impl Database {
         let any = |alternatives: &Vec<Vec<_>>| {
             alternatives.iter().fold(Condition::any(), |any, tests| any.add(self.passes(tests)))
         };
-        let all = self
-            .passes(&filter.tests)
-            .add(Expr::col(DELETED).eq(false))
-            .add_option(self.restriction.as_ref().map(any));
+        let all = self.passes(&filter.tests).add(Expr::col(DELETED).eq(false));
+        let all = self.restrictions.iter().map(any).fold(all, Condition::add);
         match (&filter.words, self.store.dialect()) {
             (None, _) => all,
             (Some(words), Dialect::Sqlite) => {
@@ -160,8 +178,8 @@ impl Database {
     }
 
     /// Returns the result rows, and whether they reached the size limit, so that there may be more.
-    async fn select(&self, statement: &SelectStatement) -> Result<(Vec<Cells>, bool), SinkError> {
-        let rows = self.store.select(self.store.dialect().query(statement), READ_BYTES_MAX).await?;
+    async fn select(&self, statement: Sql) -> Result<(Vec<Cells>, bool), SinkError> {
+        let rows = self.store.select(statement, READ_BYTES_MAX).await?;
         let is_cut =
             rows.iter().flatten().flatten().map(String::len).sum::<usize>() >= READ_BYTES_MAX;
         Ok((rows, is_cut))
@@ -178,8 +196,7 @@ impl Database {
         select
             .from(name(&self.table))
             .columns([KEY, REVISION, ORIGIN])
-            .columns(self.definition.columns.keys().map(|column| name(column)));
-        self.force(&mut select, plan.index);
+            .columns(self.columns.iter().map(|column| name(column)));
         select.cond_where(condition);
         for ordering in &plan.order {
             select.order_by_expr(
@@ -191,7 +208,7 @@ impl Database {
             select.limit(limit as u64);
         }
         let unreadable = || SinkError::new(format!("a row of {} cannot be read", self.table));
-        let (rows, is_cut) = self.select(&select).await?;
+        let (rows, is_cut) = self.select(self.forced(select, plan.index)).await?;
         let documents = rows.into_iter().map(|cells| self.read_row(cells).ok_or_else(unreadable));
         Ok((documents.collect::<Result<_, _>>()?, is_cut))
     }
@@ -212,7 +229,7 @@ impl Database {
     fn written(&self) -> Vec<&str> {
         let own = [KEY, ORIGIN, DELETED].into_iter().chain(self.has_words().then_some(WORDS));
         // The revision comes last, so that the earlier assignments see its old value.
-        own.chain(self.definition.columns.keys().map(String::as_str)).chain([REVISION]).collect()
+        own.chain(self.columns.iter().map(String::as_str)).chain([REVISION]).collect()
     }
 
     /// The values of those columns for a row.
@@ -454,7 +471,7 @@ impl Sink for Database {
             };
             Some((partition, Offset { event_id: event_id?.parse().ok()?, fingerprint: mark? }))
         };
-        let (rows, _) = self.select(&select).await?;
+        let (rows, _) = self.select(self.store.dialect().query(&select)).await?;
         let unreadable = || SinkError::new(format!("a row of {OFFSETS} cannot be read"));
         rows.into_iter().map(|cells| read(cells).ok_or_else(unreadable)).collect()
     }
@@ -493,7 +510,9 @@ impl Sink for Database {
     }
 
     fn restricted(&self, alternatives: Vec<Vec<(Field, Test)>>) -> Option<Arc<dyn Sink>> {
-        Some(Arc::new(Database { restriction: Some(alternatives), ..self.clone() }))
+        let mut sink = self.clone();
+        sink.restrictions.push(alternatives);
+        Some(Arc::new(sink))
     }
 
     async fn find(&self, query: &Query) -> Result<Documents, SinkError> {
@@ -514,11 +533,10 @@ impl Sink for Database {
 
     async fn show(&self) -> Result<(), SinkError> {
         let columns: Vec<String> = std::iter::once(KEY)
-            .chain(self.definition.columns.keys().map(String::as_str))
+            .chain(self.columns.iter().map(String::as_str))
             .map(|column| self.quoted(column))
             .collect();
-        let (shown, columns, table) =
-            (format!("quokka_view_{}", self.view), columns.join(", "), &self.table);
+        let (shown, columns, table) = (self.sql_view(), columns.join(", "), &self.table);
         let select = format!("SELECT {columns} FROM {table} WHERE {DELETED} = 0");
         let statements = match self.store.dialect() {
             Dialect::Sqlite => vec![
@@ -530,6 +548,12 @@ impl Sink for Database {
             }
         };
         self.store.execute(statements.into_iter().map(Sql::plain).collect()).await?;
+        Ok(())
+    }
+
+    async fn hide(&self) -> Result<(), SinkError> {
+        let drop = Sql::plain(format!("DROP VIEW IF EXISTS {}", self.sql_view()));
+        self.store.execute(vec![drop]).await?;
         Ok(())
     }
 
@@ -545,6 +569,13 @@ impl Sink for Database {
 }
 
 impl Database {
+    fn sql_view(&self) -> String {
+        match documents::type_of(self.view.as_str()) {
+            Some(entity_type) => format!("quokka_documents_{entity_type}"),
+            None => format!("quokka_view_{}", self.view),
+        }
+    }
+
     fn quoted(&self, column: &str) -> String {
         if self.store.dialect() == Dialect::Sqlite {
             format!("\"{column}\"")

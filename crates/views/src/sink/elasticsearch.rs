@@ -76,7 +76,7 @@ impl SinkFactory for Elasticsearch {
             alias,
             definition,
             taken: Arc::default(),
-            restriction: None,
+            restrictions: Vec::new(),
         })
     }
 }
@@ -93,7 +93,7 @@ struct SearchSink {
     /// Keys that were read and whose id belongs to another row.
     taken: Arc<Mutex<HashSet<String>>>,
     /// See [`Sink::restricted`].
-    restriction: Option<Vec<Vec<(Field, Test)>>>,
+    restrictions: Vec<Vec<Vec<(Field, Test)>>>,
 }
 
 #[derive(Deserialize)]
@@ -318,7 +318,9 @@ impl Sink for SearchSink {
     }
 
     fn restricted(&self, alternatives: Vec<Vec<(Field, Test)>>) -> Option<Arc<dyn Sink>> {
-        Some(Arc::new(SearchSink { restriction: Some(alternatives), ..self.clone() }))
+        let mut sink = self.clone();
+        sink.restrictions.push(alternatives);
+        Some(Arc::new(sink))
     }
 
     async fn find(&self, query: &Query) -> Result<Documents, SinkError> {

@@ -317,6 +317,10 @@ impl Sink for RedisSink {
         self.execute(cmd("SET").arg(format!("{}:current", self.names)).arg(self.generation)).await
     }
 
+    async fn hide(&self) -> Result<(), SinkError> {
+        self.execute(cmd("DEL").arg(format!("{}:current", self.names))).await
+    }
+
     async fn remove(&self) -> Result<(), SinkError> {
         // View names contain no glob characters.
         let pattern = format!("{}:*", self.prefix);

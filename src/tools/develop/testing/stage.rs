@@ -23,6 +23,7 @@ use quokka_handler::integers::Integers;
 use quokka_handler::js::test_file::{Reply, Stage};
 use quokka_handler::{HandlerSet, Targets};
 use quokka_server::config::Config;
+use quokka_views::documents::type_of;
 use quokka_views::value::{Kind, Value as Cell};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -93,7 +94,7 @@ fn integers(declared: &Declared) -> HashMap<String, Rc<Integers>> {
             }
         }
     }
-    for (name, columns) in &declared.views {
+    for (name, columns) in declared.views.iter().filter(|(name, _)| type_of(name).is_none()) {
         let document = document_schema(columns);
         let group = json!({"properties": {"sum": document, "min": document, "max": document}});
         add(format!("/{name}"), Some(&json!({"items": {"anyOf": [document, group]}})));
@@ -191,7 +192,9 @@ impl World {
             ("view", [name, query]) => {
                 let (name, query): (String, String) =
                     (read(name, "a name")?, read(query, "a query")?);
-                let found = self.views.find(&self.config, &name, &query).await?;
+                let code = type_of(&name).and_then(|name| self.handlers.get(name));
+                let schema = code.and_then(|code| code.description().schemas.state.as_ref());
+                let found = self.views.find(&self.config, &name, schema, &query).await?;
                 return Ok(self.typed(found.into(), &format!("/{name}")));
             }
             (_, [entity_type, id, rest @ ..]) => {

@@ -3,13 +3,14 @@
 
 use crate::tools::develop::local;
 use anyhow::{Context, anyhow, ensure};
-use quokka_core::{EntityKey, Event, EventOutcome, Json, Partition, ShardId, StoredEvent};
+use quokka_core::{EntityKey, Event, Json, Partition, ShardId, StoredEvent};
 use quokka_server::config::{Config, SinkKind};
 use quokka_server::http::page_of;
 use quokka_server::server::store_options;
 use quokka_storage::log::Entry;
 use quokka_storage::store::{self, Store};
 use quokka_views::document::{CROWDED, Sourced};
+use quokka_views::documents::type_of;
 use quokka_views::sink::database::Database;
 use quokka_views::sink::{Sink, apply};
 use quokka_views::{LiveView, Module};
@@ -19,7 +20,7 @@ use tempfile::TempDir;
 
 pub struct Views {
     views: Vec<View>,
-    /// Accepted events that were not mapped yet.
+    /// Events that were not mapped yet.
     pending: Vec<Arc<Entry>>,
     /// A counter that orders all changes, independently of the test's clock.
     time: i64,
@@ -35,7 +36,7 @@ struct View {
 
 #[derive(serde::Deserialize)]
 struct Page {
-    #[serde(alias = "groups")]
+    #[serde(alias = "groups", alias = "entities")]
     documents: Vec<Box<RawValue>>,
     next: Option<String>,
 }
@@ -57,7 +58,7 @@ impl Views {
     }
 
     pub fn hear(&mut self, events: impl Iterator<Item = (EntityKey, Event)>) {
-        for (key, event) in events.filter(|(_, event)| event.outcome == EventOutcome::Accepted) {
+        for (key, event) in events {
             let partition = Partition { entity_type: key.entity_type, shard: ShardId(0) };
             let stored = StoredEvent { committed_at: event.handled_at * 1000, event };
             self.pending.push(Arc::new(Entry::new(partition, stored)));
@@ -70,7 +71,8 @@ impl Views {
         for View { module, changes, applied } in &mut self.views {
             let own = pending
                 .iter()
-                .filter(|entry| module.definition.is_from(&entry.partition.entity_type));
+                .filter(|entry| module.definition.is_from(&entry.partition.entity_type))
+                .filter(|entry| module.applies(entry.event()));
             let given = own.clone().filter(|entry| !entry.event().is_deletion()).cloned();
             let mut mapped = module.map.map(&given.collect::<Vec<_>>()).await?.into_iter();
             for entry in own {
@@ -103,16 +105,26 @@ impl Views {
         Ok(self.database.insert((store, folder)).0.clone())
     }
 
-    /// Returns all rows or groups that match a query, unless it has a `limit`.
-    pub async fn find(&mut self, config: &Config, name: &str, query: &str) -> anyhow::Result<Json> {
+    /// Returns all rows or groups that match a query, unless it has a `limit`. `schema` is the
+    /// state schema, if the view is that of a type.
+    pub async fn find(
+        &mut self,
+        config: &Config,
+        name: &str,
+        schema: Option<&Json>,
+        query: &str,
+    ) -> anyhow::Result<Json> {
         self.follow().await?;
         let store = self.store(config).await?;
         let names: Vec<String> =
             self.views.iter().map(|view| view.module.name.to_string()).collect();
         let place = names.iter().position(|known| known == name);
-        let place = place.with_context(|| match &config.views.path {
-            Some(_) => format!("there is no view {name}; there are: {}", names.join(", ")),
-            None => "there are no views: set their directory with views.path or --views".into(),
+        let place = place.with_context(|| match (type_of(name), &config.views.path) {
+            (Some(name), _) => format!("there is no entity type {name} that exports `query`"),
+            (_, Some(_)) => format!("there is no view {name}; there are: {}", names.join(", ")),
+            (_, None) => {
+                "there are no views: set their directory with views.path or --views".into()
+            }
         })?;
         let view = self.views[place].in_table(&store).await?;
         let sink = config.sinks.get(&view.definition.sink);
@@ -124,7 +136,7 @@ impl Views {
         let query = query.trim_start_matches('?');
         let (mut asked, mut found) = (query.to_owned(), Vec::new());
         loop {
-            let page = page_of(view.clone(), store.identity(), &asked).await;
+            let page = page_of(view.clone(), schema.cloned(), store.identity(), &asked).await;
             let Page { documents, next } =
                 serde_json::from_str(&page.map_err(|why| anyhow!(why))?)?;
             found.extend(documents);

@@ -273,7 +273,12 @@ impl<'js> Session<'_, 'js> {
             accepted.state.take().map(|state| self.write(state, Document::State)).transpose()?;
         check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;
         if let Some(state) = &state {
-            check(self.module.state_schema(), state, Failure::StateInvalid)?;
+            match check(self.module.state_schema(), state, Failure::StateInvalid) {
+                Err(Failure::StateInvalid(errors)) if command.stores_request => {
+                    return Ok(Decision::Reject { rejection: invalid_document(&errors) });
+                }
+                checked => checked?,
+            }
             if !matches!(unique, Ok(None)) {
                 // Compute unique values from the state as it is stored, with sorted fields.
                 accepted.state = Some(self.read_state(state)?);
@@ -585,6 +590,17 @@ impl<'js> Session<'_, 'js> {
         }
         Failure::HandlerFailed(fault)
     }
+}
+
+/// The rejection for a document that does not match the state schema. It is recorded, so its text
+/// must not change.
+fn invalid_document(errors: &[SchemaError]) -> Json {
+    let details = Json::from_serialize(&errors).unwrap_or_else(|_| Json::null());
+    Json::object([
+        ("code", r#""invalid-document""#),
+        ("details", details.as_str()),
+        ("message", r#""the document would not match its schema""#),
+    ])
 }
 
 pub fn check(

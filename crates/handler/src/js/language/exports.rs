@@ -12,12 +12,14 @@ use crate::js::process::protocol::Problem;
 use crate::js::values::{WriteError, Writer};
 use crate::schema::Schema;
 use rquickjs::object::Filter;
-use rquickjs::{Array, Atom, Coerced, Ctx, Function, Object, Persistent, Value};
+use rquickjs::{Array, Atom, Coerced, Ctx, Function, Object, Persistent, Symbol, Value};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
 /// The maximum size of a schema, in bytes.
 const SCHEMA_MAX: usize = 1 << 20;
+/// The key of the symbol that marks the commands of `quokka:documents`.
+const DOCUMENT_MARK: &str = "quokka.document";
 const NO_FUNCTION: &str = "must be a function of the state, and not async or a generator";
 
 /// A command of a module.
@@ -28,6 +30,8 @@ pub struct Command {
     pub reads: bool,
     /// Whether only the server may send it.
     pub is_internal: bool,
+    /// Whether it stores its request, so that an invalid state is a rejection, not a failure.
+    pub stores_request: bool,
     /// What it may run and read.
     pub uses: Uses,
     /// The command's definition object, which is `this` in the handler.
@@ -78,6 +82,8 @@ pub struct Exports {
     pub reshape_names: Vec<String>,
     /// The source of each `unique` function, by name.
     pub unique: BTreeMap<String, String>,
+    /// As [`crate::Handlers::query`].
+    pub query: Option<Json>,
 }
 
 /// Reads the exports of a module. On failure, returns all problems found.
@@ -88,7 +94,8 @@ pub fn read<'js>(
     prelude: &Prelude<'js>,
 ) -> Result<Exports, Vec<Problem>> {
     let source = files.get(file).map(String::as_str).unwrap_or_default();
-    let mut reader = Reader { ctx: namespace.ctx(), file, source, prelude, problems: Vec::new() };
+    let (ctx, problems) = (namespace.ctx(), Vec::new());
+    let mut reader = Reader { ctx, file, source, prelude, problems, document_schema: None };
     let mut exports = Exports {
         commands: BTreeMap::new(),
         state_schema: None,
@@ -96,6 +103,7 @@ pub fn read<'js>(
         reshape: Vec::new(),
         reshape_names: Vec::new(),
         unique: BTreeMap::new(),
+        query: None,
     };
     let members = reader.members(namespace, &[]);
     if members.is_empty() {
@@ -118,12 +126,16 @@ pub fn read<'js>(
                 None => (exports.reshape_names, exports.reshape) = reader.reshape_named(value),
             },
             "unique" => exports.unique = reader.unique(value).unwrap_or_default(),
+            "query" => exports.query = reader.query(value),
             other => reader.unknown(
                 &[other],
                 "export",
-                &["commands", "state", "id", "reshape", "unique"],
+                &["commands", "state", "id", "reshape", "unique", "query"],
             ),
         }
+    }
+    if let Some(schema) = reader.document_schema.take().filter(|_| exports.state_schema.is_none()) {
+        exports.state_schema = reader.schema(&schema, &["documents"]);
     }
     if !has_commands && !members.is_empty() {
         reader.problem(&[], "the module does not export `commands`");
@@ -142,6 +154,8 @@ struct Reader<'a, 'js> {
     source: &'a str,
     prelude: &'a Prelude<'js>,
     problems: Vec<Problem>,
+    /// The argument of `documents(schema)`.
+    document_schema: Option<Value<'js>>,
 }
 
 impl<'js> Reader<'_, 'js> {
@@ -249,12 +263,16 @@ impl<'js> Reader<'_, 'js> {
             self.problem(&path, "is missing `handle(state, request, context)`");
             return None;
         };
+        let mark = self.document_mark(object);
+        let stores_request = mark.is_some();
+        self.document_schema = mark.or(self.document_schema.take());
         let object = Persistent::save(self.ctx, object.clone());
         let handle = Persistent::save(self.ctx, handle);
         Some(Command {
             creates,
             reads,
             is_internal,
+            stores_request,
             uses,
             object,
             handle,
@@ -263,6 +281,48 @@ impl<'js> Reader<'_, 'js> {
             rejects,
             plain_next: Cell::new(0),
         })
+    }
+
+    fn document_mark(&self, command: &Object<'js>) -> Option<Value<'js>> {
+        let read = || {
+            let mark = Symbol::new_global(self.ctx.clone(), DOCUMENT_MARK)?.as_atom();
+            command.contains_key(mark.clone())?.then(|| command.get(mark)).transpose()
+        };
+        read().inspect_err(|_| drop(self.ctx.catch())).ok().flatten()
+    }
+
+    fn query(&mut self, value: &Value<'js>) -> Option<Json> {
+        if !value.is_object() || value.is_array() || value.is_function() {
+            self.problem(&["query"], "must be an object: {}, or { indexes: [[\"owner\"]] }");
+            return None;
+        }
+        self.json(value).map_err(|(_, message)| self.problem(&["query"], message)).ok()
+    }
+
+    /// Serializes a value. An error has a JSON pointer and a message.
+    fn json(&self, value: &Value<'js>) -> Result<Json, (String, String)> {
+        let mut text = String::new();
+        let never = || false;
+        let Prelude { unbox, plain, .. } = self.prelude;
+        let mut writer = Writer {
+            unbox,
+            plain,
+            unwrap: None,
+            out: &mut text,
+            bytes_max: SCHEMA_MAX,
+            is_overrun: &never,
+        };
+        match writer.document(value.clone()) {
+            Ok(()) => Ok(Json::trusted(text)),
+            Err(WriteError::Invalid(error)) => Err((error.pointer, error.message)),
+            Err(WriteError::Engine(error)) => {
+                self.ctx.catch();
+                Err((String::new(), error.to_string()))
+            }
+            Err(WriteError::TooLarge | WriteError::Overrun) => {
+                Err((String::new(), format!("it is larger than {SCHEMA_MAX} bytes")))
+            }
+        }
     }
 
     fn flag(&mut self, value: &Value<'js>, path: &[&str]) -> bool {
@@ -338,29 +398,9 @@ impl<'js> Reader<'_, 'js> {
             self.problem(path, "must be a JSON Schema: an object, true or false");
             return None;
         }
-        let mut text = String::new();
-        let never = || false;
-        let Prelude { unbox, plain, .. } = self.prelude;
-        let mut writer = Writer {
-            unbox,
-            plain,
-            unwrap: None,
-            out: &mut text,
-            bytes_max: SCHEMA_MAX,
-            is_overrun: &never,
-        };
-        let compiled = match writer.document(value.clone()) {
-            Ok(()) => Schema::compile(&Json::trusted(text))
-                .map_err(|error| (error.pointer, error.message)),
-            Err(WriteError::Invalid(error)) => Err((error.pointer, error.message)),
-            Err(WriteError::Engine(error)) => {
-                self.ctx.catch();
-                Err((String::new(), error.to_string()))
-            }
-            Err(WriteError::TooLarge | WriteError::Overrun) => {
-                Err((String::new(), format!("it is larger than {SCHEMA_MAX} bytes")))
-            }
-        };
+        let compiled = self.json(value).and_then(|text| {
+            Schema::compile(&text).map_err(|error| (error.pointer, error.message))
+        });
         match compiled {
             Ok(schema) => Some(schema),
             Err((pointer, message)) => {

@@ -72,7 +72,7 @@ impl Resolver for Imports {
     ) -> Result<String, Error> {
         // A file that Rust loads by name has no importing module.
         let is_from_rust = !self.files.contains_key(base);
-        if (is_from_rust || name.starts_with("quokka:")) && self.files.contains_key(name) {
+        if is_from_rust && self.files.contains_key(name) {
             return Ok(name.to_owned());
         }
         let resolved = match attributes {

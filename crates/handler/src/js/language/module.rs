@@ -105,8 +105,15 @@ impl Module {
             Ok((exports, SavedPrelude::new(&ctx, prelude), namespace, functions, forms))
         });
         let (exports, prelude, namespace, functions, forms) = loaded?;
-        let Exports { commands, state_schema, entity_id_max, reshape, reshape_names, unique } =
-            exports;
+        let Exports {
+            commands,
+            state_schema,
+            entity_id_max,
+            reshape,
+            reshape_names,
+            unique,
+            query,
+        } = exports;
         let reading = commands.iter().filter(|(_, command)| command.reads);
         let internal = commands.iter().filter(|(_, command)| command.is_internal);
         let transactions = commands.iter().filter(|(_, command)| !command.uses.is_empty());
@@ -122,6 +129,7 @@ impl Module {
             uses: transactions
                 .map(|(name, command)| (name.clone(), command.uses.clone()))
                 .collect(),
+            query,
             shape: reshape.len() as u32,
             reshape_names: reshape_names.clone(),
             functions: Functions { reshape, unique: unique.keys().cloned().collect() },

@@ -27,6 +27,9 @@ const ATTEMPTS_MAX: usize = 5;
 /// Extensions of files that other tools import, and that are not read here.
 const UNREAD_EXTENSIONS: [&str; 7] = ["mjs", "cjs", "mts", "cts", "jsx", "tsx", "json"];
 
+/// The name and source of the module with ready-made commands.
+const DOCUMENTS: (&str, &str) = ("quokka:documents", include_str!("documents.js"));
+
 /// Matches the exports of an entity type or a view. This is a regular expression because it runs in
 /// the server, where a file could overflow a parser's stack.
 static EXPORT: LazyLock<Option<Regex>> = LazyLock::new(|| {
@@ -81,6 +84,16 @@ impl Sources {
             ));
         }
         if problems.is_empty() { Ok(sources) } else { Err(problems) }
+    }
+
+    /// Adds the built-in module if a file names it. From then on it is a file like any other: it is
+    /// hashed and stored with the modules that import it, and a stored copy is not replaced.
+    pub(crate) fn with_built_in(mut self) -> Sources {
+        let (name, source) = DOCUMENTS;
+        if self.files.values().any(|text| text.contains(name)) {
+            self.files.entry(name.into()).or_insert_with(|| source.into());
+        }
+        self
     }
 
     /// The files, except TypeScript files that no module can reach. Every process would have to
@@ -273,6 +286,9 @@ pub fn module_file(files: &BTreeMap<String, String>, name: &str) -> String {
 
 /// Resolves an import in the file `base`.
 pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Result<String, String> {
+    if name.starts_with("quokka:") && files.contains_key(name) {
+        return Ok(name.to_owned());
+    }
     if !name.starts_with("./") && !name.starts_with("../") {
         return Err(format!(
             "cannot import \"{name}\": only files of this folder can be imported, by a path that starts with ./ or ../ (bundle an npm package into one file)"

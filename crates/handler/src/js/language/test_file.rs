@@ -5,6 +5,7 @@ use super::evaluate::evaluate;
 use super::fault::{explain, place_in};
 use super::imports::{Imports, Scripts};
 use super::locale;
+use super::sources::Sources;
 use crate::integers::Integers;
 use crate::js::process::protocol::Problem;
 use crate::js::values::{WriteError, Writer, to_js};
@@ -70,7 +71,7 @@ impl Library {
     /// Creates a library of these files and [`MODULE`].
     pub fn new(mut files: BTreeMap<String, String>) -> Library {
         files.insert(MODULE.into(), include_str!("test_module.js").into());
-        Library(Scripts::new(files))
+        Library(Scripts::new(Sources { files, modules: Vec::new() }.with_built_in().files))
     }
 }
 

@@ -226,6 +226,12 @@ export function view(name, query = "") {
   return ask("view", name, text)[0];
 }
 
+export function query(type, parameters) {
+  // Read each state again, so that it has the BigInt fields of its schema.
+  const typed = (it) => ({ ...it, state: ask("state", type, it.entity_id)[0] });
+  return view(`_${type}`, parameters).map((it) => (it.entity_id === undefined ? it : typed(it)));
+}
+
 export function equal(got, wanted) {
   compare("not equal", got, wanted);
 }

@@ -9,7 +9,7 @@ use crate::random::RandomKey;
 use crate::sequence::Sequence;
 use crate::{Functions, Schemas};
 use quokka_core::transaction::{Entry, Uses};
-use quokka_core::{CommandName, Creates, EntityType, Work};
+use quokka_core::{CommandName, Creates, EntityType, Json, Work};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -123,6 +123,8 @@ pub struct Manifest {
     pub internal: BTreeSet<CommandName>,
     /// What each transaction may run and read.
     pub uses: BTreeMap<CommandName, Uses>,
+    /// As [`crate::Handlers::query`].
+    pub query: Option<Json>,
     /// As [`crate::Description::shape`].
     pub shape: u32,
     /// As [`crate::Handlers::reshape_names`].

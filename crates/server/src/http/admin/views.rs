@@ -1,16 +1,22 @@
-//! Administration of views: status, dead letters and rebuilds.
+//! Administration of views: status, dead letters, rebuilds and removal.
 
 use crate::http::endpoints::{find_view, reads};
-use crate::http::protocol::{HttpResult, Problem, body, json, request, uncached};
+use crate::http::protocol::{Code, HttpResult, Problem, body, json, request, uncached};
+use crate::http::routes::VIEW_QUESTION;
 use crate::http::state::App;
-use quokka_core::{EntityId, EntityType, Version};
+use quokka_core::{EntityId, EntityType, Member, Version};
 use quokka_platform::access::{Access, Area, Right};
-use quokka_views::Settle;
+use quokka_views::documents::type_of;
 use quokka_views::status::ViewsStatus;
+use quokka_views::{DropError, Question, Settle};
 use serde::Serialize;
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// The maximum number of dead letters in a response.
 const LETTERS_MAX: usize = 1000;
+/// How long another node has to say whether it updates a view.
+const ASK_MAX: Duration = Duration::from_secs(3);
 
 /// `GET /v1/views`.
 pub async fn list(app: &App, query: Option<&str>) -> HttpResult {
@@ -83,4 +89,50 @@ pub async fn rebuild(app: &App, access: &Access, name: &str, query: Option<&str>
     let generation = app.views.rebuild(&view).await.map_err(Problem::store)?;
     let shown = format!("{{\"view\":\"{}\",\"generation\":{generation}}}", view.name);
     Ok(uncached(body::response(shown)))
+}
+
+/// `DELETE /v1/admin/views/{view}`.
+pub async fn drop(app: &App, name: &str, query: Option<&str>) -> HttpResult {
+    request::parameters(query, [])?;
+    let unknown = || {
+        Problem::new(Code::UnknownView, "the database has no view of that name")
+            .with_text("view", name)
+    };
+    EntityType::new(type_of(name).unwrap_or(name)).map_err(|_| unknown())?;
+    let view = EntityType::trusted(name);
+    let generations = app.views.generation_numbers(&view).await.map_err(Problem::store)?;
+    if let Some(reason) = possible_use(app, &view, &generations).await {
+        let code = if type_of(name).is_some() { "the `query` export" } else { "its file" };
+        let detail = format!("{reason}: first remove {code} from every node, and reload");
+        return Err(Problem::new(Code::ViewInUse, detail).with_text("view", name));
+    }
+    if generations.is_empty() {
+        return Err(unknown());
+    }
+    app.views.drop_view(&view).await.map_err(|error| match error {
+        DropError::Store(error) => Problem::store(error),
+        DropError::Sink(error) => Problem::sink(error),
+    })?;
+    Ok(uncached(body::response(format!("{{\"view\":\"{view}\"}}"))))
+}
+
+/// Says which node may still have the view's code. If any has it, one of those updates the view.
+async fn possible_use(app: &App, view: &EntityType, generations: &[u32]) -> Option<String> {
+    let status = app.cluster.status();
+    if app.views.has_code(view.as_str()) {
+        return Some("this node still serves the view".into());
+    }
+    for node in status.nodes.into_iter().filter(|node| node.id != status.node) {
+        let node = Member { id: node.id, url: node.url };
+        for &generation in generations {
+            let question =
+                Question { view: view.clone(), generation, places: Vec::new(), wait_ms: 0 };
+            match timeout(ASK_MAX, app.cluster.ask(&node, VIEW_QUESTION, &question)).await {
+                Ok(Some(false)) => {}
+                Ok(Some(true)) => return Some(format!("node {} still serves the view", node.id)),
+                Ok(None) | Err(_) => return Some(format!("node {} does not respond", node.id)),
+            }
+        }
+    }
+    None
 }

@@ -91,6 +91,7 @@ async fn every_route_admits_only_authorized_callers() {
         ("POST /v1/admin/views/by_owner/dead-letters/retry", "admin"),
         ("POST /v1/admin/views/by_owner/dead-letters/skip", "admin"),
         ("POST /v1/admin/views/by_owner/rebuild", "admin"),
+        ("DELETE /v1/admin/views/by_owner", "admin"),
         ("GET /v1/entities/account/alice/tasks", "admin service alice"),
         ("GET /v1/entities/account/bob/tasks", "admin service"),
         ("DELETE /v1/entities/account/alice/tasks/close", "admin"),

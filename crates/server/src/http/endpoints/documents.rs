@@ -65,7 +65,7 @@ pub async fn one(app: &App, entity: EntityKey, parts: &Parts) -> HttpResult {
     }
 }
 
-/// `GET /v1/entities/{type}`.
+/// `GET /v1/entities/{type}` without a query.
 pub async fn list(
     shared: &Shared,
     access: &Access,
@@ -74,8 +74,6 @@ pub async fn list(
 ) -> HttpResult {
     let (app, query) = (&shared.app, parts.uri.query());
     let types = app.types(access);
-    // An unknown type is reported before an invalid query.
-    types.find(entity_type, Right::Read(entity_type))?;
     let source = min_token::source(app, query, listing::PARAMETERS)?;
     let (entity_type, listing, shows_states) =
         listing::find(&source, access, &types, entity_type, query).await?;

@@ -16,8 +16,9 @@ mod min_token;
 pub mod openapi;
 pub mod problem_pages;
 pub mod reads;
+mod unique;
 mod views;
 
 pub use commands::Target;
 pub use problem_pages::explain;
-pub use views::{find_view, page_of, read_view};
+pub use views::{find_view, page_of, read_type, read_view};

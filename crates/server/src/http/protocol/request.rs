@@ -99,13 +99,15 @@ pub enum Media {
     Text,
     /// `text/html`.
     Html,
+    /// `text/csv`.
+    Csv,
 }
 
 impl Media {
     fn is(self, essence: &str) -> bool {
         let names: &[&str] = match self {
             Media::Lines => &["application/x-ndjson", "application/ndjson", "application/jsonl"],
-            Media::Json | Media::Events | Media::Text | Media::Html => &[self.name()],
+            Media::Json | Media::Events | Media::Text | Media::Html | Media::Csv => &[self.name()],
         };
         names.iter().any(|name| essence.eq_ignore_ascii_case(name))
     }
@@ -117,6 +119,7 @@ impl Media {
             Media::Events => "text/event-stream",
             Media::Text => "text/plain",
             Media::Html => "text/html",
+            Media::Csv => "text/csv",
         }
     }
 }
@@ -278,6 +281,13 @@ pub fn wants_events(headers: &HeaderMap) -> bool {
 /// Whether events have a higher weight than JSON. For compatibility, views return JSON on a tie.
 pub fn prefers_events(headers: &HeaderMap) -> bool {
     acceptance(headers, Media::Events).weight > acceptance(headers, Media::Json).weight
+}
+
+/// Whether the caller names CSV, and prefers it to JSON and to events.
+pub fn prefers_csv(headers: &HeaderMap) -> bool {
+    let [csv, json, events] =
+        [Media::Csv, Media::Json, Media::Events].map(|it| acceptance(headers, it));
+    csv.is_named && csv.weight > json.weight && (csv.weight > events.weight || !events.is_named)
 }
 
 /// Whether the caller prefers HTML to plain text, as browsers do.

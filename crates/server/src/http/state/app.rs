@@ -34,6 +34,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The maximum number of concurrent erasures. Others wait for as long as their callers do.
 const ERASURES_MAX: usize = 64;
+/// The maximum number of CSV downloads with several pages. Each keeps one page in memory.
+const DOWNLOADS_MAX: usize = 8;
 
 /// The components that handle requests.
 pub struct App {
@@ -105,6 +107,8 @@ pub struct Shared {
     pub archive_tasks: [Arc<Coalesced<Result<Job, Stopped>>>; 3],
     /// Limits concurrent erasures.
     pub erasures: Arc<Semaphore>,
+    /// Limits concurrent CSV downloads.
+    pub downloads: Arc<Semaphore>,
     /// Held during a search for the events of a bundle, which takes many reads.
     pub bundle_searches: tokio::sync::Mutex<()>,
     pub reloads: Arc<Coalesced<Reloaded>>,
@@ -135,6 +139,7 @@ impl Shared {
             subscriptions: Subscriptions::new(options.unread_max),
             archive_tasks: Default::default(),
             erasures: Arc::new(Semaphore::new(ERASURES_MAX)),
+            downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)),
             bundle_searches: Default::default(),
             reloads: Arc::default(),
             stop,

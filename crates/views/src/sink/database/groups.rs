@@ -12,7 +12,9 @@ use sea_query::{Expr, ExprTrait, Func, Order, Query as Statement, SelectStatemen
 impl Database {
     pub(super) async fn find_groups(&self, query: &GroupQuery) -> Result<Groups, SinkError> {
         let unreadable = || SinkError::new(format!("aggregates of {} cannot be read", self.table));
-        let (rows, is_cut) = self.select(&self.select_groups(query)?).await?;
+        // Without a filter, a table scan may be faster than the index.
+        let index = query.index.filter(|_| !query.filter.tests.is_empty());
+        let (rows, is_cut) = self.select(self.forced(self.select_groups(query)?, index)).await?;
         let mut groups: Vec<Group> = rows
             .into_iter()
             .map(|cells| self.read_group(query, cells).ok_or_else(unreadable))
@@ -40,8 +42,6 @@ impl Database {
             }
         }
         select.cond_where(condition);
-        // Without a filter, a table scan may be faster than the index.
-        self.force(&mut select, query.index.filter(|_| !query.filter.tests.is_empty()));
         for column in &query.by {
             let column = self.column(Field::Column(*column));
             select.expr(column.clone()).add_group_by([column]);
@@ -66,7 +66,7 @@ impl Database {
             GroupField::Count => return vec![Expr::cust("COUNT(*)")],
             GroupField::Figure(place) => query.figures[place],
         };
-        let values = self.quoted(Field::Column(column).name(&self.definition));
+        let values = self.quoted(&self.columns[column]);
         let high = format!("SUM({values} >> 32) + (SUM({values} & 4294967295) >> 32)");
         let low = format!("SUM({values} & 4294967295) & 4294967295");
         let expressions = match (figure, self.has_halves(column)) {

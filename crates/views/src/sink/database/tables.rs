@@ -32,7 +32,8 @@ impl Database {
             let key = (dialect == Dialect::Sqlite).then_some(KEY);
             columns
                 .iter()
-                .map(String::as_str)
+                .filter_map(|column| self.definition.column(column))
+                .map(|(column, _)| self.columns[column].as_str())
                 .chain(key)
                 .for_each(|column| drop(index.col(name(column)).to_owned()));
             if dialect == Dialect::Sqlite {
@@ -66,9 +67,9 @@ impl Database {
             table.extra("ENGINE=InnoDB ROW_FORMAT=DYNAMIC");
         }
         table.col(&mut key);
-        for (column, kind) in &self.definition.columns {
+        for ((column, kind), sql_name) in self.definition.columns.iter().zip(&self.columns) {
             let indexed_max = self.definition.is_indexed(column).then_some(INDEXED_MAX);
-            let mut of_column = ColumnDef::new(name(column));
+            let mut of_column = ColumnDef::new(name(sql_name));
             match kind {
                 Kind::String => of_column.custom(text_type(dialect, indexed_max)),
                 Kind::Time if dialect != Dialect::Sqlite => of_column.custom(name("DATETIME(6)")),

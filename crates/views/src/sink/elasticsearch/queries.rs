@@ -82,7 +82,7 @@ impl SearchSink {
     pub(super) fn filter(&self, filter: &Filter) -> Vec<Json> {
         let mut all = vec![json!({ "term": { DELETED: false } })];
         all.extend(self.conditions(&filter.tests));
-        if let Some(alternatives) = &self.restriction {
+        for alternatives in &self.restrictions {
             let each = |tests: &Vec<_>| json!({ "bool": { "filter": self.conditions(tests) } });
             // An empty `should` would match everything.
             let none = json!({ "match_none": {} });

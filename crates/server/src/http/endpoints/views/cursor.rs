@@ -3,8 +3,10 @@
 use crate::http::protocol::Problem;
 use quokka_core::LogIdentity;
 use quokka_core::token::{open_place, seal_place};
+use quokka_views::fields::Fields;
 use quokka_views::query::{Field, GroupField, GroupQuery, Ordering};
 use quokka_views::value::Value;
+use sha2::{Digest, Sha256};
 
 /// A sort order, as (field, descending) pairs. A column is its index, the key is `None`, and
 /// aggregates are numbered from [`AGGREGATE_BASE`].
@@ -15,18 +17,27 @@ type Place = (Signature, Vec<Value>);
 /// Larger than any column index.
 const AGGREGATE_BASE: usize = 1000;
 
-pub(super) fn of_documents(order: &[Ordering]) -> Signature {
-    let place = |field| if let Field::Column(column) = field { Some(column) } else { None };
+/// The number of a column. That of a virtual one comes from its name, so that it does not depend on
+/// the order of the parameters.
+fn number(fields: &Fields, column: usize) -> usize {
+    fields.path_of(Field::Column(column)).map_or(column, |(name, _)| {
+        let [one, two, three, ..] = <[u8; 32]>::from(Sha256::digest(name));
+        u32::from_be_bytes([1, one, two, three]) as usize
+    })
+}
+
+pub(super) fn of_documents(fields: &Fields, order: &[Ordering]) -> Signature {
+    let place = |field| if let Field::Column(at) = field { Some(number(fields, at)) } else { None };
     order.iter().map(|ordering| (place(ordering.field), ordering.is_descending)).collect()
 }
 
-pub(super) fn of_groups(query: &GroupQuery) -> Signature {
+pub(super) fn of_groups(fields: &Fields, query: &GroupQuery) -> Signature {
     let place = |field| match field {
-        GroupField::Common(place) => query.by[place],
+        GroupField::Common(place) => number(fields, query.by[place]),
         GroupField::Count => AGGREGATE_BASE,
         GroupField::Figure(place) => {
             let (figure, column) = query.figures[place];
-            AGGREGATE_BASE * (2 + figure as usize) + column
+            AGGREGATE_BASE * (2 + figure as usize) + number(fields, column)
         }
     };
     let order = query.order.iter();
@@ -60,13 +71,22 @@ mod tests {
     use super::*;
     use quokka_views::query::{Figure, Filter, GroupOrdering};
 
+    fn fields() -> Fields {
+        let definition =
+            r#"{"from":["a"],"columns":{"a":"json","b":"time","c":"time","d":"time"}}"#;
+        Fields::of_view(std::sync::Arc::new(serde_json::from_str(definition).unwrap()))
+    }
+
     #[test]
     fn cursors_belong_to_their_queries() {
         let log = LogIdentity::new([7; 32]);
-        let order = of_documents(&[
-            Ordering { field: Field::Column(1), is_descending: true },
-            Ordering { field: Field::Key, is_descending: true },
-        ]);
+        let order = of_documents(
+            &fields(),
+            &[
+                Ordering { field: Field::Column(1), is_descending: true },
+                Ordering { field: Field::Key, is_descending: true },
+            ],
+        );
         let values = vec![Value::Number(1.5), Value::Null, Value::Text("k".into())];
         let made = cursor(&log, order.clone(), values.clone());
         assert_eq!(read_cursor(&log, &order, Some(&made)).unwrap(), Some(values));
@@ -80,15 +100,18 @@ mod tests {
     #[test]
     fn groups_in_different_orders_have_different_cursors() {
         let signature = |field, is_descending, figure| {
-            of_groups(&GroupQuery {
-                filter: Filter::default(),
-                index: None,
-                by: vec![3],
-                figures: vec![figure],
-                order: vec![GroupOrdering { field, is_descending }],
-                after: None,
-                limit: 1,
-            })
+            of_groups(
+                &fields(),
+                &GroupQuery {
+                    filter: Filter::default(),
+                    index: None,
+                    by: vec![3],
+                    figures: vec![figure],
+                    order: vec![GroupOrdering { field, is_descending }],
+                    after: None,
+                    limit: 1,
+                },
+            )
         };
         let sum = (Figure::Sum, 3);
         let orders = [

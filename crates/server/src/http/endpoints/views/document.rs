@@ -1,6 +1,6 @@
 //! Reads one row of a view by its key.
 
-use super::page::write_columns;
+use super::render::write_columns;
 use super::row_filter::RowFilter;
 use super::wait::{Wait, find_view};
 use crate::http::protocol::{Code, HttpResult, Problem, body, request, uncached};

@@ -1,14 +1,16 @@
-//! Reading views: rows by key, queries, aggregates and subscriptions.
+//! Queries on views and queryable types: rows by key, pages, aggregates, CSV and subscriptions.
 
+mod csv;
 mod cursor;
 mod document;
 mod page;
 mod parameters;
 mod read;
+mod render;
 mod row_filter;
 mod subscribe;
 mod wait;
 
 pub use page::page_of;
-pub use read::read_view;
+pub use read::{read_type, read_view};
 pub use wait::find_view;

@@ -1,112 +1,143 @@
-//! Parses the query string of a view query.
+//! Parses the query string of a query on a view or a queryable type.
 
 use crate::http::protocol::{Problem, request};
-use quokka_views::definition::{Definition, KEY};
-use quokka_views::query::{self, Field, Figure, Filter, GroupField, GroupOrdering, Ordering, Test};
+use quokka_views::definition::Definition;
+use quokka_views::fields::{FieldError, Fields};
+use quokka_views::query::{
+    self, Field, Figure, Filter, GroupField, GroupOrdering, GroupQuery, Ordering, Test,
+};
+use quokka_views::select::Selection;
 use quokka_views::value::{Kind, Value};
 use std::borrow::Cow;
 
 /// The prefix of log tokens.
-const TOKEN: &str = "s_";
+pub(super) const TOKEN: &str = "s_";
 /// The fields of a group other than its grouping columns.
-const FIGURES: [&str; 5] = ["count", "sum", "avg", "min", "max"];
+pub(super) const FIGURES: [&str; 5] = ["count", "sum", "avg", "min", "max"];
 /// Limits on the sort or grouping columns, aggregates, comparisons, values and search words of a
 /// query. Each of them costs the database time and memory.
 const ORDER_MAX: usize = 8;
 const FIGURES_MAX: usize = 16;
 const TESTS_MAX: usize = 500;
+const EXCLUDED_MAX: usize = 50;
 const VALUES_MAX: usize = 10_000;
 const WORDS_MAX: usize = 100;
 
-/// A parsed view query.
-#[derive(Debug, Default)]
+/// A parsed query.
 pub(super) struct Parameters {
-    pub(super) filter: Filter,
-    /// The sort order of rows.
-    pub(super) order: Vec<Ordering>,
-    /// The sort order of groups, including all columns of `by`.
-    pub(super) group_order: Vec<GroupOrdering>,
-    pub(super) by: Vec<usize>,
-    pub(super) figures: Vec<(Figure, usize)>,
-    pub(super) shows_count: bool,
-    pub(super) limit: Option<String>,
-    pub(super) cursor: Option<String>,
-    pub(super) token: Option<String>,
-    pub(super) wait: Option<String>,
+    pub fields: Fields,
+    pub selection: Selection,
+    pub shows_count: bool,
+    pub limit: Option<usize>,
+    pub cursor: Option<String>,
+    pub token: Option<String>,
+    pub wait: Option<String>,
 }
 
 impl Parameters {
-    /// Whether the query returns aggregates rather than rows.
-    pub(super) fn is_grouped(&self) -> bool {
-        self.shows_count || !self.by.is_empty() || !self.figures.is_empty()
-    }
-
-    /// Parses a query. A reserved name refers to a column if it has a comparison: `limit[eq]=5`.
-    pub(super) fn read(
-        definition: &Definition,
-        query: Option<&str>,
-    ) -> Result<Parameters, Problem> {
-        let mut found = Parameters::default();
-        let (mut searched, mut orders) = (None, Vec::new());
+    /// Parses a query. A reserved name refers to a field if it has a comparison: `limit[eq]=5`.
+    pub fn read(fields: Fields, query: Option<&str>) -> Result<Parameters, Problem> {
+        let mut found = Parameters {
+            fields,
+            selection: Selection::default(),
+            shows_count: false,
+            limit: None,
+            cursor: None,
+            token: None,
+            wait: None,
+        };
+        let (mut limit, mut searched, mut orders) = (None, None, Vec::new());
         for (name, value) in request::pairs(query)? {
+            let is_type = found.fields.is_type();
             match name.as_str() {
-                "limit" => set_once(&mut found.limit, &name, value)?,
+                "limit" => set_once(&mut limit, &name, value)?,
                 "cursor" => set_once(&mut found.cursor, &name, value)?,
                 "wait" => set_once(&mut found.wait, &name, value)?,
                 "q" => set_once(&mut searched, &name, value)?,
-                "min" if value.starts_with(TOKEN) && definition.column(&value).is_none() => {
+                "min"
+                    if value.starts_with(TOKEN)
+                        && found.fields.definition.column(&value).is_none() =>
+                {
                     set_once(&mut found.token, &name, value)?
+                }
+                // The parameters of the listing must not be mistaken for fields.
+                "min" if is_type && value == "any" => {}
+                "include" if is_type && value == "state" => {}
+                "after" | "include" if is_type => {
+                    let detail = format!(
+                        "a query returns whole documents, and takes the next page as cursor; to \
+                         compare a field named {name}, write {name}[eq]=…"
+                    );
+                    return Err(Problem::invalid_query(&name, detail));
                 }
                 "count" => found.read_count(&value)?,
                 "order" => orders.push(value),
-                "by" => found.read_by(&value, definition)?,
+                "by" => found.read_by(&value)?,
                 _ => match figure_named(&name) {
-                    Some(figure) => found.read_figures(figure, &name, &value, definition)?,
-                    None => found.read_comparison(&name, &value, definition)?,
+                    Some(figure) => found.read_figures(figure, &name, &value)?,
+                    None => found.read_comparison(&name, &value)?,
                 },
             }
         }
         // The valid sort fields depend on whether the query is grouped.
         for order in orders {
-            if found.is_grouped() {
-                found.read_group_order(&order, definition)?;
-            } else {
-                found.read_order(&order, definition)?;
+            match found.selection.groups {
+                Some(_) => found.read_group_order(&order)?,
+                None => found.read_order(&order)?,
             }
         }
-        // The grouping columns come last, which makes the order total.
-        for ordering in GroupOrdering::by_columns(found.by.len()) {
-            add_once(&mut found.group_order, ordering);
+        if let Some(groups) = &mut found.selection.groups {
+            // The grouping columns come last, which makes the order total.
+            for ordering in GroupOrdering::by_columns(groups.by.len()) {
+                add_once(&mut groups.order, ordering);
+            }
         }
-        found.filter.words = searched.map(|text| searched_words(&text, definition)).transpose()?;
+        let words = searched.map(|text| searched_words(&text, &found.fields.definition));
+        found.selection.filter.words = words.transpose()?;
+        found.limit = limit.map(|limit| request::limit(Some(&limit))).transpose()?;
         Ok(found)
+    }
+
+    /// Makes this a query for groups.
+    fn groups(&mut self) -> &mut GroupQuery {
+        self.selection.groups.get_or_insert_with(|| GroupQuery {
+            filter: Filter::default(),
+            index: None,
+            by: Vec::new(),
+            figures: Vec::new(),
+            order: Vec::new(),
+            after: None,
+            limit: 0,
+        })
     }
 
     fn read_count(&mut self, value: &str) -> Result<(), Problem> {
         if !["", "true"].contains(&value) {
             return Err(Problem::invalid_query(
                 "count",
-                "count takes no value; to compare a column of that name, write count[eq]=…",
+                "count takes no value; to compare a field of that name, write count[eq]=…",
             ));
         }
         self.shows_count = true;
+        self.groups();
         Ok(())
     }
 
-    fn read_order(&mut self, value: &str, definition: &Definition) -> Result<(), Problem> {
+    fn read_order(&mut self, value: &str) -> Result<(), Problem> {
+        let order = &mut self.selection.order;
         for (name, is_descending) in value.split(',').map(direction) {
-            let (field, _) = comparable("order", name, definition)?;
-            // A repeated column does not affect the order.
-            if !self.order.iter().any(|known| known.field == field) {
-                self.order.push(Ordering { field, is_descending });
+            let (field, _) = self.fields.find(name).map_err(|it| no_field("order", name, it))?;
+            // A repeated field does not affect the order.
+            if !order.iter().any(|known| known.field == field) {
+                order.push(Ordering { field, is_descending });
             }
         }
-        at_most("order", self.order.len(), ORDER_MAX, "columns")
+        at_most("order", order.len(), ORDER_MAX, "columns")
     }
 
     /// Groups are sorted by `count`, by aggregates such as `sum.total`, and by the columns of `by`.
     /// Sorting by an aggregate also selects it.
-    fn read_group_order(&mut self, value: &str, definition: &Definition) -> Result<(), Problem> {
+    fn read_group_order(&mut self, value: &str) -> Result<(), Problem> {
         for (name, is_descending) in value.split(',').map(direction) {
             let aggregate = name.split_once('.');
             let field = if name == "count" {
@@ -115,10 +146,10 @@ impl Parameters {
             } else if let Some((figure, column)) =
                 aggregate.and_then(|(name, column)| Some((figure_named(name)?, column)))
             {
-                GroupField::Figure(self.add_ordered_figure(figure, column, definition)?)
+                GroupField::Figure(self.add_figure("order", figure, column)?)
             } else {
-                let of_column = definition.column(name).map(|(column, _)| column);
-                let place = self.by.iter().position(|column| Some(*column) == of_column);
+                let of_column = self.column("order", name).ok().map(|(column, _)| column);
+                let place = self.groups().by.iter().position(|column| Some(*column) == of_column);
                 GroupField::Common(place.ok_or_else(|| {
                     Problem::invalid_query(
                         "order",
@@ -127,46 +158,28 @@ impl Parameters {
                     )
                 })?)
             };
-            add_once(&mut self.group_order, GroupOrdering { field, is_descending });
+            add_once(&mut self.groups().order, GroupOrdering { field, is_descending });
         }
-        at_most("order", self.group_order.len(), ORDER_MAX, "sort columns and aggregates")
+        at_most("order", self.groups().order.len(), ORDER_MAX, "sort columns and aggregates")
     }
 
-    fn add_ordered_figure(
-        &mut self,
-        figure: Figure,
-        name: &str,
-        definition: &Definition,
-    ) -> Result<usize, Problem> {
-        // Database engines sort long strings by a prefix only.
-        if definition.column(name).is_some_and(|(_, kind)| kind == Kind::String)
-            && !definition.is_indexed(name)
-        {
-            let detail = format!(
-                "groups cannot be sorted by an aggregate of {name}: the column is not indexed, so \
-                 it may hold long strings"
-            );
-            return Err(Problem::invalid_query("order", detail));
-        }
-        self.add_figure("order", figure, name, definition)
-    }
-
-    fn read_by(&mut self, value: &str, definition: &Definition) -> Result<(), Problem> {
+    fn read_by(&mut self, value: &str) -> Result<(), Problem> {
         for name in value.split(',') {
             if FIGURES.contains(&name) {
-                return Err(Problem::invalid_query(
-                    "by",
-                    format!(
-                        "{name} is a reserved field of groups: rename the column to group by it"
-                    ),
-                ));
+                let advice = match self.fields.is_type() {
+                    true => format!("write $.{name}"),
+                    false => "rename the column".into(),
+                };
+                let detail =
+                    format!("{name} is a reserved field of groups: {advice} to group by it");
+                return Err(Problem::invalid_query("by", detail));
             }
-            let (column, _) = column("by", name, definition)?;
-            if !self.by.contains(&column) {
-                self.by.push(column);
+            let (column, _) = self.column("by", name)?;
+            if !self.groups().by.contains(&column) {
+                self.groups().by.push(column);
             }
         }
-        at_most("by", self.by.len(), ORDER_MAX, "columns")
+        at_most("by", self.groups().by.len(), ORDER_MAX, "columns")
     }
 
     fn read_figures(
@@ -174,19 +187,16 @@ impl Parameters {
         figure: Figure,
         parameter: &str,
         value: &str,
-        definition: &Definition,
     ) -> Result<(), Problem> {
         let first = value.split(',').next().unwrap_or_default();
-        if figure == Figure::Smallest && definition.column(first).is_none() {
+        let is_unknown = !self.fields.is_type() && self.fields.definition.column(first).is_none();
+        if figure == Figure::Smallest && is_unknown {
             return Err(Problem::invalid_query(
                 "min",
                 "min must be a token, which starts with s_, or a column",
             ));
         }
-        for name in value.split(',') {
-            self.add_figure(parameter, figure, name, definition)?;
-        }
-        Ok(())
+        value.split(',').try_for_each(|name| self.add_figure(parameter, figure, name).map(drop))
     }
 
     /// Selects an aggregate unless it is already selected, and returns its index.
@@ -195,35 +205,85 @@ impl Parameters {
         parameter: &str,
         figure: Figure,
         name: &str,
-        definition: &Definition,
     ) -> Result<usize, Problem> {
-        let (column, kind) = column(parameter, name, definition)?;
+        let (column, kind) = self.column(parameter, name)?;
         if matches!(figure, Figure::Sum | Figure::Average)
-            && !matches!(kind, Kind::Integer | Kind::Number)
+            && !matches!(kind, Kind::Integer | Kind::Number | Kind::Json)
         {
             let detail = format!("{name} is not a numeric column");
             return Err(Problem::invalid_query(parameter, detail));
         }
-        let known = self.figures.iter().position(|known| *known == (figure, column));
+        let figures = &mut self.groups().figures;
+        let known = figures.iter().position(|known| *known == (figure, column));
         if known.is_none() {
-            self.figures.push((figure, column));
-            at_most(parameter, self.figures.len(), FIGURES_MAX, "aggregates")?;
+            figures.push((figure, column));
+            at_most(parameter, figures.len(), FIGURES_MAX, "aggregates")?;
         }
-        Ok(known.unwrap_or(self.figures.len() - 1))
+        Ok(known.unwrap_or(figures.len() - 1))
     }
 
-    fn read_comparison(
-        &mut self,
-        name: &str,
-        value: &str,
-        definition: &Definition,
-    ) -> Result<(), Problem> {
-        let tests = &mut self.filter.tests;
-        add_tests(tests, name, value, definition)?;
-        at_most(name, tests.len(), TESTS_MAX, "comparisons")?;
+    /// Reads `field=value` and `field[comparison]=value`.
+    fn read_comparison(&mut self, parameter: &str, text: &str) -> Result<(), Problem> {
+        let (name, comparison) = match parameter.split_once('[') {
+            Some((name, rest)) => (name, rest.strip_suffix(']').unwrap_or("")),
+            None => (parameter, "eq"),
+        };
+        let texts = if comparison == "in" { listed(text) } else { vec![text.to_owned()] };
+        let (field, kind) =
+            self.fields.find_for(name, &texts).map_err(|it| no_field(parameter, name, it))?;
+        let value = |text: &str| {
+            kind.from_text(&with_plus_signs(kind, text)).ok_or_else(|| {
+                Problem::invalid_query(parameter, format!("{name} must be {}", kind.expected()))
+            })
+        };
+        let Selection { filter: Filter { tests, .. }, excluded, .. } = &mut self.selection;
+        let mut add = |test| tests.push((field, test));
+        match comparison {
+            "eq" => add(Test::Equal(value(text)?)),
+            "ne" => excluded.push((field, value(text)?)),
+            "in" => add(Test::OneOf(texts.iter().map(|it| value(it)).collect::<Result<_, _>>()?)),
+            "is" if text == "null" => add(Test::Equal(Value::Null)),
+            "not" if text == "null" => {
+                // A field without a column may hold a value of any type.
+                let bound =
+                    if self.fields.path_of(field).is_some() { Value::Null } else { kind.least() };
+                add(Test::Above { is_included: bound != Value::Null, bound });
+            }
+            "gt" | "gte" => {
+                add(Test::Above { bound: value(text)?, is_included: comparison == "gte" })
+            }
+            "lt" | "lte" => {
+                add(Test::Below { bound: value(text)?, is_included: comparison == "lte" })
+            }
+            "prefix" if matches!(kind, Kind::String | Kind::Json) => {
+                if let Some(end) = query::after_prefix(text) {
+                    add(Test::Below { bound: Value::Text(end), is_included: false });
+                }
+                add(Test::Above { bound: Value::Text(text.to_owned()), is_included: true });
+            }
+            _ => {
+                return Err(Problem::invalid_query(
+                    parameter,
+                    "the comparisons are eq, ne, gt, gte, lt, lte, in, is and not (with null) and \
+                     prefix (for strings), as in balance[gte]=10",
+                ));
+            }
+        }
+        at_most(parameter, tests.len(), TESTS_MAX, "comparisons")?;
+        at_most(parameter, excluded.len(), EXCLUDED_MAX, "comparisons with ne")?;
         let values = |test: &Test| if let Test::OneOf(values) = test { values.len() } else { 1 };
         let count = tests.iter().map(|(_, test)| values(test)).sum();
-        at_most(name, count, VALUES_MAX, "values to compare with")
+        at_most(parameter, count, VALUES_MAX, "values to compare with")
+    }
+
+    fn column(&mut self, parameter: &str, name: &str) -> Result<(usize, Kind), Problem> {
+        match self.fields.find(name).map_err(|error| no_field(parameter, name, error))? {
+            (Field::Column(column), kind) => Ok((column, kind)),
+            (Field::Key, _) => Err(Problem::invalid_query(
+                parameter,
+                "the key is unique, so it cannot be grouped or aggregated",
+            )),
+        }
     }
 }
 
@@ -261,54 +321,13 @@ fn searched_words(text: &str, definition: &Definition) -> Result<Vec<String>, Pr
     if definition.search.is_empty() {
         return Err(Problem::invalid_query(
             "q",
-            "the view declares no searchable columns (search: [\"column\"])",
+            "there are no searchable columns: declare them with search: [\"title\"]",
         ));
     }
     let words = query::words(text, definition)
         .ok_or_else(|| Problem::invalid_query("q", "q contains no words"))?;
     at_most("q", words.len(), WORDS_MAX, "words")?;
     Ok(words)
-}
-
-/// Reads `column=value` and `column[comparison]=value`.
-fn add_tests(
-    tests: &mut Vec<(Field, Test)>,
-    parameter: &str,
-    text: &str,
-    definition: &Definition,
-) -> Result<(), Problem> {
-    let (name, comparison) = match parameter.split_once('[') {
-        Some((name, rest)) => (name, rest.strip_suffix(']').unwrap_or("")),
-        None => (parameter, "eq"),
-    };
-    let (field, kind) = comparable(parameter, name, definition)?;
-    let value = |text: &str| {
-        kind.from_text(&with_plus_signs(kind, text)).ok_or_else(|| {
-            Problem::invalid_query(parameter, format!("{name} must be {}", kind.expected()))
-        })
-    };
-    let test = match comparison {
-        "eq" => Test::Equal(value(text)?),
-        "in" => Test::OneOf(listed(text).iter().map(|text| value(text)).collect::<Result<_, _>>()?),
-        "is" if text == "null" => Test::Equal(Value::Null),
-        "gt" | "gte" => Test::Above { bound: value(text)?, is_included: comparison == "gte" },
-        "lt" | "lte" => Test::Below { bound: value(text)?, is_included: comparison == "lte" },
-        "prefix" if kind == Kind::String => {
-            if let Some(end) = query::after_prefix(text) {
-                tests.push((field, Test::Below { bound: Value::Text(end), is_included: false }));
-            }
-            Test::Above { bound: Value::Text(text.to_owned()), is_included: true }
-        }
-        _ => {
-            return Err(Problem::invalid_query(
-                parameter,
-                "the comparisons are eq, gt, gte, lt, lte, in, is (with null) and prefix (for \
-                 strings), as in balance[gte]=10",
-            ));
-        }
-    };
-    tests.push((field, test));
-    Ok(())
 }
 
 /// Splits a list at commas. A quoted value may contain commas, and doubles its own quotes. A quote
@@ -359,36 +378,12 @@ fn with_plus_signs(kind: Kind, text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Looks up a column whose values can be compared.
-fn comparable(
-    parameter: &str,
-    name: &str,
-    definition: &Definition,
-) -> Result<(Field, Kind), Problem> {
-    match Field::find(name, definition) {
-        Some((_, Kind::Json)) => Err(Problem::invalid_query(
-            parameter,
-            format!("{name} is a JSON column, which cannot be sorted or compared"),
-        )),
-        Some(found) => Ok(found),
-        None => Err(no_column(parameter, name, definition)),
+fn no_field(parameter: &str, name: &str, FieldError { message, available }: FieldError) -> Problem {
+    let problem = Problem::invalid_query(parameter, message);
+    if available.is_empty() {
+        return problem;
     }
-}
-
-fn column(parameter: &str, name: &str, definition: &Definition) -> Result<(usize, Kind), Problem> {
-    match comparable(parameter, name, definition)? {
-        (Field::Column(column), kind) => Ok((column, kind)),
-        (Field::Key, _) => Err(Problem::invalid_query(
-            parameter,
-            "the key is unique, so it cannot be grouped or aggregated",
-        )),
-    }
-}
-
-fn no_column(parameter: &str, name: &str, definition: &Definition) -> Problem {
-    let columns = std::iter::once(KEY).chain(definition.columns.keys().map(String::as_str));
-    Problem::invalid_query(parameter, format!("the view has no column {name:?}"))
-        .with_available(name, columns)
+    problem.with_available(name, available.iter().map(String::as_str))
 }
 
 fn at_most(parameter: &str, count: usize, max: usize, what: &str) -> Result<(), Problem> {
@@ -405,7 +400,16 @@ mod tests {
 
     fn read(text: &str) -> Result<Parameters, Problem> {
         let definition = r#"{"from":["a"],"columns":{"owner":"string","limit":"integer","opened":"time","extra":"json"},"search":["owner"]}"#;
-        Parameters::read(&serde_json::from_str(definition).unwrap(), Some(text))
+        read_in(definition, text)
+    }
+
+    fn read_in(definition: &str, text: &str) -> Result<Parameters, Problem> {
+        let definition: Definition = serde_json::from_str(definition).unwrap();
+        Parameters::read(Fields::of_view(definition.into()), Some(text))
+    }
+
+    fn groups_of(text: &str) -> GroupQuery {
+        read(text).unwrap().selection.groups.unwrap()
     }
 
     #[test]
@@ -418,28 +422,28 @@ mod tests {
             (Field::Column(3), Test::Equal(Value::Text("b ob".into()))),
             (Field::Column(1), Test::Above { bound: Value::Integer(10), is_included: true }),
         ];
-        assert_eq!(found.filter.tests, tests);
-        assert_eq!(found.filter.words.map(|words| words.len()), Some(2));
+        assert_eq!(found.selection.filter.tests, tests);
+        assert_eq!(found.selection.filter.words.map(|words| words.len()), Some(2));
         assert_eq!(
-            found.order,
+            found.selection.order,
             [(Field::Column(1), true), (Field::Key, false)]
                 .map(|(field, is_descending)| Ordering { field, is_descending })
         );
         assert_eq!(
-            (found.limit.as_deref(), found.token.as_deref(), found.wait.as_deref()),
-            (Some("5"), Some("s_x"), Some("1s"))
+            (found.limit, found.token.as_deref(), found.wait.as_deref()),
+            (Some(5), Some("s_x"), Some("1s"))
         );
-        let groups = read("by=owner&sum=limit&min=limit,opened&count").unwrap();
-        assert!(groups.is_grouped() && groups.shows_count && groups.by == [3]);
+        let groups = groups_of("by=owner&sum=limit&min=limit,opened&count");
+        assert!(groups.by == [3] && read("count").unwrap().shows_count);
         assert_eq!(
             groups.figures,
             [(Figure::Sum, 1), (Figure::Smallest, 1), (Figure::Smallest, 2)]
         );
         // Sorting by an aggregate selects it, wherever `order` appears in the query.
-        let ordered = read("order=-sum.limit,count&by=owner,limit&order=-limit&avg=limit").unwrap();
+        let ordered = groups_of("order=-sum.limit,count&by=owner,limit&order=-limit&avg=limit");
         let ordering = |field, is_descending| GroupOrdering { field, is_descending };
         assert_eq!(
-            ordered.group_order,
+            ordered.order,
             [
                 ordering(GroupField::Figure(1), true),
                 ordering(GroupField::Count, false),
@@ -448,21 +452,20 @@ mod tests {
             ]
         );
         assert_eq!(ordered.figures, [(Figure::Average, 1), (Figure::Sum, 1)]);
-        assert!(ordered.shows_count && ordered.order.is_empty());
+        assert!(read("by=owner&order=count").unwrap().shows_count);
         // Repeated parameters have no further effect.
-        let again = read(&format!("by=owner,owner&{}", ["min=limit"; 100].join("&"))).unwrap();
+        let again = groups_of(&format!("by=owner,owner&{}", ["min=limit"; 100].join("&")));
         assert_eq!((again.by.len(), again.figures.len()), (1, 1));
         let order = ["limit", "-limit"].repeat(500).join(",");
-        let again = read(&format!("order={order}")).unwrap();
+        let again = read(&format!("order={order}")).unwrap().selection;
         assert_eq!(again.order, [Ordering { field: Field::Column(1), is_descending: false }]);
-        let again = read(&format!("by=limit&order={order}")).unwrap();
-        assert_eq!(again.group_order, GroupOrdering::by_columns(1));
+        let again = groups_of(&format!("by=limit&order={order}"));
+        assert_eq!(again.order, GroupOrdering::by_columns(1));
     }
 
     #[test]
     fn a_plus_sign_is_a_space_except_in_times_and_numbers() {
         let columns = r#"{"from":["a"],"columns":{"n":"number","s":"string","t":"time"}}"#;
-        let definition = serde_json::from_str(columns).unwrap();
         // 2025-10-26T01:00:00+02:00
         let moment = Value::Time(1_761_433_200_000_000);
         let in_utc = Value::Time(1_761_440_400_000_000);
@@ -478,8 +481,8 @@ mod tests {
             ("n=1e+3", Value::Number(1000.0)),
             ("n=%2B5", Value::Number(5.0)),
         ] {
-            let found = Parameters::read(&definition, Some(query)).unwrap();
-            assert_eq!(found.filter.tests[0].1, Test::Equal(expected), "{query}");
+            let found = read_in(columns, query).unwrap();
+            assert_eq!(found.selection.filter.tests[0].1, Test::Equal(expected), "{query}");
         }
     }
 
@@ -501,7 +504,7 @@ mod tests {
         }
         let found = read("owner[in]=%22Maria,+Anna%22,bob").unwrap();
         let names = ["Maria, Anna", "bob"].map(|name| Value::Text(name.into()));
-        assert_eq!(found.filter.tests, [(Field::Column(3), Test::OneOf(names.into()))]);
+        assert_eq!(found.selection.filter.tests, [(Field::Column(3), Test::OneOf(names.into()))]);
     }
 
     #[test]
@@ -519,7 +522,6 @@ mod tests {
             ("order=sum.limit", "no column \"sum.limit\""),
             ("by=owner&order=limit", "sorted by the columns in by, by count, and by aggregates"),
             ("by=owner&order=sum.opened", "not a numeric column"),
-            ("by=owner&order=-max.owner", "is not indexed"),
             ("q=%20", "q contains no words"),
             ("q=a&q=b", "more than once"),
             ("count=1", "count[eq]"),
@@ -535,7 +537,7 @@ mod tests {
                 "at most 100 words",
             ),
         ] {
-            let problem = read(text).unwrap_err();
+            let problem = read(text).err().unwrap();
             assert!(problem.detail().contains(expected), "{text}: {}", problem.detail());
         }
     }

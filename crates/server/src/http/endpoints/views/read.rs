@@ -1,11 +1,17 @@
-//! Content negotiation for reads of a view: one JSON response, or a subscription.
+//! Routes a read of a view or a type, by its parameters and its `Accept` header.
 
-use super::{document, page, subscribe};
-use crate::http::protocol::{HttpResult, Media, request};
+use super::page::{self, Page};
+use super::parameters::TOKEN;
+use super::wait::unknown_view;
+use super::{csv, document, subscribe};
+use crate::http::endpoints::{documents, listing, unique};
+use crate::http::protocol::{Code, HttpResult, Media, Problem, body, request, uncached};
 use crate::http::state::Shared;
+use crate::http::transport::Outgoing;
 use hyper::Method;
 use hyper::http::request::Parts;
-use quokka_platform::access::Access;
+use quokka_platform::access::{Access, Right};
+use quokka_views::documents::{type_of, view_of};
 use std::sync::Arc;
 
 /// `GET /v1/views/{view}` and `GET /v1/views/{view}/{key}`.
@@ -16,12 +22,95 @@ pub async fn read_view(
     key: Option<&str>,
     parts: &Parts,
 ) -> HttpResult {
-    if parts.method == Method::GET && request::prefers_events(&parts.headers) {
-        return subscribe::follow(shared, access, name, key, parts).await;
+    // The view of a type is read with the permissions of the type, at its own route.
+    if type_of(name).is_some() {
+        return Err(unknown_view(&shared.app, access, name));
     }
-    request::check_accept(&parts.headers, Media::Json)?;
-    match key {
-        Some(key) => document::document(&shared.app, access, name, key, parts.uri.query()).await,
-        None => page::query(shared, access, name, parts).await,
+    match (key, preferred(parts)) {
+        (None, media) => query(shared, access, name, media, parts).await,
+        (key, Media::Events) => subscribe::follow(shared, access, name, key, parts).await,
+        (Some(key), _) => {
+            request::check_accept(&parts.headers, Media::Json)?;
+            document::document(&shared.app, access, name, key, parts.uri.query()).await
+        }
     }
+}
+
+/// `GET /v1/entities/{type}`: the listing, a lookup by a unique value, or a query.
+pub async fn read_type(
+    shared: &Arc<Shared>,
+    access: &Access,
+    name: &str,
+    parts: &Parts,
+) -> HttpResult {
+    let app = &shared.app;
+    // An unknown type is reported before an invalid query.
+    let (entity_type, constraints) = {
+        let types = app.types(access);
+        let (entity_type, code) = types.find(name, Right::Read(name))?;
+        (entity_type.clone(), code.description().functions.unique.clone())
+    };
+    let pairs = request::pairs(parts.uri.query())?;
+    if pairs.iter().any(|(name, _)| name.starts_with(unique::PREFIX)) {
+        request::check_accept(&parts.headers, Media::Json)?;
+        return unique::look_up(app, access, &entity_type, &constraints, &pairs).await;
+    }
+    let (view, media) = (view_of(name), preferred(parts));
+    let unlisted = pairs.iter().find(|(name, _)| !listing::PARAMETERS.contains(&name.as_str()));
+    let is_minimum = |(name, value): &(String, String)| {
+        name == "min" && value != "any" && !value.starts_with(TOKEN)
+    };
+    let is_query = unlisted.is_some() || media != Media::Json || pairs.iter().any(is_minimum);
+    if is_query && app.views.has_code(view.as_str()) {
+        return query(shared, access, view.as_str(), media, parts).await;
+    }
+    let advice = format!(
+        "to query {name}, add `export const query = {{}};` to its module (in Rust, Entity::query)"
+    );
+    if let Some((parameter, _)) = unlisted {
+        let advice = match constraints.contains(parameter) {
+            true => format!("to look up a unique value, write {}{parameter}=…", unique::PREFIX),
+            false => advice,
+        };
+        let known = listing::PARAMETERS.join(", ");
+        let detail = format!("unknown parameter; expected one of {known}; {advice}");
+        return Err(Problem::invalid_query(parameter, detail));
+    }
+    request::check_accept(&parts.headers, Media::Json).map_err(|problem| match media {
+        Media::Json => problem,
+        _ => Problem::new(Code::NotAcceptable, format!("{}; {advice}", problem.detail())),
+    })?;
+    documents::list(shared, access, name, parts).await
+}
+
+fn preferred(parts: &Parts) -> Media {
+    if request::prefers_csv(&parts.headers) {
+        Media::Csv
+    } else if parts.method == Method::GET && request::prefers_events(&parts.headers) {
+        Media::Events
+    } else {
+        Media::Json
+    }
+}
+
+async fn query(
+    shared: &Arc<Shared>,
+    access: &Access,
+    view: &str,
+    media: Media,
+    parts: &Parts,
+) -> HttpResult {
+    if media == Media::Events {
+        return subscribe::follow(shared, access, view, None, parts).await;
+    }
+    request::check_accept(&parts.headers, media)?;
+    let (view, parameters) = page::prepare(&shared.app, access, view, parts.uri.query()).await?;
+    let page = Page::new(view, access, parameters)?;
+    if media == Media::Csv {
+        return csv::export(shared, access, page, parts).await;
+    }
+    // Wait for the connection's turn first, so that a client that is not reading holds no query
+    // slot.
+    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    Ok(turn.with(uncached(body::response(page.read(&shared.app).await?))))
 }

@@ -2,13 +2,14 @@
 //!
 //! A role that is bound to entities names the column that holds the entity id; the default is the
 //! key. If several of a caller's roles allow a view, the first one applies, with all the bounds
-//! that its list claims yield.
+//! that its list claims yield. The view of a type shows the entities that any of them may read.
 
 use crate::http::protocol::Problem;
 use quokka_platform::access::bound::Bound;
 use quokka_platform::access::{Access, Reach, Right};
 use quokka_views::definition::{Definition, KEY};
 use quokka_views::document::Document;
+use quokka_views::documents;
 use quokka_views::query::{Field, Test, after_prefix};
 use quokka_views::sink::Sink;
 use quokka_views::value::{Kind, Value};
@@ -18,7 +19,7 @@ use std::sync::Arc;
 #[derive(Debug, PartialEq)]
 pub(super) struct RowFilter {
     field: Field,
-    /// Never empty. They come from one template, so all are ids or all are prefixes.
+    /// Never empty.
     bounds: Vec<Bound>,
 }
 
@@ -29,6 +30,15 @@ impl RowFilter {
         view: &str,
         definition: &Definition,
     ) -> Result<Option<RowFilter>, Problem> {
+        if let Some(entity_type) = documents::type_of(view) {
+            let reach = access.reach(Right::Read(entity_type));
+            let bounds: Vec<Bound> = reach.bounds().cloned().collect();
+            return match reach {
+                Reach::Everything => Ok(None),
+                _ if bounds.is_empty() => Err(Problem::forbidden()),
+                _ => Ok(Some(RowFilter { field: Field::Key, bounds })),
+            };
+        }
         let grants = match access.reach(Right::View(view)) {
             Reach::Everything => return Ok(None),
             Reach::Nothing => Vec::new(),
@@ -60,23 +70,30 @@ impl RowFilter {
         sink: &Arc<dyn Sink>,
     ) -> Result<Arc<dyn Sink>, Problem> {
         let text = |text: &str| Value::Text(text.to_owned());
-        let starts = || self.bounds.iter().map(Bound::start);
-        let range = |first: Option<&str>, last: Option<&str>| {
-            let above = first.map(|start| Test::Above { bound: text(start), is_included: false });
-            let end = last.and_then(after_prefix);
+        let range = |start: &str, is_included, end: Option<String>| {
             let below = end.map(|end| Test::Below { bound: Value::Text(end), is_included: false });
-            above.into_iter().chain(below).map(|test| (self.field, test)).collect::<Vec<_>>()
+            let above = Test::Above { bound: text(start), is_included };
+            [above].into_iter().chain(below).map(|test| (self.field, test)).collect::<Vec<_>>()
         };
+        let within = |bound: &Bound| match bound {
+            Bound::Exactly(id) => vec![(self.field, Test::Equal(text(id)))],
+            Bound::Prefix(start) => range(start, false, after_prefix(start)),
+        };
+        let starts = || self.bounds.iter().map(Bound::start);
         match self.bounds.as_slice() {
-            [Bound::Exactly(id)] => tests.push((self.field, Test::Equal(text(id)))),
-            [Bound::Prefix(start)] => tests.extend(range(Some(start), Some(start))),
-            [Bound::Prefix(_), ..] => {
-                // The enclosing range selects the index, and the sink excludes the gaps in it.
-                tests.extend(range(starts().min(), starts().max()));
-                let each = starts().map(|start| range(Some(start), Some(start))).collect();
-                return sink.restricted(each).ok_or_else(Problem::forbidden);
+            [only] => tests.extend(within(only)),
+            all if all.iter().all(|bound| matches!(bound, Bound::Exactly(_))) => {
+                tests.push((self.field, Test::OneOf(starts().map(text).collect())));
             }
-            _ => tests.push((self.field, Test::OneOf(starts().map(text).collect()))),
+            all => {
+                // The enclosing range selects the index, and the sink excludes the gaps in it.
+                let ends = starts().map(after_prefix).collect::<Option<Vec<String>>>();
+                let end = ends.and_then(|ends| ends.into_iter().max());
+                tests.extend(range(starts().min().unwrap_or_default(), true, end));
+                return sink
+                    .restricted(all.iter().map(within).collect())
+                    .ok_or_else(Problem::forbidden);
+            }
         }
         Ok(sink.clone())
     }

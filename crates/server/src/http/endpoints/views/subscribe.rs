@@ -5,10 +5,11 @@
 //! any query, a slow client skips outdated results, and a client needs no token to reconnect.
 
 use super::document::{self, view_for_document};
-use super::page::{Page, view_for_query};
+use super::page::{self, Page};
+use super::parameters::Parameters;
 use super::row_filter::RowFilter;
-use super::wait::find_view;
-use crate::http::protocol::{EventStream, Gone, HEARTBEAT, HttpResult, Problem};
+use super::wait::{find_view, naming};
+use crate::http::protocol::{Code, EventStream, Gone, HEARTBEAT, HttpResult, Problem};
 use crate::http::state::{Answer, Shared, Task, Turn};
 use crate::http::transport::{Client, Outgoing, Watch};
 use bytes::Bytes;
@@ -42,7 +43,7 @@ struct LiveQuery {
     turn: Turn,
 }
 
-/// `GET /v1/views/{view}` and `GET /v1/views/{view}/{key}` with `Accept: text/event-stream`.
+/// A query, or a read of a row, with `Accept: text/event-stream`.
 pub async fn follow(
     shared: &Arc<Shared>,
     access: &Access,
@@ -52,18 +53,21 @@ pub async fn follow(
 ) -> HttpResult {
     let (app, query) = (&shared.app, parts.uri.query());
     let place = app.feed.place().map_err(Problem::feed)?;
-    let (view, page) = if key.is_some() {
+    let (view, parameters) = if key.is_some() {
         (view_for_document(app, access, name, query).await?, None)
     } else {
-        let view = view_for_query(app, access, name, query).await?;
-        (view.clone(), Some(Page::new(view, access, query)?))
+        let (view, parameters) = page::prepare(app, access, name, query).await?;
+        (view, Some(parameters))
     };
     // Everything that the results depend on. Columns are identified by their index in this
     // generation.
     let own = RowFilter::of(access, name, &view.definition)?;
-    let parameters = page.as_ref().map(|page| &page.parameters);
-    let signature = format!("{:?}", (name, view.generation, own, key, parameters));
-    let reads = page.map_or(Reads::Page, |page| page.reads());
+    let asked = parameters
+        .as_ref()
+        .map(|it| (&it.selection, it.fields.paths(), it.shows_count, it.limit, &it.cursor));
+    let signature = format!("{:?}", (name, view.generation, own, key, asked));
+    let page = parameters.map(|it| followed(view.clone(), access, it)).transpose()?;
+    let reads = page.map_or(Reads::Page, |page| page.select.reads());
     let question = LiveQuery {
         shared: shared.clone(),
         access: access.clone(),
@@ -95,6 +99,14 @@ pub async fn follow(
     }))
 }
 
+/// Prepares a live query. Those run one after another, so a scan would delay all others.
+fn followed(view: Arc<LiveView>, access: &Access, parameters: Parameters) -> Result<Page, Problem> {
+    let page = Page::new(view, access, parameters)?;
+    let Some(advice) = page.select.scan_advice() else { return Ok(page) };
+    let detail = format!("a live query must be served entirely by an index: {advice}");
+    Err(naming(Problem::new(Code::InvalidQuery, detail), page.view.name.as_str()))
+}
+
 fn no_room() -> Problem {
     let detail =
         "subscription results exceed the memory limit (limits.unread_max); request less data";
@@ -109,7 +121,8 @@ impl LiveQuery {
                 document::answer(&view, key, found.as_ref(), None)
             }
             None => {
-                Page::new(view, &self.access, self.query.as_deref())?.read(&self.shared.app).await?
+                let parameters = page::parse(&self.shared.app, &view, self.query.as_deref())?;
+                followed(view, &self.access, parameters)?.read(&self.shared.app).await?
             }
         };
         self.shared.subscriptions.event(&answer).ok_or_else(no_room)

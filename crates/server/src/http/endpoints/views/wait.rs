@@ -6,15 +6,17 @@ use crate::http::state::App;
 use humantime_serde::re::humantime::parse_duration;
 use quokka_core::feed_token::Cut;
 use quokka_handler::uses;
-use quokka_platform::access::{Access, Right};
-use quokka_views::LiveView;
+use quokka_platform::access::{Access, Reach, Right};
+use quokka_views::documents::type_of;
 use quokka_views::sink::SinkError;
+use quokka_views::{Behind, LiveView};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The default time that a read waits for a view to catch up with a token.
 const WAIT: Duration = Duration::from_secs(2);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The maximum value of `wait`.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -26,14 +28,24 @@ pub async fn find_view(app: &App, access: &Access, name: &str) -> Result<Arc<Liv
     if !shown.contains_key(name) && app.views.has_code(name) {
         return Err(Problem::sink(SinkError::new("the view is not prepared yet")));
     }
-    let unknown = || {
-        Problem::new(Code::UnknownView, "this server has no view of that name")
-            .with_text("view", name)
-    };
-    shown.get(name).cloned().ok_or_else(|| {
-        let names = shown.keys().map(|view| view.as_str());
-        unknown().with_available(name, names.filter(|view| access.allows(Right::View(view))))
-    })
+    shown.get(name).cloned().ok_or_else(|| unknown_view(app, access, name))
+}
+
+pub(super) fn unknown_view(app: &App, access: &Access, name: &str) -> Problem {
+    let shown = app.views.live();
+    let names = shown.keys().map(|view| view.as_str());
+    let names = names.filter(|view| type_of(view).is_none() && access.allows(Right::View(view)));
+    Problem::new(Code::UnknownView, "this server has no view of that name")
+        .with_text("view", name)
+        .with_available(name, names)
+}
+
+/// Adds the name of the view to a problem, or that of its type if it is generated.
+pub(super) fn naming(problem: Problem, view: &str) -> Problem {
+    match type_of(view) {
+        Some(entity_type) => problem.with_text("entity_type", entity_type),
+        None => problem.with_text("view", view),
+    }
 }
 
 /// The token that a read waits for, and its timeout.
@@ -65,9 +77,17 @@ impl Wait {
         access: &Access,
         view: Arc<LiveView>,
     ) -> Result<Arc<LiveView>, Problem> {
+        let (name, until) = (view.name.as_str(), Instant::now() + self.time);
+        let behind = |detail: String| {
+            naming(Problem::new(Code::ViewBehind, detail), name).with_retry_after(RETRY_AFTER)
+        };
+        if type_of(name).is_some()
+            && !app.views.wait_until_filled(&view, until).await.map_err(Problem::sink)?
+        {
+            return Err(behind("the documents are still being indexed; retry later".into()));
+        }
         let Some(token) = self.token else { return Ok(view) };
-        let (cut, until) =
-            (min_token::read(app.partitions.log(), &token)?, Instant::now() + self.time);
+        let cut = min_token::read(app.partitions.log(), &token)?;
         // A token does not say whether its command was a transaction.
         let mut callees = match &cut {
             Cut::Answer(root) => {
@@ -83,18 +103,17 @@ impl Wait {
         match waited {
             Ok(Some(view)) => Ok(view),
             Ok(None) => find_view(app, access, view.name.as_str()).await,
-            Err(behind) => {
-                let problem = Problem::new(
-                    Code::ViewBehind,
-                    format!(
-                        "the view is {} events behind the token; retry, or wait longer",
-                        behind.events
-                    ),
-                );
-                Err(problem
-                    .with_text("view", view.name.as_str())
-                    .with_number("lag_events", behind.events)
-                    .with_retry_after(Duration::from_secs(1)))
+            // The lag counts the events of other entities.
+            Err(_)
+                if type_of(name)
+                    .is_some_and(|it| access.reach(Right::Read(it)) != Reach::Everything) =>
+            {
+                Err(behind("the view is behind the token; retry, or wait longer".into()))
+            }
+            Err(Behind { events }) => {
+                let detail =
+                    format!("the view is {events} events behind the token; retry, or wait longer");
+                Err(behind(detail).with_number("lag_events", events))
             }
         }
     }

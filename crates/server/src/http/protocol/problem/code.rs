@@ -93,6 +93,8 @@ codes! {
         "Unsupported media type";
     /// The command is for new entities only.
     EntityExists: StatusCode::CONFLICT, "entity-exists", "The entity already exists";
+    /// A view cannot be dropped, because a node still serves it.
+    ViewInUse: StatusCode::CONFLICT, "view-in-use", "The view is still served";
     /// The entity's version does not match `If-Match`.
     VersionMismatch: StatusCode::PRECONDITION_FAILED, "version-mismatch",
         "The entity version does not match";

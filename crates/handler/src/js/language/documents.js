@@ -1,0 +1,39 @@
+// The module `quokka:documents`: commands that store JSON as it is sent.
+//
+// This file is hashed into the version of every module that imports it.
+
+const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
+
+// Applies a JSON Merge Patch (RFC 7396) in place.
+function merge(target, patch) {
+  for (const name of Object.keys(patch)) {
+    const value = patch[name];
+    if (value === null) {
+      delete target[name];
+    } else if (isObject(value)) {
+      if (!Object.hasOwn(target, name) || !isObject(target[name])) target[name] = {};
+      merge(target[name], value);
+    } else {
+      target[name] = value;
+    }
+  }
+}
+
+const put = (state, document, context) => context.replaceState(document);
+const remove = (state, request, context) => context.delete();
+
+export function documents(schema) {
+  // Marks a command whose invalid state is its sender's fault. The value is the state schema of a
+  // module that exports none.
+  const mark = Symbol.for("quokka.document");
+  const text = { type: "string" };
+  const properties = { message: text, pointer: text };
+  const error = { type: "object", properties, required: ["message", "pointer"] };
+  const rejects = { "invalid-document": { type: "array", items: error } };
+  const object = { type: "object" };
+  return {
+    put: { creates: "if-missing", request: schema ?? object, rejects, handle: put, [mark]: schema },
+    patch: { request: object, rejects, handle: merge, [mark]: schema },
+    delete: { rejects: {}, handle: remove },
+  };
+}

@@ -1,0 +1,257 @@
+//! Streams the whole result of a query as CSV (RFC 4180), one page at a time.
+//!
+//! An error after the first page truncates the response, so the client can tell that it is
+//! incomplete.
+
+use super::page::{Page, Results, too_many_queries};
+use super::render::{self, FUNCTIONS};
+use crate::http::protocol::{EventStream, HttpResult, Problem, body, uncached, with_headers};
+use crate::http::state::{App, Shared};
+use crate::http::transport::Outgoing;
+use hyper::header::CONTENT_TYPE;
+use hyper::http::request::Parts;
+use quokka_core::json::write_string;
+use quokka_core::json_text;
+use quokka_platform::access::Access;
+use quokka_views::definition::KEY;
+use quokka_views::document::Document;
+use quokka_views::documents::{self, IN_STATE};
+use quokka_views::query::{Field, GroupQuery};
+use quokka_views::value::Value;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+const MEDIA_TYPE: &str = "text/csv; charset=utf-8";
+/// How many rows are read at once. A scan that sorts reads all candidates again for each page.
+const PAGE: usize = 5000;
+/// The most fields of documents that get their own column, and the longest path of one in bytes.
+const FIELDS_MAX: usize = 200;
+const PATH_MAX: usize = 200;
+/// The first columns for documents.
+const METADATA: [&str; 3] = ["entity_id", "version", "committed_at"];
+/// The last column for documents: an object with the fields that have no column.
+const OTHER: &str = "other_fields";
+/// A spreadsheet may evaluate a cell that starts with one of these, also after white space.
+const FORMULA: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+
+/// A query with `Accept: text/csv`.
+pub(super) async fn export(
+    shared: &Arc<Shared>,
+    access: &Access,
+    page: Page,
+    parts: &Parts,
+) -> HttpResult {
+    let app = &shared.app;
+    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    let left = page.limit.unwrap_or(usize::MAX);
+    let mut export = Export { after: page.start(&app.identity)?, page, left, columns: None };
+    let mut text = export.next_page(app).await?.ok_or_else(too_many_queries)?;
+    let response = if export.after.is_none() {
+        turn.with(uncached(body::response(text)))
+    } else {
+        let busy = |_| Problem::overloaded("too many CSV downloads are running; retry later");
+        let permit = shared.downloads.clone().try_acquire_owned().map_err(busy)?;
+        let (shared, access) = (shared.clone(), access.clone());
+        EventStream::respond(shared.stop.clone(), app.options.idle_timeout, |client| async move {
+            let _permit = permit;
+            while client.send(text).await.is_ok() {
+                if export.after.is_none() {
+                    return client.end().await;
+                }
+                if access.has_ended() || shared.stop.is_cancelled() {
+                    return;
+                }
+                text = match export.next_page(&shared.app).await {
+                    Ok(text) => text.unwrap_or_default(),
+                    Err(problem) => {
+                        return tracing::warn!(reason = problem.detail(), "a CSV download failed");
+                    }
+                };
+            }
+        })
+    };
+    Ok(with_headers(response, [(CONTENT_TYPE, MEDIA_TYPE)]))
+}
+
+struct Export {
+    page: Page,
+    /// Where the next page starts. After a page, `None` means that it was the last.
+    after: Option<Vec<Value>>,
+    /// How many more rows `limit` allows.
+    left: usize,
+    /// `None` until the header is written.
+    columns: Option<StateColumns>,
+}
+
+/// The columns for the states of documents.
+#[derive(Default)]
+struct StateColumns {
+    /// Sorted.
+    paths: Vec<String>,
+    has_other: bool,
+}
+
+impl Export {
+    /// Returns the lines of the next page, or `None` if no query slot became free in time.
+    async fn next_page(&mut self, app: &App) -> Result<Option<String>, Problem> {
+        let Some(_place) = app.views.query_place(self.page.select.reads()).await else {
+            return Ok(None);
+        };
+        let mut results =
+            self.page.find(self.after.take(), self.left.min(PAGE), &app.views.budget()).await?;
+        self.left -= results.len();
+        self.after = results.take_next().filter(|_| self.left > 0);
+        let mut out = String::new();
+        // The columns of documents are taken from the first page that has any.
+        if self.columns.is_none() && (results.len() > 0 || self.after.is_none()) {
+            self.columns = Some(self.write_header(&mut out, &results));
+        }
+        match (&results, self.page.select.grouping(), &self.columns) {
+            (Results::Groups(found), Some(query), _) => {
+                let figures = figures(query);
+                for group in &found.items {
+                    let count = self.page.shows_count.then(|| Value::Json(group.count.to_string()));
+                    let figures = figures.iter().map(|(_, at)| &group.figures[*at]);
+                    write_line(&mut out, group.by.iter().chain(&count).chain(figures));
+                }
+            }
+            (Results::Rows(found), _, Some(columns)) if self.page.select.fields().is_type() => {
+                let metadata = render::metadata(&self.page.view.definition);
+                for row in &found.items {
+                    let ([version, committed_at, state, _], id) = (metadata(row), key_of(row));
+                    let cells = columns.cells(state);
+                    write_line(&mut out, [&id, version, committed_at].into_iter().chain(&cells));
+                }
+            }
+            (Results::Rows(found), ..) => {
+                for row in &found.items {
+                    write_line(&mut out, [&key_of(row)].into_iter().chain(&row.values));
+                }
+            }
+            (Results::Groups(_), None, _) => {}
+        }
+        Ok(Some(out))
+    }
+
+    fn write_header(&self, out: &mut String, first: &Results) -> StateColumns {
+        let Page { select, view, shows_count, .. } = &self.page;
+        let mut columns = StateColumns::default();
+        let names: Vec<String> = match (first, select.grouping()) {
+            (_, Some(query)) => {
+                let figures = figures(query).into_iter().map(|(function, at)| {
+                    format!(
+                        "{function}.{}",
+                        select.fields().name(Field::Column(query.figures[at].1))
+                    )
+                });
+                let by = query.by.iter().map(|column| render::common_name(select, *column));
+                by.chain(shows_count.then(|| "count".into())).chain(figures).collect()
+            }
+            (Results::Rows(found), _) if select.fields().is_type() => {
+                let metadata = render::metadata(&view.definition);
+                let states = found.items.iter().map(|row| metadata(row)[2]);
+                columns = StateColumns::of(states, self.after.is_some());
+                METADATA.map(String::from).into_iter().chain(columns.names()).collect()
+            }
+            _ => [KEY.into()].into_iter().chain(view.definition.columns.keys().cloned()).collect(),
+        };
+        write_line(out, names.into_iter().map(Value::Text).collect::<Vec<_>>().iter());
+        columns
+    }
+}
+
+fn key_of(row: &Document) -> Value {
+    Value::Text(row.key.clone())
+}
+
+/// The function name and position of each aggregate, in the order of a JSON response.
+fn figures(query: &GroupQuery) -> Vec<(&'static str, usize)> {
+    let of_function = |(function, name)| {
+        (0..query.figures.len())
+            .filter(move |at| query.figures[*at].0 == function)
+            .map(move |at| (name, at))
+    };
+    FUNCTIONS.into_iter().flat_map(of_function).collect()
+}
+
+/// Calls `visit` with the path and JSON of each field that is not itself an object with fields.
+/// Paths stay short, so that their total size is in proportion to the state's.
+fn each_leaf(path: &str, json: &str, visit: &mut impl FnMut(&str, &str)) {
+    let fields = json.starts_with('{').then(|| json_text::members(json, 0)).flatten();
+    let Some(fields) =
+        fields.filter(|it| path.is_empty() || !(it.is_empty() || path.len() > PATH_MAX))
+    else {
+        return visit(path, json);
+    };
+    for (key, value) in fields {
+        let key: String = serde_json::from_str(&json[key]).unwrap_or_default();
+        let path = if path.is_empty() { key } else { format!("{path}.{key}") };
+        each_leaf(&path, &json[value], visit);
+    }
+}
+
+impl StateColumns {
+    /// A column for each field of these states, and one for the rest if there may be any.
+    fn of<'s>(states: impl Iterator<Item = &'s Value> + Clone, has_more: bool) -> StateColumns {
+        let mut paths = BTreeSet::new();
+        for state in states.clone() {
+            let Value::Json(state) = state else { continue };
+            each_leaf("", state, &mut |path, _| {
+                if paths.len() < FIELDS_MAX && path.len() <= PATH_MAX && !paths.contains(path) {
+                    paths.insert(path.to_owned());
+                }
+            });
+        }
+        let mut columns = StateColumns { paths: paths.into_iter().collect(), has_other: true };
+        let has_other = |state| columns.cells(state).last() != Some(&Value::Null);
+        columns.has_other = has_more || { states }.any(has_other);
+        columns
+    }
+
+    fn names(&self) -> impl Iterator<Item = String> {
+        let name = |path: &String| match METADATA.contains(&path.as_str()) || path == OTHER {
+            true => format!("{IN_STATE}{path}"),
+            false => path.clone(),
+        };
+        self.paths.iter().map(name).chain(self.has_other.then(|| OTHER.into()))
+    }
+
+    fn cells(&self, state: &Value) -> Vec<Value> {
+        let (mut cells, mut other) = (vec![Value::Null; self.paths.len()], String::new());
+        let state = if let Value::Json(state) = state { state } else { "{}" };
+        each_leaf("", state, &mut |path, json| {
+            match self.paths.binary_search_by(|known| known.as_str().cmp(path)) {
+                // A key with a dot can have the same path as a nested field.
+                Ok(at) if cells[at] == Value::Null => cells[at] = documents::untyped(json),
+                _ => {
+                    other.push(if other.is_empty() { '{' } else { ',' });
+                    write_string(&mut other, path);
+                    other.extend([":", json]);
+                }
+            }
+        });
+        let other = if other.is_empty() { Value::Null } else { Value::Json(other + "}") };
+        cells.extend(self.has_other.then_some(other));
+        cells
+    }
+}
+
+/// Strings are always quoted, so that an empty one differs from null, and so that a spreadsheet
+/// that expects another delimiter does not start a cell inside one.
+fn write_line<'v>(out: &mut String, cells: impl Iterator<Item = &'v Value>) {
+    for (number, cell) in cells.enumerate() {
+        out.push_str(if number > 0 { "," } else { "" });
+        match cell {
+            Value::Null => {}
+            Value::Json(text) if !text.starts_with(['"', '[', '{']) => out.push_str(text),
+            Value::Text(text) | Value::Json(text) => {
+                let is_formula =
+                    text.starts_with(['\t', '\r', '\n']) || text.trim_start().starts_with(FORMULA);
+                let guard = if is_formula { "'" } else { "" };
+                out.extend(["\"", guard, &text.replace('"', "\"\""), "\""]);
+            }
+            _ => out.push_str(&cell.text().unwrap_or_default()),
+        }
+    }
+    out.push_str("\r\n");
+}

@@ -1,0 +1,125 @@
+//! Renders rows, documents and groups as JSON.
+
+use super::parameters::FIGURES;
+use crate::http::endpoints::reads;
+use quokka_core::json::write_string;
+use quokka_core::{EntityId, EntityType};
+use quokka_views::LiveView;
+use quokka_views::definition::Definition;
+use quokka_views::document::Document;
+use quokka_views::documents::{self, COMMITTED_AT, IN_STATE, SHAPE, STATE, VERSION};
+use quokka_views::query::{Field, Figure, Group};
+use quokka_views::scan::Found;
+use quokka_views::select::Select;
+use quokka_views::value::Value;
+use std::fmt::Write;
+
+/// The aggregate functions with their names, in the order of a response.
+pub(super) const FUNCTIONS: [(Figure, &str); 4] = [
+    (Figure::Sum, "sum"),
+    (Figure::Average, "avg"),
+    (Figure::Smallest, "min"),
+    (Figure::Largest, "max"),
+];
+
+/// Returns a function that takes the version, commit time, state and schema version from a row of a
+/// generated view.
+pub(super) fn metadata(definition: &Definition) -> impl Fn(&Document) -> [&Value; 4] + use<> {
+    let columns = [VERSION, COMMITTED_AT, STATE, SHAPE].map(|name| definition.column(name));
+    move |row| columns.map(|column| column.map_or(&Value::Null, |(at, _)| &row.values[at]))
+}
+
+/// A page of a view's rows, or of a type's documents.
+pub(super) fn rows(view: &LiveView, found: &Found<Document>, next: Option<String>) -> String {
+    let Some(entity_type) = documents::type_of(view.name.as_str()) else {
+        return page("documents", found, next, |out, row| {
+            out.push_str("{\"key\":");
+            write_string(out, &row.key);
+            if !row.values.is_empty() {
+                out.push(',');
+            }
+            write_columns(out, view.definition.columns.keys().zip(&row.values));
+            out.push('}');
+        });
+    };
+    let (entity_type, metadata) = (EntityType::trusted(entity_type), metadata(&view.definition));
+    page("entities", found, next, |out, row| {
+        let [version, committed_at, state, shape] = metadata(row);
+        reads::write_name(out, &entity_type, &EntityId::trusted(&row.key));
+        out.push(',');
+        let fields = [("version", version), ("state", state), ("committed_at", committed_at)];
+        let shape = Some(("shape", shape)).filter(|_| *shape != Value::Integer(0));
+        write_columns(out, fields.into_iter().chain(shape));
+        out.push('}');
+    })
+}
+
+/// The name of a grouping column in a group.
+pub(super) fn common_name(select: &Select, column: usize) -> String {
+    let name = select.fields().name(Field::Column(column));
+    if FIGURES.contains(&name) { format!("{IN_STATE}{name}") } else { name.to_owned() }
+}
+
+/// A page of groups: their grouping columns and the requested aggregates.
+pub(super) fn groups(
+    select: &Select,
+    shows_count: bool,
+    found: &Found<Group>,
+    next: Option<String>,
+) -> String {
+    let (by, figures) = select.grouping().map_or((&[][..], &[][..]), |it| (&it.by, &it.figures));
+    let by: Vec<String> = by.iter().map(|column| common_name(select, *column)).collect();
+    page("groups", found, next, |out, group| {
+        out.push('{');
+        let count = Value::Json(group.count.to_string());
+        let common = by.iter().map(String::as_str).zip(&group.by);
+        write_columns(out, common.chain(shows_count.then_some(("count", &count))));
+        for (function, name) in FUNCTIONS {
+            let all = figures.iter().zip(&group.figures);
+            let mut own = all
+                .filter(|((figure, _), _)| *figure == function)
+                .map(|((_, column), value)| (select.fields().name(Field::Column(*column)), value))
+                .peekable();
+            if own.peek().is_some() {
+                let comma = if out.ends_with('{') { "" } else { "," };
+                let _ = write!(out, "{comma}\"{name}\":{{");
+                write_columns(out, own);
+                out.push('}');
+            }
+        }
+        out.push('}');
+    })
+}
+
+fn page<T>(
+    name: &str,
+    found: &Found<T>,
+    next: Option<String>,
+    write: impl Fn(&mut String, &T),
+) -> String {
+    let mut out = format!("{{\"{name}\":[");
+    for (number, item) in found.items.iter().enumerate() {
+        out.push_str(if number > 0 { "," } else { "" });
+        write(&mut out, item);
+    }
+    out.push_str("],\"next\":");
+    next.map_or(Value::Null, Value::Text).write(&mut out);
+    if let Some(scanned) = found.scanned {
+        let _ = write!(out, ",\"scanned\":{scanned}");
+    }
+    out.push('}');
+    out
+}
+
+/// Appends `"column":value` for each column.
+pub(super) fn write_columns<'a>(
+    out: &mut String,
+    columns: impl Iterator<Item = (impl AsRef<str>, &'a Value)>,
+) {
+    for (number, (name, value)) in columns.enumerate() {
+        out.push_str(if number > 0 { "," } else { "" });
+        write_string(out, name.as_ref());
+        out.push(':');
+        value.write(out);
+    }
+}

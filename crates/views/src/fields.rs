@@ -1,0 +1,161 @@
+//! Resolves the field names of a query.
+//!
+//! A query of a hand-written view can name only its columns. A query of a type can also name any
+//! path in the state. Such a path becomes a virtual column after the stored ones, which only a scan
+//! can compute.
+
+use super::change::INDEXED_MAX;
+use super::definition::{Definition, KEY};
+use super::document::Document;
+use super::documents;
+use super::query::Field;
+use super::state_schema::{Allowed, StateSchema};
+use super::value::{Kind, Value};
+use quokka_core::Json;
+use std::sync::{Arc, OnceLock};
+
+/// The most virtual columns of a query. Each one is searched for in every scanned state.
+const PATHS_MAX: usize = 32;
+
+/// The fields that a query can name, and the paths that it has named so far.
+pub struct Fields {
+    /// The definition of the view.
+    pub definition: Arc<Definition>,
+    /// The state schema, if the view is generated. It is parsed only if a query needs it.
+    schema: Option<(Option<Json>, OnceLock<StateSchema>)>,
+    /// The virtual columns. [`Kind::Json`] means that values may have any type.
+    paths: Vec<(String, Kind)>,
+}
+
+/// Why a query cannot use a name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FieldError {
+    /// The message for the caller.
+    pub message: String,
+    /// If there is no such field, the names that exist.
+    pub available: Vec<String>,
+}
+
+impl From<String> for FieldError {
+    fn from(message: String) -> FieldError {
+        FieldError { message, available: Vec::new() }
+    }
+}
+
+impl Fields {
+    /// The fields of a hand-written view.
+    pub fn of_view(definition: Arc<Definition>) -> Fields {
+        Fields { definition, schema: None, paths: Vec::new() }
+    }
+
+    /// The fields of a queryable type with this state schema.
+    pub fn of_type(definition: Arc<Definition>, schema: Option<Json>) -> Fields {
+        Fields { definition, schema: Some((schema, OnceLock::new())), paths: Vec::new() }
+    }
+
+    /// Whether these are the fields of a queryable type.
+    pub fn is_type(&self) -> bool {
+        self.schema.is_some()
+    }
+
+    fn schema(&self) -> Option<&StateSchema> {
+        let (text, parsed) = self.schema.as_ref()?;
+        Some(parsed.get_or_init(|| StateSchema::new(text.as_ref())))
+    }
+
+    /// Finds a field that can be compared and sorted, and the type of its values.
+    pub fn find(&mut self, name: &str) -> Result<(Field, Kind), FieldError> {
+        let mut name = name;
+        if self.is_type() {
+            name = documents::canonical(name);
+            // A copy of the id in the state makes no difference.
+            if name == documents::ID {
+                name = KEY;
+            } else if documents::is_metadata(name)
+                && self.schema().is_some_and(|it| it.declares(name))
+            {
+                let id = if name == KEY { ", or entity_id for the id" } else { "" };
+                let message = format!("{name} is ambiguous: write $.{name} for the field{id}");
+                return Err(message.into());
+            }
+        }
+        match Field::find(name, &self.definition) {
+            Some((_, Kind::Json)) => {
+                Err(format!("{name} is a JSON column, which cannot be sorted or compared").into())
+            }
+            Some(found) => Ok(found),
+            None => self.path(name),
+        }
+    }
+
+    /// Like [`Fields::find`], for a comparison with these values. If one is too long for the
+    /// field's index, the comparison must read the state instead.
+    pub fn find_for(&mut self, name: &str, values: &[String]) -> Result<(Field, Kind), FieldError> {
+        let (field, kind) = self.find(name)?;
+        let name = documents::canonical(name);
+        let is_unfit = kind == Kind::String
+            && self.definition.is_indexed(name)
+            && values.iter().any(|value| value.chars().count() > INDEXED_MAX);
+        if is_unfit && self.is_type() { self.add(name, kind) } else { Ok((field, kind)) }
+    }
+
+    fn path(&mut self, name: &str) -> Result<(Field, Kind), FieldError> {
+        let Some(schema) = self.schema() else {
+            let columns = self.definition.columns.keys().cloned();
+            let available = std::iter::once(KEY.to_owned()).chain(columns).collect();
+            return Err(FieldError {
+                message: format!("the view has no column {name:?}"),
+                available,
+            });
+        };
+        documents::check_path(name)?;
+        match schema.field(name) {
+            Allowed::Nothing(available) => Err(FieldError {
+                message: format!("the state schema has no field {name:?}"),
+                available: available.into_iter().collect(),
+            }),
+            Allowed::Only { kind, .. } => self.add(name, kind),
+            Allowed::Null | Allowed::Anything => self.add(name, Kind::Json),
+        }
+    }
+
+    fn add(&mut self, name: &str, kind: Kind) -> Result<(Field, Kind), FieldError> {
+        let at = self.paths.iter().position(|(known, _)| known == name).unwrap_or(self.paths.len());
+        if at == PATHS_MAX {
+            return Err(
+                format!("a query may name at most {PATHS_MAX} fields without a column").into()
+            );
+        }
+        if at == self.paths.len() {
+            self.paths.push((name.to_owned(), kind));
+        }
+        Ok((Field::Column(self.definition.columns.len() + at), kind))
+    }
+
+    /// The name and type of a virtual column, or `None` for any other field.
+    pub fn path_of(&self, field: Field) -> Option<&(String, Kind)> {
+        let Field::Column(column) = field else { return None };
+        self.paths.get(column.checked_sub(self.definition.columns.len())?)
+    }
+
+    /// The name of a field.
+    pub fn name(&self, field: Field) -> &str {
+        self.path_of(field).map_or_else(|| field.name(&self.definition), |(name, _)| name)
+    }
+
+    /// The names and types of the virtual columns.
+    pub fn paths(&self) -> &[(String, Kind)] {
+        &self.paths
+    }
+
+    /// The values of the virtual columns in a row.
+    pub(super) fn computed(&self, row: &Document) -> Vec<Value> {
+        let state = self.definition.column(documents::STATE).map(|(column, _)| &row.values[column]);
+        let state = if let Some(Value::Json(state)) = state { state } else { "null" };
+        let value = |(name, kind): &(String, Kind)| match (documents::extract(state, name), kind) {
+            (json, Kind::Time) => kind.from_json(json).unwrap_or(Value::Null),
+            (json, _) => documents::untyped(json),
+        };
+        self.paths.iter().map(value).collect()
+    }
+}

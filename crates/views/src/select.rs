@@ -1,0 +1,204 @@
+//! Runs a query: in the sink if it can serve all of it, and otherwise as a bounded scan.
+
+use super::document::Document;
+use super::fields::Fields;
+use super::places::Reads;
+use super::query::{
+    self, Field, Filter, Group, GroupField, GroupQuery, Ordering, Plan, Query, Test,
+};
+use super::scan::{self, Budget, Found, Scan};
+use super::sink::{Sink, SinkError};
+use super::value::{Kind, Value};
+use std::sync::Arc;
+
+/// What a query selects, and how its result is arranged.
+#[derive(Debug, Clone, Default)]
+pub struct Selection {
+    /// The comparisons and search terms.
+    pub filter: Filter,
+    /// The values that fields must not have.
+    pub excluded: Vec<(Field, Value)>,
+    /// The comparisons that limit the caller to its own rows. The sink always evaluates them, so
+    /// that nothing depends on other rows.
+    pub visible: Vec<(Field, Test)>,
+    /// The sort order of rows.
+    pub order: Vec<Ordering>,
+    /// The groups and aggregates, or `None` for rows. Its filter and index are ignored.
+    pub groups: Option<GroupQuery>,
+}
+
+/// A query that is ready to run.
+pub struct Select {
+    fields: Fields,
+    sink: Arc<dyn Sink>,
+    groups: Option<GroupQuery>,
+    method: Method,
+}
+
+enum Method {
+    Sink(Filter, Plan),
+    Scan(Scan),
+}
+
+impl Select {
+    /// Plans a query. The error says why it cannot run, and which index it needs.
+    pub fn new(
+        fields: Fields,
+        sink: Arc<dyn Sink>,
+        selection: Selection,
+    ) -> Result<Select, String> {
+        let Selection { mut filter, excluded, visible, order, groups } = selection;
+        let ascending = |by: &usize| Ordering { field: Field::Column(*by), is_descending: false };
+        let order = groups.as_ref().map_or(order, |it| it.by.iter().map(ascending).collect());
+        let plan = check_aggregates(&fields, groups.as_ref())
+            .and_then(|()| plan(&fields, &filter, &excluded, &visible, &order));
+        let (sink, method) = match plan {
+            Ok(plan) => {
+                filter.tests.extend(visible);
+                (without(sink, excluded)?, Method::Sink(filter, plan))
+            }
+            Err(_) if fields.is_type() || fields.definition.scans => {
+                let scan = Scan::new(&fields, filter, excluded, visible, &order, groups.as_ref());
+                (sink, Method::Scan(scan))
+            }
+            Err(reason) => return Err(reason),
+        };
+        Ok(Select { fields, sink, groups, method })
+    }
+
+    /// The fields that it names.
+    pub fn fields(&self) -> &Fields {
+        &self.fields
+    }
+
+    /// Its groups and aggregates, or `None` if it returns rows.
+    pub fn grouping(&self) -> Option<&GroupQuery> {
+        self.groups.as_ref()
+    }
+
+    /// The total order of its rows.
+    pub fn order(&self) -> &[Ordering] {
+        match &self.method {
+            Method::Sink(_, plan) => &plan.order,
+            Method::Scan(scan) => scan.order(),
+        }
+    }
+
+    /// How much it may read.
+    pub fn reads(&self) -> Reads {
+        match &self.method {
+            Method::Sink(_, plan) if self.groups.is_none() && plan.index.is_some() => Reads::Page,
+            Method::Scan(scan) if scan.is_by_keys() => Reads::Page,
+            Method::Sink(..) | Method::Scan(_) => Reads::Many,
+        }
+    }
+
+    /// If it scans more than a list of keys, says how to avoid that.
+    pub fn scan_advice(&self) -> Option<&str> {
+        match &self.method {
+            Method::Scan(scan) if !scan.is_by_keys() => Some(scan.advice()),
+            Method::Sink(..) | Method::Scan(_) => None,
+        }
+    }
+
+    /// Returns the rows after a cursor.
+    pub async fn rows(
+        &self,
+        after: Option<Vec<Value>>,
+        limit: usize,
+        budget: &Budget,
+    ) -> Result<Found<Document>, SinkError> {
+        let (filter, plan) = match &self.method {
+            Method::Sink(filter, plan) => (filter.clone(), plan.clone()),
+            Method::Scan(scan) => {
+                return scan.rows(&self.fields, &*self.sink, after, limit, budget).await;
+            }
+        };
+        let page = self.sink.find(&Query { filter, plan, after, limit }).await?;
+        let last = page.documents.last().filter(|_| page.has_more);
+        let next = last.map(|last| scan::place(last, self.order()));
+        Ok(Found { items: page.documents, next, scanned: None })
+    }
+
+    /// Returns the groups after a cursor. There are none if the query returns rows.
+    pub async fn groups(
+        &self,
+        after: Option<Vec<Value>>,
+        limit: usize,
+        budget: &Budget,
+    ) -> Result<Found<Group>, SinkError> {
+        let Some(groups) = self.groups.clone() else {
+            return Ok(Found { items: Vec::new(), next: None, scanned: None });
+        };
+        let mut query = GroupQuery { after, limit, ..groups };
+        (query.filter, query.index) = match &self.method {
+            Method::Sink(filter, plan) => (filter.clone(), plan.index),
+            Method::Scan(scan) => {
+                return scan.groups(&self.fields, &*self.sink, &query, budget).await;
+            }
+        };
+        let page = self.sink.group(&query).await?;
+        let last = page.groups.last().filter(|_| page.has_more);
+        let next = last.map(|last| last.place(&query.order));
+        Ok(Found { items: page.groups, next, scanned: None })
+    }
+}
+
+/// The plan by which the sink serves the whole query.
+fn plan(
+    fields: &Fields,
+    filter: &Filter,
+    excluded: &[(Field, Value)],
+    visible: &[(Field, Test)],
+    order: &[Ordering],
+) -> Result<Plan, String> {
+    if !fields.paths().is_empty() {
+        return Err("the sink has no column for a field of the query".into());
+    }
+    // To an index, "not equal" is a range.
+    let ranges = excluded.iter().map(|(field, value)| (*field, above(value.clone())));
+    let mut planned = filter.clone();
+    planned.tests.extend(ranges);
+    let own_tests = planned.tests.len();
+    planned.tests.extend_from_slice(visible);
+    query::plan(&fields.definition, &planned, order).or_else(|reason| {
+        // Every index contains the key, so the sink can skip the ids outside a prefix.
+        let is_list = |(_, test): &(_, Test)| matches!(test, Test::Equal(_) | Test::OneOf(_));
+        if !fields.is_type() || visible.iter().any(is_list) {
+            return Err(reason);
+        }
+        planned.tests.truncate(own_tests);
+        query::plan(&fields.definition, &planned, order)
+    })
+}
+
+/// Fails if groups are sorted by strings that may be long, which databases sort by a prefix only.
+fn check_aggregates(fields: &Fields, groups: Option<&GroupQuery>) -> Result<(), String> {
+    let Some(groups) = groups else { return Ok(()) };
+    for ordering in &groups.order {
+        let GroupField::Figure(figure) = ordering.field else { continue };
+        let (name, definition) =
+            (fields.name(Field::Column(groups.figures[figure].1)), &fields.definition);
+        if definition.columns.get(name) == Some(&Kind::String) && !definition.is_indexed(name) {
+            return Err(format!(
+                "groups cannot be sorted by an aggregate of {name}: it is not indexed, so it may \
+                 hold long strings. Index it, or allow scans (scans: true)"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn above(bound: Value) -> Test {
+    Test::Above { bound, is_included: false }
+}
+
+/// Restricts a sink to the rows that have none of these values.
+fn without(sink: Arc<dyn Sink>, excluded: Vec<(Field, Value)>) -> Result<Arc<dyn Sink>, String> {
+    excluded.into_iter().try_fold(sink, |sink, (field, value)| {
+        let below = Test::Below { bound: value.clone(), is_included: false };
+        let alternatives = [Test::Equal(Value::Null), below, above(value)];
+        let restricted = sink.restricted(alternatives.map(|test| vec![(field, test)]).into());
+        restricted.ok_or_else(|| "the sink of this view does not support [ne]".to_owned())
+    })
+}
