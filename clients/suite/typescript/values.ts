@@ -81,7 +81,7 @@ assert.deepEqual((await event.event("one").get())?.state, state);
 // A path that URLs would resolve to another one is not sent.
 await assert.rejects(event.view("..").number(1n), TypeError);
 
-// Filters are encoded as described in docs/reference/view-queries.md.
+// Filters are encoded as described in docs/reference/queries.md.
 const where = { limit: 5n, type: { in: ["a,b", 'c"'] }, from: null, a1: { gt: 1e21 } };
 const urls = served((url) => stringify({ documents: [{ key: url }], next: null }));
 const { value } = await urls.views.event.query({ where, order: ["-limit", "key"] }).next();
