@@ -1,8 +1,9 @@
-//! Migrations, unique constraints, deletion and batch reads of documents.
+//! Migrations, unique constraints, deletion, queries and batch reads of documents.
 
 mod deleted;
 mod in_rust;
 mod migrations;
+mod queries;
 mod reading;
 mod shape;
 mod unique;

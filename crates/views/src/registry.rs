@@ -111,6 +111,7 @@ impl Views {
                 // Rows, offsets, generations and even tables may be lost.
                 (pin, is_prepared) = (ServerPin::now(), false);
                 self.update_tasks().clear();
+                inner.filled.lock().clear();
             }
             let modules = inner.modules.load_full();
             if !modules.is_empty() || !inner.live.load().is_empty() {

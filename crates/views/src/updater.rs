@@ -265,8 +265,11 @@ impl Updater {
             if started.elapsed() >= FAILOVER_MIN || self.parts.tail.log().read_start() != before {
                 self.check_log(&entries).await?;
             }
-            if self.parts.sink.can_lose_writes() && self.offsets.len() > self.saved.len() {
-                // Save now, because only saved offsets reveal that the sink has lost writes.
+            // Only saved offsets reveal that the sink has lost writes, and tell other nodes that a
+            // generated view is filled.
+            if (self.parts.sink.can_lose_writes() && self.offsets.len() > self.saved.len())
+                || (self.parts.module.is_generated() && self.saved.is_empty())
+            {
                 self.save().await?;
             }
         }

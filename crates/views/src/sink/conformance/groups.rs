@@ -64,6 +64,16 @@ pub async fn a_restriction_hides_other_documents(make: Make) {
         let groups = sink.group(&count).await.unwrap().groups;
         assert_eq!(groups[0].count, all.split_whitespace().count() as u64);
     }
+    // Restrictions add up, as those for several `[ne]` do.
+    let not = |name: &str, value: Value| {
+        let above = Test::Above { bound: value.clone(), is_included: false };
+        let tests =
+            [Test::Equal(Value::Null), above, Test::Below { bound: value, is_included: false }];
+        tests.map(|test| filter(&[(name, test)]).tests).into()
+    };
+    let sink = sink.restricted(not("name", text("bob"))).unwrap();
+    let sink = sink.restricted(not("size", Value::Integer(20))).unwrap();
+    assert_eq!(keys(&sink.find(&question(&[], &[], 9)).await.unwrap()), "4 5 6");
 }
 
 /// Sums are exact, averages are the same in all sinks, and both ignore `null`.

@@ -10,7 +10,6 @@ use crate::http::state::{App, Shared};
 use crate::http::transport::Outgoing;
 use hyper::header::CONTENT_TYPE;
 use hyper::http::request::Parts;
-use quokka_core::json::write_string;
 use quokka_core::json_text;
 use quokka_platform::access::Access;
 use quokka_views::definition::KEY;
@@ -119,7 +118,7 @@ impl Export {
                 let metadata = render::metadata(&self.page.view.definition);
                 for row in &found.items {
                     let ([version, committed_at, state, _], id) = (metadata(row), key_of(row));
-                    let cells = columns.cells(state);
+                    let cells = columns.cells(json_of(state));
                     write_line(&mut out, [&id, version, committed_at].into_iter().chain(&cells));
                 }
             }
@@ -149,8 +148,8 @@ impl Export {
             }
             (Results::Rows(found), _) if select.fields().is_type() => {
                 let metadata = render::metadata(&view.definition);
-                let states = found.items.iter().map(|row| metadata(row)[2]);
-                columns = StateColumns::of(states, self.after.is_some());
+                let states = found.items.iter().map(|row| json_of(metadata(row)[2]));
+                columns = StateColumns::of(&states.collect::<Vec<_>>(), self.after.is_some());
                 METADATA.map(String::from).into_iter().chain(columns.names()).collect()
             }
             _ => [KEY.into()].into_iter().chain(view.definition.columns.keys().cloned()).collect(),
@@ -158,6 +157,10 @@ impl Export {
         write_line(out, names.into_iter().map(Value::Text).collect::<Vec<_>>().iter());
         columns
     }
+}
+
+fn json_of(state: &Value) -> &str {
+    if let Value::Json(state) = state { state } else { "{}" }
 }
 
 fn key_of(row: &Document) -> Value {
@@ -174,37 +177,40 @@ fn figures(query: &GroupQuery) -> Vec<(&'static str, usize)> {
     FUNCTIONS.into_iter().flat_map(of_function).collect()
 }
 
-/// Calls `visit` with the path and JSON of each field that is not itself an object with fields.
-/// Paths stay short, so that their total size is in proportion to the state's.
-fn each_leaf(path: &str, json: &str, visit: &mut impl FnMut(&str, &str)) {
+/// The fields of an object: each key as a literal, its path, and its value.
+fn fields<'j>(prefix: &str, json: &'j str) -> impl Iterator<Item = (&'j str, String, &'j str)> {
     let fields = json.starts_with('{').then(|| json_text::members(json, 0)).flatten();
-    let Some(fields) =
-        fields.filter(|it| path.is_empty() || !(it.is_empty() || path.len() > PATH_MAX))
-    else {
-        return visit(path, json);
-    };
-    for (key, value) in fields {
-        let key: String = serde_json::from_str(&json[key]).unwrap_or_default();
-        let path = if path.is_empty() { key } else { format!("{path}.{key}") };
-        each_leaf(&path, &json[value], visit);
+    fields.into_iter().flatten().map(move |(key, value)| {
+        let name: String = serde_json::from_str(&json[key.clone()]).unwrap_or_default();
+        (&json[key], format!("{prefix}{name}"), &json[value])
+    })
+}
+
+fn has_fields(json: &str) -> bool {
+    json.starts_with("{\"")
+}
+
+/// Adds the path of each field that has no fields itself.
+fn add_paths(paths: &mut BTreeSet<String>, prefix: &str, object: &str) {
+    for (_, path, json) in fields(prefix, object).filter(|(_, path, _)| path.len() <= PATH_MAX) {
+        if paths.len() == FIELDS_MAX {
+            return;
+        } else if has_fields(json) {
+            add_paths(paths, &(path + "."), json);
+        } else {
+            paths.insert(path);
+        }
     }
 }
 
 impl StateColumns {
     /// A column for each field of these states, and one for the rest if there may be any.
-    fn of<'s>(states: impl Iterator<Item = &'s Value> + Clone, has_more: bool) -> StateColumns {
+    fn of(states: &[&str], has_more: bool) -> StateColumns {
         let mut paths = BTreeSet::new();
-        for state in states.clone() {
-            let Value::Json(state) = state else { continue };
-            each_leaf("", state, &mut |path, _| {
-                if paths.len() < FIELDS_MAX && path.len() <= PATH_MAX && !paths.contains(path) {
-                    paths.insert(path.to_owned());
-                }
-            });
-        }
+        states.iter().for_each(|state| add_paths(&mut paths, "", state));
         let mut columns = StateColumns { paths: paths.into_iter().collect(), has_other: true };
-        let has_other = |state| columns.cells(state).last() != Some(&Value::Null);
-        columns.has_other = has_more || { states }.any(has_other);
+        let has_other = |state: &&str| columns.cells(state).last() != Some(&Value::Null);
+        columns.has_other = has_more || states.iter().any(has_other);
         columns
     }
 
@@ -216,23 +222,38 @@ impl StateColumns {
         self.paths.iter().map(name).chain(self.has_other.then(|| OTHER.into()))
     }
 
-    fn cells(&self, state: &Value) -> Vec<Value> {
-        let (mut cells, mut other) = (vec![Value::Null; self.paths.len()], String::new());
-        let state = if let Value::Json(state) = state { state } else { "{}" };
-        each_leaf("", state, &mut |path, json| {
-            match self.paths.binary_search_by(|known| known.as_str().cmp(path)) {
-                // A key with a dot can have the same path as a nested field.
-                Ok(at) if cells[at] == Value::Null => cells[at] = documents::untyped(json),
-                _ => {
-                    other.push(if other.is_empty() { '{' } else { ',' });
-                    write_string(&mut other, path);
-                    other.extend([":", json]);
-                }
-            }
-        });
-        let other = if other.is_empty() { Value::Null } else { Value::Json(other + "}") };
-        cells.extend(self.has_other.then_some(other));
+    fn cells(&self, state: &str) -> Vec<Value> {
+        let mut cells = vec![Value::Null; self.paths.len()];
+        // The state of a Rust type need not be an object.
+        let other = if state.starts_with('{') {
+            self.fill(&mut cells, "", state)
+        } else {
+            Some(state.into())
+        };
+        cells.extend(self.has_other.then(|| other.map_or(Value::Null, Value::Json)));
         cells
+    }
+
+    /// Puts the fields of an object into their cells. Returns an object of those that have none.
+    fn fill(&self, cells: &mut [Value], prefix: &str, object: &str) -> Option<String> {
+        let mut rest = String::new();
+        for (key, path, json) in fields(prefix, object) {
+            let left = match self.paths.binary_search(&path) {
+                _ if has_fields(json) && path.len() <= PATH_MAX => {
+                    self.fill(cells, &(path + "."), json)
+                }
+                // A key with a dot can have the same path as a nested field.
+                Ok(at) if cells[at] == Value::Null => {
+                    cells[at] = documents::untyped(json);
+                    None
+                }
+                _ => Some(json.to_owned()),
+            };
+            if let Some(left) = left {
+                rest.extend([if rest.is_empty() { "{" } else { "," }, key, ":", &left]);
+            }
+        }
+        (!rest.is_empty()).then(|| rest + "}")
     }
 }
 

@@ -1,0 +1,112 @@
+//! Filling, rebuilding and dropping the view of a type.
+
+use super::*;
+use crate::support::cluster::Nodes;
+
+const QUERY: &str = "export const query = {};";
+
+async fn drop_view(node: &Api, name: &str) -> Reply {
+    send(node.0.delete(format!("{}/v1/admin/views/{name}", node.1))).await.unwrap()
+}
+
+on_each_engine!(a_new_index_reads_only_the_newest_states, seeding);
+async fn seeding(place: Place) {
+    let code = items("");
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    let put = |n: usize| line(&format!("item/i{}/put", n % 1100), "", json!({"n": n}));
+    node.stream((0..3300).map(put).chain([line("item/i7/delete", "", Value::Null)])).await;
+    node.erase("item/i8").await;
+    // A replay would stop at this gap.
+    assert!(execute(&place, "DELETE FROM item WHERE version = 2").await);
+    code.write("entities/item.js", &collection(QUERY));
+    has(&node.reload().await, 200, "");
+    // No response may show only some of the documents.
+    let counted = node.until("entities/item?count&wait=0s", |page| page["groups"].is_array()).await;
+    assert_eq!(counted["groups"][0]["count"], 1098);
+    assert!(node.pages("entities/item?order=key&limit=1000").await == node.all("item").await);
+    assert_eq!(
+        select(&place, "SELECT COUNT(*) FROM quokka_v1__item WHERE `key` = 'i8'").await,
+        "0"
+    );
+
+    // An interrupted copy has rows but no offsets, and the documents change before it resumes.
+    server.stop();
+    assert!(execute(&place, "DELETE FROM quokka_views_offsets").await);
+    code.write("entities/item.js", &collection(""));
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    node.ok("item/i9/delete", Value::Null).await;
+    node.ok("item/i10/patch", json!({"n": -1})).await;
+    code.write("entities/item.js", &collection(QUERY));
+    has(&node.reload().await, 200, "");
+    node.caught_up().await;
+    assert!(node.pages("entities/item?order=key&limit=1000").await == node.all("item").await);
+}
+
+#[tokio::test]
+async fn a_document_whose_migration_fails_is_shown_as_stored() {
+    let (place, code) = (Place::sqlite().unwrap(), items(""));
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    node.ok("item/a/put", json!({"name": "x"})).await;
+    node.ok("item/b/put", json!({"name": "y"})).await;
+    let reshape = "export const reshape = [(state) => { state.name = state.name.toUpperCase(); }];";
+    code.write("entities/item.js", &collection(reshape));
+    has(&node.reload().await, 200, "");
+    node.until("admin/reshape", |status| status["entity_types"][0]["done"] == true).await;
+    server.stop();
+    // As if it had not been among the documents that the migration was tried on.
+    let spoil =
+        "UPDATE item SET state = '{\"name\":1}', shape = 0 WHERE entity_id = 'a' AND version = 2";
+    assert!(execute(&place, spoil).await);
+    code.write("entities/item.js", &collection(&format!("{reshape} {QUERY}")));
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    node.caught_up().await;
+    let all = node.all("item").await;
+    assert!(all[0]["state"]["name"] == 1 && all[1]["state"]["name"] == "Y");
+    assert_eq!(node.pages("entities/item?order=key").await, all);
+}
+
+on_each_engine!(a_dropped_view_leaves_nothing_and_can_return, dropping);
+async fn dropping(place: Place) {
+    let codes = [items(QUERY), items(QUERY)];
+    let setups = codes.iter().map(|code| code.on(&place).set("cluster.topology", "elected"));
+    let cluster = Nodes::start(setups.collect()).await;
+    cluster.agree(&cluster.all()).await;
+    let nodes: Vec<Api> = cluster.bases().iter().map(|base| Api::at(base)).collect();
+    let export = async |number: usize, exports: &str| {
+        codes[number].write("entities/item.js", &collection(exports));
+        has(&nodes[number].reload().await, 200, "");
+    };
+    nodes[0].put_items((0..20).map(|n| (format!("i{n}"), json!({"n": n})))).await;
+    has(&drop_view(&nodes[0], "_item").await, 409, "view-in-use");
+    export(0, "").await;
+    has(&drop_view(&nodes[0], "_item").await, 409, "view-in-use");
+    has(&drop_view(&nodes[0], "other").await, 404, "unknown-view");
+    has(&drop_view(&nodes[0], "a%20b").await, 404, "unknown-view");
+    export(1, "").await;
+    // Until it is dropped, erasure reaches its rows.
+    nodes[0].erase("item/i3").await;
+    assert_eq!(select(&place, "SELECT COUNT(*) FROM quokka_documents_item").await, "19");
+    let (is_dropped, output) = place.setup().run(&["view", "drop", "_item", "--url", &nodes[0].1]);
+    assert!(is_dropped, "{output}");
+    for table in ["quokka_v1__item", "quokka_documents_item"] {
+        assert!(!execute(&place, &format!("CREATE TABLE copy AS SELECT * FROM {table}")).await);
+    }
+    let left =
+        "SELECT COUNT(*) FROM quokka_views UNION ALL SELECT COUNT(*) FROM quokka_views_offsets";
+    assert_eq!(select(&place, left).await, "0 0");
+    has(&drop_view(&nodes[1], "_item").await, 404, "unknown-view");
+
+    // An updater may save its offsets just after the drop.
+    let late = "INSERT INTO quokka_views_offsets VALUES ('_item', 1, 'item', 0, 1, '')";
+    assert!(execute(&place, late).await);
+    export(0, QUERY).await;
+    export(1, QUERY).await;
+    for node in &nodes {
+        has(&node.get("entities/item?count&wait=60s").await, 200, r#"{"count":19}"#);
+        assert_eq!(node.get("views").await.json()["views"][0]["generation"], 1);
+    }
+}

@@ -1,0 +1,199 @@
+//! The budget of scans, the fields that queries can name, and live queries.
+
+use super::*;
+
+fn numbered(count: usize) -> impl Iterator<Item = (String, Value)> {
+    (0..count)
+        .map(|n| (format!("i{n:04}"), json!({"n": n, "shop": format!("s{}", n % 4), "odd": n % 2})))
+}
+
+on_each_engine!(bounded_scans_page_or_name_the_index_that_helps, budget);
+async fn budget(place: Place) {
+    let code = items("export const query = { columns: { shop: 'string' }, indexes: [['shop']] };");
+    let server = code.on(&place).set("views.scan_max", "600").start();
+    let node = Api::at(&server.base);
+    node.put_items(numbered(600)).await;
+    let sum = node.get("entities/item?sum=n").await;
+    has(&sum, 200, r#"{"groups":[{"sum":{"n":179700}}],"next":null,"scanned":600}"#);
+    node.put_items(numbered(1300)).await;
+
+    let first = node.get("entities/item?n[gte]=1298").await.json();
+    assert!(first["entities"] == json!([]) && first["scanned"] == 600 && first["next"].is_string());
+    assert_eq!(ids(&node.pages("entities/item?n[gte]=1298").await), ["i1298", "i1299"]);
+    assert_eq!(ids(&node.pages("entities/item?n[lt]=2&order=-shop").await), ["i0001", "i0000"]);
+    // The index narrows the candidates, and the rest is evaluated on those.
+    has(&node.get("entities/item?shop=s1&order=-n&limit=1").await, 200, r#""scanned":325"#);
+    let refused = [
+        ("order=-n&limit=1", r#"add ["n"] to query.indexes, and declare the type of n"#),
+        ("odd=1&by=shop&count", r#"add ["odd","shop"] to query.indexes"#),
+        ("sum=n", ": declare the type of n in query.columns"),
+    ];
+    for (query, advice) in refused {
+        let reply = node.get(&format!("entities/item?{query}")).await;
+        has(&reply, 400, "more than 600 documents");
+        assert!(reply.json()["detail"].as_str().unwrap().contains(advice), "{}", reply.body);
+    }
+    has(&node.csv("entities/item?sum=n").await, 400, "invalid-query");
+
+    let advised =
+        "export const query = { columns: { shop: 'string', n: 'integer', odd: 'integer' },
+        indexes: [['n'], ['odd', 'shop']] };";
+    code.write("entities/item.js", &collection(advised));
+    has(&node.reload().await, 200, "");
+    node.until("views", |status| status["views"][0]["generation"] == 2).await;
+    for (query, _) in refused {
+        let reply = node.get(&format!("entities/item?{query}")).await;
+        assert!(reply.status == 200 && !reply.body.contains("scanned"), "{}", reply.body);
+    }
+}
+
+#[tokio::test]
+async fn bounded_scans_of_large_documents_stop_at_their_bytes() {
+    let (place, code) = (Place::sqlite().unwrap(), items("export const query = {};"));
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    // These strings differ only beyond the part that a cursor holds.
+    let large = |n: usize| {
+        (format!("i{n:02}"), json!({"n": n, "text": "x".repeat(1 << 20) + &n.to_string()}))
+    };
+    node.put_items((0..20).map(large)).await;
+    let page = node.get("entities/item?order=text").await.json();
+    assert!(page["entities"].as_array().unwrap().len() < 10);
+    assert!(page["next"].as_str().unwrap().len() < 500);
+    let found = node.pages("entities/item?order=text").await;
+    let mut found = ids(&found);
+    found.sort_unstable();
+    assert_eq!(found, (0..20).map(|n| large(n).0).collect::<Vec<_>>());
+    node.put_items((20..40).map(large)).await;
+    has(&node.get("entities/item?sum=n").await, 400, "32 MiB");
+    has(&node.get("entities/item?n=99").await, 200, r#""scanned":32"#);
+}
+
+on_each_engine!(every_field_can_be_named_and_every_document_is_accepted, fields);
+async fn fields(place: Place) {
+    let code = items(
+        "export const state = { properties: { at: { type: 'string', format: 'date-time' } } };
+         export const query = { columns: { '$.key': 'string', größe: 'integer' }, search: ['title'],
+           indexes: [['$.key'], ['größe'], ['committed_at']] };",
+    );
+    let server = code.on(&place).start();
+    let (node, long) = (Api::at(&server.base), "k".repeat(256));
+    let documents = [
+        json!({"key": "b", "größe": 1, "limit": 5, "count": 1, "at": "2026-01-01T01:00:00+02:00"}),
+        json!({"key": long, "größe": "1", "title": "jazz night", "at": "2026-01-01T00:00:00Z"}),
+        json!({"key": ["b"], "größe": 1.5, "limit": "5", "count": 1, "title": "night bus"}),
+    ];
+    node.put_items(["a", "b", "c"].map(String::from).into_iter().zip(documents)).await;
+    for (query, expected) in [
+        ("$.key=b", "a"),
+        ("key=b", "b"),
+        ("entity_id[in]=a,c&order=-entity_id", "c a"),
+        (&format!("$.key={long}"), "b"),
+        ("$.key[is]=null&order=key", "b c"),
+        ("größe=1", "a"),
+        ("$.limit=5&include=state&min=any", "a c"),
+        ("limit[prefix]=5", "c"),
+        ("at[not]=null&order=at", "a b"),
+        ("at[lt]=2026-01-01T00:00:00Z", "a"),
+        ("committed_at[gt]=2020-01-01&entity_version=1&order=key", "a b c"),
+        ("q=night&$.limit[ne]=5", "b"),
+        ("q=night&order=-title", "c b"),
+    ] {
+        assert_eq!(
+            ids(&node.pages(&format!("entities/item?{query}")).await).join(" "),
+            expected,
+            "{query}"
+        );
+    }
+    let groups = node.pages("entities/item?by=$.count&count").await;
+    assert_eq!(groups, [json!({"$.count": null, "count": 1}), json!({"$.count": 1, "count": 2})]);
+    has(&node.get("entities/item?min=count").await, 200, r#"{"min":{"count":1}}"#);
+    has(&node.get("entities/item?größe=1&after=a").await, 400, "cursor");
+    has(&node.get("entities/item?a..b=1").await, 400, "not the path");
+    has(&node.get("views/_item").await, 404, r#""available":[]"#);
+    has(&node.get("views/_item/a").await, 404, "unknown-view");
+    let metrics = get(&node.0, &node.1, "/metrics").await.unwrap();
+    has(&metrics, 200, r#"quokka_view_unfit_values_total{view="_item"} 4"#);
+    let sql = "SELECT state_key, größe, JSON_EXTRACT(entity_state, '$.limit') \
+               FROM quokka_documents_item WHERE `key` = 'a'";
+    assert_eq!(select(&place, sql).await, "b 1 5");
+}
+
+#[tokio::test]
+async fn errors_say_how_to_make_a_query_work() {
+    let schema =
+        "export const state = { properties: { owner: {}, key: {} }, additionalProperties: false };";
+    let (place, code) = (Place::sqlite().unwrap(), items(schema));
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    node.ok("item/a/put", json!({"owner": "bob"})).await;
+    let listing = node.get("entities/item?include=state").await;
+    has(&node.get("entities/item?owner=bob").await, 400, "export const query = {};");
+    has(&node.csv("entities/item").await, 406, "export const query = {};");
+    code.write("entities/item.js", &collection(&format!("{schema} export const query = {{}};")));
+    has(&node.reload().await, 200, "");
+    // The first query waits for the existing documents.
+    has(&node.get("entities/item?count&wait=60s").await, 200, r#"{"count":1}"#);
+    assert_eq!(node.get("entities/item?include=state").await.body, listing.body);
+    has(&node.get("entities/item?ownr=bob").await, 400, r#""nearest":"owner""#);
+    has(&node.get("entities/item?key=a").await, 400, "write $.key");
+}
+
+on_each_engine!(a_view_scans_only_what_its_database_cannot_do, of_views);
+async fn of_views(place: Place) {
+    let code = items("");
+    for (name, scans) in [("loose", true), ("strict", false)] {
+        let view = format!(
+            "export default {{ from: ['item'], scans: {scans}, indexes: [['odd']],
+               columns: {{ n: 'integer', shop: 'string', odd: 'integer' }},
+               map: ({{ entity_id, state }}) => ({{ key: entity_id, set: state }}) }};"
+        );
+        code.write(&format!("views/{name}.js"), &view);
+    }
+    let server = code.on(&place).set("views.scan_max", "6").start();
+    let node = Api::at(&server.base);
+    node.put_items(numbered(10).chain([("none".into(), json!({}))])).await;
+    let groups = node.pages("views/loose?odd=1&by=shop&sum=n&limit=1").await;
+    assert_eq!(
+        groups,
+        [json!({"shop": "s1", "sum": {"n": 15}}), json!({"shop": "s3", "sum": {"n": 10}})]
+    );
+    has(&node.get("views/loose?odd=0&by=odd&order=max.shop").await, 200, r#""max":{"shop":"s2"}"#);
+    has(&node.get("views/loose?by=shop").await, 400, "more than 6 rows");
+    // What earlier versions ran in the database has no budget.
+    has(&node.get("views/loose?n[ne]=9&sum=n").await, 200, r#"{"sum":{"n":36}}],"next":null}"#);
+    has(&node.get("views/strict?odd[ne]=1&count").await, 200, r#"{"count":6}"#);
+    has(&node.get("views/strict?odd[ne]=1&odd[ne]=0&count").await, 200, r#"{"count":1}"#);
+    has(&node.get("views/strict?odd[not]=null&count").await, 200, r#"{"count":10}"#);
+    has(&node.get("views/strict?shop[ne]=s1").await, 400, "no index serves");
+    has(&node.get("views/strict?by=odd&order=max.shop").await, 400, "is not indexed");
+}
+
+#[tokio::test]
+async fn an_indexed_query_can_be_live_and_a_scan_cannot() {
+    let code = items("export const query = { columns: { n: 'integer' }, indexes: [['n']] };");
+    let place = Place::sqlite().unwrap();
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    let follow =
+        |query: &str| node.accepting("text/event-stream", &format!("entities/item?{query}"));
+    has(&send(follow("shop=s1")).await.unwrap(), 400, r#"add [\"shop\"] to query.indexes"#);
+    let mut streams = Vec::new();
+    for query in ["n[gt]=5", "entity_id=a&shop=s1", "entity_id=a&other=s1"] {
+        streams.push(Stream::of(follow(query)).await);
+        assert_eq!(next_result(streams.last_mut().unwrap()).await["entities"], json!([]));
+    }
+    node.ok("item/a/put", json!({"n": 6, "shop": "s1"})).await;
+    for stream in &mut streams[..2] {
+        assert_eq!(next_result(stream).await["entities"][0]["state"]["n"], 6);
+    }
+    // Queries that differ only in a path do not share their results.
+    node.ok("item/a/put", json!({"n": 7, "other": "s1"})).await;
+    while next_result(&mut streams[2]).await["entities"][0]["state"]["n"]
+        .as_u64()
+        .inspect(|n| assert_eq!(*n, 7))
+        .is_none()
+    {}
+    node.ok("item/a/delete", Value::Null).await;
+    while next_result(&mut streams[0]).await["entities"] != json!([]) {}
+}
