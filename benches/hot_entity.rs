@@ -266,7 +266,7 @@ impl Bench {
             (store::open(&options(url)).await.unwrap().engine(), database_pid(url).await)
         });
         let views = tempfile::tempdir().unwrap();
-        let view = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/views/account_by_owner.js");
+        let view = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/views/account_by_owner.js");
         std::fs::copy(view, views.path().join("account_by_owner.js")).unwrap();
         Bench {
             runtime,

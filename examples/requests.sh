@@ -41,8 +41,8 @@ secure() {
     "$quokka" token new "$customer" --role customer >>"$place/quokka.toml" 2>"$place/token"
     customer_token=$(grep -o 'qk_[A-Za-z0-9_-]*' "$place/token")
   fi
-  # The types of an example with views are not built in.
-  [ ! -d "$example/views" ] || set -- --entities "$example/entities" --views "$example/views"
+  [ ! -d "$example/entities" ] || set -- --entities "$example/entities"
+  [ ! -d "$example/views" ] || set -- "$@" --views "$example/views"
   "$quokka" serve --config "$place/quokka.toml" --listen 127.0.0.1:0 \
     --storage "sqlite:$place/quokka.sqlite" "$@" >"$place/said" 2>"$place/log" &
   secure_pid=$!

@@ -4,8 +4,8 @@
 # unexpected status.
 set -eu
 . "$(dirname "$0")/../requests.sh"
-need_type account
-curl -sf -o /dev/null "$BASE/v1/views/account_by_owner?limit=1" || fail "the server at $BASE has no views: start it with --views examples/views"
+need_type order
+curl -sf -o /dev/null "$BASE/v1/views/share?limit=1" || fail "the server at $BASE has no views: start it with --views examples/views"
 own="$(date +%s)-$$"
 
 # token: prints the log position of the last response. A view query with min=TOKEN reflects at least
@@ -14,14 +14,6 @@ token() {
   printf '%s' "$answer" | sed -n 's/.*"token":"\([^"]*\)".*/\1/p'
 }
 
-echo "# Three accounts of one owner, highest balance first, and their total"
-post 200 "/v1/entities/account/a$own/open" "{\"owner\":\"bob-$own\",\"amount\":100}" -H 'Idempotency-Key: open'
-post 200 "/v1/entities/account/b$own/open" "{\"owner\":\"bob-$own\",\"amount\":300}" -H 'Idempotency-Key: open'
-post 200 "/v1/entities/account/c$own/open" "{\"owner\":\"bob-$own\",\"amount\":200}" -H 'Idempotency-Key: open'
-request 200 GET "/v1/views/account_by_owner?owner=bob-$own&balance\\[gte\\]=150&order=-balance&min=$(token)"
-request 200 GET "/v1/views/account_by_owner?owner=bob-$own&sum=balance&avg=balance&count"
-
-echo
 echo "# Who took how much from a red packet"
 post 200 "/v1/entities/red_packet/p$own/create" '{"amount":100,"count":2}' -H 'Idempotency-Key: create'
 post 200 "/v1/entities/red_packet/p$own/take" '{"user":"alice"}' -H 'Idempotency-Key: take-alice'
@@ -30,20 +22,14 @@ request 200 GET "/v1/views/share?packet=p$own&order=-amount&min=$(token)"
 request 200 GET "/v1/views/share/p$own/alice"
 
 echo
-echo "# Full-text search of messages, in any script"
-post 200 "/v1/entities/message/m$own/post" "{\"room\":\"r$own\",\"author\":\"mei\",\"text\":\"这是一个测试 of the search\"}" -H 'Idempotency-Key: post'
-request 200 GET "/v1/views/message?q=%E6%B5%8B%E8%AF%95%20search&room=r$own&min=$(token)"
-
-echo
-echo "# The shop: my orders right after ordering, sales by event, search, a customer's last order"
-post 200 "/v1/entities/event/e$own/announce" '{"title":"Jazz at the harbour 港のジャズ"}' -H 'Idempotency-Key: announce'
+echo "# The shop: my orders right after ordering, sales by event, a customer's last order"
+post 200 "/v1/entities/event/e$own/announce" '{"title":"Jazz at the harbour"}' -H 'Idempotency-Key: announce'
 post 200 "/v1/entities/customer/c$own/register" '{"name":"Bob"}' -H 'Idempotency-Key: register'
 post 200 "/v1/entities/order/o1$own/place" "{\"customer\":\"c$own\",\"event\":\"e$own\",\"total\":500}" -H 'Idempotency-Key: place'
 post 200 "/v1/entities/order/o2$own/place" "{\"customer\":\"c$own\",\"event\":\"e$own\",\"total\":1250}" -H 'Idempotency-Key: place'
 own_token=$(token)
 request 200 GET "/v1/views/order?customer=c$own&order=-placed_at&limit=10&min=$own_token"
 request 200 GET "/v1/views/order?by=event&sum=total&count&event=e$own"
-request 200 GET "/v1/views/event?q=harbour%20%E3%82%B8%E3%83%A3%E3%82%BA&limit=5"
 request 200 GET "/v1/views/customer_page/c$own?min=$own_token"
 
 echo

@@ -29,7 +29,7 @@ pub struct NewArgs {
     /// Directory to create
     pub name: PathBuf,
     /// Example to start from
-    #[arg(long, value_name = "NAME", default_value = "bank", value_parser = TEMPLATES.map(|(name, _)| name))]
+    #[arg(long, value_name = "NAME", default_value = "catalog", value_parser = TEMPLATES.map(|(name, _)| name))]
     pub template: String,
 }
 
@@ -63,5 +63,8 @@ pub async fn run(NewArgs { name: folder, template }: &NewArgs) -> anyhow::Result
         say(path.display());
     }
     say(format!("\nNext: cd {} && quokka dev", folder.display()));
+    if template == "catalog" {
+        say("Then: curl 'http://127.0.0.1:9865/v1/entities/product?category=office&order=price'");
+    }
     Ok(())
 }

@@ -83,7 +83,7 @@ async fn follow(base: &str, stop: &AtomicBool) -> HashMap<String, (u64, i64)> {
 /// Asserts that nothing is lost or duplicated while these tool commands run, one after another.
 async fn run_bank_during(vitess: &Vitess, changes: &[(&str, &[&str])]) {
     let views = tempfile::tempdir().unwrap();
-    std::fs::copy("examples/views/account_by_owner.js", views.path().join("account_by_owner.js"))
+    std::fs::copy("benches/views/account_by_owner.js", views.path().join("account_by_owner.js"))
         .unwrap();
     let setup = Setup::on(vitess.url()).set("views.path", views.path().to_str().unwrap());
     let nodes = [setup.start(), setup.start()];

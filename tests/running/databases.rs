@@ -121,7 +121,7 @@ async fn all_missing_privileges_are_listed_and_sufficient(database: Database) {
         admin.query_drop(format!("GRANT {privileges} ON {name}.* TO {name}_role")).await.unwrap();
     };
     let (plain, folder) = (Setup::on(database.url()), tempfile::tempdir().unwrap());
-    let full = with_archive(plain.clone(), folder.path()).set("views.path", "examples/views");
+    let full = with_archive(plain.clone(), folder.path()).set("views.path", "benches/views");
     grant("SELECT").await;
     says(
         plain.run(&["check"]),

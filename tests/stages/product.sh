@@ -2,8 +2,16 @@
 
 binary=target/debug/quokka
 
+# start_with_views STORAGE: serves the built-in types, with the example and benchmark views.
+start_with_views() {
+  mkdir -p "$place/all-views"
+  cp examples/views/*.js "$place/all-views"
+  cp benches/views/*.js "$place/all-views"
+  start_quokka "$1" --views "$place/all-views"
+}
+
 stage_monitoring() {
-  start_quokka "sqlite:$place/quokka.sqlite" --views examples/views
+  start_with_views "sqlite:$place/quokka.sqlite"
   tests/deploy "$BASE"
   tests/openapi "$BASE"
 }
@@ -17,15 +25,18 @@ run_example() {
 # run_examples STORAGE: uses that database, and one whose name ends in _2.
 run_examples() {
   local script example
-  start_quokka "$1" --views examples/views
+  start_with_views "$1"
   for script in examples/*/try.sh; do
-    [ -d "${script%/*}/views" ] || run_example "$script"
+    [[ $script = */catalog/* || -d ${script%/*}/views ]] || run_example "$script"
   done
   $binary bench --url "$BASE" --duration 1s --entities 50 --connections 8
   $binary bench --url "$BASE" --duration 1s --entities 50 --connections 8 --bulk \
     --view account_by_owner
   stop_quokka
   $binary replay --storage "$1"
+  start_quokka "$1" --entities examples/catalog/entities
+  run_example examples/catalog/try.sh
+  stop_quokka
   # An example with views of its own gets a server of its own.
   for script in examples/*/views/../try.sh; do
     example=${script%/views/*}

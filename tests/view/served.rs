@@ -69,7 +69,16 @@ pub fn keys(found: &Value) -> Vec<&str> {
 }
 
 async fn the_example_views_serve_queries(place: Place) {
-    let server = with_views(place.setup(), Path::new("examples/views")).start();
+    let folder = tempfile::tempdir().unwrap();
+    for (directory, file) in [
+        ("benches/views", "account_by_owner.js"),
+        ("examples/views", "customer_page.js"),
+        ("examples/views", "order.js"),
+        ("examples/views", "share.js"),
+    ] {
+        std::fs::copy(Path::new(directory).join(file), folder.path().join(file)).unwrap();
+    }
+    let server = with_views(place.setup(), folder.path()).start();
     let mut token = Value::Null;
     for (id, owner, amount) in
         [("a1", "bob", 100), ("a2", "bob", 300), ("a3", "alice", 50), ("a4", "bob", 200)]
@@ -171,7 +180,7 @@ async fn the_example_views_serve_queries(place: Place) {
             .iter()
             .map(|view| view["status"].as_str().unwrap())
             .collect::<Vec<_>>(),
-        ["running"; 6]
+        ["running"; 4]
     );
     let metrics = ask(&server, "/metrics").await.body;
     assert!(metrics.contains("quokka_view_lag_events{view=\"share\"} 0"), "{metrics}");
@@ -338,7 +347,7 @@ async fn a_view_that_lags_since_startup_reports_a_plausible_lag() {
     let Some(place) = Place::sqlite() else { return };
     let Place::Sqlite(folder) = &place else { return };
     let setup = place.setup().set("storage.shards", "1");
-    let with_views = || with_views(setup.clone(), Path::new("examples/views")).start();
+    let with_views = || with_views(setup.clone(), Path::new("benches/views")).start();
     let deposit =
         async |server: &Server| command(server, "account/a/deposit", &json!({ "amount": 1 })).await;
     let server = with_views();
@@ -514,7 +523,7 @@ on_each_engine!(bundles, the_later_command_of_a_bundle_wins);
 
 /// Servers are killed repeatedly under load. In the end, the view matches the entities.
 async fn nothing_is_lost_when_servers_are_killed(place: Place) {
-    let setup = with_views(place.setup(), Path::new("examples/views"));
+    let setup = with_views(place.setup(), Path::new("benches/views"));
     let mut server = setup.start();
     for round in 0..4 {
         let base = server.base.clone();

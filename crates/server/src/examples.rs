@@ -1,6 +1,6 @@
 //! The examples that are compiled into the binary. A server without `entities.path` serves their
-//! entity types, except those of examples that have views, which are served separately. Every
-//! example is also a template for `quokka new`.
+//! entity types, except those of `catalog`, `stock` and `tickets`, which are served separately.
+//! Every example is also a template for `quokka new`.
 
 /// The modules of the built-in entity types, as (file name, source). Messages show the file name.
 pub const ENTITIES: &[(&str, &str)] = &[
@@ -23,14 +23,15 @@ macro_rules! template {
 }
 
 /// The templates of `quokka new`.
-pub const TEMPLATES: [Template; 6] = [
+pub const TEMPLATES: [Template; 7] = [
     template!("bank": "entities/account.js", "entities/tests/account.js", "seed.jsonl"),
+    template!("catalog": "entities/product.js", "entities/tests/product.js", "seed.jsonl"),
     template!("chat": "entities/message.js", "entities/room.js", "entities/tests/chat.js",
         "seed.jsonl"),
     template!("red_packet": "entities/red_packet.js", "entities/tests/red_packet.js", "seed.jsonl"),
     template!("shop": "entities/customer.js", "entities/event.js", "entities/order.js",
         "entities/tests/order.js", "seed.jsonl"),
-    template!("stock": "entities/item.ts", "entities/tests/item.ts", "views/stock.ts", "seed.jsonl"),
+    template!("stock": "entities/item.ts", "entities/tests/item.ts", "seed.jsonl"),
     template!("tickets": "entities/customer.js", "entities/event.js", "entities/order.js",
         "entities/payment.js", "entities/tests/payment.js", "entities/tests/sale.js",
         "views/category.js", "views/order.js", "seed.jsonl"),
@@ -41,13 +42,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_example_entity_type_is_built_in() {
+    fn the_entity_types_of_the_other_examples_are_built_in() {
         let examples = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("assets/examples");
         let mut files = Vec::new();
         for example in std::fs::read_dir(examples).unwrap() {
             let example = example.unwrap().path();
             if let Ok(entities) = std::fs::read_dir(example.join("entities"))
-                && !example.join("views").exists()
+                && !["catalog", "stock", "tickets"].iter().any(|name| example.ends_with(name))
             {
                 files.extend(entities.map(|file| file.unwrap().file_name().into_string().unwrap()));
             }

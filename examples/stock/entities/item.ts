@@ -18,6 +18,8 @@ export const state = object({
   holds: { type: "array", items: object({ cart: name, count, until }) },
 });
 
+export const query = { indexes: [["pieces"]] };
+
 const stillHeld = (state: Item.State, now: number) => state.holds.filter((hold) => hold.until > now);
 
 export const commands: Item.Commands = {

@@ -1,4 +1,4 @@
-import { at, entity, equal, refuses, test, view } from "quokka:test";
+import { at, entity, equal, query, refuses, test } from "quokka:test";
 
 const listed = (id: string, pieces: number) => entity("item", id).given({ name: id, price: 1200n, pieces, holds: [] });
 
@@ -19,8 +19,8 @@ test("a hold expires after 15 minutes", () => {
   });
 });
 
-test("the view finds items that are low in stock", () => {
+test("a query finds items that are low in stock", () => {
   entity("item", "mug").list({ name: "Mug", price: 1200n, pieces: 2 });
   entity("item", "cup").list({ name: "Cup", price: 900n, pieces: 50 });
-  equal(view("stock", { "pieces[lt]": 10 }), [{ key: "mug", name: "Mug", pieces: 2 }]);
+  equal(query("item", { "pieces[lt]": 10 }).map(({ state }) => state.name), ["Mug"]);
 });
