@@ -75,6 +75,17 @@ export async function request(path, query, signal, method = "GET") {
 }
 
 /**
+ * Returns a query's result as a CSV file, with the byte order mark that Excel needs to detect
+ * UTF-8. Throws if the response is incomplete.
+ * @type {(path: string, signal: AbortSignal) => Promise<Blob>}
+ */
+export async function csv(path, signal) {
+  const response = await open(path, { signal, headers: { Accept: "text/csv" } });
+  if (!response.ok) throw new Problem(await read(response));
+  return new Blob(["\ufeff", await response.blob()], { type: "text/csv" });
+}
+
+/**
  * Yields the data of server-sent events in batches. `EventSource` cannot send a token. Ends when
  * the tab is hidden, because all tabs share the browser's six connections to a server.
  * @type {(path: string, query: Query, signal: AbortSignal) => AsyncGenerator<string[]>}

@@ -1,15 +1,20 @@
-// The Documents screen: lists entity types, and the entities of one type in id order.
+// The Documents screen: lists entity types, and lists or queries the entities of one type.
 
 import { path, request, withQuery } from "./api.js";
 import {
-  cell, documentHref, empty, fill, form, h, latest, link, main, replaceHash, search, side, table,
-  time,
+  cell, documentHref, empty, fill, form, h, latest, link, linkButton, main, pages, replaceHash,
+  search, side, table, time,
 } from "./dom.js";
 import { entity } from "./entity.js";
 import { isObject, member } from "./json.js";
+import { heading, queryForm, results } from "./views.js";
 
 const PAGE = 50;
 const COLUMNS_MAX = 6;
+/** Fields of a state that a query must prefix with `$.`. */
+const AMBIGUOUS = /^(key$|committed_at$|entity_|-)/;
+/** Fields of a state that a query cannot name. */
+const UNNAMEABLE = /[.,[]/;
 /** The characters allowed in ids, in sort order. */
 const LETTERS = "-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz";
 
@@ -35,47 +40,64 @@ function before(id, idMax) {
   return letter ? (id.slice(0, -1) + letter).padEnd(idMax, "z") : id.slice(0, -1);
 }
 
-/** @type {(place: Place, type: Type) => Promise<HTMLElement>} */
-async function list({ offer, query, signal }, { name, idMax, mayRead, commands }) {
+/**
+ * Without a query, shows the listing, which is current even while the type is being indexed.
+ * @type {(place: Place, type: Type) => Promise<HTMLElement>}
+ */
+async function list({ offer, query, signal }, { name, idMax, mayRead, isQueryable, commands }) {
   const [errorBox, found] = [h("div"), h("div")];
+  const [api, here] = [path`/v1/entities/${name}`, path`#/documents/${name}`];
   let after = query.get("after");
   const from = search("Go to id", {
     value: query.get("from"), pattern: "[\\w\\-]*", maxlength: idMax, "data-first": true,
   });
+  query.delete("after");
+  query.delete("from");
+  const source = { name, api, here, query, signal };
+  /** @type {(entities: any[]) => any} */
+  const draw = (entities) => rows(source, entities, isQueryable);
   const load = latest(signal, errorBox, async () => {
     if (!mayRead) return fill(found, offer.refusal("list these documents", `read:${name}`));
     if (!from.validity.valid) return fill(found, empty("Use only letters, digits, _ and -."));
     const start = after ?? before(from.value, idMax);
     const wanted = { after: start, limit: PAGE, include: "state" };
-    const { entities, next } = await request(path`/v1/entities/${name}`, wanted, signal);
-    const here = path`#/documents/${name}`;
+    const { entities, next } = await request(api, wanted, signal);
     replaceHash(withQuery(here, { from: from.value, after }));
     const none = next || start ? "No documents on this page." : "No documents yet.";
-    fill(found, h("div.card", entities.length ? rows(name, entities) : empty(none)), h("div.pages",
-      after && h("a.button", { href: here }, "First page"),
-      next && h("a.button", { href: withQuery(here, { after: next }) }, "Next page")));
+    fill(found, h("div.card", entities.length ? draw(entities) : empty(none)),
+      pages(after, next, (after) => withQuery(here, { after })));
   });
-  from.oninput = () => ((after = null), load());
+  if (isQueryable && [...query].some(([key, value]) => value && key !== "limit")) {
+    fill(found, await results(source, draw));
+  } else {
+    from.oninput = () => ((after = null), load());
+    await load();
+  }
   const open = () => (location.hash = documentHref(name, from.value));
-  await load();
   const makers = commands.filter((command) => command.makesId).map((command) =>
-    h("a.button", { href: path`#/send/${name}/${command.name}` }, command.name));
-  return main(name, [form("tools", open, from), h("div.senders", makers)], errorBox, found);
+    linkButton(path`#/send/${name}/${command.name}`, command.name));
+  return main(name, [form("tools", open, from), h("div.senders", makers)],
+    isQueryable && queryForm(source), errorBox, found, mayRead && !isQueryable &&
+      h("small", "To filter these documents, add ", h("code", "export const query = {}"), "."));
 }
 
 /**
- * Renders entities as a table, with the first fields of their states as columns.
- * @type {(type: string, entities: any[]) => HTMLElement}
+ * Renders entities as a table, with the first fields of their states as columns. The query form
+ * suggests these fields.
+ * @type {(source: Source, entities: any[], isQueryable?: boolean) => HTMLElement[]}
  */
-function rows(type, entities) {
+function rows(source, entities, isQueryable) {
   const keys = entities.flatMap(({ state }) =>
     isObject(state) ? Object.keys(state).slice(0, COLUMNS_MAX) : []);
   const columns = [...new Set(keys)].slice(0, COLUMNS_MAX);
-  const heads = ["id", ...columns.map((key) => key.slice(0, 40)), "version", "updated"];
-  return table(heads, entities.map(({ entity_id, state, version, committed_at }) => [
-    h("a.code", { href: documentHref(type, entity_id) }, entity_id),
+  const labels = ["id", ...columns.map((key) => key.slice(0, 40)), "version", "updated"];
+  const named = columns.map((key) => (UNNAMEABLE.test(key) ? "" : key.replace(AMBIGUOUS, "$$.$&")));
+  const fields = isQueryable ? ["entity_id", ...named, "entity_version", "committed_at"] : [];
+  const heads = labels.map((label, at) => heading(source, fields[at], label));
+  return [table(heads, entities.map(({ entity_id, state, version, committed_at }) => [
+    h("a.code", { href: documentHref(source.name, entity_id) }, entity_id),
     ...columns.map((key) => cell(member(state, key))),
     h("td.number.dim", version),
     h("td.dim", time(committed_at)),
-  ]));
+  ])), h("datalist", { id: "fields" }, fields.map((value) => h("option", { value })))];
 }

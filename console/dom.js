@@ -113,12 +113,12 @@ export function explained({ message, status, body: { code, errors } }) {
   ];
 }
 
-/** @type {(error: any) => HTMLElement} */
-export function failure(error) {
+/** @type {(error: any, title?: string) => HTMLElement} */
+export function failure(error, title) {
+  const kind = error.status === 403 ? "Permission denied" : error.body?.title ?? "Failed";
   const element = error instanceof Problem
-    ? notice("bad", error.status === 403 ? "Permission denied" : error.body.title ?? "Failed",
-        explained(error))
-    : notice("bad", "No response from the server", h("p", error.message));
+    ? notice("bad", title ?? kind, explained(error))
+    : notice("bad", title ?? "No response from the server", h("p", error.message));
   element.setAttribute("role", "alert");
   return element;
 }
@@ -189,6 +189,16 @@ export function replaceHash(hash) {
 /** @type {(href: string, isCurrent: boolean, ...content: any[]) => HTMLElement} */
 export const link = (href, isCurrent, ...content) =>
   h("a", { href, "aria-current": isCurrent && "true" }, content);
+
+/** @type {(href: string, label: string) => HTMLElement} */
+export const linkButton = (href, label) => h("a.button", { href }, label);
+
+/**
+ * Links to the first and the next page. `href` returns the URL of the page at a cursor.
+ * @type {(cursor: any, next: any, href: (cursor: string) => string) => HTMLElement}
+ */
+export const pages = (cursor, next, href) => h("div.pages",
+  cursor && linkButton(href(""), "First page"), next && linkButton(href(next), "Next page"));
 
 /** @type {(label: string, links: any[]) => HTMLElement} */
 export const side = (label, links) => h("nav.side", { "aria-label": label }, h("h2", label), links);

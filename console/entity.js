@@ -4,7 +4,7 @@ import { fetchReply, path, Problem, request, withQuery } from "./api.js";
 import { changes, find } from "./changes.js";
 import {
   badge, button, card, copier, count, documentHref, empty, failure, fill, form, h, input, latest,
-  link, main, replaceHash, repeat, search, size, time,
+  link, linkButton, main, replaceHash, repeat, search, size, time,
 } from "./dom.js";
 import { brief, isObject, keyText, stringify } from "./json.js";
 import { pending } from "./tasks.js";
@@ -95,8 +95,7 @@ export async function entity({ offer, query, signal }, type, id) {
   /** @type {(exists: boolean) => HTMLElement} */
   const senders = (exists) => h("div.senders", type.commands
     .filter((command) => (exists ? !command.isForNew : command.makesId))
-    .map(({ name }) =>
-      h("a.button", { href: withQuery(path`#/send/${type.name}/${name}`, { id }) }, name)));
+    .map(({ name }) => linkButton(withQuery(path`#/send/${type.name}/${name}`, { id }), name)));
   let newest = 0;
   try {
     newest = await versions.newest(0);

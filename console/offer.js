@@ -28,11 +28,14 @@ export class Offer {
   /** @type {(name: string, command: string | undefined, get: any, post: any) => void} */
   #addType(name, command, get, post) {
     if (!get && !post) return;
+    const listing = this.openapi.paths[`/v1/entities/${name}`]?.get;
     /** @type {Type} */
     const type = this.types.get(name) ?? {
       name,
       idMax: (get ?? post).parameters[0].schema.maxLength,
-      mayRead: this.has(`/v1/entities/${name}`),
+      mayRead: Boolean(listing),
+      isQueryable: listing?.parameters.some((/** @type {any} */ it) =>
+        this.resolve(it).name === "order"),
       hasHistory: this.has(`/v1/entities/${name}/{id}/events`),
       commands: [],
     };

@@ -3,7 +3,7 @@
 import { path, request, withQuery } from "./api.js";
 import {
   badge, button, card, count, documentHref, empty, failure, fill, form, h, link, main, notice,
-  renew, repeat, search, side, time,
+  pages, renew, repeat, search, side, time,
 } from "./dom.js";
 import { brief } from "./json.js";
 
@@ -26,10 +26,7 @@ export async function tasks({ offer, parts, query, signal }) {
   const wanted = { state, [of?.includes("/") ? "entity" : "type"]: of, cursor };
   const list = await watched(offer, signal, "/v1/tasks", wanted, (rows, next) => [
     h("div.card", rows.length ? rows : empty(`No tasks${next || cursor ? " on this page" : ""}.`)),
-    h("div.pages",
-      cursor && h("a.button", { href: withQuery(`#/tasks/${state}`, { of }) }, "First page"),
-      next && h("a.button", { href: withQuery(`#/tasks/${state}`, { of, cursor: next }) },
-        "Next page")),
+    pages(cursor, next, (cursor) => withQuery(`#/tasks/${state}`, { of, cursor })),
   ]);
   return [side("State", links), main("Tasks", form("tools", go, only), list)];
 }

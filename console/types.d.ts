@@ -23,6 +23,7 @@ interface Type {
   name: string;
   idMax: number;
   mayRead: boolean;
+  isQueryable?: boolean;
   hasHistory: boolean;
   commands: Command[];
 }
@@ -70,6 +71,19 @@ type Drawing = { lines: number; opened: Map<string, boolean> };
 
 /** The schemas of a view's columns, `key` first. */
 type Columns = Record<string, any>;
+
+/** A view or a queryable type, and the query that the console shows of it. */
+interface Source {
+  name: string;
+  /** The path of its queries in the API. */
+  api: string;
+  /** Its screen in the console. */
+  here: string;
+  query: URLSearchParams;
+  signal: AbortSignal;
+  /** The columns of a view. A type has none, because any field can be queried. */
+  columns?: Columns;
+}
 
 /** Returns the click handler of a dead-letter action. Without `entity`, it applies to all. */
 type Settle = (how: "retry" | "skip", entity?: string) => () => Promise<void>;

@@ -1,18 +1,18 @@
-// The Views screen: queries, lag and dead letters.
+// The Views screen: queries, lag and dead letters. The Documents screen shares the queries.
 
-import { address, path, request, stream, withQuery } from "./api.js";
+import { address, csv, path, request, stream, withQuery } from "./api.js";
 import {
   badge, button, card, cell, copier, count, documentHref, empty, failure, fill, form, h, input,
-  labelled, link, main, notice, renew, repeat, search, select, side, table,
+  labelled, link, main, notice, pages, renew, repeat, search, select, side, table,
 } from "./dom.js";
 import { member, parse } from "./json.js";
 
 const PAGE = 50;
-/** Reserved parameter names. A column with such a name is compared using `[eq]`. */
-const RESERVED = /^(limit|cursor|wait|q|min|count|order|by|sum|avg|max)$/;
+/** Parameters of the API or the console. A field with such a name is compared using `[eq]`. */
+const RESERVED = /^(limit|cursor|wait|q|min|count|order|by|sum|avg|max|after|include|from)$/;
 const COMPARISONS = [
-  ["eq", "="], ["gt", ">"], ["gte", "≥"], ["lt", "<"], ["lte", "≤"],
-  ["prefix", "starts with"], ["in", "one of"], ["is", "is null"],
+  ["eq", "="], ["ne", "≠"], ["gt", ">"], ["gte", "≥"], ["lt", "<"], ["lte", "≤"],
+  ["prefix", "starts with"], ["in", "one of"], ["is", "is null"], ["not", "is not null"],
 ];
 
 /**
@@ -28,8 +28,7 @@ export const statusBadges = ({ status, lag_events, lag_seconds, dead_letters }) 
 ];
 
 /** @param {Place} place */
-export async function views(place) {
-  const { offer, parts, signal } = place;
+export async function views({ offer, parts, query, signal }) {
   const isOperator = offer.has("/v1/views");
   /** @type {() => Promise<any[]>} */
   const statuses = async () => (isOperator ? (await request("/v1/views", {}, signal)).views : []);
@@ -65,8 +64,15 @@ export async function views(place) {
   }
   if (isOperator) repeat(2000, signal, errorBox, refresh);
   const columns = offer.views.get(name);
+  const [api, here] = [path`/v1/views/${name}`, path`#/views/${name}`];
+  const source = { name, api, here, query, signal, columns };
+  const type = name[0] === "_" && name.slice(1);
+  const instead = type
+    ? notice("quiet", "This view indexes a type. ",
+      link(path`#/documents/${type}`, false, `Query the documents of ${type}`))
+    : lack;
   return [list, main(name, state, errorBox, reason, resultBox, letters,
-    columns ? await results(place, name, columns) : lack,
+    columns ? [queryForm(source), await results(source)] : instead,
     !isOperator && offer.refusal("see view status or dead letters", "admin:views"))];
 }
 
@@ -89,53 +95,62 @@ function deadLetters({ dead_letters }, total, settle) {
 }
 
 /**
- * Renders query results. The query string in the console's URL is passed to the server.
- * @type {(place: Place, name: string, columns: Columns) => Promise<any[]>}
+ * Returns `base` with the query, without its cursor, and with `more`. Empty values are omitted.
+ * @type {(base: string, query: URLSearchParams, more: object) => string}
  */
-async function results({ query, signal }, name, columns) {
+function varied(base, query, more) {
+  const next = new URLSearchParams(query);
+  for (const [key, value] of Object.entries({ cursor: "", ...more })) next.set(key, value);
+  return withQuery(base, next);
+}
+
+/**
+ * A column header that cycles through the sort orders of `field`, if there is one.
+ * @type {(source: Source, field: string | false, label: string) => any}
+ */
+export function heading({ here, query }, field, label) {
+  const [isUp, isDown] = [field, `-${field}`].map((order) => query.get("order") === order);
+  const href = varied(here, query, { order: isUp ? `-${field}` : isDown ? "" : field });
+  return field ? h("a", { href }, label, isUp ? " ↑" : isDown && " ↓") : label;
+}
+
+/**
+ * Renders query results, and keeps them up to date unless the query is a scan, which cannot be
+ * live. The query string in the console's URL is passed to the server.
+ * @type {(source: Source, drawEntities?: (entities: any[]) => any) => Promise<any[]>}
+ */
+export async function results(source, drawEntities) {
+  const { api, here, query, signal, columns = {} } = source;
   const [errorBox, found] = [h("div"), h("div")];
-  const place = path`/v1/views/${name}`;
-  const asked = new URLSearchParams([...query]);
+  const asked = new URLSearchParams(query);
   if (!asked.has("limit")) asked.set("limit", String(PAGE));
-  /** @type {(more: object) => string} */
-  const href = (more) => {
-    const next = new URLSearchParams([...query]);
-    for (const [key, value] of Object.entries({ cursor: "", ...more })) next.set(key, value);
-    return withQuery(path`#/views/${name}`, next);
-  };
-  /** @type {(column: string, isSortable: boolean) => any} */
-  const head = (column, isSortable) => {
-    const [isUp, isDown] = [column, `-${column}`].map((order) => query.get("order") === order);
-    const order = isUp ? `-${column}` : isDown ? "" : column;
-    const arrow = isUp ? " ↑" : isDown && " ↓";
-    return isSortable ? h("a", { href: href({ order }) }, column, arrow) : column;
-  };
   /** @type {(page: any) => void} */
-  function draw({ documents, groups, next }) {
+  function draw({ entities, documents, groups, next }) {
     /** @type {any[]} */
-    const rows = documents ?? groups.map(flat);
-    const names = documents ? Object.keys(columns) : Object.keys(rows[0] ?? {});
-    const heads = names.map((it) => head(it, !documents || "type" in columns[it]));
+    const rows = entities ?? documents ?? groups.map(flat);
+    const names = Object.keys(groups ? rows[0] ?? {} : columns);
+    const heads = names.map((it) => heading(source, (groups || "type" in columns[it]) && it, it));
     const cells = rows.map((row) => names.map((it) => cell(member(row, it))));
-    renew(found,
-      h("div.card", rows.length ? table(heads, cells) : empty("No results.")),
-      h("div.pages",
-        query.has("cursor") && h("a.button", { href: href({}) }, "First page"),
-        next && h("a.button", { href: href({ cursor: next }) }, "Next page")));
+    const cursor = query.get("cursor");
+    const content = rows.length
+      ? entities ? drawEntities?.(rows) : table(heads, cells)
+      : empty(`No results${next || cursor ? " on this page" : ""}.`);
+    renew(found, h("div.card", content),
+      pages(cursor, next, (cursor) => varied(here, query, { cursor })));
   }
   try {
-    draw(await request(place, asked, signal));
-    repeat(1000, signal, errorBox, async () => {
-      for await (const pages of stream(place, asked, signal)) {
+    const first = await request(api, asked, signal);
+    draw(first);
+    if (!("scanned" in first)) repeat(1000, signal, errorBox, async () => {
+      for await (const updates of stream(api, asked, signal)) {
         fill(errorBox);
-        draw(parse(pages[pages.length - 1]));
+        draw(parse(updates[updates.length - 1]));
       }
     });
   } catch (error) {
     fill(errorBox, failure(error));
   }
-  const copy = copier(() => address(withQuery(place, asked)), "Copy URL");
-  return [queryForm(name, columns, query, copy), errorBox, found];
+  return [errorBox, found];
 }
 
 /**
@@ -147,16 +162,45 @@ const flat = (group) => Object.fromEntries(Object.entries(group).flatMap(([key, 
     ? Object.entries(value).map(([column, aggregate]) => [`${key}.${column}`, aggregate])
     : [[key, value]]));
 
-/** @type {(view: string, columns: Columns, query: URLSearchParams, copy: Node) => HTMLElement} */
-function queryForm(view, columns, query, copy) {
-  /** @type {(kinds: RegExp) => string[][]} */
-  const named = (kinds) =>
-    Object.keys(columns).filter((it) => kinds.test(columns[it].type ?? "")).map((it) => [it]);
-  const conditions = h("div.conditions");
+/**
+ * A button that saves all results of the query, and reports a failure in `errorBox`.
+ * @type {(source: Source, errorBox: Element) => HTMLElement}
+ */
+const downloader = ({ name, api, query, signal }, errorBox) =>
+  button("Download CSV", async ({ target }) => {
+    if (target.ariaBusy) return;
+    target.ariaBusy = "true";
+    fill(errorBox, notice("quiet", "Downloading…"));
+    try {
+      const href = URL.createObjectURL(await csv(varied(api, query, { limit: "" }), signal));
+      h("a", { href, download: `${name}.csv` }).click();
+      signal.addEventListener("abort", () => URL.revokeObjectURL(href));
+      fill(errorBox);
+    } catch (error) {
+      fill(errorBox, failure(error, "The download failed, and no file was saved"));
+    }
+    target.ariaBusy = null;
+  });
+
+/**
+ * The columns of a view are chosen from a list. The fields of a type are typed in.
+ * @type {(source: Source) => HTMLElement[]}
+ */
+export function queryForm(source) {
+  const { api, here, query, columns } = source;
+  /** @type {(label: string, value: any, kinds: RegExp, isOptional?: boolean) => any} */
+  const picker = (label, value, kinds, isOptional) => {
+    if (!columns) return input(label, { value, list: "fields", placeholder: "field", size: 9 });
+    const names = Object.keys(columns).filter((it) => kinds.test(columns[it].type ?? ""));
+    // The key cannot be grouped or summed.
+    const options = isOptional ? ["", ...names.filter((it) => it !== "key")] : names;
+    return select(label, options.map((it) => [it]), value);
+  };
+  const [conditions, errorBox] = [h("div.conditions"), h("div")];
   /** @type {(column?: string, comparison?: string, value?: string) => any} */
   const add = (column, comparison = "eq", value) => {
     const line = h("div.item",
-      select("Column", named(/./), column),
+      picker(columns ? "Column" : "Field", column, /./),
       select("Comparison", COMPARISONS, comparison),
       input("Value", { value }),
       button("×", () => (line.remove(), adder.focus()), { "aria-label": "Remove" }));
@@ -168,21 +212,31 @@ function queryForm(view, columns, query, copy) {
   }
   const adder = button("Add filter", () => add().firstChild.focus());
   const words = search("Search", { id: "words", value: query.get("q") });
-  const by = select("group by", [[""], ...named(/./).slice(1)], query.get("by"));
-  const sum = select("sum", [[""], ...named(/integer|number/)], query.get("sum"));
+  const order = !columns && picker("order by", query.get("order"), /./);
+  const by = picker("group by", query.get("by"), /./, true);
+  const sum = picker("sum", query.get("sum"), /integer|number/, true);
+  const counts = input("count", { type: "checkbox", checked: query.has("count") });
   const find = () => {
-    const count = by.value || sum.value ? "true" : "";
-    const next = new URLSearchParams({ q: words.value, by: by.value, sum: sum.value, count });
+    const next = new URLSearchParams({
+      q: words.value, order: order.value ?? "", by: by.value, sum: sum.value,
+      count: counts.checked || by.value || sum.value ? "true" : "",
+    });
     for (const line of conditions.children) {
       const [column, comparison, value] = [...line.children].map((it) => it.value);
       const isPlain = comparison === "eq" && !RESERVED.test(column);
       const key = isPlain ? column : `${column}[${comparison}]`;
-      next.append(key, comparison === "is" ? "null" : value);
+      if (column) next.append(key, /is|not/.test(comparison) ? "null" : value);
     }
-    location.hash = withQuery(path`#/views/${view}`, next);
+    const was = location.hash;
+    location.hash = withQuery(here, next);
+    // A scan is not live, so an unchanged query must run again.
+    if (location.hash === was) dispatchEvent(new Event("hashchange"));
   };
-  return form("card.query", find, conditions, h("div.tools",
-    adder, words, labelled(by), labelled(sum),
-    h("button.primary", { id: "find" }, "Run query"), copy),
-    h("small", "Filters, sorting and grouping need an index. Search needs search columns."));
+  const copy = copier(() => address(withQuery(api, query)), "Copy URL");
+  return [form("card.query", find, conditions, h("div.tools",
+    adder, words, [order, by, sum, counts].map((it) => it && labelled(it)),
+    h("button.primary", { id: "find" }, "Run query"), copy, downloader(source, errorBox)),
+    h("small", columns
+      ? "Filters, sorting and grouping need an index. Search needs search columns."
+      : "Name a nested field as a.b, and a descending order as -a.")), errorBox];
 }

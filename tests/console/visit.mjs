@@ -70,7 +70,10 @@ export function undescribed({ paths, components }, base, { method, url, headers 
     .map((it) => (it.$ref ? components.parameters[it.$ref.split("/").pop()] : it))
     .map(({ name }) => name.toLowerCase());
   const ofApi = Object.keys(headers).filter((name) => /^(if-match|idempotency|quokka)/.test(name));
-  return [...searchParams.keys(), ...ofApi]
+  // Any field of a queryable type is a filter, so its parameters cannot be enumerated.
+  const isQuery = pathname.startsWith("/v1/entities/") && known.includes("order") &&
+    known.includes("cursor");
+  return [...(isQuery ? [] : searchParams.keys()), ...ofApi]
     .filter((name) => !known.includes(name))
     .map((name) => `not described: ${name} of ${method} ${pathname}`);
 }
