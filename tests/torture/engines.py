@@ -4,6 +4,7 @@
 - `port` is where the relay forwards connections to, and `url(port)` is a node's storage URL.
 - `watch()` is called once the tables exist, before the first command.
 - `rows(statement)` queries the database directly and returns all values as strings.
+- `view_rows(statement)` does the same on the server that stores the views.
 - `transactions()` returns what was committed, in commit order.
 - `remove()` ends whatever outlives a run.
 """
@@ -31,6 +32,9 @@ class Engine:
 
     async def tables(self):
         return [name for [name] in await self.rows(self.TABLES)]
+
+    async def view_rows(self, statement: str) -> list[list[str | None]]:
+        return await self.rows(statement)
 
     async def watch(self):
         pass
@@ -187,6 +191,9 @@ class Vitess(Engine):
 
     async def rows(self, statement):
         return [row for shard in self.SHARDS for row in await self.query(shard, statement)]
+
+    async def view_rows(self, statement: str) -> list[list[str | None]]:
+        return await self.query(self.SHARDS[0], statement)
 
     def transactions(self):
         """Merges the logs of the shards. Both halves of a two-phase commit change a row that has

@@ -34,14 +34,16 @@ def source(entity_type, build):
     return text.replace("const BUILD = 0;", f"const BUILD = {build};")
 
 
-def migrated_source(entity_type, level=0, spelling=0, build=0):
+def migrated_source(entity_type, level=0, spelling=0, build=0, indexing=0):
     """`level` is the length of `reshape`, each of whose functions adds 1 to a state's `level`.
-    `spelling` changes only the text of `unique`, and `build` only that of the file."""
+    `spelling` changes only the text of `unique`, and `build` only that of the file. An odd
+    `indexing` adds an index to `query`."""
     steps = "".join(f"  (state) => {{ state.level += {n + 1} - {n}; }},\n" for n in range(level))
     names = (entity_type, "aiming", "transacting")
     text = "".join((ENTITIES / f"{name}.js").read_text() for name in names)
     return (
         f'// build {build}\nconst TYPE = "{entity_type}";\nconst LEVEL = {level};\n'
+        f"const INDEXING = {indexing % 2};\n"
         f"export const reshape = [\n{steps}];\n"
     ) + text.replace("/* SPELLING */", "?? null " * spelling)
 

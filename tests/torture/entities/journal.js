@@ -3,6 +3,8 @@
 const BUILD = 0;
 const mix = (sum, text) => [...text].reduce((sum, letter) => (sum * 31 + letter.charCodeAt(0)) % 1000000007, sum);
 
+export const query = { columns: { chain: "integer" } };
+
 export const commands = {
   note: {
     creates: "if-missing",

@@ -4,6 +4,11 @@ export const unique = {
   slot: (state) => (state.nick == null ? null : [state.nick, state.level]),
 };
 
+export const query = {
+  columns: { team: "string", email: "string", nick: "string" },
+  indexes: [["team", "email"], ...(INDEXING ? [["nick"]] : [])],
+};
+
 export const commands = {
   join: {
     creates: true,

@@ -5,6 +5,11 @@ function take(state, amount) {
   state.balance -= amount;
 }
 
+export const query = {
+  columns: { balance: "integer", ...(INDEXING ? { paid: "integer" } : {}) },
+  indexes: [["balance"], ...(INDEXING ? [["paid"]] : [])],
+};
+
 export const commands = {
   open: {
     creates: true,

@@ -14,7 +14,8 @@ STATEMENTS = ["'ERASED'", "quokka_erasures"]
 
 
 async def erase_next(me):
-    entry = Record(entity=model.guest(len(me.history.erasures)), done_at=None)
+    entity = model.guest(len(me.history.erasures))
+    entry = Record(entity=entity, began=me.history.now(), done_at=None)
     await me.do(entry.entity, "join", {"email": None, "team": "t0"})
     me.history.erasures.append(entry)
     for _ in range(me.random.choice([1, 3, 3])):

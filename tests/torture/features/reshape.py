@@ -10,15 +10,18 @@ STATEMENTS = ["UPDATE quokka_log, quokka_rules"]
 
 
 async def begin(me):
-    me.cluster.state.code = {"level": 0, "spelling": 0, "build": 0}
+    me.cluster.state.code = {"level": 0, "spelling": 0, "build": 0, "indexing": 0}
 
 
 async def reload(me):
     """Deploys new files to all nodes, and reloads one or all of them. A new `level` migrates the
-    documents; it and a new `spelling` rebuild the index of unique values."""
+    documents; it and a new `spelling` rebuild the index of unique values. A new `indexing`, which
+    may accompany any of them, rebuilds the views of the queryable types."""
     cluster, code = me.cluster, me.cluster.state.code
     changes = ["build"] if cluster.is_stopping else ["build", "level", "spelling"]
     code[me.random.choice(changes) if code["level"] else "level"] += 1
+    if not cluster.is_stopping and me.random.random() < 0.5:
+        code["indexing"] += 1
     for entity_type in model.MIGRATED:
         for node in cluster.nodes:
             node.write_module(entity_type, model.migrated_source(entity_type, **code))

@@ -1,15 +1,21 @@
-"""A unique value has at most one holder, causes a rejection only if held, and matches the index."""
+"""A unique value has at most one holder, causes a rejection only if held, and matches the index.
+A lookup by the value finds its holder."""
 
 import collections
 import hashlib
+import json
 import math
+import urllib.parse
+from collections.abc import Callable
 
 import model
+from client import Client, entity_of
+from events import Events
 from features.timers import firing
-from history import Record
+from history import History, Record
 from plants import damages, first_event, plants
 
-LISTS = ["unique_rows"]
+LISTS = ["unique_rows", "unique_lookups"]
 STATEMENTS = ["INSERT INTO `?quokka_unique"]
 FIELDS = {"email": "email", "slot": "nick"}  # the field that decides each unique value
 
@@ -45,6 +51,22 @@ async def observe(me):
         "SELECT value, entity_id FROM quokka_unique JOIN quokka_rules "
         "USING (entity_type, generation) WHERE entity_type = 'member'"
     )
+    [shape], *_ = await me.cluster.engine.rows(
+        "SELECT shape FROM quokka_rules WHERE entity_type = 'member'"
+    )
+    me.history.unique_lookups[:] = [
+        *[await look_up(me, "email", f"e{n}", f"e{n}") for n in range(30)],
+        *[await look_up(me, "slot", f"n{n}", json.dumps([f"n{n}", int(shape)])) for n in range(20)],
+    ]
+
+
+async def look_up(me: Client, name: str, value: str, text: str) -> Record:
+    path = f"/v1/entities/member?unique.{name}={urllib.parse.quote(text)}"
+    found = [
+        [entity_of(document), document["version"], model.mark(document["state"])]
+        async for document in me.pages(path, "entities", "cursor")
+    ]
+    return Record(name=name, value=value, found=found)
 
 
 def is_not_unique(event):
@@ -80,6 +102,7 @@ def check(history, events, report):
             if is_not_unique(event):
                 check_refusal(history, events, event, holders, freed_by, report)
     check_index(history, holders, report)
+    check_lookups(history, events, holders, report)
 
 
 def check_refusal(history, events, event, holders, freed_by, report):
@@ -109,6 +132,21 @@ def check_index(history, holders, report):
         expected |= {(digest, model.id_of(entity)) for entity in entities}
     if (rows := set(map(tuple, history.unique_rows))) != expected:
         report("unique-index", f"missing rows: {expected - rows}; extra rows: {rows - expected}")
+
+
+def check_lookups(
+    history: History, events: Events, holders: dict, report: Callable[[str, str], None]
+) -> None:
+    for lookup in history.unique_lookups:
+        newest = [events.by_entity[entity][-1] for entity in holders[lookup.name, lookup.value]]
+        if lookup.found != (expected := [[one.entity, one.version, one.mark] for one in newest]):
+            what = f"{lookup.name} {lookup.value}"
+            report("unique-lookup", f"{what} finds {lookup.found} instead of {expected}")
+
+
+@plants("unique-lookup")
+def holder_not_found(history: History) -> None:
+    next(lookup for lookup in history.unique_lookups if lookup.found).found.clear()
 
 
 @plants("unique-twice")
