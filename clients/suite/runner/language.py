@@ -32,7 +32,7 @@ def modules_of_docs(place: Path) -> Modules:
     """The bank example and its view, which is copied to `place`."""
     views = place / "views-of-docs"
     views.mkdir()
-    shutil.copy(REPOSITORY / "examples/views/account_by_owner.js", views)
+    shutil.copy(REPOSITORY / "benches/views/account_by_owner.js", views)
     return Modules(REPOSITORY / "examples/bank/entities", views)
 
 
