@@ -16,7 +16,7 @@ const QUERIES: usize = 60;
 fn value_of(field: &str, random: &mut StdRng) -> Value {
     let values = match field {
         "s" | "in.City" => {
-            json!(["", "a", "a ", "A", "ab", "b", "5", "ä", "\u{ffee}", "🦘", "a\0"])
+            json!(["", "a", "a ", "A", "ab", "b", "5", "ä", "\u{ffee}", "🦘", "a\0b"])
         }
         "n" => json!([i64::MIN, -3, 0, 1, 2, 10, 9_007_199_254_740_993_i64, i64::MAX]),
         // Sums of these do not depend on their order.

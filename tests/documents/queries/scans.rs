@@ -54,7 +54,7 @@ async fn bounded_scans_of_large_documents_stop_at_their_bytes() {
     let node = Api::at(&server.base);
     // These strings differ only beyond the part that a cursor holds.
     let large = |n: usize| {
-        (format!("i{n:02}"), json!({"n": n, "text": "x".repeat(1 << 20) + &n.to_string()}))
+        (format!("i{n:02}"), json!({"n": n, "text": "x".repeat(1_040_000) + &n.to_string()}))
     };
     node.put_items((0..20).map(large)).await;
     let page = node.get("entities/item?order=text").await.json();
@@ -66,7 +66,7 @@ async fn bounded_scans_of_large_documents_stop_at_their_bytes() {
     assert_eq!(found, (0..20).map(|n| large(n).0).collect::<Vec<_>>());
     node.put_items((20..40).map(large)).await;
     has(&node.get("entities/item?sum=n").await, 400, "32 MiB");
-    has(&node.get("entities/item?n=99").await, 200, r#""scanned":32"#);
+    has(&node.get("entities/item?n=99").await, 200, r#""scanned":33"#);
 }
 
 on_each_engine!(every_field_can_be_named_and_every_document_is_accepted, fields);

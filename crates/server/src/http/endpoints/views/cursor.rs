@@ -60,8 +60,8 @@ pub(super) fn read_cursor(
         open_place(cursor, log).and_then(|place| postcard::from_bytes::<Place>(&place).ok());
     let values = place.filter(|(of, _)| of == order).map(|(_, values)| values);
     values.map(Some).ok_or_else(|| {
-        let detail = "the cursor belongs to a different query: repeat all other parameters, or \
-                          omit the cursor to start over";
+        let detail = "the cursor is damaged or belongs to a different query: repeat all other \
+                      parameters, or omit the cursor to start over";
         Problem::invalid_query("cursor", detail)
     })
 }
