@@ -90,6 +90,24 @@ pub fn untyped(json: &str) -> Value {
     kind.from_json(json).unwrap_or_else(|_| Value::Json(json.to_owned()))
 }
 
+/// Converts JSON to a column's type, or returns `None` if it does not fit. This accepts more than
+/// [`Kind::from_json`] does, because JSON Schema does.
+pub fn typed(kind: Kind, json: &str) -> Option<Value> {
+    kind.from_json(json).ok().or_else(|| match kind {
+        // 5.0 and 1e16 are integers.
+        Kind::Integer if json.contains(['.', 'e', 'E']) => {
+            let is_whole = |it: &f64| it.fract() == 0.0 && it.abs() < i64::MAX as f64;
+            json.parse().ok().filter(is_whole).map(|number| Value::Integer(number as i64))
+        }
+        // The years 1 and 9999 often stand for "always" and "never", so they must keep their order.
+        Kind::Time if json.starts_with("\"9999-12-3") => kind.from_text("9999-12-30T22:00:00Z"),
+        Kind::Time if json.starts_with("\"0") => {
+            kind.from_json(&json.replacen('0', "2", 1)).ok().map(|_| kind.least())
+        }
+        _ => None,
+    })
+}
+
 /// The SQL name of a column: `address.zipCode` becomes `address_zip_code`. Tables are created with
 /// these names, so the rule must not change.
 pub fn sql_name(column: &str) -> String {
@@ -127,6 +145,22 @@ mod tests {
             assert_eq!(extract(state, name), expected, "{name}");
         }
         assert_eq!(extract("[1]", "0"), "null");
+    }
+
+    #[test]
+    fn values_that_a_schema_accepts_fit_if_possible() {
+        for (kind, json, expected) in [
+            (Kind::Integer, "5.0", Some("5")),
+            (Kind::Integer, "1e16", Some("10000000000000000")),
+            (Kind::Integer, "5.5", None),
+            (Kind::Integer, "1e19", None),
+            (Kind::Integer, "9223372036854775808", None),
+            (Kind::Time, r#""9999-12-31T23:59:59Z""#, Some("9999-12-30T22:00:00.000000Z")),
+            (Kind::Time, r#""0001-01-01T00:00:00Z""#, Some("1000-01-01T00:00:00.000000Z")),
+            (Kind::Time, r#""0 days""#, None),
+        ] {
+            assert_eq!(typed(kind, json).and_then(|it| it.text()).as_deref(), expected, "{json}");
+        }
     }
 
     #[test]

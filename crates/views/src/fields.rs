@@ -63,6 +63,11 @@ impl Fields {
         Some(parsed.get_or_init(|| StateSchema::new(text.as_ref())))
     }
 
+    /// Whether this is a type whose schema or columns have a top-level field of this name.
+    pub fn declares(&self, name: &str) -> bool {
+        self.schema().is_some_and(|it| self.definition.column(name).is_some() || it.declares(name))
+    }
+
     /// Finds a field that can be compared and sorted, and the type of its values.
     pub fn find(&mut self, name: &str) -> Result<(Field, Kind), FieldError> {
         let mut name = name;
@@ -153,7 +158,11 @@ impl Fields {
         let state = self.definition.column(documents::STATE).map(|(column, _)| &row.values[column]);
         let state = if let Some(Value::Json(state)) = state { state } else { "null" };
         let value = |(name, kind): &(String, Kind)| match (documents::extract(state, name), kind) {
-            (json, Kind::Time) => kind.from_json(json).unwrap_or(Value::Null),
+            (json, Kind::Time) => documents::typed(*kind, json).unwrap_or(Value::Null),
+            // Convert as a column would, so that an index changes no result.
+            (json, Kind::Integer | Kind::Number) => {
+                documents::typed(*kind, json).unwrap_or_else(|| documents::untyped(json))
+            }
             (json, _) => documents::untyped(json),
         };
         self.paths.iter().map(value).collect()

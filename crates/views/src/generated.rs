@@ -1,7 +1,8 @@
 //! Generates the view of a queryable type from its `query` export.
 //!
-//! The view has one row for each document, which is replaced whole by each event. Its mapper accepts
-//! every state: a value that does not fit its column is `null` there, and intact in the state.
+//! The view has one row for each document, which is replaced whole by each event. Its mapper
+//! accepts every state: a value that does not fit its column is `null` there, and intact in the
+//! state.
 
 use super::change::{Change, INDEXED_MAX};
 use super::definition::{COLUMN_MAX, DATABASE, Definition, KEY};
@@ -68,7 +69,12 @@ pub fn warnings(code: &dyn Handlers) -> Vec<String> {
             (Kind::String, Kind::String) if may_not_fit && definition.is_indexed(name) => {
                 format!("strings over {INDEXED_MAX} characters (set maxLength)")
             }
-            (Kind::Integer, Kind::Integer) if may_not_fit => "integers of 2^63 and more".into(),
+            (Kind::Integer, Kind::Integer) if may_not_fit => {
+                "integers beyond 64 bits (set minimum and maximum)".into()
+            }
+            (Kind::Time, Kind::Time) if may_not_fit => {
+                "strings that are not times (format is not enforced, so set pattern)".into()
+            }
             (Kind::Number | Kind::Time, Kind::Integer)
             | (Kind::Time, Kind::String)
             | (Kind::String, Kind::Time) => return None,
@@ -205,15 +211,13 @@ impl Extractor {
     }
 
     fn fitting(&self, name: &str, kind: Kind, json: &str) -> Value {
-        // To JSON Schema, 5.0 is an integer.
-        let whole = json.strip_suffix(".0").filter(|_| kind == Kind::Integer);
         let fits = |value: &Value| match value {
             Value::Text(text) if text.len() > INDEXED_MAX && self.definition.is_indexed(name) => {
                 text.chars().count() <= INDEXED_MAX
             }
             _ => true,
         };
-        kind.from_json(whole.unwrap_or(json)).ok().filter(fits).unwrap_or_else(|| {
+        documents::typed(kind, json).filter(fits).unwrap_or_else(|| {
             count_unfit_values(&self.view);
             Value::Null
         })

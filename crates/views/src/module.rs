@@ -77,8 +77,8 @@ pub struct Module {
 }
 
 impl Module {
-    /// Whether it is the generated view of a queryable type. Each event then replaces or deletes the
-    /// row with its entity's id, so earlier events never matter.
+    /// Whether it is the generated view of a queryable type. Each event then replaces or deletes
+    /// the row with its entity's id, so earlier events never matter.
     pub fn is_generated(&self) -> bool {
         documents::type_of(self.name.as_str()).is_some()
     }

@@ -25,8 +25,8 @@ impl Views {
         Ok(generations.iter().map(|generation| generation.number).collect())
     }
 
-    /// Removes the rows, offsets, dead letters and generations of a view. No node may still have its
-    /// code.
+    /// Removes the rows, offsets, dead letters and generations of a view. No node may still have
+    /// its code.
     pub async fn drop_view(&self, view: &EntityType) -> Result<(), DropError> {
         let catalog = &self.0.catalog;
         let generations = catalog.generations().await?.remove(view).unwrap_or_default();

@@ -98,10 +98,13 @@ impl Scan {
         self.sorted.as_ref().unwrap_or(&self.source.1.order)
     }
 
-    /// Whether its candidates are the rows with listed keys.
+    /// Whether its candidates are at most one page of rows with listed keys.
     pub fn is_by_keys(&self) -> bool {
         let (filter, plan) = &self.source;
-        let lists = |test: &_| matches!(test, (Field::Key, Test::Equal(_) | Test::OneOf(_)));
+        let lists = |test: &_| match test {
+            (Field::Key, Test::OneOf(keys)) => keys.len() <= PAGE,
+            test => matches!(test, (Field::Key, Test::Equal(_))),
+        };
         plan.index == Some(Index::Key) && filter.tests.iter().any(lists)
     }
 
@@ -198,8 +201,8 @@ impl Scan {
     }
 
     /// Passes the matching rows, with their virtual columns, to `visit` until it returns false or
-    /// the budget is spent. Returns the number of rows read and, if more remain, the position of the
-    /// last.
+    /// the budget is spent. Returns the number of rows read and, if more remain, the position of
+    /// the last.
     async fn each(
         &self,
         fields: &Fields,

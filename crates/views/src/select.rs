@@ -33,6 +33,7 @@ pub struct Select {
     sink: Arc<dyn Sink>,
     groups: Option<GroupQuery>,
     method: Method,
+    reads: Reads,
 }
 
 enum Method {
@@ -52,18 +53,23 @@ impl Select {
         let order = groups.as_ref().map_or(order, |it| it.by.iter().map(ascending).collect());
         let plan = check_aggregates(&fields, groups.as_ref())
             .and_then(|()| plan(&fields, &filter, &excluded, &visible, &order));
-        let (sink, method) = match plan {
-            Ok(plan) => {
+        let (sink, method, is_small) = match plan {
+            Ok((plan, skips_rows)) => {
+                let has_equal = filter.tests.iter().any(|(_, it)| matches!(it, Test::Equal(_)));
+                let walks_index = !has_equal && (skips_rows || !excluded.is_empty());
+                let is_small = groups.is_none() && plan.index.is_some() && !walks_index;
                 filter.tests.extend(visible);
-                (without(sink, excluded)?, Method::Sink(filter, plan))
+                (without(sink, excluded)?, Method::Sink(filter, plan), is_small)
             }
             Err(_) if fields.is_type() || fields.definition.scans => {
                 let scan = Scan::new(&fields, filter, excluded, visible, &order, groups.as_ref());
-                (sink, Method::Scan(scan))
+                let is_small = scan.is_by_keys();
+                (sink, Method::Scan(scan), is_small)
             }
             Err(reason) => return Err(reason),
         };
-        Ok(Select { fields, sink, groups, method })
+        let reads = if is_small { Reads::Page } else { Reads::Many };
+        Ok(Select { fields, sink, groups, method, reads })
     }
 
     /// The fields that it names.
@@ -86,11 +92,7 @@ impl Select {
 
     /// How much it may read.
     pub fn reads(&self) -> Reads {
-        match &self.method {
-            Method::Sink(_, plan) if self.groups.is_none() && plan.index.is_some() => Reads::Page,
-            Method::Scan(scan) if scan.is_by_keys() => Reads::Page,
-            Method::Sink(..) | Method::Scan(_) => Reads::Many,
-        }
+        self.reads
     }
 
     /// If it scans more than a list of keys, says how to avoid that.
@@ -144,14 +146,15 @@ impl Select {
     }
 }
 
-/// The plan by which the sink serves the whole query.
+/// The plan by which the sink serves the whole query, and whether it has to skip the index entries
+/// of rows that the caller may not see.
 fn plan(
     fields: &Fields,
     filter: &Filter,
     excluded: &[(Field, Value)],
     visible: &[(Field, Test)],
     order: &[Ordering],
-) -> Result<Plan, String> {
+) -> Result<(Plan, bool), String> {
     if !fields.paths().is_empty() {
         return Err("the sink has no column for a field of the query".into());
     }
@@ -161,14 +164,14 @@ fn plan(
     planned.tests.extend(ranges);
     let own_tests = planned.tests.len();
     planned.tests.extend_from_slice(visible);
-    query::plan(&fields.definition, &planned, order).or_else(|reason| {
+    query::plan(&fields.definition, &planned, order).map(|plan| (plan, false)).or_else(|reason| {
         // Every index contains the key, so the sink can skip the ids outside a prefix.
         let is_list = |(_, test): &(_, Test)| matches!(test, Test::Equal(_) | Test::OneOf(_));
         if !fields.is_type() || visible.iter().any(is_list) {
             return Err(reason);
         }
         planned.tests.truncate(own_tests);
-        query::plan(&fields.definition, &planned, order)
+        query::plan(&fields.definition, &planned, order).map(|plan| (plan, true))
     })
 }
 

@@ -143,11 +143,16 @@ fn types(schema: &Value) -> impl Iterator<Item = &str> {
 fn own_type(schema: &Value) -> Allowed {
     let only = |kind, may_not_fit| Allowed::Only { kind, may_not_fit };
     let is_long = |length: u64| length > super::change::INDEXED_MAX as u64;
+    let fits =
+        |keyword: &&str| schema[*keyword].as_f64().is_some_and(|it| it.abs() < i64::MAX as f64);
+    let is_bounded = [["minimum", "exclusiveMinimum"], ["maximum", "exclusiveMaximum"]]
+        .iter()
+        .all(|keywords| keywords.iter().any(fits));
     let of_type = |name| match (name, schema["format"].as_str()) {
         ("null", _) => Allowed::Null,
-        ("string", Some("date-time")) => only(Kind::Time, false),
+        ("string", Some("date-time")) => only(Kind::Time, schema.get("pattern").is_none()),
         ("string", _) => only(Kind::String, schema["maxLength"].as_u64().is_none_or(is_long)),
-        ("integer", format) => only(Kind::Integer, format == Some("uint64")),
+        ("integer", format) => only(Kind::Integer, format != Some("int64") && !is_bounded),
         ("number", _) => only(Kind::Number, false),
         ("boolean", _) => only(Kind::Boolean, false),
         _ => Allowed::Anything,
@@ -187,7 +192,7 @@ mod tests {
                 "size": { "enum": ["s", "m", null] },
                 "price": { "type": ["integer", "number"] },
                 "seen": { "type": "string", "format": "date-time" },
-                "stock": { "additionalProperties": { "type": "integer" } },
+                "stock": { "additionalProperties": { "type": "integer", "minimum": 0, "maximum": 9 } },
                 "mixed": { "type": ["string", "integer"] },
                 "loop": { "$ref": "#/$defs/loop" }
             }
@@ -198,7 +203,7 @@ mod tests {
             ("name", only(Kind::String, true)),
             ("size", only(Kind::String, false)),
             ("price", only(Kind::Number, false)),
-            ("seen", only(Kind::Time, false)),
+            ("seen", only(Kind::Time, true)),
             ("stock.berlin", only(Kind::Integer, false)),
             ("mixed", Allowed::Anything),
             ("home", Allowed::Anything),

@@ -7,7 +7,7 @@ import { documents } from "quokka:documents";
 const text = { type: "string", minLength: 1, maxLength: 200 };
 const count = { type: "integer", minimum: 1, maximum: 1_000_000 };
 const stock = { type: "integer", minimum: 0 };
-const price = { type: "integer", minimum: 0, description: "integer cents" };
+const price = { type: "integer", minimum: 0, maximum: 1_000_000_000, description: "integer cents" };
 
 const product = {
   type: "object",

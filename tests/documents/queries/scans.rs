@@ -73,8 +73,8 @@ on_each_engine!(every_field_can_be_named_and_every_document_is_accepted, fields)
 async fn fields(place: Place) {
     let code = items(
         "export const state = { properties: { at: { type: 'string', format: 'date-time' } } };
-         export const query = { columns: { '$.key': 'string', größe: 'integer' }, search: ['title'],
-           indexes: [['$.key'], ['größe'], ['committed_at']] };",
+         export const query = { columns: { '$.key': 'string', größe: 'integer', order: 'string' },
+           search: ['title'], indexes: [['$.key'], ['größe'], ['committed_at']] };",
     );
     let server = code.on(&place).start();
     let (node, long) = (Api::at(&server.base), "k".repeat(256));
@@ -108,6 +108,7 @@ async fn fields(place: Place) {
     let groups = node.pages("entities/item?by=$.count&count").await;
     assert_eq!(groups, [json!({"$.count": null, "count": 1}), json!({"$.count": 1, "count": 2})]);
     has(&node.get("entities/item?min=count").await, 200, r#"{"min":{"count":1}}"#);
+    has(&node.get("entities/item?order=o17").await, 400, "order[eq]=o17");
     has(&node.get("entities/item?größe=1&after=a").await, 400, "cursor");
     has(&node.get("entities/item?a..b=1").await, 400, "not the path");
     has(&node.get("views/_item").await, 404, r#""available":[]"#);

@@ -50,7 +50,8 @@ impl PartialOrd for Number {
         match (*self, *other) {
             (Number::Integer(one), Number::Integer(other)) => Some(one.cmp(&other)),
             (Number::Float(one), Number::Float(other)) => one.partial_cmp(&other),
-            // If they are equal as floats, the float is whole, and the integer may have been rounded.
+            // If they are equal as floats, the float is whole, and the integer may have been
+            // rounded.
             (Number::Integer(one), Number::Float(other)) => {
                 Some((one as f64).partial_cmp(&other)?.then(one.cmp(&(other as i128))))
             }

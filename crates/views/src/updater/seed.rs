@@ -1,8 +1,8 @@
 //! Fills a new generation of a generated view from the newest states, instead of replaying the log.
 //!
 //! The updater notes the heads of the log, copies the newest event of every entity, and then saves
-//! those heads as its offsets. Each row is then at least as new as the offsets, and applying a later
-//! event again changes nothing. An interrupted copy starts again from the first id.
+//! those heads as its offsets. Each row is then at least as new as the offsets, and applying a
+//! later event again changes nothing. An interrupted copy starts again from the first id.
 
 use super::{BYTES_MAX, EVENTS_MAX, Parts, Stopped, Updater, fingerprint, types_of};
 use crate::sink::Offset;

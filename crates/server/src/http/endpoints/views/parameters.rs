@@ -2,6 +2,7 @@
 
 use crate::http::protocol::{Problem, request};
 use quokka_views::definition::Definition;
+use quokka_views::documents;
 use quokka_views::fields::{FieldError, Fields};
 use quokka_views::query::{
     self, Field, Figure, Filter, GroupField, GroupOrdering, GroupQuery, Ordering, Test,
@@ -81,6 +82,7 @@ impl Parameters {
         }
         // The valid sort fields depend on whether the query is grouped.
         for order in orders {
+            found.check_not_filter(&order)?;
             match found.selection.groups {
                 Some(_) => found.read_group_order(&order)?,
                 None => found.read_order(&order)?,
@@ -120,6 +122,24 @@ impl Parameters {
         }
         self.shows_count = true;
         self.groups();
+        Ok(())
+    }
+
+    /// `order=o17` on documents with a field `order` was probably meant as a filter. It would
+    /// return all of them, sorted by a field that none has.
+    fn check_not_filter(&self, order: &str) -> Result<(), Problem> {
+        for (name, _) in order.split(',').map(direction) {
+            let is_column =
+                self.fields.definition.column(name).is_some() || documents::is_metadata(name);
+            let is_explicit = is_column || name.contains('.') || name == "count";
+            if !is_explicit && self.fields.declares("order") && !self.fields.declares(name) {
+                let detail = format!(
+                    "to filter by the field order, write order[eq]={name}; to sort by an undeclared \
+                     field, write order=$.{name}"
+                );
+                return Err(Problem::invalid_query("order", detail));
+            }
+        }
         Ok(())
     }
 
