@@ -2,6 +2,7 @@ package quokka
 
 import (
 	"encoding/json"
+	"reflect"
 	"strings"
 )
 
@@ -23,13 +24,18 @@ func (g *ViewGroup[Document]) UnmarshalJSON(text []byte) error {
 	for _, name := range []string{"count", "sum", "avg", "min", "max"} {
 		aggregates[name] = common[name]
 		delete(common, name)
+		// A field of an entity type can have the name of an aggregate.
+		if value, isThere := common["$."+name]; isThere {
+			common[name] = value
+			delete(common, "$."+name)
+		}
 	}
 	aggregates["by"] = common
 	for _, name := range []string{"by", "sum", "min", "max"} {
-		if columns, isThere := aggregates[name].(map[string]any); isThere {
-			columns["key"] = "" // The row type requires a key.
-		} else {
+		if columns, isThere := aggregates[name].(map[string]any); !isThere {
 			delete(aggregates, name)
+		} else if requiresKey(reflect.TypeOf(&g.By).Elem()) {
+			columns["key"] = ""
 		}
 	}
 	text, err := json.Marshal(aggregates)
@@ -41,11 +47,25 @@ func (g *ViewGroup[Document]) UnmarshalJSON(text []byte) error {
 
 type plainGroup[Document any] ViewGroup[Document]
 
+// requiresKey reports whether a type is the row of a view.
+func requiresKey(row reflect.Type) bool {
+	for index := 0; row.Kind() == reflect.Struct && index < row.NumField(); index++ {
+		if row.Field(index).Tag.Get("required") == "key" {
+			return true
+		}
+	}
+	return false
+}
+
 // Groups builds a query for aggregates of the matching rows. Without [Column.By], all rows form one
 // group.
 func (v view[Document]) Groups(parameters ...Parameter) Query[ViewGroup[Document]] {
-	parameters = append([]Parameter{forGroups("count", "true")}, parameters...)
-	return Query[ViewGroup[Document]]{v.client, v.name, true, parameters}
+	return groupsOf[Document](v.client, "/v1/views/"+v.name, parameters)
+}
+
+func groupsOf[Document any](c *Client, path string, given []Parameter) Query[ViewGroup[Document]] {
+	parameters := append([]Parameter{forGroups("count", "true")}, given...)
+	return Query[ViewGroup[Document]]{c, path, "groups", parameters}
 }
 
 func forGroups(name, value string) Parameter {

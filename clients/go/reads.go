@@ -55,7 +55,7 @@ func get[State any](ctx context.Context, of entity) (*Snapshot[State], error) {
 	return find(ctx, of.client, entityPath(of.entityType, of.id), "entity-not-found", read)
 }
 
-// A Parameter is part of a view query. Most are created by a [Column].
+// A Parameter is part of a query. Most are created by a [Column].
 type Parameter struct {
 	name, value string
 	// No row can match, which the server's query syntax cannot express.
@@ -81,7 +81,7 @@ func PageSize(documents int) Parameter {
 	return Parameter{name: "limit", value: strconv.Itoa(documents)}
 }
 
-// A Column of a view builds filters and sort orders for queries.
+// A Column of a view, or a field of an entity type, builds filters and sort orders for queries.
 type Column[Value any] struct{ name string }
 
 func (c Column[Value]) compared(comparison string, value any) Parameter {
@@ -96,6 +96,10 @@ func (c Column[Value]) Equal(value Value) Parameter {
 	}
 	return Parameter{name: c.name, value: fmt.Sprint(value)}
 }
+
+// NotEqual matches rows in which the column is null or has another value. Pass it several times to
+// exclude several values.
+func (c Column[Value]) NotEqual(value Value) Parameter { return c.compared("ne", value) }
 
 // Above matches rows with a greater value.
 func (c Column[Value]) Above(value Value) Parameter { return c.compared("gt", value) }
@@ -114,6 +118,9 @@ func (c Column[Value]) Prefix(text string) Parameter { return c.compared("prefix
 
 // Null matches rows in which the column is null.
 func (c Column[Value]) Null() Parameter { return c.compared("is", "null") }
+
+// NotNull matches rows in which the column is not null.
+func (c Column[Value]) NotNull() Parameter { return c.compared("not", "null") }
 
 // In matches rows with one of these values.
 func (c Column[Value]) In(values ...Value) Parameter {
@@ -175,23 +182,25 @@ func (v view[Document]) Document(
 	return find(ctx, v.client, path, "not-in-view", read)
 }
 
-// A Query finds rows or groups. It paginates automatically, and each page has its own deadline.
+// A Query finds rows, entities or groups. It paginates automatically, and each page has its own
+// deadline.
 type Query[Item any] struct {
-	client     *Client
-	view       string
-	isGrouped  bool
+	client *Client
+	path   string
+	// The field of a page that has the items.
+	list       string
 	parameters []Parameter
 }
 
 // Query builds a query for the rows that match all parameters. It sends no request.
 func (v view[Document]) Query(parameters ...Parameter) Query[Document] {
-	return Query[Document]{v.client, v.name, false, parameters}
+	return Query[Document]{v.client, "/v1/views/" + v.name, "documents", parameters}
 }
 
 // Each calls take for each item. If take returns an error, Each stops and returns it.
 func (q Query[Item]) Each(ctx context.Context, take func(Item) error) error {
 	for _, parameter := range q.parameters {
-		if parameter.isForGroups && !q.isGrouped {
+		if parameter.isForGroups && q.list != "groups" {
 			return fmt.Errorf("quokka: %s=%s requires Groups", parameter.name, parameter.value)
 		}
 		if parameter.excludesAll {
@@ -203,11 +212,14 @@ func (q Query[Item]) Each(ctx context.Context, take func(Item) error) error {
 		var next string
 		read := func(got reply) error {
 			var parsed struct {
-				Documents, Groups []json.RawMessage
-				Next              string
+				Documents, Entities, Groups []json.RawMessage
+				Next                        string
 			}
 			err := decode(got.body, &parsed)
-			if items, next = parsed.Documents, parsed.Next; q.isGrouped {
+			switch items, next = parsed.Documents, parsed.Next; q.list {
+			case "entities":
+				items = parsed.Entities
+			case "groups":
 				items = parsed.Groups
 			}
 			if err == nil && items == nil {
@@ -215,7 +227,7 @@ func (q Query[Item]) Each(ctx context.Context, take func(Item) error) error {
 			}
 			return err
 		}
-		path := "/v1/views/" + q.view + queryOf(append([]Parameter{cursor}, q.parameters...))
+		path := q.path + queryOf(append([]Parameter{cursor}, q.parameters...))
 		if err := q.client.run(ctx, request{path: path}, &call{read: read}); err != nil {
 			return err
 		}

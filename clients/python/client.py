@@ -19,6 +19,7 @@ T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 Name = TypeVar("Name")
 Response = TypeVar("Response")
+Row = TypeVar("Row")
 Filter = TypeVar("Filter", bound=Mapping[str, object])
 
 # The long-poll timeout for the feed. It is shorter than common proxy timeouts.
@@ -72,6 +73,16 @@ class Snapshot(Generic[T]):
     state: T
 
 
+@dataclass(slots=True)
+class Entity(Generic[T]):
+    """An entity that a query or a lookup found."""
+
+    entity_id: str
+    version: int
+    state: T
+    committed_at: str
+
+
 class FeedEvent(TypedDict, Generic[Name, T]):
     """An event of the change feed: a command and the state after it."""
 
@@ -119,6 +130,8 @@ class ViewGroup(Generic[T]):
 class Comparison(TypedDict, Generic[T], total=False):
     """A filter on a column."""
 
+    #: Excludes these values. A null in the column matches, unless None is among them.
+    ne: T | Sequence[T | None] | None
     gt: T
     gte: T
     lt: T
@@ -328,24 +341,21 @@ class BaseEntity(Generic[T]):
         return self._client.send(command).response
 
 
-class BaseView(Generic[T, Filter]):
-    """A view with rows of type `T`.
+class BaseSource:
+    """A view, or an entity type as a whole."""
 
-    If a command's token is passed as `min`, a read waits until the view includes that command.
+    def __init__(self, client: BaseClient[Any], path: str) -> None:
+        self._client, self._path = client, path
+
+
+class BaseQueries(BaseSource, Generic[T, Filter, Row]):
+    """Queries that return items of type `T`. `Row` has the columns or fields.
+
+    If a command's token is passed as `min`, a read waits until it includes that command.
     """
 
-    def __init__(self, client: BaseClient[Any], name: str) -> None:
-        self._client, self._path = client, f"/v1/views/{segment(name)}"
-
-    def document(self, key: str, *, min: str | None = None) -> T | None:
-        """Returns the row with this key, or None."""
-
-        def is_answer(body: Object) -> bool:
-            return isinstance(body.get("document"), dict)
-
-        path = f"{self._path}/{segment(key)}{query_of(min=min)}"
-        body = self._client._find(path, is_answer, "not-in-view")
-        return None if body is None else cast(T, {"key": key, **body["document"]})
+    #: The field of a page that has the items.
+    _LIST: ClassVar[str] = "documents"
 
     def query(
         self,
@@ -356,12 +366,13 @@ class BaseView(Generic[T, Filter]):
         limit: int | None = None,
         min: str | None = None,
     ) -> Iterator[T]:
-        """Yields the rows that match `where` and contain the words `q`, in pages of `limit`.
+        """Yields the items that match `where` and contain the words `q`, in pages of `limit`.
 
         Pages are fetched as needed, each with its own deadline. `order` looks like
         `"owner,-balance"`.
         """
-        return self._all("documents", where, {"q": q, "order": order, "limit": limit, "min": min})
+        parameters: Object = {"q": q, "order": order, "limit": limit, "min": min}
+        return (self._item(one) for one in self._all(self._LIST, where, parameters))
 
     def groups(
         self,
@@ -376,27 +387,42 @@ class BaseView(Generic[T, Filter]):
         order: str | None = None,
         limit: int | None = None,
         min: str | None = None,
-    ) -> Iterator[ViewGroup[T]]:
-        """Yields groups of the rows that `query` would return.
+    ) -> Iterator[ViewGroup[Row]]:
+        """Yields groups of the items that `query` would return.
 
-        Without `by`, all rows form one group. `order` also accepts an aggregate, such as
+        Without `by`, all items form one group. `order` also accepts an aggregate, such as
         `-sum.price`.
         """
         aggregates = {"sum": sum, "avg": avg, "min": min_of, "max": max_of}
         parameters: Object = {"count": "true", "q": q, "order": order, "limit": limit}
-        for name, columns in {"by": by, **aggregates}.items():
-            parameters[name] = (columns if isinstance(columns, str) else ",".join(columns)) or None
+        requested = {
+            name: columns.split(",") if isinstance(columns, str) else columns
+            for name, columns in {"by": by, **aggregates}.items()
+        }
+        for name, columns in requested.items():
+            parameters[name] = ",".join(map(self._spell, columns)) or None
         # `min` carries both columns and a token. The server distinguishes them.
         parameters["min"] = [one for one in (parameters["min"], min) if one is not None] or None
         for group in self._all("groups", where, parameters):
             parts = {name: group.pop(name, {}) for name in aggregates}
-            yield ViewGroup(count=group.pop("count"), by=group, **parts)
+            count, parts["by"] = group.pop("count"), group
+            # The server keeps the prefix `$.` only where it is necessary.
+            for name, part in parts.items():
+                for column in requested[name]:
+                    for key in (self._spell(column), column.removeprefix("$.")):
+                        if column not in part and key in part:
+                            part[column] = part.pop(key)
+            yield ViewGroup(count=count, **parts)
 
     def _all(self, list_name: str, where: Filter | None, parameters: Object) -> Iterator[Any]:
         def is_page(body: Object) -> bool:
             return is_list_of_objects(body.get(list_name))
 
-        tests, cursor = dict(comparisons(where or {})), None
+        spelled = {self._spell(name): wanted for name, wanted in (where or {}).items()}
+        tests, cursor = dict(comparisons(spelled)), None
+        if list_name == "entities" and not tests and parameters["q"] is None:
+            # Without a filter or an order, the server would list the ids of a type instead.
+            parameters["order"] = parameters["order"] or "entity_id"
         while None not in tests.values():
             query = query_of(**tests, **parameters, cursor=cursor)
             body = self._client._read(self._path + query, is_page)
@@ -404,6 +430,69 @@ class BaseView(Generic[T, Filter]):
             cursor = body.get("next")
             if cursor is None:
                 return
+
+    def _spell(self, name: str) -> str:
+        """Returns the name of a column in a request."""
+        return name
+
+    def _item(self, body: Object) -> T:
+        return cast(T, body)
+
+
+class BaseView(BaseQueries[T, Filter, T]):
+    """A view with rows of type `T`."""
+
+    def __init__(self, client: BaseClient[Any], name: str) -> None:
+        super().__init__(client, f"/v1/views/{segment(name)}")
+
+    def document(self, key: str, *, min: str | None = None) -> T | None:
+        """Returns the row with this key, or None."""
+
+        def is_answer(body: Object) -> bool:
+            return isinstance(body.get("document"), dict)
+
+        path = f"{self._path}/{segment(key)}{query_of(min=min)}"
+        body = self._client._find(path, is_answer, "not-in-view")
+        return None if body is None else cast(T, {"key": key, **body["document"]})
+
+
+class BaseLookup(BaseSource, Generic[T]):
+    """Finds the entities of a type whose state is `T`."""
+
+    def lookup(self, name: str, value: object) -> Entity[T] | None:
+        """Returns the entity that has this value in the `unique` constraint `name`, or None."""
+
+        def is_answer(body: Object) -> bool:
+            return is_list_of_objects(body.get("entities"))
+
+        if value is None:
+            raise TypeError(f"{name}: None is not a unique value")
+        query = query_of(**{f"unique.{name}": value if isinstance(value, str) else encode(value)})
+        found = self._client._read(self._path + query, is_answer)["entities"]
+        # The holder of the string "7" comes before that of the number 7.
+        return entity_of(found[0 if isinstance(value, str) else -1]) if found else None
+
+
+class BaseQueryable(BaseQueries[Entity[T], Filter, Row], BaseLookup[T]):
+    """Finds the entities of a queryable type whose state is `T`."""
+
+    _LIST = "entities"
+
+    @property
+    def untyped(self) -> "BaseQueryable[T, Mapping[str, object], dict[str, Any]]":
+        """The same type, for queries that name fields which its schema does not list."""
+        return BaseQueryable(self._client, self._path)
+
+    def _spell(self, name: str) -> str:
+        is_reserved = name in PARAMETERS or name in ("after", "include", "any")
+        return f"$.{name}" if is_reserved or name.startswith(("unique.", "s_")) else name
+
+    def _item(self, body: Object) -> Entity[T]:
+        return entity_of(body)
+
+
+def entity_of(body: Object) -> Entity[Any]:
+    return Entity(body["entity_id"], body["version"], body["state"], body["committed_at"])
 
 
 def is_command_answer(body: Object) -> bool:
@@ -441,7 +530,7 @@ def query_of(**parameters: object) -> str:
     return f"?{urlencode(given, doseq=True, quote_via=quote)}" if given else ""
 
 
-def comparisons(where: Mapping[str, object]) -> Iterator[tuple[str, str | None]]:
+def comparisons(where: Mapping[str, object]) -> Iterator[tuple[str, str | list[str] | None]]:
     """Converts a filter to query parameters. The value is None if no row can match."""
     for column, wanted in where.items():
         if wanted is None:
@@ -450,7 +539,14 @@ def comparisons(where: Mapping[str, object]) -> Iterator[tuple[str, str | None]]
             yield f"{column}[eq]" if column in PARAMETERS else column, text_of(column, wanted)
         else:
             for test, value in wanted.items():
-                if test != "one_of":
+                if test == "ne":
+                    is_list = isinstance(value, Sequence) and not isinstance(value, (str, bytes))
+                    excluded = value if is_list else [value]
+                    if None in excluded:
+                        yield f"{column}[not]", "null"
+                    if others := [text_of(column, one) for one in excluded if one is not None]:
+                        yield f"{column}[ne]", others
+                elif test != "one_of":
                     yield f"{column}[{test}]", text_of(column, value)
                 elif isinstance(value, str) or not isinstance(value, Iterable):
                     raise TypeError(f"{column}: one_of requires a list, not {value!r}")

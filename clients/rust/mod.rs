@@ -5,6 +5,7 @@
 
 mod client;
 mod command;
+pub mod entities;
 mod error;
 mod feed;
 mod finite;

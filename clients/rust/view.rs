@@ -1,6 +1,7 @@
-//! Views: row lookups, queries and aggregates.
+//! Queries and aggregates, and the rows of views.
 
 use super::client::Client;
+use super::entities::Scalar;
 use super::error::{Error, typed};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -12,8 +13,9 @@ use std::marker::PhantomData;
 const PARAMETERS: [&str; 11] =
     ["avg", "by", "count", "cursor", "limit", "max", "min", "order", "q", "sum", "wait"];
 
-/// A column of type `T`. A view's row type has a constant for each column.
-pub struct Column<Document, T>(&'static str, PhantomData<fn() -> (Document, T)>);
+/// A column of type `T`. A view's row type has a constant for each column, and so have the fields
+/// of a queryable type.
+pub struct Column<Document, T, Name = &'static str>(Name, PhantomData<fn() -> (Document, T)>);
 
 /// A filter on rows.
 pub struct ViewFilter<Document>((String, String), PhantomData<fn() -> Document>);
@@ -21,20 +23,27 @@ pub struct ViewFilter<Document>((String, String), PhantomData<fn() -> Document>)
 /// A sort order for rows.
 pub struct ViewOrder<Document>(String, PhantomData<fn() -> Document>);
 
-impl<Document, T: ToString> Column<Document, T> {
-    pub(super) const fn new(name: &'static str) -> Self {
+impl<Document, T: ToString, Name: AsRef<str>> Column<Document, T, Name> {
+    pub(super) const fn new(name: Name) -> Self {
         Column(name, PhantomData)
     }
 
     fn compare(&self, comparison: &str, value: String) -> ViewFilter<Document> {
-        let is_plain = comparison == "eq" && !PARAMETERS.contains(&self.0);
-        let name = if is_plain { self.0.to_owned() } else { format!("{}[{comparison}]", self.0) };
+        let name = self.0.as_ref();
+        let is_plain = comparison == "eq" && !PARAMETERS.contains(&name);
+        let name = if is_plain { name.to_owned() } else { format!("{name}[{comparison}]") };
         ViewFilter((name, value), PhantomData)
     }
 
     /// Matches rows in which the column equals `value`.
     pub fn is(&self, value: impl Into<T>) -> ViewFilter<Document> {
         self.compare("eq", value.into().to_string())
+    }
+
+    /// Matches rows in which the column is null or differs from `value`. Add it several times to
+    /// exclude several values.
+    pub fn is_not(&self, value: impl Into<T>) -> ViewFilter<Document> {
+        self.compare("ne", value.into().to_string())
     }
 
     /// Matches rows in which the column is greater than `value`.
@@ -69,14 +78,19 @@ impl<Document, T: ToString> Column<Document, T> {
         self.compare("is", "null".to_owned())
     }
 
+    /// Matches rows in which the column is not null.
+    pub fn is_not_null(&self) -> ViewFilter<Document> {
+        self.compare("not", "null".to_owned())
+    }
+
     /// Sorts by the column, smallest first.
     pub fn ascending(&self) -> ViewOrder<Document> {
-        ViewOrder(self.0.to_owned(), PhantomData)
+        ViewOrder(self.0.as_ref().to_owned(), PhantomData)
     }
 
     /// Sorts by the column, largest first.
     pub fn descending(&self) -> ViewOrder<Document> {
-        ViewOrder(format!("-{}", self.0), PhantomData)
+        ViewOrder(format!("-{}", self.0.as_ref()), PhantomData)
     }
 }
 
@@ -87,12 +101,20 @@ impl<Document> Column<Document, String> {
     }
 }
 
+impl<Document, Name: AsRef<str>> Column<Document, Scalar, Name> {
+    /// Matches rows in which the field is a string that starts with `beginning`.
+    pub fn prefix(&self, beginning: impl Into<String>) -> ViewFilter<Document> {
+        self.compare("prefix", beginning.into())
+    }
+}
+
 /// Reads a view.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct ViewReader<Document> {
-    client: Client,
-    name: &'static str,
+    pub(super) client: Client,
+    /// `views` or `entities`, and the name.
+    pub(super) path: [&'static str; 2],
     parameters: Vec<(String, String)>,
     document: PhantomData<fn() -> Document>,
 }
@@ -104,14 +126,18 @@ struct Found {
 
 #[derive(Default, Deserialize)]
 struct Page {
-    #[serde(alias = "groups")]
+    #[serde(alias = "groups", alias = "entities")]
     documents: VecDeque<Value>,
     next: Option<String>,
 }
 
 impl<Document: DeserializeOwned> ViewReader<Document> {
     pub(super) fn new(client: &Client, name: &'static str) -> Self {
-        ViewReader { client: client.clone(), name, parameters: Vec::new(), document: PhantomData }
+        ViewReader::at(client, ["views", name])
+    }
+
+    pub(super) fn at(client: &Client, path: [&'static str; 2]) -> Self {
+        ViewReader { client: client.clone(), path, parameters: Vec::new(), document: PhantomData }
     }
 
     /// Makes reads wait until the view has caught up to a command's token. `None` has no effect.
@@ -122,7 +148,7 @@ impl<Document: DeserializeOwned> ViewReader<Document> {
 
     /// Returns the row with this key, if there is one.
     pub async fn document(&self, key: &str) -> Result<Option<Document>, Error> {
-        match self.client.read(&["views", self.name, key], &self.parameters).await {
+        match self.client.read(&[self.path[0], self.path[1], key], &self.parameters).await {
             Ok(Found { mut document }) => {
                 document.insert("key".to_owned(), key.into());
                 typed(&Value::Object(document)).map(Some)
@@ -134,6 +160,10 @@ impl<Document: DeserializeOwned> ViewReader<Document> {
 
     /// Starts a query for rows. Without filters, it returns all rows.
     pub fn query(self) -> ViewQuery<Document> {
+        self.query_as()
+    }
+
+    pub(super) fn query_as<Item: DeserializeOwned>(self) -> ViewQuery<Document, Item> {
         ViewQuery { view: self, order: Vec::new(), page: None, read: typed }
     }
 
@@ -172,14 +202,18 @@ where
         .map(|name| common.remove(name).unwrap_or_else(|| json!({})));
     let part = |columns: Value| {
         let mut all: Map<String, Value> = typed(&json!(Document::default()))?;
-        all.extend(typed::<Map<String, Value>>(&columns)?);
+        for (name, value) in typed::<Map<String, Value>>(&columns)? {
+            // A field of an entity type has the prefix if it has the name of an aggregate.
+            let plain = name.strip_prefix("$.").filter(|plain| PARAMETERS.contains(plain));
+            all.insert(plain.unwrap_or(&name).to_owned(), value);
+        }
         typed(&all.into())
     };
     let (by, sum, min, max) = (part(common.into())?, part(sum)?, part(min)?, part(max)?);
     Ok(ViewGroup { by, count: typed(&count)?, sum, avg: typed(&avg)?, min, max })
 }
 
-/// A query for rows or groups. Pages are fetched as needed.
+/// A query for rows, entities or groups. Pages are fetched as needed.
 #[must_use]
 pub struct ViewQuery<Document, Item = Document> {
     view: ViewReader<Document>,
@@ -191,28 +225,28 @@ pub struct ViewQuery<Document, Item = Document> {
 
 impl<Document> ViewQuery<Document, ViewGroup<Document>> {
     /// Groups rows by this column.
-    pub fn by<T>(self, column: Column<Document, T>) -> Self {
-        self.with("by", column.0)
+    pub fn by<T>(self, column: Column<Document, T, impl AsRef<str>>) -> Self {
+        self.with("by", column.0.as_ref())
     }
 
     /// Requests the column's sum.
-    pub fn sum<T>(self, column: Column<Document, T>) -> Self {
-        self.with("sum", column.0)
+    pub fn sum<T>(self, column: Column<Document, T, impl AsRef<str>>) -> Self {
+        self.with("sum", column.0.as_ref())
     }
 
     /// Requests the column's average.
-    pub fn avg<T>(self, column: Column<Document, T>) -> Self {
-        self.with("avg", column.0)
+    pub fn avg<T>(self, column: Column<Document, T, impl AsRef<str>>) -> Self {
+        self.with("avg", column.0.as_ref())
     }
 
     /// Requests the column's minimum.
-    pub fn min_of<T>(self, column: Column<Document, T>) -> Self {
-        self.with("min", column.0)
+    pub fn min_of<T>(self, column: Column<Document, T, impl AsRef<str>>) -> Self {
+        self.with("min", column.0.as_ref())
     }
 
     /// Requests the column's maximum.
-    pub fn max_of<T>(self, column: Column<Document, T>) -> Self {
-        self.with("max", column.0)
+    pub fn max_of<T>(self, column: Column<Document, T, impl AsRef<str>>) -> Self {
+        self.with("max", column.0.as_ref())
     }
 
     /// Like `order`, but sorts by an aggregate such as `count` or `-sum.price` (descending).
@@ -267,8 +301,13 @@ impl<Document, Item> ViewQuery<Document, Item> {
             if !self.order.is_empty() {
                 parameters.push(("order".to_owned(), self.order.join(",")));
             }
+            // Without a filter or an order, the server would list the ids of a type instead.
+            let is_listing = parameters.iter().all(|(name, _)| name == "limit" || name == "min");
+            if is_listing && self.view.path[0] == "entities" {
+                parameters.push(("order".to_owned(), "entity_id".to_owned()));
+            }
             parameters.extend(cursor);
-            self.page = Some(self.view.client.read(&["views", self.view.name], &parameters).await?);
+            self.page = Some(self.view.client.read(&self.view.path, &parameters).await?);
         }
     }
 

@@ -1,4 +1,4 @@
-// Views: row lookups, queries and aggregates.
+// Queries and aggregates, and the rows of views.
 
 import { segment, type Sender } from "./commands.js";
 import { Refused } from "./errors.js";
@@ -12,12 +12,14 @@ export type Comparison<Value> =
   | null
   | {
       readonly eq?: Value | null;
+      /** Excludes these values. A null in the column matches, unless null is among them. */
+      readonly ne?: Value | null | readonly (Value | null)[];
       readonly gt?: Value;
       readonly gte?: Value;
       readonly lt?: Value;
       readonly lte?: Value;
       readonly in?: readonly Value[];
-      readonly prefix?: Value & string;
+      readonly prefix?: Value extends string ? string : never;
     };
 
 /** Options of view reads. */
@@ -64,6 +66,20 @@ type FigureOrder<Columns> =
 
 /** Reserved parameter names. A column with such a name needs `[eq]`. */
 const PARAMETERS = /^(limit|cursor|wait|q|order|by|count|sum|avg|min|max)$/;
+/** More names that a query of an entity type could take for a parameter or a token. */
+const reservedOfTypes = /^(after|include|any)$|^(unique\.|s_)/;
+
+/** Marks a name as a field of the state, if the server could read it as something else. */
+function unambiguous(name: string): string {
+  return PARAMETERS.test(name) || reservedOfTypes.test(name) ? `$.${name}` : name;
+}
+
+/** Restores the prefix `$.` of requested fields, which the server keeps only where necessary. */
+function asRequested(part: unknown, names: readonly unknown[] = []): Table<unknown> {
+  const requested = ([name, value]: [string, unknown]) =>
+    names.includes(`$.${name}`) && !names.includes(name) ? [`$.${name}`, value] : [name, value];
+  return Object.fromEntries(Object.entries(membersOf(part)).map(requested));
+}
 
 /** Appends the parameters that are not undefined to the path. */
 export function withQuery(path: string, parameters: Table<unknown>, more: string[][] = []): string {
@@ -97,10 +113,11 @@ function compared(column: string, value: unknown): string {
 }
 
 /** Converts filters to query parameters. Returns undefined if no row can match. */
-function comparisons(where: unknown): Table<unknown> | undefined {
-  const parameters: [string, string][] = [];
+function comparisons(where: unknown, spell: (name: string) => string): string[][] | undefined {
+  const parameters: string[][] = [];
   let canMatch = true;
-  for (const [column, given] of entriesOf(membersOf(where))) {
+  for (const [name, given] of entriesOf(membersOf(where))) {
+    const column = spell(name);
     const tests = Array.isArray(given) ? [] : Object.entries(membersOf(given));
     if (tests.length === 0) tests.push(["eq", given]);
     for (const [test, value] of tests) {
@@ -109,6 +126,11 @@ function comparisons(where: unknown): Table<unknown> | undefined {
         canMatch &&= value.length > 0;
         const quoted = value.map((one) => `"${compared(column, one).replaceAll('"', '""')}"`);
         parameters.push([`${column}[in]`, quoted.join(",")]);
+      } else if (test === "ne") {
+        for (const one of Array.isArray(value) ? value : [value]) {
+          if (one === null) parameters.push([`${column}[not]`, "null"]);
+          else parameters.push([`${column}[ne]`, compared(column, one)]);
+        }
       } else if (test === "eq" && value === null) parameters.push([`${column}[is]`, "null"]);
       else {
         const isPlain = test === "eq" && !PARAMETERS.test(column);
@@ -116,39 +138,31 @@ function comparisons(where: unknown): Table<unknown> | undefined {
       }
     }
   }
-  return canMatch ? Object.fromEntries(parameters) : undefined;
+  return canMatch ? parameters : undefined;
 }
 
-/** Reads a view. */
-export class ViewReader<Found, Columns, Sorting extends string> {
+/** Queries the rows of a view, or the entities of a type. `Found` has the columns or fields. */
+export class $QueryReader<Found, Columns, Sorting extends string, Result = Found> {
   readonly #sender: Sender;
   readonly #path: string;
   readonly #shape: Shape;
+  /** The shape of an entity, or undefined for a view. */
+  readonly #entity: Shape | undefined;
+  readonly #spell: (name: string) => string;
 
-  constructor(sender: Sender, name: string, shape: Shape) {
+  constructor(sender: Sender, path: string, shape: Shape, entity?: Shape) {
     this.#sender = sender;
-    this.#path = `/v1/views/${name}`;
+    this.#path = path;
     this.#shape = shape;
+    this.#entity = entity;
+    this.#spell = entity ? unambiguous : String;
   }
 
-  /** Returns the row with this key, or null. */
-  async document(key: string, options: ViewOptions = {}): Promise<Found | null> {
-    const path = withQuery(`${this.#path}/${segment(key)}`, { min: options.min });
-    const found = ask(
-      this.#sender.servers.begin(options),
-      { path },
-      {
-        writes: false,
-        read: ({ body: { document } }) =>
-          document instanceof Object ? this.#exact({ key, ...document }) : undefined,
-      },
-    );
-    return unlessMissing("not-in-view", found);
-  }
-
-  /** Yields all matching rows, fetching pages as needed. */
-  async *query(options: QueryOptions<Columns, Sorting> = {}): AsyncGenerator<Found, void> {
-    for await (const document of this.#all("documents", options, [])) yield this.#exact(document);
+  /** Yields all matching rows or entities, fetching pages as needed. */
+  async *query(options: QueryOptions<Columns, Sorting> = {}): AsyncGenerator<Result, void> {
+    for await (const one of this.#all(this.#entity ? "entities" : "documents", options, [])) {
+      yield widen(one, this.#entity ?? this.#shape, this.#sender.schemas.records) as Result;
+    }
   }
 
   /** Yields the groups of matching rows, across pages. `order` also accepts `-sum.price`. */
@@ -168,26 +182,38 @@ export class ViewReader<Found, Columns, Sorting extends string> {
   > {
     const { by, sum, avg, minOf, maxOf } = options;
     const aggregates = [["count", "true"]];
-    for (const [name, columns] of Object.entries({ by, sum, avg, min: minOf, max: maxOf })) {
+    const min = minOf?.map((name) => this.#spell(String(name)));
+    for (const [name, columns] of Object.entries({ by, sum, avg, min, max: maxOf })) {
       if (columns?.length) aggregates.push([name, String(columns)]);
     }
+    const exact = (part: unknown, names: readonly unknown[] | undefined) =>
+      asRequested(widen(part, this.#shape, this.#sender.schemas.records), names);
     for await (const group of this.#all("groups", options, aggregates)) {
-      const { count, sum = {}, avg = {}, min = {}, max = {}, ...common } = membersOf(group);
-      for (const columns of [common, sum, min, max]) this.#exact(columns);
-      yield { ...common, count, sum, avg, min, max } as never;
+      const { count, sum: sums, avg: means, min: least, max: most, ...common } = membersOf(group);
+      yield {
+        ...exact(common, by),
+        count,
+        sum: exact(sums, sum),
+        avg: asRequested(means, avg),
+        min: exact(least, minOf),
+        max: exact(most, maxOf),
+      } as never;
     }
   }
 
   async *#all(list: string, options: QueryOptions<Columns, string>, aggregates: string[][]) {
     const { q, order = [], limit, min } = options;
-    const tests = comparisons(options.where);
+    const tests = comparisons(options.where, this.#spell);
     if (tests === undefined) return;
-    const parameters = { ...tests, q, order: String(order) || undefined, limit, min };
+    // Without a filter or an order, the server would list the ids of a type instead.
+    const isListing = list === "entities" && tests.length === 0 && q === undefined;
+    const sorting = String(order) || (isListing ? "entity_id" : undefined);
+    const [parameters, more] = [{ q, order: sorting, limit, min }, [...tests, ...aggregates]];
     let cursor: unknown;
     do {
       const page = await ask(
         this.#sender.servers.begin(options),
-        { path: withQuery(this.#path, { ...parameters, cursor }, aggregates) },
+        { path: withQuery(this.#path, { ...parameters, cursor }, more) },
         {
           writes: false,
           read: ({ body: { [list]: items, next } }) =>
@@ -198,8 +224,40 @@ export class ViewReader<Found, Columns, Sorting extends string> {
       cursor = page.next;
     } while (typeof cursor === "string");
   }
+}
 
-  #exact(document: unknown): Found {
-    return widen(document, this.#shape, this.#sender.schemas.records) as Found;
+/** Reads a view. */
+export class ViewReader<Found, Columns, Sorting extends string> extends $QueryReader<
+  Found,
+  Columns,
+  Sorting
+> {
+  readonly #sender: Sender;
+  readonly #path: string;
+  readonly #shape: Shape;
+
+  constructor(sender: Sender, name: string, shape: Shape) {
+    const path = `/v1/views/${name}`;
+    super(sender, path, shape);
+    this.#sender = sender;
+    this.#path = path;
+    this.#shape = shape;
+  }
+
+  /** Returns the row with this key, or null. */
+  async document(key: string, options: ViewOptions = {}): Promise<Found | null> {
+    const path = withQuery(`${this.#path}/${segment(key)}`, { min: options.min });
+    const found = ask(
+      this.#sender.servers.begin(options),
+      { path },
+      {
+        writes: false,
+        read: ({ body: { document } }) =>
+          document instanceof Object
+            ? (widen({ key, ...document }, this.#shape, this.#sender.schemas.records) as Found)
+            : undefined,
+      },
+    );
+    return unlessMissing("not-in-view", found);
   }
 }

@@ -24,7 +24,8 @@ impl Api {
         for ((name, entity), (type_name, stem)) in declared.entities.iter().zip(names) {
             api.entities.push(all.entity(name, type_name, &stem, entity));
         }
-        for ((name, columns), stem) in declared.views.iter().zip(pascals(declared.views.keys())) {
+        let stems = pascals(declared.written_views().map(|(name, _)| name));
+        for ((name, columns), stem) in declared.written_views().zip(stems) {
             let key = json!({"properties": {"key": {"type": "string"}}, "required": ["key"]});
             let schema = json!({"allOf": [document_schema(columns), key]});
             let document = all.schema(Some(&schema), &format!("{stem}Document"));
@@ -32,6 +33,12 @@ impl Api {
         }
         Api { records: all.list, ..api }
     }
+}
+
+/// The type of one schema, with its records.
+pub fn standalone(schema: Option<&Value>) -> (Type, Vec<Record>) {
+    let mut all = Records { names: Scope::default(), list: Vec::new() };
+    (all.schema(schema, "Value"), all.list)
 }
 
 struct Records {

@@ -4,10 +4,12 @@
 
 use super::Declared;
 use super::model::{Api, Command, Entity, Record, Type};
+use super::queryable::{Columns, Fields};
 use super::typescript::{key, record, type_of};
+use quokka_views::documents;
 
 const FOR_MODULES: &str = include_str!("declarations/modules.d.ts");
-/// Ends inside the module `quokka:test`, which the generated text closes.
+/// Declares `quokka:documents`, and ends inside the module `quokka:test`, which the generated text closes.
 const FOR_TESTS: &str = include_str!("declarations/tests.d.ts");
 
 /// The names that those two files declare, and the TypeScript built-ins that they use.
@@ -22,7 +24,7 @@ const OF_TESTED: [&str; 5] = ["state", "version", "tasks", "is", "given"];
 pub fn print(declared: &Declared) -> String {
     let api = model(declared);
     let mut parts = vec![FOR_MODULES.to_owned()];
-    parts.extend(api.entities.iter().map(entity));
+    parts.extend(api.entities.iter().map(|one| entity(one, &field_names(declared, &one.name))));
     parts.extend(api.records.iter().map(record));
     parts.push(targets(&api));
     parts.push(recorded(&api));
@@ -49,6 +51,16 @@ pub fn print_for_tests(declared: &Declared) -> String {
              export function view<Row = {document}>(name: \"{name}\", query?: Query): Row[];\n"
         ));
     }
+    for Entity { name, state, .. } in &api.entities {
+        if declared.columns_of(name).is_some() {
+            parts.push(format!(
+                "/** All documents or groups that match the query. */\n\
+                 export function query<Row = $Entity<\"{name}\", {}>>(\n  \
+                 type: \"{name}\",\n  parameters?: Query,\n): Row[];\n",
+                type_of(state)
+            ));
+        }
+    }
     format!("{FOR_TESTS}\n{}}}\n", indented(&parts.join("\n")))
 }
 
@@ -58,13 +70,23 @@ fn model(declared: &Declared) -> Api {
     api
 }
 
+/// The type of the names that the `query` export of a type can use.
+fn field_names(declared: &Declared, name: &str) -> String {
+    let state = declared.entities.get(name).and_then(|entity| entity.state.as_ref());
+    let fields = Fields::new(state, declared.columns_of(name).unwrap_or(&Columns::new()));
+    let names = fields.types.into_keys().filter(|name| name != documents::ID);
+    let names = Type::choice(names.map(|name| Type::Literal(name.into())));
+    if fields.is_open { "string".into() } else { type_of(&names) + " | `$.${string}`" }
+}
+
 /// Prints a namespace for TypeScript, and an interface for JSDoc, which has no namespaces.
-fn entity(Entity { type_name, state, commands, .. }: &Entity) -> String {
+fn entity(Entity { type_name, state, commands, .. }: &Entity, fields: &str) -> String {
     let mut lines = vec![
         format!("export declare namespace {type_name} {{"),
         format!("  type State = {};", type_of(state)),
         format!("  type Event = Recorded.{type_name};"),
         "  type Unique = { [name: string]: (state: State) => unknown };".into(),
+        format!("  type Query = $Query<{fields}>;"),
         "  interface Commands {".into(),
     ];
     for Command { name, request, response, is_for_new, .. } in commands {
@@ -78,7 +100,7 @@ fn entity(Entity { type_name, state, commands, .. }: &Entity) -> String {
         ));
     }
     lines.extend(["  }".into(), "}".into(), format!("export interface {type_name} {{")]);
-    for member in ["State", "Event", "Unique", "Commands"] {
+    for member in ["State", "Event", "Unique", "Query", "Commands"] {
         lines.push(format!("  {member}: {type_name}.{member};"));
     }
     lines.join("\n") + "\n}\n"

@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 pub struct Declared {
     /// The entity types that have code, by name.
     pub entities: BTreeMap<String, DeclaredEntity>,
-    /// The views by name, each with the kinds of its columns, such as `integer`.
+    /// The views by name, each with the kinds of its columns, such as `integer`. A view named
+    /// `_T` is not served as a view: it marks the entity type `T` as queryable.
     pub views: BTreeMap<String, BTreeMap<String, String>>,
 }
 

@@ -15,6 +15,7 @@ pub mod names;
 mod names_tests;
 pub mod openapi;
 pub mod python;
+mod queryable;
 mod references;
 pub mod rust;
 mod served;

@@ -1,7 +1,7 @@
 //! Identifiers stay stable when a client is regenerated after names were added.
 
 use super::names::{Scope, snake};
-use super::{Declared, go, rust};
+use super::{Declared, go, python, rust, typescript};
 use serde_json::{Map, Value, json};
 
 #[test]
@@ -59,5 +59,25 @@ fn colliding_names_all_get_a_suffix_in_go_and_rust() {
         assert!(endings(&["pay_out"]).contains(""));
         let both = endings(&["pay_out", "pay__out"]);
         assert!(both.iter().all(|number| number.len() == 4), "{both:?}");
+    }
+}
+
+#[test]
+fn queries_rename_nothing_and_are_not_views() {
+    let names = ["a", "a_entities", "a_entity", "a_fields", "a_where", "entities", "query", "find"];
+    let plain = declared(&names);
+    let mut queryable = plain.clone();
+    queryable.views.extend(names.map(|name| (format!("_{name}"), Default::default())));
+    for files in [typescript::files, python::files, go::files, rust::files] {
+        let [before, after] = [&plain, &queryable]
+            .map(|declared| files(declared).into_iter().map(|(_, text)| text).collect::<String>());
+        assert!(!after.contains("\"_a\""));
+        // Every line stays, apart from those of the handles that gain their queries.
+        let is_handle = |line: &&str| {
+            ["Lookup", "EntityReader<", "entities["].iter().any(|word| line.contains(word))
+        };
+        let after: std::collections::BTreeSet<&str> = after.lines().collect();
+        let lost = before.lines().filter(|line| !after.contains(line) && !is_handle(line));
+        assert_eq!(lost.collect::<Vec<_>>(), [""; 0]);
     }
 }

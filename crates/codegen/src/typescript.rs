@@ -6,16 +6,18 @@
 use super::Declared;
 use super::model::{Api, Command, Entity, Record, Type, View};
 use super::names::{Scope, pascal};
+use super::queryable::Fields;
 use serde_json::Value;
 
 /// The fixed parts of the client, each after the parts that it imports.
-const PARTS: [&str; 7] = [
+const PARTS: [&str; 8] = [
     include_str!("../assets/clients/typescript/json.ts"),
     include_str!("../assets/clients/typescript/errors.ts"),
     include_str!("../assets/clients/typescript/transport.ts"),
     include_str!("../assets/clients/typescript/outcome.ts"),
     include_str!("../assets/clients/typescript/commands.ts"),
     include_str!("../assets/clients/typescript/views.ts"),
+    include_str!("../assets/clients/typescript/entities.ts"),
     include_str!("../assets/clients/typescript/client.ts"),
 ];
 /// Generated names that are the same in every client.
@@ -43,15 +45,17 @@ pub fn files(declared: &Declared) -> Vec<(&'static str, String)> {
     sections.push("// Your entity types and views.\n".to_owned());
     sections.extend(api.records.iter().map(record));
     sections.extend(api.entities.iter().map(|one| entity(one, &mut names)));
-    sections.extend([rejected(&api), client(&api, &mut names), schemas(&api)]);
+    sections.extend([rejected(&api), client(declared, &api, &mut names), schemas(&api)]);
     vec![("index.ts", sections.join("\n"))]
 }
 
-/// The names that the fixed parts declare or use, which a user's type would shadow.
+/// The names that the fixed parts declare or use, which a user's type would shadow. It cannot
+/// shadow one that starts with `$`.
 fn reserved() -> Vec<&'static str> {
     let lines = PARTS.into_iter().flat_map(str::lines);
     let code = lines.filter(|line| !line.trim_start().starts_with(['/', '*']));
-    let words = code.flat_map(|line| line.split(|one: char| !one.is_ascii_alphanumeric()));
+    let is_gap = |one: char| !one.is_ascii_alphanumeric() && one != '$';
+    let words = code.flat_map(|line| line.split(is_gap));
     words.filter(|word| word.starts_with(char::is_uppercase)).chain(PRINTED).collect()
 }
 
@@ -176,7 +180,53 @@ fn view(view: &View, api: &Api, names: &mut Scope) -> (String, String) {
     (types, format!("ViewReader<{document}, {filter}, {order}>"))
 }
 
-fn client(api: &Api, names: &mut Scope) -> String {
+/// The query types of a queryable type, and the name of the one that has its fields.
+fn queryable(stem: &str, fields: &Fields, names: &mut Scope) -> (String, String) {
+    let [name, filter, order] =
+        ["Fields", "Where", "Order"].map(|end| names.take(&format!("{stem}{end}")));
+    let mut members = String::new();
+    for (field, holds) in &fields.types {
+        // Unlike `unknown`, `any` can be summed.
+        let holds = if *holds == Type::Any { "any".into() } else { type_of(holds) + " | null" };
+        members += &format!("  {}: {holds};\n", key(field));
+    }
+    let others = if fields.is_open { "string" } else { "`$.${string}`" };
+    let types = format!(
+        "/** The fields that queries can name. `$.` introduces any other path. */
+export interface {name} {{
+{members}  [path: {others}]: any;
+}}
+export type {filter} = $Where<{name}>;
+export type {order} = $Order<{name}>;
+"
+    );
+    (types, name)
+}
+
+/// The types of queries and lookups, and the property `entities` of the client. Their names are
+/// allocated last, so that they never displace others.
+fn entities(declared: &Declared, api: &Api, names: &mut Scope) -> (String, String) {
+    let (mut types, mut members, mut readers) = (String::new(), String::new(), String::new());
+    for Entity { name, type_name, state, .. } in &api.entities {
+        let (state, entity) = (type_of(state), names.take(&format!("{type_name}Entity")));
+        let (mut class, mut generics, mut arguments) = ("$Lookup", state.clone(), quoted(name));
+        if let Some(fields) = declared.fields_of(name) {
+            let (of_queries, record) = queryable(type_name, &fields, names);
+            let big = fields.types.iter().filter(|(_, holds)| shape(holds) != "[]");
+            class = "$EntityReader";
+            types += &of_queries;
+            generics += &format!(", {record}");
+            arguments += &format!(", [{{ members: {} }}]", shapes(big));
+        }
+        types += &format!("export type {entity} = $Entity<{state}>;\n\n");
+        members += &format!("    readonly {}: {class}<{generics}>;\n", key(name));
+        readers += &format!("    {}: new {class}(this.ownSender, {arguments}),\n", key(name));
+    }
+    let mark = if declared.entities.contains_key("entities") { "$" } else { "" };
+    (types, format!("  readonly entities{mark}: {{\n{members}  }} = {{\n{readers}  }};\n"))
+}
+
+fn client(declared: &Declared, api: &Api, names: &mut Scope) -> String {
     let (mut types, mut members, mut views) = (String::new(), String::new(), String::new());
     for one in &api.views {
         let (of_queries, reader) = view(one, api, names);
@@ -194,8 +244,9 @@ fn client(api: &Api, names: &mut Scope) -> String {
             method(name, &OF_CLIENT)
         );
     }
+    let (of_entities, entities) = entities(declared, api, names);
     format!(
-        "{types}/** The events of each entity type. */
+        "{types}{of_entities}/** The events of each entity type. */
 export interface FeedEvents {{
 {events}}}
 
@@ -204,7 +255,9 @@ export class Quokka extends BaseClient<FeedEvents> {{
   readonly views: {{
 {members}  }} = {{
 {views}  }};
-{methods}}}
+
+  /** Queries and lookups, by entity type. */
+{entities}{methods}}}
 
 /** Creates a client for the nodes at these addresses. Nothing is sent before its first call. */
 export function connect(

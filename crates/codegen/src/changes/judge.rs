@@ -3,6 +3,8 @@
 use super::keywords::Effect;
 use super::schemas::{Difference, differences};
 use crate::declared::{Declared, DeclaredCommand, DeclaredEntity};
+use crate::queryable::Columns;
+use quokka_views::documents::type_of;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -54,15 +56,19 @@ enum Use {
 /// Lists all changes from the served modules to the new ones.
 pub fn between(served: &Declared, new: &Declared) -> Vec<Change> {
     let mut changes = Changes(Vec::new());
-    for (name, old, new) in pairs(&served.entities, &new.entities) {
-        match (old, new) {
+    for (name, old, now) in pairs(&served.entities, &new.entities) {
+        match (old, now) {
             // The type is already retired.
             (Some(old), None) if old.commands.is_empty() => {}
-            (Some(old), Some(new)) => changes.entity(name, old, new),
-            _ => changes.added_or_removed(name, new.is_some()),
+            (Some(old), Some(now)) => {
+                changes.entity(name, old, now);
+                changes.query(name, served.columns_of(name), new.columns_of(name));
+            }
+            _ => changes.added_or_removed(name, now.is_some()),
         }
     }
-    for (name, old, new) in pairs(&served.views, &new.views) {
+    let views = pairs(&served.views, &new.views);
+    for (name, old, new) in views.filter(|(name, ..)| type_of(name).is_none()) {
         let (Some(old), Some(new)) = (old, new) else {
             changes.added_or_removed(&format!("view {name}"), new.is_some());
             continue;
@@ -117,6 +123,28 @@ impl Changes {
             match (old, new) {
                 (Some(old), Some(new)) => self.command(of, old, new),
                 _ => self.added_or_removed(of, new.is_some()),
+            }
+        }
+    }
+
+    /// A query can name any field, with or without a column. A column only says how it is compared.
+    fn query(&mut self, name: &str, old: Option<&Columns>, new: Option<&Columns>) {
+        let (old, new) = match (old, new) {
+            (None, None) => return,
+            (None, Some(_)) => return self.add(name, "is now queryable", Verdict::Safe),
+            (Some(_), None) => return self.add(name, "is no longer queryable", Verdict::Breaks),
+            (Some(old), Some(new)) => (old, new),
+        };
+        for (column, old, new) in pairs(old, new).filter(|(_, old, new)| old != new) {
+            let of = &format!("{name}, query column {column}");
+            match (old, new) {
+                (Some(old), Some(new)) => {
+                    let words =
+                        format!("changed from {old} to {new}; queries may match differently");
+                    self.add(of, &words, Verdict::Undecided);
+                }
+                (_, None) => self.add(of, "removed; queries can still name it", Verdict::Safe),
+                (None, _) => self.add(of, "new", Verdict::Safe),
             }
         }
     }

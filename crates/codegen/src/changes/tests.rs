@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 /// Parses JSON in which names and strings need no quotes.
 fn loose(text: &str) -> Value {
-    let word = regex::Regex::new(r"[$#A-Za-z^][\w$#/^-]*").unwrap();
+    let word = regex::Regex::new(r"[$#A-Za-z^_][\w$#/^-]*").unwrap();
     let quoted = word.replace_all(text, |found: &regex::Captures<'_>| match &found[0] {
         word @ ("true" | "false" | "null") => word.to_owned(),
         word => format!("{:?}", if word == "NULL" { "null" } else { word }),
@@ -164,6 +164,13 @@ const MODULES: &str = "
 {views:{v:{a:time}}} | {views:{v:{a:time,b:json}}} | view v, column b: new: safe
 {views:{v:{a:time}}} | {views:{v:{}}} | view v, column a: removed: breaks callers
 {views:{v:{a:integer}}} | {views:{v:{a:number}}} | view v, column a: changed from integer to number: breaks callers
+{entities:{t:{}}} | {entities:{t:{}},views:{_t:{a:time}}} | t: is now queryable: safe
+{entities:{t:{}},views:{_t:{a:time}}} | {entities:{t:{}}} | t: is no longer queryable: breaks callers
+{} | {entities:{t:{}},views:{_t:{}}} | t: new: safe
+{entities:{t:{commands:{c:{}}}},views:{_t:{}}} | {} | t: removed: breaks callers
+{entities:{t:{}},views:{_t:{}}} | {entities:{t:{}},views:{_t:{a:time}}} | t, query column a: new: safe
+{entities:{t:{}},views:{_t:{a:time}}} | {entities:{t:{}},views:{_t:{}}} | t, query column a: removed; queries can still name it: safe
+{entities:{t:{}},views:{_t:{a:time}}} | {entities:{t:{}},views:{_t:{a:string}}} | t, query column a: changed from time to string; queries may match differently: cannot tell
 ";
 
 #[test]

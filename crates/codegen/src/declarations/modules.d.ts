@@ -208,6 +208,20 @@ export declare namespace Reshape {
   ) => unknown;
 }
 
+/** For `export const query`, which makes a type queryable. `Field` is a path in the state. */
+export interface $Query<Field extends string> {
+  /** Up to 16 indexes of up to 3 fields each. */
+  indexes?: readonly (readonly Field[])[];
+  /** The types of fields, if the state schema does not give them. */
+  columns?: { [Name in Field]?: "string" | "integer" | "number" | "boolean" | "time" };
+  /** The string fields for full-text search. */
+  search?: readonly Field[];
+  /** Search matches word prefixes and ignores accents. */
+  loose?: boolean;
+  /** A command's response waits until queries see it. */
+  sync?: boolean;
+}
+
 /** An accepted command, as passed to the `map` function of a view. */
 export interface Accepted<Type, Name, Request, Response, State> {
   entity_type: Type;

@@ -22,9 +22,9 @@ pub fn document(declared: &Declared, problems: &[ProblemKind], reader: &Reader<'
     let mut draft = Draft { reader, components: Components::new(), operations: Vec::new() };
     fixed::add(&mut draft);
     for (name, entity) in &declared.entities {
-        entities::add(&mut draft, name, entity);
+        entities::add(&mut draft, name, entity, declared.columns_of(name));
     }
-    for (name, columns) in &declared.views {
+    for (name, columns) in declared.written_views() {
         views::add(&mut draft, name, columns);
     }
     let Draft { components: Components { all: mut components, .. }, operations, .. } = draft;

@@ -2,7 +2,9 @@
 
 use super::components::{Components, list, named, takes_null};
 use super::operation::{Draft, Operation};
+use super::queries::{kinds, queried};
 use crate::declared::{DeclaredCommand, DeclaredEntity};
+use crate::queryable::Columns;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -10,8 +12,15 @@ use std::collections::BTreeMap;
 const HANDLER_HEADERS: [&str; 4] =
     ["ETag", "Idempotency-Key", "Idempotency-Replayed", "Idempotency-Mismatch"];
 
-/// Adds all operations of an entity type.
-pub fn add(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity) {
+const LOOKUP: &str = "With `unique.NAME=VALUE` as the only parameter, it returns the entity that \
+    has this value in the `unique` constraint `NAME`, if there is one.";
+const QUERY: &str = "With only `after`, `limit`, `include` and a token in `min`, a request for \
+    JSON lists the entities by id. Any other request is a query, which returns whole documents or \
+    groups, and takes `next` as `cursor`. A page can be empty and still have `next`. A filter can \
+    name any field of the state by its path, such as `maker.city[gte]`, even if it is not listed.";
+
+/// Adds all operations of an entity type. It has `columns` if it is queryable.
+pub fn add(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity, columns: Option<&Columns>) {
     let schema =
         json!({"type": "string", "pattern": "^[0-9A-Za-z_-]+$", "maxLength": entity.id_max});
     let id = json!({"name": "id", "in": "path", "required": true, "schema": schema});
@@ -19,7 +28,7 @@ pub fn add(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity) {
     for (command, declared) in &entity.commands {
         add_command(draft, (name, command), declared, &id);
     }
-    add_documents(draft, name, entity, &id);
+    add_documents(draft, name, entity, columns, &id);
     let of_entity = |operation: Operation, summary: &str| {
         operation.about(name, summary).parameter(id.clone()).problems(&[404, 410])
     };
@@ -53,7 +62,13 @@ pub fn add(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity) {
     });
 }
 
-fn add_documents(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity, id: &Value) {
+fn add_documents(
+    draft: &mut Draft<'_>,
+    name: &str,
+    entity: &DeclaredEntity,
+    columns: Option<&Columns>,
+    id: &Value,
+) {
     let mut state = None;
     let mut state = |components: &mut Components| {
         let add = || components.add_declared(&format!("{name} state"), entity.state.as_ref());
@@ -74,11 +89,28 @@ fn add_documents(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity, id:
         let state = state(parts);
         let listed = parts.refined("Listed", [("state", state)]);
         let listed = parts.add(&format!("{name} listed"), listed);
-        let page = parts.refined("Listing", [("entities", list(listed))]);
-        it.about(name, "List entities, ordered by id")
-            .parameters(&["AfterId", "Limit", "Include", "MinOfRead"])
-            .answers(parts.add(&format!("{name} listing"), page))
-            .problems(&[404])
+        let mut page = parts.refined("Listing", [("entities", list(listed))]);
+        let it = match columns {
+            None => it
+                .about(name, "List entities, ordered by id")
+                .with("description", LOOKUP)
+                .parameters(&["AfterId", "Limit", "Include", "MinOfRead"]),
+            Some(columns) => {
+                let of_views = &parts.all["schemas"]["ViewPage"];
+                for member in ["groups", "scanned"] {
+                    page["properties"][member] = of_views["properties"][member].clone();
+                }
+                page["properties"]["next"]["description"] =
+                    "Pass as `cursor`, or as `after` in a listing; null at the end".into();
+                page["required"] = json!(["next"]);
+                let it = it
+                    .about(name, "List, query, count and aggregate entities")
+                    .with("description", format!("{QUERY}\n\n{LOOKUP}"))
+                    .parameters(&["AfterId", "Include"]);
+                queried(it, kinds(entity.state.as_ref(), columns).into_iter())
+            }
+        };
+        it.answers(parts.add(&format!("{name} listing"), page)).problems(&[404])
     });
 }
 

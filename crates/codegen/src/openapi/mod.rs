@@ -9,6 +9,7 @@ mod document;
 mod entities;
 mod fixed;
 mod operation;
+mod queries;
 #[cfg(test)]
 mod tests;
 mod views;

@@ -103,3 +103,50 @@ fn forbidden_operations_leave_no_trace() {
     let text = described(entities, &|_, path| path.ends_with("/shown")).to_string().to_lowercase();
     assert!(text.contains("a_shown") && !text.contains("secret"), "{text}");
 }
+
+fn with_queries(may_ask: &dyn Fn(&str, &str) -> bool) -> Value {
+    let fields = json!({"limit": {"type": "integer"}, "maker": {"properties": {"city": true}}});
+    let entities = json!({"product": {"state": {"properties": fields}}, "plain": {}});
+    let views = json!({"_product": {"seen": "time", "entity_state": "json"}, "v": {"a": "number"}});
+    let declared = serde_json::from_value(json!({"entities": entities, "views": views})).unwrap();
+    document(&declared, &[], &Reader { shows_token: false, may_ask })
+}
+
+#[test]
+fn only_queryable_types_and_views_have_queries() {
+    let document = with_queries(&|_, _| true);
+    let of_product = ["after", "$.limit", "maker.city[prefix]", "seen[ne]", "entity_id[not]"];
+    for (path, is_query, own) in [
+        ("entities/product", true, &of_product[..]),
+        ("views/v", true, &["a[ne]", "a[not]", "key[in]"]),
+        ("entities/plain", false, &["after"]),
+    ] {
+        let operation = &document["paths"][format!("/v1/{path}")]["get"];
+        let resolved = |it: &Value| {
+            let shared = it["$ref"].as_str().and_then(|at| document.pointer(&at[1..]));
+            shared.unwrap_or(it)["name"].as_str().unwrap().to_owned()
+        };
+        let names: Vec<_> =
+            operation["parameters"].as_array().unwrap().iter().map(resolved).collect();
+        let count = |name: &str| names.iter().filter(|known| *known == name).count();
+        assert!(
+            names.iter().map(String::as_str).chain(own.iter().copied()).all(|it| count(it) == 1)
+        );
+        assert_eq!(["order", "cursor"].map(|name| count(name) == 1), [is_query; 2], "{path}");
+        let content = &operation["responses"]["200"]["content"];
+        let has = ["text/csv", "text/event-stream"].map(|media| content[media].is_object());
+        assert_eq!(has, [is_query; 2], "{path}");
+    }
+    let groups = json!({"groups": [{"count": 1}], "next": null, "scanned": 1});
+    assert!(fits(&document, "ProductListing", groups.clone()));
+    assert!(!fits(&document, "PlainListing", groups));
+    assert!(!fits(&document, "VViewPage", json!({"next": null, "scanned": "all"})));
+    let text = document.to_string();
+    assert!(!text.contains("/_product") && !text.contains("entity_state"));
+}
+
+#[test]
+fn a_hidden_queryable_type_leaves_no_trace() {
+    let text = with_queries(&|_, path| !path.starts_with("/v1/entities/product")).to_string();
+    assert!(!text.to_lowercase().contains("product") && !text.contains("seen["));
+}

@@ -2,13 +2,10 @@
 
 use super::components::list;
 use super::operation::Draft;
+use super::queries::queried;
 use crate::declared::document_schema;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
-
-/// Query parameters that do not filter by the column of the same name.
-const RESERVED: [&str; 11] =
-    ["limit", "cursor", "wait", "q", "min", "count", "order", "by", "sum", "avg", "max"];
 
 /// Adds both operations of a view.
 pub fn add(draft: &mut Draft<'_>, name: &str, columns: &BTreeMap<String, String>) {
@@ -18,19 +15,14 @@ pub fn add(draft: &mut Draft<'_>, name: &str, columns: &BTreeMap<String, String>
         with_key["required"] = columns.keys().map(String::as_str).chain(["key"]).collect();
         let row = parts.add(&format!("{name} view row"), with_key);
         let page = parts.refined("ViewPage", [("documents", list(row))]);
-        let compared = columns.iter().map(|(column, kind)| (column.as_str(), kind.as_str()));
+        let compared = columns.iter().map(|(column, kind)| (column.clone(), kind.as_str()));
+        let compared = compared.filter(|(_, kind)| *kind != "json");
         let it = it
             .about("views", &format!("Query, count and aggregate rows of `{name}`"))
-            .with("description", "A query may fail if no index of the view supports it.")
-            .parameters(&["Limit", "Cursor", "ViewOrder", "Words", "By", "Count", "Sum", "Avg"])
-            .parameters(&["MinOfQuery", "Max", "Wait"]);
-        compared
-            .chain([("key", "string")])
-            .flat_map(comparisons)
-            .fold(it, |it, parameter| it.parameter(parameter))
+            .with("description", "A query may fail if no index of the view supports it.");
+        queried(it, compared.chain([("key".to_owned(), "string")]))
             .answers(parts.add(&format!("{name} view page"), page))
-            .streams()
-            .problems(&[404, 504])
+            .problems(&[404])
     });
     let route = format!("GET /v1/views/{name}/{{key}}");
     draft.add(&route, &format!("get_{name}_document"), |it, parts| {
@@ -42,25 +34,4 @@ pub fn add(draft: &mut Draft<'_>, name: &str, columns: &BTreeMap<String, String>
             .streams()
             .problems(&[404, 504])
     });
-}
-
-/// The parameters that filter by a column.
-fn comparisons((column, kind): (&str, &str)) -> Vec<Value> {
-    let value = match kind {
-        "json" => return Vec::new(),
-        "integer" => json!({"type": "integer", "format": "int64"}),
-        "time" => json!({"type": "string", "format": "date-time"}),
-        kind => json!({"type": kind}),
-    };
-    let parameter = |comparison: &str, schema: &Value| json!({"name": format!("{column}{comparison}"), "in": "query", "schema": schema});
-    let equal = if RESERVED.contains(&column) { "[eq]" } else { "" };
-    let mut all =
-        Vec::from([equal, "[gt]", "[gte]", "[lt]", "[lte]"].map(|it| parameter(it, &value)));
-    all.push(parameter(
-        "[in]",
-        &json!({"type": "string", "description": "Comma-separated values"}),
-    ));
-    all.push(parameter("[is]", &json!({"type": "string", "enum": ["null"]})));
-    all.extend((kind == "string").then(|| parameter("[prefix]", &value)));
-    all
 }
