@@ -27,8 +27,16 @@ type step struct {
 	Limit, Count, Workers                      int
 	Command                                    quokka.Command
 	Commands                                   []quokka.Command
-	Owner                                      *string
+	Owner, City                                *string
+	Name, Words                                string
+	Value                                      any
 
+	OwnerNotIn    []string       `json:"owner_not_in"`
+	HasOwner      bool           `json:"has_owner"`
+	StatusNotIn   []string       `json:"status_not_in"`
+	HasSku        bool           `json:"has_sku"`
+	StockGte      *int64         `json:"stock_gte"`
+	CountIs       *int64         `json:"count_is"`
 	BalanceGte    *int64         `json:"balance_gte"`
 	OwnerIn       []string       `json:"owner_in"`
 	CaFile        string         `json:"ca_file"`
@@ -128,6 +136,10 @@ func do(s step) (any, error) {
 		return object{"owner": found.Owner, "balance": found.Balance}, err
 	case "query", "groups":
 		return query(ctx, s)
+	case "products", "product_groups":
+		return products(ctx, s)
+	case "lookup":
+		return client.ProductEntities().Lookup(ctx, s.Name, s.Value)
 	case "follow":
 		return follow(ctx, s)
 	case "many":
@@ -215,6 +227,12 @@ func query(ctx context.Context, s step) (any, error) {
 	if s.OwnerIn != nil {
 		parameters = append(parameters, accounts.Owner.In(s.OwnerIn...))
 	}
+	for _, owner := range s.OwnerNotIn {
+		parameters = append(parameters, accounts.Owner.NotEqual(owner))
+	}
+	if s.HasOwner {
+		parameters = append(parameters, accounts.Owner.NotNull())
+	}
 	if s.BalanceGte != nil {
 		parameters = append(parameters, accounts.Balance.AtLeast(*s.BalanceGte))
 	}
@@ -237,6 +255,49 @@ func query(ctx context.Context, s step) (any, error) {
 		lines = append(lines, object{
 			"owner": group.By.Owner, "count": group.Count, "avg": group.Avg["balance"],
 			"sum": group.Sum.Balance, "min": group.Min.Balance, "max": group.Max.Balance,
+		})
+	}
+	return lines, err
+}
+
+func products(ctx context.Context, s step) (any, error) {
+	all, parameters := client.ProductEntities(), []quokka.Parameter{quokka.Min(s.Min)}
+	add := func(more ...quokka.Parameter) { parameters = append(parameters, more...) }
+	stock := all.Field("stock.oslo")
+	if s.City != nil {
+		add(all.MakerCity.Equal(*s.City))
+	}
+	for _, status := range s.StatusNotIn {
+		add(all.Status.NotEqual(status))
+	}
+	if s.HasSku {
+		add(all.Sku.NotNull())
+	}
+	if s.StockGte != nil {
+		add(stock.AtLeast(*s.StockGte))
+	}
+	if s.CountIs != nil {
+		add(all.Count.Equal(*s.CountIs))
+	}
+	if s.Words != "" {
+		add(quokka.Search(s.Words))
+	}
+	if s.Order == "-price" {
+		add(all.Price.Descending())
+	}
+	if s.Limit != 0 {
+		add(quokka.PageSize(s.Limit))
+	}
+	if s.Do == "products" {
+		return all.Query(parameters...).All(ctx)
+	}
+	add(all.MakerCity.By(), all.Count.By(), all.Price.Sum(), stock.Sum())
+	groups, err := all.Groups(parameters...).All(ctx)
+	lines := []object{}
+	for _, group := range groups {
+		lines = append(lines, object{
+			"city": group.By.MakerCity, "of_count": group.By.Count, "count": group.Count,
+			"price": group.Sum.Price, "stock": group.Sum.Others["stock.oslo"],
 		})
 	}
 	return lines, err

@@ -11,7 +11,15 @@ from dataclasses import asdict
 from typing import Any
 from urllib.parse import urlsplit
 
-from clients.suite import AccountByOwnerFilter, Answer, Client, Command, QuokkaError, connect
+from clients.suite import (
+    AccountByOwnerFilter,
+    Answer,
+    Client,
+    Command,
+    ProductFilter,
+    QuokkaError,
+    connect,
+)
 
 Object = dict[str, Any]
 
@@ -48,6 +56,8 @@ def query(quokka: Client, step: Object) -> object:
         where["owner"] = step["owner"]
     if "owner_in" in step:
         where["owner"] = {"one_of": step["owner_in"]}
+    if "owner_not_in" in step or "has_owner" in step:
+        where["owner"] = {"ne": step.get("owner_not_in")}
     if "balance_gte" in step:
         where["balance"] = {"gte": step["balance_gte"]}
     options: Object = {name: step.get(name) for name in ("order", "limit", "min")}
@@ -59,6 +69,32 @@ def query(quokka: Client, step: Object) -> object:
         | {name: getattr(group, name)["balance"] for name in ("sum", "avg", "min", "max")}
         for group in quokka.views.account_by_owner.groups(where, by=["owner"], **options)
     ]
+
+
+def products(quokka: Client, step: Object) -> object:
+    where: ProductFilter = {}
+    if "city" in step:
+        where["maker.city"] = step["city"]
+    if "status_not_in" in step:
+        where["status"] = {"ne": step["status_not_in"]}
+    if "has_sku" in step:
+        where["sku"] = {"ne": None}
+    if "count_is" in step:
+        where["count"] = step["count_is"]
+    options: Object = {name: step.get(name) for name in ("order", "limit", "min")}
+    options["q"] = step.get("words")
+    reader = quokka.entities.product
+    if step["do"] == "product_groups":
+        by, summed = ["maker.city", "count"], ["price", "$.stock.oslo"]
+        return [
+            {"city": one.by["maker.city"], "of_count": one.by["count"], "count": one.count}
+            | {"price": one.sum["price"], "stock": one.sum["$.stock.oslo"]}
+            for one in reader.untyped.groups(where, by=by, sum=summed, **options)
+        ]
+    if "stock_gte" in step:
+        more = {**where, "$.stock.oslo": {"gte": step["stock_gte"]}}
+        return list(reader.untyped.query(more, **options))
+    return list(reader.query(where, **options))
 
 
 def follow(quokka: Client, step: Object) -> object:
@@ -115,6 +151,10 @@ def do(quokka: Client, step: Object) -> object:
             return quokka.views.account_by_owner.document(step["key"], min=step.get("min"))
         case "query" | "groups":
             return query(quokka, step)
+        case "products" | "product_groups":
+            return products(quokka, step)
+        case "lookup":
+            return quokka.entities.product.lookup(step["name"], step["value"])
         case other:
             steps = {"follow": follow, "many": many, "measure": measure}
             return steps[other](quokka, step)

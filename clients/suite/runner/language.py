@@ -29,11 +29,14 @@ class Modules:
 
 
 def modules_of_docs(place: Path) -> Modules:
-    """The bank example and its view, which is copied to `place`."""
+    """The bank example with its view and the suite's collection, copied to `place`."""
+    entities = place / "entities-of-docs"
+    shutil.copytree(REPOSITORY / "examples/bank/entities", entities)
+    shutil.copy(SUITE / "entities/product.js", entities)
     views = place / "views-of-docs"
     views.mkdir()
     shutil.copy(REPOSITORY / "examples/views/account_by_owner.js", views)
-    return Modules(REPOSITORY / "examples/bank/entities", views)
+    return Modules(entities, views)
 
 
 @dataclass(frozen=True)

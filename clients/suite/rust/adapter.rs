@@ -4,7 +4,7 @@ mod quokka;
 
 use quokka::{
     Account, AccountByOwnerDocument as Document, AccountChargeRejection, AccountDeposit,
-    AccountState, Call, Client, Command, Error, Options, ViewQuery,
+    AccountState, Call, Client, Command, Error, Options, ProductFields as Product, ViewQuery,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -135,6 +135,7 @@ fn built(client: &Client, step: &Value) -> Outcome<Vec<Command>> {
 async fn perform(client: &Client, step: &Value) -> Outcome {
     let text = |name| step[name].as_str().ok_or(format!("{name} is missing"));
     let view = client.views().account_by_owner().min(step["min"].as_str());
+    let products = client.entities().product().min(step["min"].as_str());
     Ok(match text("do")? {
         "call" => with_call!(client, member(step, "command")?, |call| json!(call.await?)),
         "answer" => answer(client, member(step, "command")?).await?,
@@ -163,6 +164,19 @@ async fn perform(client: &Client, step: &Value) -> Outcome {
             }
             json!(seen)
         }
+        "products" => json!(of_products(products.query(), step)?.all().await?),
+        "product_groups" => {
+            let query = products.groups().by(Product::MAKER_CITY).by(Product::COUNT);
+            let query = query.sum(Product::PRICE).sum(Product::field("stock.oslo"));
+            let mut seen = Vec::new();
+            for one in of_products(query, step)?.all().await? {
+                seen.push(json!({"city": one.by.maker_city, "of_count": one.by.count,
+                    "count": one.count, "price": one.sum.price,
+                    "stock": one.sum.others["stock.oslo"]}));
+            }
+            json!(seen)
+        }
+        "lookup" => json!(products.lookup(text("name")?, &step["value"]).await?),
         "follow" => follow(client, step).await?,
         "many" => many(client, member(step, "commands")?, member(step, "workers")?).await?,
         "measure" => measure(client, text("address")?, member(step, "count")?).await?,
@@ -177,11 +191,42 @@ fn narrowed<T>(mut query: ViewQuery<Document, T>, step: &Value) -> Outcome<ViewQ
     if let Some(owners) = member::<Option<Vec<String>>>(step, "owner_in")? {
         query = query.filter(Document::OWNER.is_in(owners));
     }
+    for owner in member::<Option<Vec<String>>>(step, "owner_not_in")?.unwrap_or_default() {
+        query = query.filter(Document::OWNER.is_not(owner));
+    }
+    if step["has_owner"] == true {
+        query = query.filter(Document::OWNER.is_not_null());
+    }
     if let Some(balance) = step["balance_gte"].as_i64() {
         query = query.filter(Document::BALANCE.gte(balance));
     }
     if step["order"] == "-balance" {
         query = query.order(Document::BALANCE.descending());
+    }
+    if let Some(limit) = member(step, "limit")? {
+        query = query.page_size(limit);
+    }
+    Ok(query)
+}
+
+fn of_products<T>(
+    mut query: ViewQuery<Product, T>,
+    step: &Value,
+) -> Outcome<ViewQuery<Product, T>> {
+    let statuses = member::<Option<Vec<String>>>(step, "status_not_in")?.unwrap_or_default();
+    let filters = [
+        step["city"].as_str().map(|city| Product::MAKER_CITY.is(city)),
+        step["has_sku"].as_bool().map(|_| Product::SKU.is_not_null()),
+        step["stock_gte"].as_i64().map(|least| Product::field("stock.oslo").gte(least)),
+        step["count_is"].as_i64().map(|count| Product::COUNT.is(count)),
+    ];
+    let excluded = statuses.into_iter().map(|status| Product::STATUS.is_not(status));
+    query = filters.into_iter().flatten().chain(excluded).fold(query, ViewQuery::filter);
+    if let Some(words) = step["words"].as_str() {
+        query = query.search(words);
+    }
+    if step["order"] == "-price" {
+        query = query.order(Product::PRICE.descending());
     }
     if let Some(limit) = member(step, "limit")? {
         query = query.page_size(limit);

@@ -5,7 +5,7 @@ import { createInterface } from "node:readline";
 import { Agent, fetch as fetchWith } from "undici";
 import { connect, parse, stringify } from "./clients/suite/index.js";
 import { QuokkaError, Refused, Rejected } from "./clients/suite/index.js";
-import type { Answer, Command, Fetcher, Quokka } from "./clients/suite/index.js";
+import type { Answer, Command, Fetcher, ProductEntity, Quokka } from "./clients/suite/index.js";
 
 /** A step from the runner. */
 type Given = { [name: string]: any };
@@ -29,10 +29,30 @@ function present(members: Given): Given {
   return Object.fromEntries(Object.entries(members).filter(([, one]) => (one ?? null) !== null));
 }
 
-function queryOf({ owner, owner_in, balance_gte, order, limit, min }: Given) {
+function queryOf(step: Given) {
+  const { owner, owner_in, owner_not_in, has_owner, balance_gte, order, limit, min } = step;
+  const ne = has_owner ? null : owner_not_in;
+  if (ne !== undefined) return { where: { owner: { ne } }, order, limit, min };
   const balance = balance_gte === undefined ? undefined : { gte: BigInt(balance_gte) };
   const where = present({ owner: owner_in ? { in: owner_in } : owner, balance });
   return { where, order, limit, min };
+}
+
+function productsOf(step: Given) {
+  const { city, status_not_in, has_sku, stock_gte, count_is, words, order, limit, min } = step;
+  const where = present({
+    "maker.city": city,
+    status: status_not_in && { ne: status_not_in },
+    sku: has_sku && { ne: null },
+    "$.stock.oslo": stock_gte && { gte: stock_gte },
+    count: count_is,
+  });
+  return { where, q: words, order, limit, min };
+}
+
+function product(found: ProductEntity | null): ProductEntity | null {
+  big(found?.state.price ?? null);
+  return found;
 }
 
 function requestOf({ request }: Given) {
@@ -128,6 +148,28 @@ const steps: { [name: string]: (step: Given) => Promise<unknown> } = {
     }
     return found;
   },
+
+  async products(step) {
+    const found = [];
+    for await (const one of quokka.entities.product.query(productsOf(step)))
+      found.push(product(one));
+    return found;
+  },
+
+  async product_groups(step) {
+    const found = [];
+    const groups = quokka.entities.product.groups({
+      ...productsOf(step),
+      by: ["maker.city", "$.count"],
+      sum: ["price", "$.stock.oslo"],
+    });
+    for await (const { "maker.city": city, "$.count": of_count, count, sum } of groups) {
+      found.push({ city, of_count, count, price: big(sum.price), stock: sum["$.stock.oslo"] });
+    }
+    return found;
+  },
+
+  lookup: async ({ name, value }) => product(await quokka.entities.product.lookup(name, value)),
 
   async follow({ types, since, count }) {
     const events = [];

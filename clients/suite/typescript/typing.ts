@@ -93,3 +93,43 @@ export function plainNames(
 ): [awkward.Event, awkward.Page, awkward.Document, awkward.Item] {
   return [q.event("a"), q.page("a"), q.document("a"), q.item("a")];
 }
+
+export async function collections(): Promise<bigint | null> {
+  const quokka = connect("http://127.0.0.1:9865");
+  const products = quokka.entities.product;
+  await quokka.product("p1").put({ name: "Lamp", price: 40n });
+  await quokka.product("p1").patch({ maker: null });
+  await quokka.product("p1").delete();
+  // @ts-expect-error: the price is missing.
+  await quokka.product("p1").put({ name: "Lamp" });
+  products.query({ where: { status: { prefix: "dr" }, "$.stock.oslo": 3 }, order: "-maker.city" });
+  // @ts-expect-error: no such field.
+  products.query({ where: { "maker.cty": "Oslo" } });
+  // @ts-expect-error: nor in an order.
+  products.query({ order: "-prize" });
+  // @ts-expect-error: a nested field has a type.
+  products.query({ where: { "maker.city": 5 } });
+  // @ts-expect-error: no such status.
+  products.query({ where: { status: { ne: ["draft", "slod"] } } });
+  // @ts-expect-error: no such operator, even for an untyped path.
+  products.query({ where: { "$.stock.oslo": { above: 3 } } });
+  // @ts-expect-error: strings cannot be summed.
+  products.groups({ sum: ["name"] });
+  // @ts-expect-error: an account is not queryable.
+  quokka.entities.account.query();
+  // @ts-expect-error: the generated view is not a view.
+  quokka.views._product;
+  for await (const { state } of products.query()) return state.price;
+  for await (const { sum } of products.groups({ sum: ["price"] })) return sum.price;
+  return (await quokka.entities.account.lookup("owner", "bob"))?.state.balance ?? null;
+}
+
+export async function schemaless(quokka: awkward.Quokka): Promise<string | null> {
+  const [one, all] = [quokka.entities("one"), quokka.entities$.entities];
+  await Promise.all([one.put({ a: 1 }), one.patch({ a: null }), one.query(), one.find()]);
+  all.query({ where: { "any.path": { gt: 1 }, field: 1.5 }, order: "-any.path" });
+  // @ts-expect-error: a column has a type.
+  all.query({ where: { field: "1.5" } });
+  for await (const group of all.groups({ by: ["query"], sum: ["any.path"] })) return group.query;
+  return null;
+}

@@ -9,7 +9,8 @@ use super::typescript::{key, record, type_of};
 use quokka_views::documents;
 
 const FOR_MODULES: &str = include_str!("declarations/modules.d.ts");
-/// Declares `quokka:documents`, and ends inside the module `quokka:test`, which the generated text closes.
+/// Declares `quokka:documents`, and ends inside the module `quokka:test`, which the generated text
+/// closes.
 const FOR_TESTS: &str = include_str!("declarations/tests.d.ts");
 
 /// The names that those two files declare, and the TypeScript built-ins that they use.

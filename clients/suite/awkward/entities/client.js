@@ -15,3 +15,5 @@ export const commands = Object.fromEntries(
     { creates: "if-missing", request: record, response: record, handle: () => ({}) },
   ]),
 );
+
+export const query = {};

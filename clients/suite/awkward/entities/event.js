@@ -31,3 +31,5 @@ export const commands = {
     handle: () => "type",
   },
 };
+
+export const query = {};

@@ -57,3 +57,5 @@ export const commands = {
   rows: echo({ type: "array", items: kind("row") }),
   optional: echo({ ...kind("some"), type: ["object", "null"] }),
 };
+
+export const query = {};

@@ -1,0 +1,25 @@
+// The collection that all adapters and the reference pages query.
+
+import { documents } from "quokka:documents";
+
+const text = { type: "string", maxLength: 200 };
+
+export const commands = documents({
+  type: "object",
+  properties: {
+    name: text,
+    sku: text,
+    price: { type: "integer", format: "int64" },
+    // Also the name of a parameter.
+    count: { type: "integer" },
+    status: { enum: ["draft", "listed", "sold"] },
+    maker: { type: "object", properties: { city: text } },
+    stock: { type: "object", additionalProperties: { type: "integer" } },
+  },
+  required: ["name", "price"],
+  additionalProperties: false,
+});
+
+export const query = { indexes: [["maker.city", "price"]], search: ["name"] };
+
+export const unique = { sku: (state) => state.sku ?? null };
