@@ -46,11 +46,18 @@ import { documents } from "quokka:documents";
 export const commands = documents();
 "#;
 const QUERY: &str = r#"
-export const query = { columns: { owner: "string", balance: "integer" }, indexes: [["owner", "balance"]] };
+export const query = {
+  columns: { owner: "string", balance: "integer" },
+  indexes: [["owner", "balance"]],
+};
 "#;
 const OWN_PUT: &str = r#"
 export const commands = {
-  put: { creates: "if-missing", request: { type: "object" }, handle: (state, request, context) => context.replaceState(request) },
+  put: {
+    creates: "if-missing",
+    request: { type: "object" },
+    handle: (state, request, context) => context.replaceState(request),
+  },
 };
 "#;
 const ACCOUNT: &str = r#"
@@ -66,11 +73,17 @@ export const commands = {
 const EQUAL_VIEW: &str = r#"
 export default {
   from: ["viewed"],
-  columns: { owner: "string", balance: "integer", entity_version: "integer", committed_at: "time", entity_state: "json" },
+  columns: {
+    owner: "string", balance: "integer",
+    entity_version: "integer", committed_at: "time", entity_state: "json",
+  },
   indexes: [["owner", "balance"]],
   map: ({ entity_id, version, committed_at, state }) => ({
     key: entity_id,
-    set: { owner: state.owner, balance: state.balance, entity_version: version, committed_at, entity_state: state },
+    set: {
+      owner: state.owner, balance: state.balance,
+      entity_version: version, committed_at, entity_state: state,
+    },
   }),
 };
 "#;
@@ -86,7 +99,8 @@ const SCATTER: usize = 7919;
 fn document(number: usize, count: usize) -> Value {
     let owner = format!("o{}", number % (count / DOCUMENTS_PER_OWNER));
     let address = json!({"city": format!("city {}", number % 50), "zip": number % 90_000});
-    json!({"owner": owner, "balance": number * SCATTER % 1009, "address": address, "note": "x".repeat(320)})
+    let balance = number * SCATTER % 1009;
+    json!({"owner": owner, "balance": balance, "address": address, "note": "x".repeat(320)})
 }
 
 fn median(mut values: Vec<f64>) -> f64 {
@@ -196,10 +210,10 @@ impl<'b> Bench<'b> {
                 _ => ("patch", json!({"balance": round})),
             };
             let id = format!("d{number}");
-            format!(
-                "{}\n",
-                json!({"entity_type": name, "entity_id": id, "command": command, "request": request})
-            )
+            let line = json!({
+                "entity_type": name, "entity_id": id, "command": command, "request": request
+            });
+            format!("{line}\n")
         };
         for first in (0..count * events).step_by(20_000) {
             let lines: String = (first..(count * events).min(first + 20_000)).map(line).collect();

@@ -192,7 +192,9 @@ mod tests {
                 "size": { "enum": ["s", "m", null] },
                 "price": { "type": ["integer", "number"] },
                 "seen": { "type": "string", "format": "date-time" },
-                "stock": { "additionalProperties": { "type": "integer", "minimum": 0, "maximum": 9 } },
+                "stock": {
+                    "additionalProperties": { "type": "integer", "minimum": 0, "maximum": 9 }
+                },
                 "mixed": { "type": ["string", "integer"] },
                 "loop": { "$ref": "#/$defs/loop" }
             }

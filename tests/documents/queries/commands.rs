@@ -54,7 +54,8 @@ async fn an_invalid_document_is_the_fault_of_its_sender_unless_a_handler_made_it
     let (place, code) = (Place::sqlite().unwrap(), items(""));
     let module = "import { documents } from 'quokka:documents';
         const schema = { properties: { n: { type: 'integer' } }, required: ['n'] };
-        export const commands = { ...documents(schema), spoil: { handle(state) { state.n = ''; } } };";
+        const spoil = { handle(state) { state.n = ''; } };
+        export const commands = { ...documents(schema), spoil };";
     code.write("entities/item.js", module);
     let setup = code.on(&place);
     let server = setup.start();

@@ -134,8 +134,8 @@ impl Parameters {
             let is_explicit = is_column || name.contains('.') || name == "count";
             if !is_explicit && self.fields.declares("order") && !self.fields.declares(name) {
                 let detail = format!(
-                    "to filter by the field order, write order[eq]={name}; to sort by an undeclared \
-                     field, write order=$.{name}"
+                    "to filter by the field order, write order[eq]={name}; to sort by an \
+                     undeclared field, write order=$.{name}"
                 );
                 return Err(Problem::invalid_query("order", detail));
             }
