@@ -108,6 +108,17 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
+/// The latency of asking about one owner after another.
+async fn median_micros(ask: impl AsyncFn(usize)) -> f64 {
+    let mut times = Vec::new();
+    for number in 0..OWNERS_ASKED * 5 {
+        let began = Instant::now();
+        ask(number % OWNERS_ASKED).await;
+        times.push(began.elapsed().as_secs_f64() * 1e6);
+    }
+    median(times)
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let arguments = Arguments::parse();
@@ -277,22 +288,14 @@ impl<'b> Bench<'b> {
     }
 
     async fn latency(&self) {
-        let time = async |ask: &dyn Fn(usize) -> futures_util::future::LocalBoxFuture<'_, ()>| {
-            let mut times = Vec::new();
-            for number in 0..OWNERS_ASKED * 5 {
-                let began = Instant::now();
-                ask(number % OWNERS_ASKED).await;
-                times.push(began.elapsed().as_secs_f64() * 1e6);
-            }
-            median(times)
-        };
         let direct = async |case: usize| match case {
-            0 => time(&|owner| Box::pin(self.query("large", owner))).await,
-            _ => time(&|owner| Box::pin(self.select(owner))).await,
+            0 => median_micros(async |owner| self.query("large", owner).await).await,
+            _ => median_micros(async |owner| self.select(owner).await).await,
         };
         self.compare(["an indexed query", "the same `SELECT`"], " µs", direct).await;
-        let sized =
-            async |case: usize| time(&|owner| Box::pin(self.query(FILLED[case], owner))).await;
+        let sized = async |case: usize| {
+            median_micros(async |owner| self.query(FILLED[case], owner).await).await
+        };
         self.compare(["an indexed query", "on a tenth of the documents"], " µs", sized).await;
     }
 
