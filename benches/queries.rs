@@ -162,7 +162,7 @@ struct Bench<'b> {
 impl<'b> Bench<'b> {
     async fn start(url: &str, folder: &'b Path, arguments: &'b Arguments) -> Bench<'b> {
         let (entities, views) = (folder.join("entities"), folder.join("views"));
-        [&entities, &views].map(|folder| std::fs::create_dir(folder).unwrap());
+        [&entities, &views].iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
         let queried = ACCOUNT.to_owned() + QUERY;
         let others = [("ready", COLLECTION), ("own", OWN_PUT), ("queried", &queried)];
         let accounts = ["viewed", "plain"].map(|name| (name, ACCOUNT));
@@ -199,12 +199,16 @@ impl<'b> Bench<'b> {
         self.client.post(format!("{}/v1/{path}", self.server.url()))
     }
 
+    async fn views(&self) -> Vec<Value> {
+        let mut status: Value = serde_json::from_str(&self.get("views").await).unwrap();
+        serde_json::from_value(status["views"].take()).unwrap()
+    }
+
     /// Waits until the views that `is_watched` selects exist and have caught up.
     async fn caught_up(&self, is_watched: impl Fn(&Value) -> bool) {
         loop {
-            let status: Value = serde_json::from_str(&self.get("views").await).unwrap();
-            let views = status["views"].as_array().unwrap().iter().filter(|view| is_watched(view));
-            let is_done = |view: &Value| view["status"] == "running" && view["lag_events"] == 0;
+            let views = self.views().await.into_iter().filter(&is_watched);
+            let is_done = |view: Value| view["status"] == "running" && view["lag_events"] == 0;
             if views.map(is_done).reduce(|all, one| all && one) == Some(true) {
                 return;
             }
@@ -297,6 +301,12 @@ impl<'b> Bench<'b> {
             median_micros(async |owner| self.query(FILLED[case], owner).await).await
         };
         self.compare(["an indexed query", "on a tenth of the documents"], " µs", sized).await;
+        let all = async |case: usize| {
+            let path = format!("entities/{}?order=-owner&limit=20", FILLED[case]);
+            median_micros(async |_| drop(self.get(&path).await)).await
+        };
+        self.compare(["the first 20 of all, by index", "on a tenth of the documents"], " µs", all)
+            .await;
     }
 
     async fn query(&self, name: &str, owner: usize) {
@@ -344,14 +354,31 @@ impl<'b> Bench<'b> {
     }
 
     async fn building(&self) {
-        let rebuild = async |case: usize| {
-            let (view, began) = (["_old", "_new"][case], Instant::now());
-            let started = self.send(self.post(&format!("admin/views/{view}/rebuild"))).await;
-            let generation = serde_json::from_str::<Value>(&started).unwrap()["generation"].clone();
-            self.caught_up(|it| it["view"] == view && it["generation"] == generation).await;
+        let names = ["old", "new"];
+        let built = async |name: &str, start: reqwest::RequestBuilder| {
+            let view = format!("_{name}");
+            let is_own = |it: &Value| it["view"] == view;
+            let before = self.views().await.into_iter().find(is_own).unwrap()["generation"].clone();
+            let began = Instant::now();
+            self.send(start).await;
+            self.caught_up(|it| is_own(it) && it["generation"] != before).await;
             began.elapsed().as_secs_f64() * 1e3
         };
-        self.compare(["building an index, 10 events per document", "1 event"], " ms", rebuild)
+        let changes = [Cell::new(0), Cell::new(0)];
+        let add_index = async |case: usize| {
+            let field =
+                ["entity_version", "balance"][changes[case].replace(changes[case].get() + 1) % 2];
+            let query = QUERY.replace("]]", &format!("], [{field:?}]]"));
+            let file = self.folder.join(format!("entities/{}.js", names[case]));
+            std::fs::write(file, COLLECTION.to_owned() + &query).unwrap();
+            built(names[case], self.post("admin/handlers/reload")).await
+        };
+        self.compare(["building a new index, 10 events per document", "1 event"], " ms", add_index)
+            .await;
+        let rebuild = async |case: usize| {
+            built(names[case], self.post(&format!("admin/views/_{}/rebuild", names[case]))).await
+        };
+        self.compare(["a rebuild from the log, 10 events per document", "1 event"], " ms", rebuild)
             .await;
     }
 }

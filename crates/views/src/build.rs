@@ -233,7 +233,9 @@ impl Builder {
         let module = self.views.module(&self.view, &self.generation).await?;
         let tail = self.views.0.parts.tail.clone();
         let mut interest = tail.follow_types(&updater::types_of(&module.definition));
+        let current = self.views.live().get(&self.view).cloned();
         let parts = updater::Parts {
+            previous: current.filter(|current| current.definition != module.definition),
             module,
             generation: self.generation.number,
             sink: sink.clone(),

@@ -4,7 +4,8 @@
 //! metadata below, and fields of the state under their paths, such as `address.city`. The
 //! definition alone therefore says how to compute a row.
 
-use super::definition::KEY;
+use super::definition::{Definition, KEY};
+use super::document::Document;
 use super::value::{Kind, Value};
 use quokka_core::{EntityType, json_text};
 
@@ -41,6 +42,13 @@ pub fn type_of(view: &str) -> Option<&str> {
 /// Whether a name refers to metadata, unless it has the prefix [`IN_STATE`].
 pub fn is_metadata(name: &str) -> bool {
     name == KEY || name == ID || METADATA.iter().any(|(known, _)| *known == name)
+}
+
+/// Returns a function that takes the version, commit time, state and schema version from a row of a
+/// generated view.
+pub fn metadata(definition: &Definition) -> impl Fn(&Document) -> [&Value; 4] + use<> {
+    let columns = [VERSION, COMMITTED_AT, STATE, SHAPE].map(|name| definition.column(name));
+    move |row| columns.map(|column| column.map_or(&Value::Null, |(at, _)| &row.values[at]))
 }
 
 /// The one spelling of a field's name: with [`IN_STATE`] only if it needs that.

@@ -19,6 +19,7 @@ use super::fence::Fence;
 use super::mapper::{Mapper, sourced};
 use super::module::Module;
 use super::sink::{self, Offset, Sink};
+use super::views::LiveView;
 use quokka_core::{EntityKey, EntityType, Partition, ShardId, StoredEvent, Version};
 use quokka_engine::partition::Partitions;
 use quokka_platform::clock::now_micros;
@@ -48,6 +49,8 @@ pub struct Parts {
     pub module: Arc<Module>,
     pub generation: u32,
     pub sink: Arc<dyn Sink>,
+    /// The current generation, if its definition is different.
+    pub previous: Option<Arc<LiveView>>,
     pub store: Arc<dyn Store>,
     pub catalog: Catalog,
     pub tail: Arc<Tail>,

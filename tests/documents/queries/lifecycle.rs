@@ -44,6 +44,39 @@ async fn seeding(place: Place) {
     assert!(node.pages("entities/item?order=key&limit=1000").await == node.all("item").await);
 }
 
+on_each_engine!(a_new_index_reuses_only_current_rows_and_a_rebuild_none, reuse);
+async fn reuse(place: Place) {
+    let code = items(QUERY);
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    node.put_items(["a", "b", "c", "d"].map(|id| (id.into(), json!({"s": "logged"})))).await;
+    for change in [
+        r#"entity_state = '{"s":"cached"}'"#,
+        "entity_version = 2 WHERE `key` = 'b'",
+        "committed_at = '2020-01-01 00:00:00' WHERE `key` = 'c'",
+        "`key` = 'e' WHERE `key` = 'd'",
+    ] {
+        assert!(execute(&place, &format!("UPDATE quokka_v1__item SET {change}")).await);
+    }
+    let indexed = "export const query = { columns: { s: 'string' }, indexes: [['s']] };";
+    code.write("entities/item.js", &collection(indexed));
+    has(&node.reload().await, 200, "");
+    node.until("views", |status| status["views"][0]["generation"] == 2).await;
+    assert_eq!(ids(&node.pages("entities/item?s=cached").await), ["a"]);
+    assert_eq!(ids(&node.pages("entities/item?s=logged").await), ["b", "c", "d"]);
+    has(&node.post("admin/views/_item/rebuild", Value::Null).await, 200, "");
+    node.until("views", |status| status["views"][0]["generation"] == 3).await;
+    assert_eq!(ids(&node.pages("entities/item?s=logged").await), ["a", "b", "c", "d"]);
+
+    // The database must take the order from the index, instead of sorting all matching rows.
+    if !place.url().starts_with("sqlite") {
+        let explain = "EXPLAIN FORMAT=JSON SELECT * FROM quokka_v3__item FORCE INDEX \
+            (quokka_i0_3__item) WHERE _deleted = FALSE ORDER BY s DESC, `key` DESC LIMIT 2";
+        let plan = select(&place, explain).await.replace(r#""using_filesort": false"#, "");
+        assert!(!plan.to_lowercase().contains("sort"), "{plan}");
+    }
+}
+
 #[tokio::test]
 async fn a_document_whose_migration_fails_is_shown_as_stored() {
     let (place, code) = (Place::sqlite().unwrap(), items(""));

@@ -3,13 +3,22 @@
 //! The updater notes the heads of the log, copies the newest event of every entity, and then saves
 //! those heads as its offsets. Each row is then at least as new as the offsets, and applying a
 //! later event again changes nothing. An interrupted copy starts again from the first id.
+//!
+//! A newest state may be stored as many patches. After a change of the definition, the rows of the
+//! previous generation therefore serve as a cache. A plain rebuild trusts only the log.
 
 use super::{BYTES_MAX, EVENTS_MAX, Parts, Stopped, Updater, fingerprint, types_of};
-use crate::sink::Offset;
-use quokka_core::{EntityId, EntityType, Partition, ShardId, StoredEvent};
+use crate::document::Document;
+use crate::documents;
+use crate::sink::{Offset, Read};
+use crate::value::Value;
+use quokka_core::{
+    CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json,
+    Partition, Place, ShardId, StoredEvent,
+};
 use quokka_storage::log::Entry;
-use quokka_storage::store::{StoreError, scan};
-use std::collections::HashMap;
+use quokka_storage::store::scan;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// The progress of the copy.
@@ -103,15 +112,20 @@ impl Updater {
         &self,
         entity_type: &EntityType,
         after: &EntityId,
-    ) -> Result<Page, StoreError> {
+    ) -> Result<Page, Stopped> {
         let (store, log) = (&*self.parts.store, self.parts.tail.log());
-        let ids = scan::ids_after(store, entity_type, after, EVENTS_MAX).await?;
-        let found = if ids.is_empty() {
-            Vec::new()
-        } else {
-            log.entities(entity_type, &ids, BYTES_MAX).await?
-        };
-        let last = ids[..found.len()].last().cloned();
+        let mut ids = scan::ids_after(store, entity_type, after, EVENTS_MAX).await?;
+        let mut found = self.cached(entity_type, &mut ids).await?;
+        let known: HashSet<&EntityId> = found.iter().map(|it| &it.event.entity_id).collect();
+        let missing: Vec<EntityId> = ids.iter().filter(|id| !known.contains(id)).cloned().collect();
+        let mut last = ids.pop();
+        if !missing.is_empty() {
+            let read = log.entities(entity_type, &missing, BYTES_MAX).await?;
+            if read.len() < missing.len() {
+                last = missing[..read.len()].last().cloned();
+            }
+            found.extend(read.into_iter().flatten());
+        }
         // A deleted entity gets a deleted row, because an earlier or concurrent copy may have seen
         // it alive.
         let may_have_row = |StoredEvent { event, .. }: &StoredEvent| {
@@ -121,7 +135,64 @@ impl Updater {
             let shard = log.shards().shard_of(&stored.event.entity_id);
             Arc::new(Entry::new(Partition { entity_type: entity_type.clone(), shard }, stored))
         };
-        let entries = found.into_iter().flatten().filter(may_have_row).map(entry).collect();
+        let entries = found.into_iter().filter(may_have_row).map(entry).collect();
         Ok(Page { entries, last, fence: self.fence.number })
     }
+
+    /// The newest events of those entities whose rows in the previous generation are up to date.
+    /// Shortens `ids` if their rows are too large to read at once.
+    async fn cached(
+        &self,
+        entity_type: &EntityType,
+        ids: &mut Vec<EntityId>,
+    ) -> Result<Vec<StoredEvent>, Stopped> {
+        let Some(previous) = self.parts.previous.as_ref().filter(|_| !ids.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let keys: Vec<&str> = ids.iter().map(EntityId::as_str).collect();
+        let Read { documents: rows, asked } = previous.sink.read(&keys).await?;
+        ids.truncate(asked);
+        let stored: Vec<EntityId> = rows.iter().map(|row| EntityId::trusted(&row.key)).collect();
+        let places = self.parts.tail.log().newest_places_seen(entity_type, &stored).await?;
+        let metadata = documents::metadata(&previous.definition);
+        let event = |((row, id), place): ((&Document, EntityId), Option<Place>)| match metadata(row)
+        {
+            [
+                Value::Integer(version),
+                Value::Time(time),
+                Value::Json(state),
+                Value::Integer(shape),
+            ] => {
+                let place =
+                    place.filter(|it| (it.version as i64, it.committed_at) == (*version, *time))?;
+                Some(with_state(id, place, Json::trusted(state.clone()), *shape as u32))
+            }
+            _ => None,
+        };
+        Ok(rows.iter().zip(stored).zip(places).filter_map(event).collect())
+    }
+}
+
+/// An event with only what a generated view reads.
+fn with_state(entity_id: EntityId, place: Place, state: Json, shape: u32) -> StoredEvent {
+    let event = Event {
+        event_id: place.event_id,
+        entity_id,
+        version: place.version,
+        command_id: CommandId::trusted(""),
+        command: CommandName::trusted(""),
+        outcome: EventOutcome::Accepted,
+        handler_version: HandlerVersion(Default::default()),
+        request: Json::null(),
+        response: Json::null(),
+        state: Some(state),
+        patch: None,
+        handled_at: 0,
+        bundle: None,
+        caller: None,
+        shape,
+        tasks: None,
+        needs: Default::default(),
+    };
+    StoredEvent { event, committed_at: place.committed_at }
 }

@@ -3,7 +3,9 @@
 use super::{DELETED, Database, ORIGIN, REVISION, ROW, WORDS};
 use crate::change::{INDEXED_MAX, KEY_MAX};
 use crate::definition::KEY;
+use crate::documents;
 use crate::value::Kind;
+use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_storage::store::table::name;
 use quokka_storage::store::{Dialect, Sql};
 use sea_query::{ColumnDef, DynIden, Table, TableCreateStatement};
@@ -56,7 +58,10 @@ impl Database {
         let mut table = Table::create();
         table.table(name(&self.table)).if_not_exists();
         let mut key = ColumnDef::new(name(KEY));
-        key.custom(text_type(dialect, Some(KEY_MAX))).not_null();
+        // MariaDB sorts by the key at the end of an index only if both fit in 3,072 bytes together.
+        let is_id = documents::type_of(self.view.as_str()).is_some();
+        key.custom(text_type(dialect, Some(if is_id { ENTITY_ID_LIMIT } else { KEY_MAX })))
+            .not_null();
         if dialect == Dialect::Sqlite {
             // The full-text index refers to rows by rowid, which must be stable.
             table.col(ColumnDef::new(name(ROW)).integer().primary_key());

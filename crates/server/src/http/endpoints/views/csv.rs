@@ -115,7 +115,7 @@ impl Export {
                 }
             }
             (Results::Rows(found), _, Some(columns)) if self.page.select.fields().is_type() => {
-                let metadata = render::metadata(&self.page.view.definition);
+                let metadata = documents::metadata(&self.page.view.definition);
                 for row in &found.items {
                     let ([version, committed_at, state, _], id) = (metadata(row), key_of(row));
                     let cells = columns.cells(json_of(state));
@@ -147,7 +147,7 @@ impl Export {
                 by.chain(shows_count.then(|| "count".into())).chain(figures).collect()
             }
             (Results::Rows(found), _) if select.fields().is_type() => {
-                let metadata = render::metadata(&view.definition);
+                let metadata = documents::metadata(&view.definition);
                 let states = found.items.iter().map(|row| json_of(metadata(row)[2]));
                 columns = StateColumns::of(&states.collect::<Vec<_>>(), self.after.is_some());
                 METADATA.map(String::from).into_iter().chain(columns.names()).collect()

@@ -5,9 +5,8 @@ use crate::http::endpoints::reads;
 use quokka_core::json::write_string;
 use quokka_core::{EntityId, EntityType};
 use quokka_views::LiveView;
-use quokka_views::definition::Definition;
 use quokka_views::document::Document;
-use quokka_views::documents::{self, COMMITTED_AT, IN_STATE, SHAPE, STATE, VERSION};
+use quokka_views::documents::{self, IN_STATE, metadata};
 use quokka_views::query::{Field, Figure, Group};
 use quokka_views::scan::Found;
 use quokka_views::select::Select;
@@ -21,13 +20,6 @@ pub(super) const FUNCTIONS: [(Figure, &str); 4] = [
     (Figure::Smallest, "min"),
     (Figure::Largest, "max"),
 ];
-
-/// Returns a function that takes the version, commit time, state and schema version from a row of a
-/// generated view.
-pub(super) fn metadata(definition: &Definition) -> impl Fn(&Document) -> [&Value; 4] + use<> {
-    let columns = [VERSION, COMMITTED_AT, STATE, SHAPE].map(|name| definition.column(name));
-    move |row| columns.map(|column| column.map_or(&Value::Null, |(at, _)| &row.values[at]))
-}
 
 /// A page of a view's rows, or of a type's documents.
 pub(super) fn rows(view: &LiveView, found: &Found<Document>, next: Option<String>) -> String {
