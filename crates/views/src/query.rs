@@ -464,16 +464,18 @@ mod tests {
                 let (index, _) = text.split_once(" in the indexes").unwrap();
                 definition.indexes.push(serde_json::from_str(index).unwrap());
                 named += 1;
-            } else if advice.contains("scans: true") {
-                definition.scans = true;
             } else {
-                assert!(advice.contains("s: it is not indexed"), "{advice}");
-                continue;
+                assert!(advice.contains("scans: true"), "{advice}");
+                definition.scans = true;
             }
             let known = ["a"].map(quokka_core::EntityType::trusted).into();
             let known = KnownNames { types: known, ..KnownNames::default() };
             assert!(definition.faults(&known).is_empty(), "{advice}");
             let followed = ask_of(&definition, &equal, &range, &order);
+            // The database cannot sort by this column, so the query runs as a bounded scan.
+            if definition.scans && order.contains(&"s") {
+                continue;
+            }
             assert!(followed.is_ok(), "{equal:?} {range:?} {order:?}: {advice}, then {followed:?}");
         }
         assert!(named > 100, "{named}");

@@ -61,7 +61,7 @@ impl Allowed {
                     (Kind::Integer, Kind::Number) | (Kind::Number, Kind::Integer) => Kind::Number,
                     _ => return Anything,
                 };
-                Only { kind, may_not_fit: may_not_fit || either }
+                Only { kind, may_not_fit: kind != Kind::Number && (may_not_fit || either) }
             }
             _ => Anything,
         }

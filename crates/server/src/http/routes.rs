@@ -352,7 +352,7 @@ mod tests {
             "/V1/commands",
             "/v1/feed/",
             "/v1/bundles/",
-            "/v1/admin/views/by_owner",
+            "/v1/admin/views/",
             "/v1/cluster/",
             "/v1/cluster/nodes",
             "/v1/admin/clock",
