@@ -484,7 +484,8 @@ class BaseQueryable(BaseQueries[Entity[T], Filter, Row], BaseLookup[T]):
         return BaseQueryable(self._client, self._path)
 
     def _spell(self, name: str) -> str:
-        is_reserved = name in PARAMETERS or name in ("after", "include", "any")
+        of_types = ("after", "include", "sort", "skip", "offset", "any")
+        is_reserved = name in PARAMETERS or name in of_types
         return f"$.{name}" if is_reserved or name.startswith(("unique.", "s_")) else name
 
     def _item(self, body: Object) -> Entity[T]:

@@ -67,7 +67,7 @@ type FigureOrder<Columns> =
 /** Reserved parameter names. A column with such a name needs `[eq]`. */
 const PARAMETERS = /^(limit|cursor|wait|q|order|by|count|sum|avg|min|max)$/;
 /** More names that a query of an entity type could take for a parameter or a token. */
-const reservedOfTypes = /^(after|include|any)$|^(unique\.|s_)/;
+const reservedOfTypes = /^(after|include|sort|skip|offset|any)$|^(unique\.|s_)/;
 
 /** Marks a name as a field of the state, if the server could read it as something else. */
 function unambiguous(name: string): string {

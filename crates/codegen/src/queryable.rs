@@ -86,7 +86,7 @@ impl Fields {
 /// A spelling of a field's name that no parameter or value of a request is mistaken for.
 pub fn unambiguous(name: &str) -> String {
     let is_reserved = PARAMETERS.contains(&name)
-        || ["after", "include", "any"].contains(&name)
+        || ["after", "include", "sort", "skip", "offset", "any"].contains(&name)
         || ["unique.", "s_"].iter().any(|start| name.starts_with(start));
     if is_reserved { format!("{IN_STATE}{name}") } else { name.to_owned() }
 }

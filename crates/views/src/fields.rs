@@ -98,6 +98,12 @@ impl Fields {
     pub fn find_for(&mut self, name: &str, values: &[String]) -> Result<(Field, Kind), FieldError> {
         let (field, kind) = self.find(name)?;
         let name = documents::canonical(name);
+        let is_composite = |schema: &StateSchema| schema.field(name) == Allowed::Composite;
+        if kind == Kind::Json && !values.is_empty() && self.schema().is_some_and(is_composite) {
+            let message = "is an array or object, which cannot be compared: use SQL, or a view \
+                           with a row for each element";
+            return Err(format!("{name} {message}").into());
+        }
         let is_unfit = kind == Kind::String
             && self.definition.is_indexed(name)
             && values.iter().any(|value| value.chars().count() > INDEXED_MAX);
@@ -120,7 +126,7 @@ impl Fields {
                 available: available.into_iter().collect(),
             }),
             Allowed::Only { kind, .. } => self.add(name, kind),
-            Allowed::Null | Allowed::Anything => self.add(name, Kind::Json),
+            Allowed::Null | Allowed::Composite | Allowed::Anything => self.add(name, Kind::Json),
         }
     }
 

@@ -24,6 +24,8 @@ use std::sync::Arc;
 /// Part of the version of every generated view. Change it to rebuild them all.
 const MAPPER_VERSION: &str = "1";
 
+const EXAMPLE: &str = r#"{ columns: { price: "number" }, indexes: [["price"]] }"#;
+
 /// The `query` export.
 #[derive(Deserialize, Default)]
 #[serde(default, deny_unknown_fields)]
@@ -103,7 +105,8 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
     let mut reader = serde_json::Deserializer::from_str(query.as_str());
     let declared: Declaration = serde_path_to_error::deserialize(&mut reader).map_err(|error| {
         let text = error.to_string();
-        vec![text.split(" at line ").next().unwrap_or_default().to_owned()]
+        let reason = text.split(" at line ").next().unwrap_or_default();
+        vec![format!("{reason}; an example is {EXAMPLE}")]
     })?;
     let canonical = |names: &Vec<String>| -> Vec<String> {
         names.iter().map(|name| documents::canonical(name).to_owned()).collect()
@@ -162,6 +165,12 @@ fn kind_of(
     }
     documents::check_path(name)?;
     match (declared, schema.field(name)) {
+        _ if name.starts_with('-') => {
+            Err(format!("remove the minus sign from {name}: an index serves both directions"))
+        }
+        (_, Allowed::Composite) => {
+            Err(format!("{name} is an array or object, which cannot be indexed or compared"))
+        }
         (_, Allowed::Nothing(_)) => Err(format!("the state schema has no field {name}")),
         (Some(Kind::Json), _) => {
             Err(format!("{name} cannot be a json column: read it from {STATE}"))
@@ -169,8 +178,9 @@ fn kind_of(
         (Some(kind), _) | (None, Allowed::Only { kind, .. }) => Ok(kind),
         (None, _) if definition.search.iter().any(|searched| searched == name) => Ok(Kind::String),
         (None, _) => Err(format!(
-            "the type of {name} is unknown: add columns: {{ {name:?}: \"string\" }} (or integer, \
-             number, boolean, time), or give it one of these types in the state schema"
+            "the type of {name} is unknown: give it one in the state schema, or add columns: \
+             {{ {name:?}: TYPE }} with \"string\", \"number\", \"integer\", \"boolean\" or \
+             \"time\". Queries treat values of any other type as null"
         )),
     }
 }

@@ -29,7 +29,9 @@ pub enum Allowed {
         /// Whether some of them may be too long or too large for an index.
         may_not_fit: bool,
     },
-    /// Values of several types, objects or arrays.
+    /// Only objects or arrays.
+    Composite,
+    /// Values of several types.
     Anything,
 }
 
@@ -63,6 +65,7 @@ impl Allowed {
                 };
                 Only { kind, may_not_fit: kind != Kind::Number && (may_not_fit || either) }
             }
+            (Composite, Composite) => Composite,
             _ => Anything,
         }
     }
@@ -155,7 +158,7 @@ fn own_type(schema: &Value) -> Allowed {
         ("integer", format) => only(Kind::Integer, format != Some("int64") && !is_bounded),
         ("number", _) => only(Kind::Number, false),
         ("boolean", _) => only(Kind::Boolean, false),
-        _ => Allowed::Anything,
+        _ => Allowed::Composite,
     };
     let of_value = |value: &Value| match value {
         Value::Null => Allowed::Null,
@@ -163,7 +166,7 @@ fn own_type(schema: &Value) -> Allowed {
         Value::Number(number) if number.is_i64() => only(Kind::Integer, false),
         Value::Number(_) => only(Kind::Number, false),
         Value::Bool(_) => only(Kind::Boolean, false),
-        Value::Array(_) | Value::Object(_) => Allowed::Anything,
+        Value::Array(_) | Value::Object(_) => Allowed::Composite,
     };
     let values = list(&schema["enum"]).chain(schema.get("const")).map(of_value);
     let both = [types(schema).map(of_type).reduce(Allowed::or), values.reduce(Allowed::or)];
@@ -195,6 +198,7 @@ mod tests {
                 "stock": {
                     "additionalProperties": { "type": "integer", "minimum": 0, "maximum": 9 }
                 },
+                "tags": { "type": ["array", "null"] },
                 "mixed": { "type": ["string", "integer"] },
                 "loop": { "$ref": "#/$defs/loop" }
             }
@@ -207,6 +211,7 @@ mod tests {
             ("price", only(Kind::Number, false)),
             ("seen", only(Kind::Time, true)),
             ("stock.berlin", only(Kind::Integer, false)),
+            ("tags", Allowed::Composite),
             ("mixed", Allowed::Anything),
             ("home", Allowed::Anything),
             ("loop.x", Allowed::Anything),

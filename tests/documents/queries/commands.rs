@@ -42,6 +42,9 @@ async fn patch_follows_rfc_7396_on_small_and_large_documents() {
             assert!(node.get("entities/item/a").await.json()["state"] == padded(after), "{patch}");
         }
     }
+    let operator = json!({"a": 1, "b/": {"$inc": 1}});
+    has(&node.command("item/a/patch", "", operator).await, 422, r#""pointer":"/b~1/$inc""#);
+    assert_eq!(node.get("entities/item/a").await.json()["state"]["a"], u64::MAX);
     has(&node.command("item/a/patch", "", json!([1])).await, 400, "invalid-request");
     has(&node.command("item/a/put", "", json!("text")).await, 400, "invalid-request");
     node.ok("item/a/delete", Value::Null).await;
@@ -81,11 +84,14 @@ async fn errors_in_query_name_the_file_and_the_fix() {
     let place = Place::sqlite().unwrap();
     let closed = "export const state = { properties: { a: { type: 'string' }, key: {} }, \
                   additionalProperties: false };";
+    let listed = "export const state = { properties: { a: { type: 'array' } } };";
     for (query, state, expected) in [
         ("true", "", "must be an object"),
         ("{ index: [] }", "", "unknown field `index`"),
         ("{ indexes: ['a'] }", "", "indexes[0]"),
-        ("{ indexes: [['a']] }", "", r#"add columns: { "a": "string" }"#),
+        ("{ indexes: [['a']] }", "", r#"add columns: { "a": TYPE }"#),
+        ("{ indexes: [['-a']] }", "", "remove the minus sign"),
+        ("{ columns: { a: 'string' } }", listed, "cannot be indexed"),
         ("{ indexes: [['b']] }", closed, "the state schema has no field b"),
         ("{ indexes: [['a', 'key']] }", closed, "write $.key"),
         ("{ indexes: [['entity_state']] }", "", "cannot be indexed"),

@@ -123,7 +123,8 @@ async fn fields(place: Place) {
 #[tokio::test]
 async fn errors_say_how_to_make_a_query_work() {
     let schema =
-        "export const state = { properties: { owner: {}, key: {} }, additionalProperties: false };";
+        "export const state = { properties: { owner: {}, key: {}, tags: { type: 'array' } },
+        additionalProperties: false };";
     let (place, code) = (Place::sqlite().unwrap(), items(schema));
     let server = code.on(&place).start();
     let node = Api::at(&server.base);
@@ -137,6 +138,9 @@ async fn errors_say_how_to_make_a_query_work() {
     has(&node.get("entities/item?count&wait=60s").await, 200, r#"{"count":1}"#);
     assert_eq!(node.get("entities/item?include=state").await.body, listing.body);
     has(&node.get("entities/item?ownr=bob").await, 400, r#""nearest":"owner""#);
+    has(&node.get("entities/item?sort=owner").await, 400, "sorts with order");
+    has(&node.get("entities/item?tags=a").await, 400, "cannot be compared");
+    has(&node.get("entities/item?tags[is]=null&count").await, 200, r#"{"count":1}"#);
     has(&node.get("entities/item?key=a").await, 400, "write $.key");
 }
 

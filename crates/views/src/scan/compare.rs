@@ -168,7 +168,7 @@ impl Condition {
         match &self.check {
             Check::NotNull => value != Comparable::Null,
             Check::OneOf(values) => is_in(values),
-            Check::NoneOf(values) => !is_in(values),
+            Check::NoneOf(values) => !matches!(value, Comparable::Composite(_)) && !is_in(values),
             Check::Beyond { bounds, side, is_included } => {
                 let mut orders = bounds.iter().filter_map(|bound| value.compare_alike(bound));
                 orders.any(|order| order == *side || (*is_included && order.is_eq()))

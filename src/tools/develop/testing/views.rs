@@ -134,6 +134,10 @@ impl Views {
             "{name} is in Redis, which does not support queries"
         );
         let query = query.trim_start_matches('?');
+        ensure!(
+            type_of(name).is_none() || !query.split('&').any(|pair| pair.starts_with("unique.")),
+            "tests cannot look up unique values: filter by the field instead"
+        );
         let (mut asked, mut found) = (query.to_owned(), Vec::new());
         loop {
             let page = page_of(view.clone(), schema.cloned(), store.identity(), &asked).await;

@@ -4,15 +4,22 @@
 
 const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
 
-// Applies a JSON Merge Patch (RFC 7396) in place.
-function merge(target, patch) {
+// A merge patch would store these as fields, and overwrite what they were meant to change.
+const isOperator = (name) =>
+  name[0] === "$" && /^\$(set|unset|inc|mul|min|max|rename|push|pull|pop|addToSet)$/.test(name);
+
+// Applies a JSON Merge Patch (RFC 7396) in place. `pointer` is the position of both.
+function merge(target, patch, pointer) {
   for (const name of Object.keys(patch)) {
     const value = patch[name];
     if (value === null) {
       delete target[name];
+    } else if (isOperator(name)) {
+      const message = `a patch has no operators such as ${name}: send the new values`;
+      throw reject("invalid-document", message, [{ message, pointer: `${pointer}/${name}` }]);
     } else if (isObject(value)) {
       if (!Object.hasOwn(target, name) || !isObject(target[name])) target[name] = {};
-      merge(target[name], value);
+      merge(target[name], value, `${pointer}/${name.replaceAll("~", "~0").replaceAll("/", "~1")}`);
     } else {
       target[name] = value;
     }
@@ -20,6 +27,7 @@ function merge(target, patch) {
 }
 
 const put = (state, document, context) => context.replaceState(document);
+const patch = (state, request) => merge(state, request, "");
 const remove = (state, request, context) => context.delete();
 
 export function documents(schema) {
@@ -33,7 +41,7 @@ export function documents(schema) {
   const object = { type: "object" };
   return {
     put: { creates: "if-missing", request: schema ?? object, rejects, handle: put, [mark]: schema },
-    patch: { request: object, rejects, handle: merge, [mark]: schema },
+    patch: { request: object, rejects, handle: patch, [mark]: schema },
     delete: { rejects: {}, handle: remove },
   };
 }

@@ -95,8 +95,8 @@ pub async fn rebuild(app: &App, access: &Access, name: &str, query: Option<&str>
 pub async fn drop(app: &App, name: &str, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let unknown = || {
-        Problem::new(Code::UnknownView, "the database has no view of that name")
-            .with_text("view", name)
+        let detail = "the database has no view of that name; that of a queryable type is _TYPE";
+        Problem::new(Code::UnknownView, detail).with_text("view", name)
     };
     EntityType::new(type_of(name).unwrap_or(name)).map_err(|_| unknown())?;
     let view = EntityType::trusted(name);

@@ -61,13 +61,15 @@ impl Parameters {
                 {
                     set_once(&mut found.token, &name, value)?
                 }
-                // The parameters of the listing must not be mistaken for fields.
+                // Parameters of the listing, and of other databases, would match no documents.
                 "min" if is_type && value == "any" => {}
                 "include" if is_type && value == "state" => {}
-                "after" | "include" if is_type => {
+                "after" | "include" | "sort" | "skip" | "offset"
+                    if is_type && !found.fields.declares(&name) =>
+                {
                     let detail = format!(
-                        "a query returns whole documents, and takes the next page as cursor; to \
-                         compare a field named {name}, write {name}[eq]=…"
+                        "a query has no parameter {name}: it sorts with order, pages with cursor, \
+                         and returns whole documents. To compare a field, write {name}[eq]=…"
                     );
                     return Err(Problem::invalid_query(&name, detail));
                 }
@@ -248,7 +250,11 @@ impl Parameters {
             Some((name, rest)) => (name, rest.strip_suffix(']').unwrap_or("")),
             None => (parameter, "eq"),
         };
-        let texts = if comparison == "in" { listed(text) } else { vec![text.to_owned()] };
+        let texts = match comparison {
+            "in" => listed(text),
+            "is" | "not" => Vec::new(),
+            _ => vec![text.to_owned()],
+        };
         let (field, kind) =
             self.fields.find_for(name, &texts).map_err(|it| no_field(parameter, name, it))?;
         let value = |text: &str| {
