@@ -1,6 +1,7 @@
 //! Filling, rebuilding and dropping the view of a type.
 
 use super::*;
+use crate::archive::{archive, with_archive};
 use crate::support::cluster::Nodes;
 
 const QUERY: &str = "export const query = {};";
@@ -100,6 +101,50 @@ async fn a_document_whose_migration_fails_is_shown_as_stored() {
     let all = node.all("item").await;
     assert!(all[0]["state"]["name"] == 1 && all[1]["state"]["name"] == "Y");
     assert_eq!(node.pages("entities/item?order=key").await, all);
+}
+
+on_each_engine!(queries_are_the_same_after_archiving_and_after_an_import, archived_and_imported);
+async fn archived_and_imported(target: Place) {
+    let (source, code) = (Place::sqlite().unwrap(), items(""));
+    let folder = tempfile::tempdir().unwrap();
+    let archiving = || with_archive(code.on(&source), &folder.path().join("archive"));
+    let server = code.on(&source).start();
+    let node = Api::at(&server.base);
+    // The states of `large` are stored as patches.
+    for (id, length) in [("small", 1), ("large", 50_000), ("deleted", 1), ("erased", 1)] {
+        node.ok(&format!("item/{id}/put"), json!({"text": "x".repeat(length)})).await;
+        for n in 0..20 {
+            node.ok(&format!("item/{id}/patch"), json!({"n": length + n})).await;
+        }
+    }
+    node.ok("item/deleted/delete", Value::Null).await;
+    node.erase("item/erased").await;
+    server.stop();
+    let server = archiving().start();
+    has(&archive(&server, "run").await, 200, "");
+    assert_eq!(select(&source, "SELECT COUNT(*) < 60 FROM item").await, "1");
+    server.stop();
+
+    let indexed = "export const query = { columns: { n: 'integer' }, indexes: [['n']] };";
+    code.write("entities/item.js", &collection(indexed));
+    let check = async |setup: Setup| {
+        let server = setup.start();
+        let node = Api::at(&server.base);
+        node.caught_up().await;
+        let found = node.pages("entities/item?n[gte]=20&order=-n").await;
+        assert_eq!(ids(&found), ["large", "small"]);
+        assert!(found == node.all("item").await);
+        server.stop();
+        found
+    };
+    let original = check(archiving()).await;
+    let file = folder.path().join("all.jsonl").display().to_string();
+    for (is_fine, printed) in
+        [archiving().run(&["export", "--to", &file]), code.on(&target).run(&["import", &file])]
+    {
+        assert!(is_fine, "{printed}");
+    }
+    assert!(check(code.on(&target)).await == original);
 }
 
 on_each_engine!(a_dropped_view_leaves_nothing_and_can_return, dropping);
