@@ -5,8 +5,9 @@
 const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
 
 // A merge patch would store these as fields, and overwrite what they were meant to change.
-const isOperator = (name) =>
-  name[0] === "$" && /^\$(set|unset|inc|mul|min|max|rename|push|pull|pop|addToSet)$/.test(name);
+const OPERATOR =
+  /^\$(set|setOnInsert|unset|inc|mul|min|max|rename|currentDate|bit|push|pull|pullAll|pop|addToSet)$/;
+const isOperator = (name) => name[0] === "$" && OPERATOR.test(name);
 
 // Applies a JSON Merge Patch (RFC 7396) in place. `pointer` is the position of both.
 function merge(target, patch, pointer) {
