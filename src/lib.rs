@@ -46,7 +46,7 @@
 //! | To | Use |
 //! |---|---|
 //! | start a server | [`Quokka`], [`server::Builder`], [`server::ServeError`], [`server::Reread`] |
-//! | load settings | [`Config`], [`config::load`], [`config::Overrides`], [`config::ConfigError`] |
+//! | load settings | [`Config`], [`config::load`], [`config::Overrides`], [`config::ConfigError`], [`config::Extended`], [`config::load_extended`] |
 //! | write logs | [`logging::init`], [`logging::Options`], [`logging::Format`], [`logging::LoggingError`] |
 //! | write handlers | [`Entity`], [`Context`], [`Rejection`] |
 //! | schedule commands and outgoing HTTP calls | [`Timer`], [`Call`], [`Fired`] |
@@ -76,7 +76,7 @@ pub mod config {
     #[doc(hidden)]
     pub use quokka_server::config::*;
     #[doc(inline)]
-    pub use quokka_server::config::{ConfigError, Overrides, load};
+    pub use quokka_server::config::{ConfigError, Extended, Overrides, load, load_extended};
 }
 
 /// Writes the server's log to standard error.

@@ -1,5 +1,6 @@
 //! Every public Rust path of a released version. This module only has to compile: if it does not,
-//! restore the missing path in `src/compat`. It checks names, not signatures.
+//! restore the missing path in `src/compat`. It checks names, not signatures, except for the
+//! settings and subcommands, which most features would like to add to.
 
 #![allow(unused_imports, deprecated, reason = "the imports are the test")]
 
@@ -220,4 +221,53 @@ import! {
     quokka::view::sink::redis => Redis;
     quokka::view::status => Status ViewStatus ViewsStatus;
     quokka::view::value => Kind Value;
+}
+
+/// Compiles only if each struct has exactly these fields.
+macro_rules! settings {
+    ($($name:ident => $($field:ident)+;)+) => {
+        $(const _: fn(quokka::config::$name) = |quokka::config::$name { $($field: _),+ }| ();)+
+    };
+}
+
+settings! {
+    Config => listen admin auth sinks calls http console tls storage entities views archive commands
+        tasks handlers limits feed cluster shutdown log traces;
+    Admin => listen;
+    Http => origins hosts;
+    Console => enabled;
+    Tls => certificate key client_ca;
+    Storage => url url_file replica_url replica_url_file replica_lag_max shards pool
+        statement_timeout retry_for;
+    Entities => path;
+    Views => path poll;
+    Archive => url after every;
+    Sink => kind url url_file prefix;
+    Commands => timeout reuse queue_max batch_rows_max batch_bytes_max bundle_max bundle_timeout
+        cache_max;
+    Handlers => time_limit memory_limit processes sandbox dev;
+    Limits => body_max document_max bulk_spill_max bulk_window unread_max caller_rate
+        connections_max header_timeout header_bytes_max body_timeout idle_timeout;
+    Feed => followers_max memory_max poll;
+    Cluster => node advertise topology election etcd etcd_user etcd_password etcd_password_file
+        nodes ca certificate key heartbeat forward_timeout;
+    Node => id url;
+    Shutdown => delay grace;
+    Log => format level;
+    Traces => url headers headers_file service ratio ids queue_max;
+}
+
+/// Compiles only if each enum has exactly these variants.
+macro_rules! subcommands {
+    ($($name:ident => $($variant:ident)+;)+) => {
+        $(const _: fn(quokka::cli::$name) = |value| match value {
+            $(quokka::cli::$name::$variant { .. })|+ => (),
+        };)+
+    };
+}
+
+subcommands! {
+    Command => Serve New Dev Test Types Client Replay Check Explain Reshape Config Bench Send
+        Cluster Archive Verify Export Import Token View Tasks Cert;
+    ViewAction => List Rebuild Retry Skip;
 }

@@ -98,7 +98,7 @@ pub enum Command {
     /// Create access tokens
     #[command(after_help = token::EXAMPLES)]
     Token(token::TokenArgs),
-    /// List or rebuild views; retry or skip dead letters
+    /// List, rebuild or drop views; retry or skip dead letters
     #[command(after_help = view::EXAMPLES)]
     View(view::ViewArgs),
     /// List, run or cancel pending timers and calls; release calls after a restore
@@ -112,16 +112,27 @@ pub enum Command {
 /// Runs the subcommand on the command line. Call it before starting any thread, because `serve`
 /// sets environment variables.
 pub fn main() -> ExitCode {
-    let matches = Cli::command().get_matches();
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    run(cli.command, &matches).unwrap_or_else(|error| {
+    run(&definition().get_matches()).unwrap_or_else(|error| {
         eprintln!("quokka: {error:#}");
         ExitCode::FAILURE
     })
 }
 
-fn run(command: Command, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
-    match command {
+/// The whole command line. It has more than [`Cli`], whose enums must not gain variants.
+pub(super) fn definition() -> clap::Command {
+    let drop_view = |one: clap::Command| match one.get_name() {
+        "view" => one.subcommand(view::drop_action()),
+        _ => one,
+    };
+    Cli::command().mut_subcommands(drop_view)
+}
+
+fn run(matches: &ArgMatches) -> anyhow::Result<ExitCode> {
+    let of_view = matches.subcommand_matches("view");
+    if let Some(flags) = of_view.and_then(|flags| flags.subcommand_matches("drop")) {
+        return block_on(view::run_drop(flags)).map(|()| ExitCode::SUCCESS);
+    }
+    match Command::from_arg_matches(matches).unwrap_or_else(|error| error.exit()) {
         Command::Serve(settings) => serve::run(settings),
         Command::New(args) => block_on(new::run(&args)),
         Command::Dev(args) => block_on(dev::run(&args)),
@@ -159,7 +170,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
+        definition().debug_assert();
     }
 
     #[test]

@@ -11,5 +11,6 @@ Examples:
   quokka config --config quokka.toml";
 
 pub(super) fn run(settings: &Settings) -> anyhow::Result<()> {
-    print(settings.load()?.to_toml()?.trim_end())
+    let (config, extended) = settings.load_extended()?;
+    print(config.to_toml_with(&extended)?.trim_end())
 }

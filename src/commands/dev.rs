@@ -51,7 +51,7 @@ pub struct DevArgs {
 /// Serves until the process gets a signal to stop.
 pub async fn run(args: &DevArgs) -> anyhow::Result<()> {
     let overrides = Overrides { listen: args.listen.clone(), ..Overrides::default() };
-    let mut config = settings::find(&args.folders, overrides)?;
+    let (mut config, extended) = settings::find_extended(&args.folders, overrides)?;
     // The configured address may be meant for production.
     let is_local = config.listen.parse().is_ok_and(|listen: SocketAddr| listen.ip().is_loopback());
     if args.listen.is_none() && !is_local {
@@ -71,7 +71,8 @@ pub async fn run(args: &DevArgs) -> anyhow::Result<()> {
         }
         dev.watch.saved().await;
     };
-    let (server, serving) = local::start(&config, Path::new(DATA)).await.map_err(with_advice)?;
+    let (server, serving) =
+        local::start(&config, extended, Path::new(DATA)).await.map_err(with_advice)?;
     let follow = async {
         let is_seeded = seed(&server).await;
         say(format!("quokka listens on {}", server.url));

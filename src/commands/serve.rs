@@ -20,14 +20,14 @@ Examples:
   QUOKKA_COMMANDS__TIMEOUT=5s quokka serve --config quokka.toml";
 
 pub(super) fn run(settings: Settings) -> anyhow::Result<()> {
-    let config = settings.load()?;
+    let (config, extended) = settings.load_extended()?;
     bound_driver_memory();
     settings::start_log(&config)?;
     if let Some(warning) = settings::ignored_entities_warning(&config) {
         tracing::warn!(target: "quokka", "{warning}");
     }
     let reread: Reread = Arc::new(move || settings.load());
-    Ok(Runtime::new()?.block_on(server::serve_again(config, Some(reread)))?)
+    Ok(Runtime::new()?.block_on(server::serve_extended(config, extended, Some(reread), None))?)
 }
 
 /// The MySQL driver keeps 128 buffers, and each grows to the largest statement that it has held.

@@ -7,7 +7,7 @@ use crate::tools::settings::{self, Folders};
 use crate::tools::terminal::{counted, say};
 use anyhow::{Context, ensure};
 use clap::Args;
-use quokka_server::config::{Config, Overrides};
+use quokka_server::config::{Config, Extended, Overrides};
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
@@ -63,10 +63,10 @@ pub struct TestArgs {
 /// Runs the tests, or the program.
 pub async fn run(args: &TestArgs) -> anyhow::Result<ExitCode> {
     let overrides = Overrides { listen: Some("127.0.0.1:0".into()), ..Overrides::default() };
-    let config = settings::find(&args.folders, overrides)?;
+    let (config, extended) = settings::find_extended(&args.folders, overrides)?;
     settings::start_quiet_log(&config, "")?;
     if !args.program.is_empty() {
-        return with_server(&config, args).await;
+        return with_server(&config, extended, args).await;
     }
     ensure!(!args.seed, "--seed requires a program after `--`");
     project::entities(&config)?;
@@ -99,20 +99,29 @@ async fn once(config: &Config, args: &TestArgs) -> anyhow::Result<ExitCode> {
     Ok(if report.failed() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn with_server(config: &Config, args: &TestArgs) -> anyhow::Result<ExitCode> {
+async fn with_server(
+    config: &Config,
+    extended: Extended,
+    args: &TestArgs,
+) -> anyhow::Result<ExitCode> {
     if config.entities.path.is_none() {
         eprintln!("no ./entities and no --entities: the server has the built-in example types");
     }
     let folder = tempfile::Builder::new().prefix("quokka-test-").tempdir()?;
     quokka_platform::clock::make_movable();
-    let ended = run_program(config, args, folder.path()).await;
+    let ended = run_program(config, extended, args, folder.path()).await;
     // Remaining tasks of the server would log errors when its database is deleted.
     quokka_platform::logging::end();
     ended
 }
 
-async fn run_program(config: &Config, args: &TestArgs, folder: &Path) -> anyhow::Result<ExitCode> {
-    let (server, mut serving) = local::start(config, folder).await?;
+async fn run_program(
+    config: &Config,
+    extended: Extended,
+    args: &TestArgs,
+    folder: &Path,
+) -> anyhow::Result<ExitCode> {
+    let (server, mut serving) = local::start(config, extended, folder).await?;
     if args.seed {
         tokio::select! {
             sent = seeds::send(&server) => drop(sent?),

@@ -5,7 +5,7 @@
 
 use clap::Args;
 use quokka_platform::logging;
-use quokka_server::config::{self, Config, ConfigError, Overrides};
+use quokka_server::config::{self, Config, ConfigError, Extended, Overrides};
 use std::path::{Path, PathBuf};
 
 /// The directory in which `quokka dev` keeps its data.
@@ -44,7 +44,11 @@ impl Settings {
     }
 
     pub(crate) fn load(&self) -> Result<Config, ConfigError> {
-        config::load(self.config.as_deref(), &self.overrides())
+        Ok(self.load_extended()?.0)
+    }
+
+    pub(crate) fn load_extended(&self) -> Result<(Config, Extended), ConfigError> {
+        config::load_extended(self.config.as_deref(), &self.overrides())
     }
 }
 
@@ -64,17 +68,26 @@ pub struct Folders {
 
 /// Loads the configuration. Paths that are not specified default to the current directory.
 pub fn find(folders: &Folders, overrides: Overrides) -> anyhow::Result<Config> {
+    Ok(find_extended(folders, overrides)?.0)
+}
+
+/// Like [`find`], but also returns the extended settings.
+pub fn find_extended(
+    folders: &Folders,
+    overrides: Overrides,
+) -> anyhow::Result<(Config, Extended)> {
     let Folders { config, entities, views } = folders.clone();
     let here = |name: &str| Some(PathBuf::from(name)).filter(|path| path.exists());
     let file = config.or_else(|| here("quokka.toml"));
-    let mut config = config::load(file.as_deref(), &Overrides { entities, views, ..overrides })?;
+    let overrides = Overrides { entities, views, ..overrides };
+    let (mut config, extended) = config::load_extended(file.as_deref(), &overrides)?;
     if config.entities.path.is_none()
         && let Some(entities) = here("entities")
     {
         config.entities.path = Some(entities);
         config.views.path = config.views.path.or_else(|| here("views"));
     }
-    Ok(config)
+    Ok((config, extended))
 }
 
 /// A warning if there is an `./entities` directory that the configuration does not use.

@@ -14,6 +14,9 @@ stage_monitoring() {
   start_with_views "sqlite:$place/quokka.sqlite"
   tests/deploy "$BASE"
   tests/openapi "$BASE"
+  stop_quokka
+  start_quokka "sqlite:$place/catalog.sqlite" --entities examples/catalog/entities
+  tests/openapi "$BASE"
 }
 
 # run_example SCRIPT [ARGUMENT...]

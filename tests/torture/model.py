@@ -57,6 +57,9 @@ def mix(total, text):
 def run(state, command, request, command_id):
     """The new state, the response without its build, and whether it is a rejection."""
     old, new = state or {}, dict(state or {})
+    if command == "patch":
+        merged = {**old, **request}
+        return {name: value for name, value in merged.items() if value is not None}, {}, False
     if command == "note":
         if request["text"] == "no":
             return state, refusal("no", "not this one", count=old.get("count", 0)), True

@@ -22,3 +22,4 @@ mod served;
 pub mod typescript;
 
 pub use declared::Declared;
+pub use queryable::FOREIGN;

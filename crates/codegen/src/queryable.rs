@@ -17,6 +17,8 @@ const OBJECTS_MAX: usize = 1000;
 /// The parameters of queries, which do not filter by the column of the same name.
 pub const PARAMETERS: [&str; 11] =
     ["limit", "cursor", "wait", "q", "min", "count", "order", "by", "sum", "avg", "max"];
+/// Parameters of the listing and of other databases, which a query of a type rejects with advice.
+pub const FOREIGN: [&str; 5] = ["after", "include", "sort", "skip", "offset"];
 
 /// The kinds of a view's columns, by name.
 pub type Columns = BTreeMap<String, String>;
@@ -86,7 +88,8 @@ impl Fields {
 /// A spelling of a field's name that no parameter or value of a request is mistaken for.
 pub fn unambiguous(name: &str) -> String {
     let is_reserved = PARAMETERS.contains(&name)
-        || ["after", "include", "sort", "skip", "offset", "any"].contains(&name)
+        || FOREIGN.contains(&name)
+        || name == "any"
         || ["unique.", "s_"].iter().any(|start| name.starts_with(start));
     if is_reserved { format!("{IN_STATE}{name}") } else { name.to_owned() }
 }

@@ -10,15 +10,20 @@
 //! (`storage.shards`) are recorded in the database at first use, and a node with a different value
 //! does not start.
 //!
+//! A new setting goes into [`Extended`], so that programs that construct these structs still
+//! compile.
+//!
 //! `config/quokka.toml` documents every key. A test checks it against the defaults and ranges.
 
 mod calls;
+mod extended;
 mod load;
 mod units;
 
 pub use calls::{Call, Tasks};
+pub use extended::Extended;
 pub(crate) use load::misleading::in_sqlite_url;
-pub use load::{ConfigError, Overrides, Problem, load, load_from};
+pub use load::{ConfigError, Overrides, Problem, load, load_extended, load_from};
 pub use units::{Secret, Size, StorageUrl};
 
 use quokka_platform::access::settings::Auth;
@@ -162,8 +167,6 @@ pub struct Views {
     /// The interval at which the database is polled for events that other nodes committed.
     #[serde(with = "humantime_serde")]
     pub poll: Duration,
-    /// The most documents or rows that a query without a suitable index examines.
-    pub scan_max: usize,
 }
 
 /// `[archive]`: old events in files.
@@ -477,11 +480,7 @@ impl Default for Config {
                 retry_for: Duration::from_secs(2),
             },
             entities: Entities { path: None },
-            views: Views {
-                path: None,
-                poll: Duration::from_millis(100),
-                scan_max: quokka_views::scan::ROWS_DEFAULT_MAX,
-            },
+            views: Views { path: None, poll: Duration::from_millis(100) },
             archive: Archive {
                 url: None,
                 after: Duration::from_secs(90 * 86_400),
@@ -575,6 +574,16 @@ impl Config {
                 "[entities]\n",
                 "[entities]\n# path is not set: the built-in example entity types\n",
             );
+        }
+        Ok(text)
+    }
+
+    /// Like [`Config::to_toml`], but also with the extended settings.
+    pub fn to_toml_with(&self, extended: &Extended) -> Result<String, toml::ser::Error> {
+        let mut text = self.to_toml()?;
+        for (section, name, value) in extended.entries() {
+            let (header, value) = (format!("\n[{section}]\n"), toml::Value::try_from(value)?);
+            text = text.replacen(&header, &format!("{header}{name} = {value}\n"), 1);
         }
         Ok(text)
     }

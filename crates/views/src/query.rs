@@ -100,7 +100,7 @@ pub enum Figure {
 }
 
 /// A query for aggregates.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct GroupQuery {
     /// Which rows.
     pub filter: Filter,

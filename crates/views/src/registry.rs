@@ -42,6 +42,7 @@ impl Views {
             slow: Mutex::default(),
             queries: QueryPlaces::default(),
             scan_max: scan::ROWS_DEFAULT_MAX.into(),
+            poll: Mutex::new(Duration::MAX),
             filled: Mutex::default(),
             own_generations: Mutex::default(),
             restarts: AtomicBool::new(false),
@@ -115,6 +116,8 @@ impl Views {
             }
             let modules = inner.modules.load_full();
             if !modules.is_empty() || !inner.live.load().is_empty() {
+                // The feed and the views share one poller of the log.
+                inner.parts.tail.poll_within(*inner.poll.lock());
                 let refreshed = async {
                     if !std::mem::replace(&mut is_prepared, true) {
                         inner.catalog.prepare().await.inspect_err(|_| is_prepared = false)?;

@@ -250,6 +250,7 @@ impl Updater {
         let entries = self.read().await?;
         if !entries.is_empty() {
             let letters = self.apply(self.to_apply(&entries)).await?;
+            self.retry_superseded(&entries).await?;
             self.add_dead_letters(&letters).await?;
             self.newest_at =
                 entries.iter().map(|entry| entry.stored.committed_at).max().unwrap_or_default();

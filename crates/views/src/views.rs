@@ -19,6 +19,7 @@ use quokka_storage::store::Store;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -66,6 +67,8 @@ pub(super) struct Inner {
     pub queries: QueryPlaces,
     /// The most rows that a scan reads.
     pub scan_max: AtomicUsize,
+    /// How often the log is polled, at least, once there are views.
+    pub poll: Mutex<Duration>,
     /// The generated views that are known to be filled, each with the sink of that generation.
     pub filled: Mutex<HashMap<EntityType, Weak<dyn Sink>>>,
     /// The generation of this node's code, for the views in which that is the newest one.
@@ -150,6 +153,12 @@ impl Views {
     /// Sets `views.scan_max`.
     pub fn set_scan_max(&self, rows: usize) {
         self.0.scan_max.store(rows.max(1), Ordering::Relaxed);
+    }
+
+    /// Sets `views.poll`.
+    pub fn set_poll(&self, poll: Duration) {
+        *self.0.poll.lock() = poll;
+        self.0.refresh_now.notify_one();
     }
 
     /// The budget of one scan.

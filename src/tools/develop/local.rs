@@ -4,9 +4,9 @@ use futures_util::future::LocalBoxFuture;
 use quokka_platform::access::settings::Token;
 use quokka_platform::access::token;
 use quokka_platform::proxy;
-use quokka_server::config::{Call, Config, StorageUrl};
+use quokka_server::config::{Call, Config, Extended, StorageUrl};
 use quokka_server::http::Reload;
-use quokka_server::server::{Ready, ServeError, serve_locally};
+use quokka_server::server::{Ready, ServeError, serve_extended};
 use std::path::Path;
 use tokio::sync::oneshot;
 
@@ -54,7 +54,11 @@ fn is_on_this_machine(call: &Call) -> bool {
     url.is_some_and(|url| proxy::is_loopback(&url))
 }
 
-pub async fn start(wanted: &Config, folder: &Path) -> anyhow::Result<(Server, Serving)> {
+pub async fn start(
+    wanted: &Config,
+    extended: Extended,
+    folder: &Path,
+) -> anyhow::Result<(Server, Serving)> {
     let mut config = config(wanted, folder);
     for name in wanted.calls.keys().filter(|name| !config.calls.contains_key(*name)) {
         eprintln!(
@@ -68,7 +72,7 @@ pub async fn start(wanted: &Config, folder: &Path) -> anyhow::Result<(Server, Se
         config.auth.tokens.insert("quokka-dev".into(), known);
     }
     let (tell, ready) = oneshot::channel();
-    let mut serving: Serving = Box::pin(serve_locally(config, tell));
+    let mut serving: Serving = Box::pin(serve_extended(config, extended, None, Some(tell)));
     tokio::select! {
         Ok(Ready { url, reload }) = ready => Ok((Server { url, token, reload }, serving)),
         ended = &mut serving => {

@@ -44,6 +44,9 @@ async fn patch_follows_rfc_7396_on_small_and_large_documents() {
     }
     let operator = json!({"a": 1, "b/": {"$inc": 1}});
     has(&node.command("item/a/patch", "", operator).await, 422, r#""pointer":"/b~1/$inc""#);
+    for name in ["$set", "$setOnInsert", "$currentDate", "$bit", "$pullAll", "$addToSet"] {
+        has(&node.command("item/a/patch", "", json!({name: {"a": 1}})).await, 422, name);
+    }
     assert_eq!(node.get("entities/item/a").await.json()["state"]["a"], u64::MAX);
     has(&node.command("item/a/patch", "", json!([1])).await, 400, "invalid-request");
     has(&node.command("item/a/put", "", json!("text")).await, 400, "invalid-request");

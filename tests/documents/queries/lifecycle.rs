@@ -3,6 +3,7 @@
 use super::*;
 use crate::archive::{archive, with_archive};
 use crate::support::cluster::Nodes;
+use crate::support::server::Engine;
 
 const QUERY: &str = "export const query = {};";
 
@@ -187,4 +188,46 @@ async fn dropping(place: Place) {
         has(&node.get("entities/item?count&wait=60s").await, 200, r#"{"count":19}"#);
         assert_eq!(node.get("views").await.json()["views"][0]["generation"], 1);
     }
+}
+
+#[tokio::test]
+async fn a_first_query_that_arrives_by_reload_polls_at_the_interval_of_views() {
+    let (place, codes) = (Place::sqlite().unwrap(), [items(""), items("")]);
+    let servers = codes.each_ref().map(|code| code.on(&place).set("feed.poll", "60s").start());
+    let [reader, writer] = servers.each_ref().map(|server| Api::at(&server.base));
+    codes[0].write("entities/item.js", &collection(QUERY));
+    has(&reader.reload().await, 200, "");
+    // At the interval of the feed, this would take two minutes. A query would poll by itself.
+    let followed = async {
+        for count in 1..=3 {
+            writer.ok(&format!("item/i{count}/put"), json!({})).await;
+            let rows = || select(&place, "SELECT COUNT(*) FROM quokka_v1__item");
+            while !execute(&place, "UPDATE quokka_v1__item SET _deleted = 0").await
+                || rows().await != count.to_string()
+            {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(90), followed).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_row_that_is_too_large_for_the_database_is_a_dead_letter_until_it_shrinks() {
+    let Some(place) = Place::on(Engine::MariaDb).await else { return };
+    // The searchable text is stored a second time.
+    let code = items("export const query = { search: ['a', 'b'] };");
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    node.ok("item/large/put", json!({"a": "x ".repeat(400_000)})).await;
+    node.caught_up().await;
+    node.ok("item/large/patch", json!({"b": "y ".repeat(200_000)})).await;
+    node.ok("item/small/put", json!({"a": "z"})).await;
+    node.until("views", |status| status["views"][0]["dead_letters"] == 1).await;
+    has(&node.get("admin/views/_item/dead-letters").await, 200, "over the database's limit");
+    node.until("entities/item?a=z", |page| page["entities"][0]["entity_id"] == "small").await;
+
+    node.ok("item/large/put", json!({"a": "z"})).await;
+    node.until("entities/item?a=z&count", |page| page["groups"][0]["count"] == 2).await;
+    node.until("views", |status| status["views"][0]["dead_letters"] == 0).await;
 }

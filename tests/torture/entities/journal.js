@@ -1,11 +1,14 @@
 // Documents that are large compared to each change, so that they are stored as patches. model.py
 // implements the same logic in Python.
+import { documents } from "quokka:documents";
+
 const BUILD = 0;
 const mix = (sum, text) => [...text].reduce((sum, letter) => (sum * 31 + letter.charCodeAt(0)) % 1000000007, sum);
 
 export const query = { columns: { chain: "integer" } };
 
 export const commands = {
+  patch: documents().patch,
   note: {
     creates: "if-missing",
     request: { type: "object", properties: { text: { type: "string" } }, required: ["text"] },

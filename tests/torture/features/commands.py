@@ -17,6 +17,9 @@ def choose(random):
         return hot, "charge", {"amount": random.randrange(1, 400)}
     if share < 0.66:
         return f"wallet/w{random.randrange(4)}", "deposit", {"amount": random.randrange(9)}
+    if share < 0.68:
+        title = random.choice([None, f"t{random.randrange(100)}"])
+        return f"journal/j{random.randrange(3)}", "patch", {"title": title}
     if share < 0.76:
         text = "no" if random.random() < 0.2 else "x" * random.randrange(20, 120)
         return f"journal/j{random.randrange(3)}", "note", {"text": text}

@@ -85,7 +85,7 @@ def fold(events, states, builds, report):
     state = states[max(states)]
     for event in events:
         state, expected, is_rejected = model.run(state, event.command, event.request, event.id)
-        response = dict(event.response)
+        response = dict(event.response or {})
         build = response.pop("build", None)
         mark = model.mark(state)
         where = (

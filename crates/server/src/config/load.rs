@@ -12,7 +12,7 @@ mod rules;
 mod traces;
 
 use super::units::has_secret_path;
-use super::{Config, StorageUrl};
+use super::{Config, Extended, StorageUrl};
 use calls::{finish_call, keys_of_calls};
 use certificates::check_certificates;
 use cluster::finish_cluster;
@@ -102,13 +102,25 @@ impl Provider for &Layer {
     }
 }
 
-/// Reads the file, the process's environment and the command line.
+/// Reads the file, the process's environment and the command line. A setting of [`Extended`] is an
+/// error unless it has its default, because it would have no effect: use [`load_extended`].
 pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Config, ConfigError> {
-    // Invalid UTF-8 becomes U+FFFD, which no setting may contain.
-    let environment = std::env::vars_os().map(|(name, value)| {
+    load_from(file, environment(), overrides)
+}
+
+/// Like [`load`], but also returns the extended settings.
+pub fn load_extended(
+    file: Option<&Path>,
+    overrides: &Overrides,
+) -> Result<(Config, Extended), ConfigError> {
+    load_layers(file, environment(), overrides)
+}
+
+/// Invalid UTF-8 becomes U+FFFD, which no setting may contain.
+fn environment() -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os().map(|(name, value)| {
         (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned())
-    });
-    load_from(file, environment, overrides)
+    })
 }
 
 /// Like [`load`], but with an explicit environment.
@@ -117,6 +129,23 @@ pub fn load_from(
     environment: impl IntoIterator<Item = (String, String)>,
     overrides: &Overrides,
 ) -> Result<Config, ConfigError> {
+    let (config, extended) = load_layers(file, environment, overrides)?;
+    let entries = extended.entries().into_iter().zip(Extended::default().entries());
+    let problems: Vec<Problem> = (entries.filter(|(entry, default)| entry != default))
+        .map(|((section, name, _), _)| Problem {
+            key: format!("{section}.{name}"),
+            source: "all layers".into(),
+            message: "has no effect unless the program calls config::load_extended".into(),
+        })
+        .collect();
+    if problems.is_empty() { Ok(config) } else { Err(ConfigError(problems)) }
+}
+
+pub(super) fn load_layers(
+    file: Option<&Path>,
+    environment: impl IntoIterator<Item = (String, String)>,
+    overrides: &Overrides,
+) -> Result<(Config, Extended), ConfigError> {
     let known = known_keys();
     let mut problems = Vec::new();
     let mut layers = Vec::new();
@@ -131,8 +160,8 @@ pub fn load_from(
     for layer in &layers {
         find_unknown(&layer.name, "", &layer.settings, &known, &mut problems);
     }
-    let figment =
-        layers.iter().fold(Figment::from(defaults()), |figment, layer| figment.merge(layer));
+    let defaults = Figment::from(Serialized::defaults(&known));
+    let figment = layers.iter().fold(defaults, |figment, layer| figment.merge(layer));
     let of_calls = keys_of_calls(&figment);
     let of_calls = of_calls.iter().map(|(key, rule)| (key.as_str(), *rule));
     for (key, rule) in RULES.iter().map(|(key, rule)| (*key, Some(rule))).chain(of_calls) {
@@ -170,27 +199,37 @@ pub fn load_from(
     if !problems.is_empty() {
         return Err(ConfigError(problems));
     }
-    let config = figment.extract().map_err(|error| {
+    let (config, extended) = extract(&figment).map_err(|error| {
         ConfigError(vec![Problem {
             key: error.path.join("."),
             source: "all layers".into(),
             message: error.kind.to_string(),
         }])
     })?;
-    finish(config, &layers)
+    Ok((finish(config, &layers)?, extended))
 }
 
-fn defaults() -> Serialized<Config> {
-    Serialized::defaults(Config::default())
+fn extract(figment: &Figment) -> Result<(Config, Extended), Box<figment::Error>> {
+    let extended = Extended::extract(figment)?;
+    let mut rest: Dict = figment.extract()?;
+    for (section, name, _) in extended.entries() {
+        if let Some(Value::Dict(_, section)) = rest.get_mut(section) {
+            section.remove(name);
+        }
+    }
+    Ok((Value::from(rest).deserialize()?, extended))
 }
 
-/// The tree of all keys, including those without a default value.
-fn known_keys() -> Dict {
-    defaults()
-        .data()
-        .ok()
-        .and_then(|mut profiles| profiles.remove(&Profile::Default))
-        .unwrap_or_default()
+/// The tree of all keys with their defaults, including the keys without one.
+pub(super) fn known_keys() -> Dict {
+    let defaults = Value::serialize(Config::default()).ok();
+    let mut known = defaults.and_then(Value::into_dict).unwrap_or_default();
+    for (section, name, value) in Extended::default().entries() {
+        if let Some(Value::Dict(_, section)) = known.get_mut(section) {
+            section.insert(name.into(), value);
+        }
+    }
+    known
 }
 
 fn read_file(path: &Path) -> Result<Layer, Problem> {

@@ -69,9 +69,8 @@ fn the_example_file_shows_every_key_with_what_is_allowed() {
 
 #[test]
 fn every_setting_has_a_rule() {
-    let serialized = figment::value::Value::serialize(Config::default()).unwrap();
     let mut keys = Vec::new();
-    for (name, value) in serialized.into_dict().unwrap() {
+    for (name, value) in load::known_keys() {
         match value.into_dict() {
             None => keys.push(name),
             // The user chooses the names of these sections.
@@ -454,6 +453,15 @@ fn secrets_in_urls_are_never_printed() {
         assert!(printed.contains(&format!("{expected:?}")), "{url}: {printed}");
         assert!(!printed.contains("hush"), "{url}: {printed}");
     }
+}
+
+#[test]
+fn an_extended_setting_is_printed_and_never_ignored() {
+    let environment = [("QUOKKA_VIEWS__SCAN_MAX".to_owned(), "7".to_owned())];
+    let (config, extended) = load::load_layers(None, environment, &Overrides::default()).unwrap();
+    assert_eq!((&config, extended.scan_max), (&Config::default(), 7));
+    let problems = from_file(&config.to_toml_with(&extended).unwrap()).unwrap_err();
+    assert!(matches!(&problems[..], [one] if one.starts_with("views.scan_max")), "{problems:?}");
 }
 
 #[test]

@@ -26,7 +26,6 @@ pub use callers::Reread;
 pub use check::{check, check_documents, declared};
 pub use error::ServeError;
 pub use local::Ready;
-pub use run::serve_locally;
-pub use run::{Builder, serve, serve_again};
+pub use run::{Builder, serve, serve_again, serve_extended, serve_locally};
 pub use storage::store_options;
 pub use verify::derived_options;

@@ -91,14 +91,11 @@ pub(super) fn partition_options(config: &Config, store: &dyn Store) -> partition
     }
 }
 
-pub(super) fn feed_options(config: &Config, has_views: bool) -> feed::Options {
+pub(super) fn feed_options(config: &Config) -> feed::Options {
     let config::Feed { followers_max, memory_max, poll } = &config.feed;
-    // The feed and the views share one poller of the log.
-    let has_views = has_views || config.views.path.is_some();
-    let poll = if has_views { config.views.poll.min(*poll) } else { *poll };
     feed::Options {
         followers_max: *followers_max,
-        tail: TailOptions { memory_max: memory_max.as_usize(), poll },
+        tail: TailOptions { memory_max: memory_max.as_usize(), poll: *poll },
     }
 }
 

@@ -14,7 +14,7 @@ use super::roles::{ArchivePolicy, join_cluster, own_url, start_views};
 use super::signals::{Reloader, wait_for_shutdown};
 use super::storage::{open_store, retry_within};
 use super::systemd::{extending_timeout, notify};
-use crate::config::{Config, Topology};
+use crate::config::{Config, Extended, Topology};
 use crate::http::{self, App, Health, Reload};
 use metrics_exporter_prometheus::PrometheusHandle;
 use quokka_engine::cluster::Cluster;
@@ -57,6 +57,7 @@ const VIEWS_MAX: Duration = Duration::from_secs(10);
 pub struct Builder {
     entities: Vec<Entity>,
     views: Vec<View>,
+    extended: Extended,
     reread: Option<Reread>,
 }
 
@@ -73,6 +74,13 @@ impl Builder {
     #[must_use]
     pub fn view(mut self, view: View) -> Builder {
         self.views.push(view);
+        self
+    }
+
+    /// Sets the settings that [`Config`] has no field for.
+    #[must_use]
+    pub fn extended(mut self, extended: Extended) -> Builder {
+        self.extended = extended;
         self
     }
 
@@ -105,7 +113,8 @@ impl Builder {
             let errors = own.map(|problem| problem.message).collect();
             return Err(EntityError { entity_type, errors }.into());
         }
-        run(config, store, Origin::Rust(handlers, self.views), self.reread, None).await
+        let origin = Origin::Rust(handlers, self.views);
+        run(config, self.extended, store, origin, self.reread, None).await
     }
 }
 
@@ -124,8 +133,7 @@ pub async fn serve(config: Config) -> Result<(), ServeError> {
 
 /// Like [`serve`], but calls `reread` to reload the configuration on SIGHUP.
 pub async fn serve_again(config: Config, reread: Option<Reread>) -> Result<(), ServeError> {
-    let store = prepare(&config).await?;
-    run(config, store, Origin::JavaScript, reread, None).await
+    serve_extended(config, Extended::default(), reread, None).await
 }
 
 /// Like [`serve`], but stores all views in the database, and notifies `ready` instead of printing
@@ -134,8 +142,18 @@ pub async fn serve_locally(
     config: Config,
     ready: oneshot::Sender<Ready>,
 ) -> Result<(), ServeError> {
+    serve_extended(config, Extended::default(), None, Some(ready)).await
+}
+
+/// [`serve_again`], or with `ready` [`serve_locally`], with the extended settings.
+pub async fn serve_extended(
+    config: Config,
+    extended: Extended,
+    reread: Option<Reread>,
+    ready: Option<oneshot::Sender<Ready>>,
+) -> Result<(), ServeError> {
     let store = prepare(&config).await?;
-    run(config, store, Origin::JavaScript, None, Some(ready)).await
+    run(config, extended, store, Origin::JavaScript, reread, ready).await
 }
 
 /// Checks that this process may serve, and opens the database.
@@ -217,6 +235,7 @@ async fn open_archive(config: &Config, store: &Arc<dyn Store>) -> Result<Arc<Arc
 
 async fn run(
     config: Config,
+    extended: Extended,
     store: Arc<dyn Store>,
     origin: Origin,
     reread: Option<Reread>,
@@ -248,14 +267,11 @@ async fn run(
     let connector = certificates.connector().clone();
     let cluster = join_cluster(&config, address, &partitions, &store, connector);
     let replica = watched.as_ref().map(|watched| watched.replica.clone());
-    let feed = Feed::start_with(
-        &feed_options(&config, !modules.is_empty()),
-        partitions.log().clone(),
-        replica,
-    );
+    let feed = Feed::start_with(&feed_options(&config), partitions.log().clone(), replica);
     let sinks = if ready.is_some() { local::sinks(&config, &store) } else { sinks(&config)? };
     let views = start_views(&feed, &cluster, &store, sinks, &js, modules);
-    views.set_scan_max(config.views.scan_max);
+    views.set_scan_max(extended.scan_max);
+    views.set_poll(config.views.poll);
     views.wait_until_ready(VIEWS_MAX).await;
     let background = CancellationToken::new();
     let task_options = tasks::Options { running_max: config.tasks.running_max };

@@ -46,7 +46,7 @@ pub struct Tail {
     log: Log,
     replica: Option<Arc<Replica>>,
     metrics: TailMetrics,
-    poll: Duration,
+    poll: Mutex<Duration>,
     recent: Mutex<Recent>,
     followed: Mutex<Followed>,
     polls: watch::Sender<Polls>,
@@ -120,12 +120,25 @@ impl Tail {
             log,
             replica,
             metrics: TailMetrics::new(),
-            poll: options.poll,
+            poll: Mutex::new(options.poll),
             recent: Mutex::new(Recent::new(options.memory_max)),
             followed: Mutex::default(),
             polls: watch::channel(Polls::default()).0,
             asked: Notify::new(),
         }
+    }
+
+    /// Shortens the interval between polls to `poll`, if it is longer.
+    pub fn poll_within(&self, poll: Duration) {
+        let mut interval = self.poll.lock();
+        if poll < *interval {
+            *interval = poll;
+            self.asked.notify_one();
+        }
+    }
+
+    fn interval(&self) -> Duration {
+        *self.poll.lock()
     }
 
     /// The log that it follows.
@@ -266,7 +279,7 @@ impl Tail {
                     is_asked = false;
                     self.polls.send_modify(|polls| polls.begun += 1);
                     let outcome = self.poll_all().await;
-                    next_poll = Instant::now() + self.poll;
+                    next_poll = Instant::now() + self.interval();
                     let failed = outcome.as_ref().err().cloned();
                     self.polls
                         .send_modify(|polls| (polls.ended, polls.failed) = (polls.begun, failed));
@@ -290,7 +303,7 @@ impl Tail {
                     if !std::mem::replace(&mut is_failing, true) {
                         tracing::warn!(%error, "the end of the log cannot be read; retrying");
                     }
-                    tokio::time::sleep(self.poll).await;
+                    tokio::time::sleep(self.interval()).await;
                 }
             }
             self.metrics.memory.set(self.recent().bytes() as f64);

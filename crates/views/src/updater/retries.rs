@@ -1,12 +1,13 @@
 //! Retries the dead letters that an operator has marked for retry, and those that are no longer
 //! blocked by an earlier one.
 
-use super::{Parts, SAVE_EVERY, Stopped, Updater};
-use crate::catalog::DeadLetter;
+use super::{Parts, SAVE_EVERY, Stopped, Updater, entity_of};
+use crate::catalog::{DeadLetter, Settle};
 use quokka_core::{EntityKey, Version};
-use quokka_storage::log::Sequence;
+use quokka_storage::log::{Entry, Sequence};
 use quokka_storage::store::Content;
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -74,6 +75,19 @@ impl Updater {
                 return self.end_retries().await;
             }
         }
+    }
+
+    /// In a generated view, a later event replaces the whole row. The earlier dead letters of its
+    /// entity then have no effect, so a retry removes them.
+    pub(super) async fn retry_superseded(&self, applied: &[Arc<Entry>]) -> Result<(), Stopped> {
+        let Parts { module, generation, catalog, .. } = &self.parts;
+        if module.is_generated() && !self.waiting.is_empty() {
+            let changed: HashSet<_> = applied.iter().map(|entry| entity_of(entry)).collect();
+            for entity in changed.intersection(&self.waiting).map(Some) {
+                catalog.retry_or_skip(&module.name, *generation, entity, Settle::Retry).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Counts the remaining dead letters at the end of a pass.

@@ -5,9 +5,10 @@
 const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
 
 // A merge patch would store these as fields, and overwrite what they were meant to change.
-const OPERATOR =
-  /^\$(set|setOnInsert|unset|inc|mul|min|max|rename|currentDate|bit|push|pull|pullAll|pop|addToSet)$/;
-const isOperator = (name) => name[0] === "$" && OPERATOR.test(name);
+const OPERATORS =
+  "$set $setOnInsert $unset $inc $mul $min $max $rename $currentDate $bit " +
+  "$push $pull $pullAll $pop $addToSet";
+const isOperator = (name) => name[0] === "$" && OPERATORS.split(" ").includes(name);
 
 // Applies a JSON Merge Patch (RFC 7396) in place. `pointer` is the position of both.
 function merge(target, patch, pointer) {

@@ -19,15 +19,7 @@ pub async fn sums_do_not_overflow(make: Make) {
         applied(&*sink, &things[..count]).await;
         let figures = vec![(Figure::Sum, definition().column("size").unwrap().0)];
         let groups = sink
-            .group(&GroupQuery {
-                filter: Filter::default(),
-                index: None,
-                by: Vec::new(),
-                figures,
-                order: Vec::new(),
-                after: None,
-                limit: 1,
-            })
+            .group(&GroupQuery { figures, limit: 1, ..GroupQuery::default() })
             .await
             .unwrap()
             .groups;

@@ -1,6 +1,7 @@
 //! Parses the query string of a query on a view or a queryable type.
 
 use crate::http::protocol::{Problem, request};
+use quokka_codegen::FOREIGN;
 use quokka_views::definition::Definition;
 use quokka_views::documents;
 use quokka_views::fields::{FieldError, Fields};
@@ -64,14 +65,12 @@ impl Parameters {
                 // Parameters of the listing, and of other databases, would match no documents.
                 "min" if is_type && value == "any" => {}
                 "include" if is_type && value == "state" => {}
-                "after" | "include" | "sort" | "skip" | "offset"
-                    if is_type && !found.fields.declares(&name) =>
-                {
+                name if is_type && FOREIGN.contains(&name) && !found.fields.declares(name) => {
                     let detail = format!(
                         "a query has no parameter {name}: it sorts with order, pages with cursor, \
                          and returns whole documents. To compare a field, write {name}[eq]=…"
                     );
-                    return Err(Problem::invalid_query(&name, detail));
+                    return Err(Problem::invalid_query(name, detail));
                 }
                 "count" => found.read_count(&value)?,
                 "order" => orders.push(value),
@@ -104,15 +103,7 @@ impl Parameters {
 
     /// Makes this a query for groups.
     fn groups(&mut self) -> &mut GroupQuery {
-        self.selection.groups.get_or_insert_with(|| GroupQuery {
-            filter: Filter::default(),
-            index: None,
-            by: Vec::new(),
-            figures: Vec::new(),
-            order: Vec::new(),
-            after: None,
-            limit: 0,
-        })
+        self.selection.groups.get_or_insert_default()
     }
 
     fn read_count(&mut self, value: &str) -> Result<(), Problem> {
