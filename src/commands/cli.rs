@@ -1,5 +1,6 @@
 //! The list of subcommands, and the function that parses the command line and runs one.
 
+use super::releases::{self, ReleaseCommand};
 use super::{
     archive, bench, cert, check, client, cluster, config, dev, explain, export, import, new,
     replay, reshape, send, serve, tasks, test, token, types, verify, view,
@@ -124,13 +125,19 @@ pub(super) fn definition() -> clap::Command {
         "view" => one.subcommand(view::drop_action()),
         _ => one,
     };
-    Cli::command().mut_subcommands(drop_view)
+    let cli = Cli::command().mut_subcommands(drop_view);
+    let about = cli.get_about().cloned().unwrap_or_default();
+    ReleaseCommand::augment_subcommands(cli).about(about)
 }
 
 fn run(matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     let of_view = matches.subcommand_matches("view");
     if let Some(flags) = of_view.and_then(|flags| flags.subcommand_matches("drop")) {
         return block_on(view::run_drop(flags)).map(|()| ExitCode::SUCCESS);
+    }
+    if matches.subcommand_name().is_some_and(ReleaseCommand::has_subcommand) {
+        let command = ReleaseCommand::from_arg_matches(matches)?;
+        return block_on(releases::run(command)).map(|()| ExitCode::SUCCESS);
     }
     match Command::from_arg_matches(matches).unwrap_or_else(|error| error.exit()) {
         Command::Serve(settings) => serve::run(settings),

@@ -1,11 +1,12 @@
 //! `quokka cluster`: shows the cluster as one node sees it. The table is the `Display` of
-//! [`Status`].
+//! [`quokka_engine::cluster::Status`].
 
 use crate::tools::client::{QUICK_RESPONSE_WITHIN, Trust};
 use crate::tools::terminal::print_response;
 use anyhow::Context;
 use clap::Args;
-use quokka_engine::cluster::Status;
+use quokka_server::http::deployment::{ServedCode, StatusWithCode};
+use std::collections::BTreeMap;
 use tokio::time::timeout;
 
 pub(super) const EXAMPLES: &str = "\
@@ -19,7 +20,7 @@ Examples:
   # Query another node, and print JSON
   quokka cluster --url http://10.0.0.2:9865 --json";
 
-/// The arguments of `quokka cluster` and `quokka reshape`.
+/// The arguments of `quokka cluster`, and of other subcommands that call one node.
 #[derive(Debug, Clone, Args)]
 pub struct ClusterArgs {
     /// URL of any node
@@ -35,7 +36,24 @@ pub struct ClusterArgs {
 
 pub(super) async fn run(args: &ClusterArgs) -> anyhow::Result<()> {
     let client = args.trust.client(&args.url)?;
-    let response = timeout(QUICK_RESPONSE_WITHIN, client.get::<Status>("/v1/cluster")).await;
+    let response =
+        timeout(QUICK_RESPONSE_WITHIN, client.get::<StatusWithCode>("/v1/cluster")).await;
     let status = response.context("the request to the node timed out")??;
-    print_response(args.json, &status, &status)
+    print_response(args.json, &status, format!("{}\n{}", status.status, code_lines(&status)))
+}
+
+/// One line for each version of the code, with the nodes that serve it.
+fn code_lines(StatusWithCode { status, code }: &StatusWithCode) -> String {
+    let mut by_code: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for node in &status.nodes {
+        let name = match code.get(&node.id) {
+            Some(ServedCode { release: Some(number), digest }) => {
+                format!("release {number} ({digest})")
+            }
+            Some(ServedCode { release: None, digest }) => format!("own code ({digest})"),
+            None => "unknown code (before 0.16.0, or no response)".to_owned(),
+        };
+        by_code.entry(name).or_default().push(node.id.as_str());
+    }
+    by_code.iter().map(|(name, nodes)| format!("{name}: {}\n", nodes.join(", "))).collect()
 }

@@ -18,6 +18,7 @@ pub(crate) mod import;
 pub(crate) mod new;
 #[cfg(test)]
 mod reference;
+mod releases;
 pub(crate) mod replay;
 pub(crate) mod reshape;
 pub(crate) mod send;

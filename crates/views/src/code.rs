@@ -16,7 +16,7 @@ impl Views {
         view: &EntityType,
         generation: &Generation,
     ) -> Result<Arc<Module>, Stopped> {
-        let own = self.0.modules.load().get(view).cloned();
+        let own = self.0.modules.load().by_name.get(view).cloned();
         if let Some(own) = own.filter(|own| own.version == generation.version) {
             return Ok(own);
         }

@@ -82,7 +82,7 @@ impl Views {
                 let is_full = generation
                     .reason
                     .is_some_and(|reason| reason == Stopped::TooManyDeadLetters.to_string());
-                let is_expected = !is_full && self.0.modules.load().contains_key(&view);
+                let is_expected = !is_full && self.0.modules.load().by_name.contains_key(&view);
                 behind.push((view, is_expected));
             }
         }

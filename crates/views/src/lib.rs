@@ -47,6 +47,7 @@ mod state_schema;
 pub mod status;
 mod updater;
 pub mod value;
+mod versions;
 mod views;
 
 pub use catalog::{DeadLetter, Settle};
@@ -59,4 +60,5 @@ pub use owners::{Owners, Question};
 pub use places::{QueryPlace, Reads};
 pub use position::Behind;
 pub use removal::DropError;
+pub use versions::Arrival;
 pub use views::{LiveView, Parts, Sinks, Views};

@@ -166,17 +166,19 @@ pub async fn load_beside(
     options: &Options,
 ) -> Result<Vec<Module>, LoadError> {
     let (path, entities) = (folder.to_owned(), entities.map(Path::to_owned));
-    let read = tokio::task::spawn_blocking(move || {
-        let mut sources = Sources::read(&path)?;
-        if let Some(entities) = entities {
-            imports::add_imported(&mut sources, &path, &entities);
-        }
-        Ok(sources)
-    })
-    .await;
+    let read = tokio::task::spawn_blocking(move || read_beside(&path, entities.as_deref())).await;
     let sources =
         read.map_err(|error| LoadError::Process(error.to_string()))?.map_err(LoadError::Sources)?;
     load_sources(&sources, &folder.display().to_string(), Some(known), options).await
+}
+
+/// Reads the sources that [`load_beside`] loads, with blocking I/O.
+pub fn read_beside(folder: &Path, entities: Option<&Path>) -> Result<Sources, Vec<Problem>> {
+    let mut sources = Sources::read(folder)?;
+    if let Some(entities) = entities {
+        imports::add_imported(&mut sources, folder, entities);
+    }
+    Ok(sources)
 }
 
 /// Loads modules from their sources. `label` names their processes. The entity types and sinks that

@@ -6,6 +6,7 @@ use super::module::Module;
 use super::places::QueryPlaces;
 use super::scan;
 use super::sink::SinkError;
+use super::versions::{Arrival, Modules};
 use super::views::{Inner, LiveView, Parts, Views};
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
@@ -31,10 +32,17 @@ const UNANSWERED_MIN: u32 = 3;
 impl Views {
     /// Starts updating the views that this node owns.
     pub fn start(parts: Parts, modules: Vec<Module>) -> Views {
+        Views::start_with(parts, modules, Arrival::StartAlone)
+    }
+
+    /// Like [`Views::start`], for code that may be older than that of other nodes.
+    pub fn start_with(parts: Parts, modules: Vec<Module>, arrival: Arrival) -> Views {
         let inner = Inner {
             catalog: Catalog::new(parts.store.clone()),
             parts,
             modules: ArcSwap::default(),
+            requested: Mutex::default(),
+            superseded: Mutex::default(),
             live: ArcSwap::default(),
             unavailable: ArcSwap::default(),
             update_tasks: Mutex::default(),
@@ -52,17 +60,9 @@ impl Views {
             tasks: TaskTracker::new(),
         };
         let views = Views(Arc::new(inner));
-        views.replace(modules);
+        views.serve(modules, arrival);
         views.0.tasks.spawn(views.clone().run());
         views
-    }
-
-    /// Replaces the code. Changed views are rebuilt while their current generations serve reads.
-    pub fn replace(&self, modules: Vec<Module>) {
-        self.0.modules.store(Arc::new(
-            modules.into_iter().map(|module| (module.name.clone(), Arc::new(module))).collect(),
-        ));
-        self.0.refresh_now.notify_one();
     }
 
     /// Restarts the updaters of this node. They recreate their SQL views, which belong to the
@@ -72,18 +72,17 @@ impl Views {
         self.0.refresh_now.notify_one();
     }
 
-    /// Waits for the first refresh of the views, but at most for `wait_max`: the database may hang,
-    /// and commands do not depend on views.
+    /// Waits until the views were refreshed with the newest code, but at most for `wait_max`: the
+    /// database may hang, and commands do not depend on views.
     pub async fn wait_until_ready(&self, wait_max: Duration) {
-        if !self.0.modules.load().is_empty() {
-            let mut refreshes = self.0.refreshes.subscribe();
-            let _ = timeout(wait_max, refreshes.wait_for(|count| *count > 0)).await;
-        }
+        let mut refreshes = self.0.refreshes.subscribe();
+        let is_ready = |_: &u64| self.0.modules.load().is_refreshed.load(Ordering::Acquire);
+        let _ = timeout(wait_max, refreshes.wait_for(is_ready)).await;
     }
 
     /// Whether this node has code for a view, even if the view is not live yet.
     pub fn has_code(&self, view: &str) -> bool {
-        self.0.modules.load().contains_key(view)
+        self.0.modules.load().by_name.contains_key(view)
     }
 
     /// Waits until a newly loaded view is live, but at most for `wait_max`.
@@ -115,7 +114,7 @@ impl Views {
                 inner.filled.lock().clear();
             }
             let modules = inner.modules.load_full();
-            if !modules.is_empty() || !inner.live.load().is_empty() {
+            if !modules.by_name.is_empty() || !inner.live.load().is_empty() {
                 // The feed and the views share one poller of the log.
                 inner.parts.tail.poll_within(*inner.poll.lock());
                 let refreshed = async {
@@ -123,18 +122,16 @@ impl Views {
                         inner.catalog.prepare().await.inspect_err(|_| is_prepared = false)?;
                     }
                     let is_inserted = if Arc::ptr_eq(&inserted, &modules) {
-                        Ok(())
+                        Ok(true)
                     } else {
                         self.insert_changed(&modules).await
                     };
-                    if is_inserted.is_ok() {
+                    if matches!(is_inserted, Ok(true)) {
                         inserted = modules.clone();
                     }
-                    self.refresh(&modules).await.and(is_inserted)
+                    self.refresh(&modules).await.and(is_inserted.map(drop))
                 };
-                let refreshed = pin.scope(refreshed).await;
-                inner.refreshes.send_modify(|count| *count += 1);
-                match refreshed {
+                match pin.scope(refreshed).await {
                     Ok(()) => is_failing = false,
                     Err(error) if !std::mem::replace(&mut is_failing, true) => {
                         tracing::warn!(%error, "cannot load the views; retrying")
@@ -142,6 +139,8 @@ impl Views {
                     Err(_) => {}
                 }
             }
+            modules.is_refreshed.store(true, Ordering::Release);
+            inner.refreshes.send_modify(|count| *count += 1);
             tokio::select! {
                 () = inner.refresh_now.notified() => {}
                 () = sleep(REFRESH_EVERY) => {}
@@ -150,61 +149,17 @@ impl Views {
         }
     }
 
-    /// Inserts a generation for each view whose newest one has different code. This runs only after
-    /// code is loaded, because otherwise nodes of two versions would replace each other's views
-    /// forever.
-    async fn insert_changed(
-        &self,
-        modules: &BTreeMap<EntityType, Arc<Module>>,
-    ) -> Result<(), StoreError> {
-        let generations = self.0.catalog.generations().await?;
-        let mut inserted = Ok(());
-        for (view, module) in modules {
-            let newest = generations.get(view).and_then(|generations| generations.first());
-            if newest.is_none_or(|newest| newest.version != module.version) {
-                // A failure for one view does not block the others.
-                inserted = self.insert_next(module, newest).await.and(inserted);
-            }
-        }
-        inserted
-    }
-
-    /// Inserts the next generation, with this code.
-    async fn insert_next(
-        &self,
-        module: &Module,
-        newest: Option<&Generation>,
-    ) -> Result<(), StoreError> {
-        let (number, status) = newest.map_or((1, GenerationStatus::Current), |newest| {
-            (newest.number + 1, GenerationStatus::Building)
-        });
-        let generation = Generation {
-            number,
-            version: module.version.clone(),
-            status,
-            definition: module.definition.clone(),
-            reason: None,
-        };
-        if newest.is_none() {
-            // Only a user who may delete can have dropped a view, so this may fail.
-            let _ = self.0.catalog.delete_orphaned_offsets(&module.name).await;
-        }
-        self.0.catalog.insert_generation(&module.name, &generation, module.code.as_ref()).await?;
-        self.0.own_generations.lock().insert(module.name.clone(), number);
-        Ok(())
-    }
-
     /// Reloads the generations, publishes the current ones to readers, and runs tasks for those
     /// that this node should update.
-    async fn refresh(&self, modules: &BTreeMap<EntityType, Arc<Module>>) -> Result<(), StoreError> {
+    async fn refresh(&self, modules: &Modules) -> Result<(), StoreError> {
         let mut generations = self.0.catalog.generations().await?;
-        for (view, module) in modules {
+        for (view, module) in &modules.by_name {
             let newest = generations.get(view).and_then(|generations| generations.first());
-            if self.is_lost(module, newest) {
-                self.insert_next(module, newest).await?;
+            if self.is_missing(modules, module, newest) {
+                self.insert_own(modules, module, newest).await?;
             }
         }
-        generations.retain(|view, _| modules.contains_key(view));
+        generations.retain(|view, _| modules.by_name.contains_key(view));
         let before = self.0.live.load_full();
         let without_updater = self.without_updater(before.values()).await;
         let (mut live, mut unavailable) = (BTreeMap::new(), BTreeMap::new());
@@ -239,20 +194,6 @@ impl Views {
         self.0.unavailable.store(Arc::new(unavailable));
         self.run_update_tasks(to_update);
         Ok(())
-    }
-
-    /// Whether a failover has lost the generation of this node's code.
-    fn is_lost(&self, module: &Module, newest: Option<&Generation>) -> bool {
-        let Some(newest) = newest else { return true };
-        let mut own = self.0.own_generations.lock();
-        if newest.version == module.version {
-            own.insert(module.name.clone(), newest.number);
-        } else if own.get(&module.name).is_some_and(|own| *own > newest.number) {
-            return true;
-        } else {
-            own.remove(&module.name);
-        }
-        false
     }
 
     /// Builds the readers' handle to a view. `before` is the previous handle.
@@ -349,22 +290,5 @@ impl Views {
             Some(stopped) => self.replace_generation(&view.name, stopped.number).await,
             None => self.replace_generation(&view.name, view.generation).await,
         }
-    }
-
-    /// Inserts a generation after this one if there is none yet. Returns the number of the newest.
-    pub(super) async fn replace_generation(
-        &self,
-        view: &EntityType,
-        number: u32,
-    ) -> Result<u32, StoreError> {
-        let generations = self.0.catalog.generations().await?;
-        let Some(newest) = generations.get(view).and_then(|generations| generations.first()) else {
-            return Ok(number);
-        };
-        let module = self.0.modules.load().get(view).cloned().filter(|_| newest.number == number);
-        let Some(module) = module else { return Ok(newest.number) };
-        self.insert_next(&module, Some(newest)).await?;
-        self.0.refresh_now.notify_one();
-        Ok(newest.number + 1)
     }
 }

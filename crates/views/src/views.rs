@@ -2,13 +2,13 @@
 
 use super::catalog::{Catalog, Generation};
 use super::definition::{DATABASE, Definition};
-use super::module::Module;
 use super::owners::{Owners, Question};
 use super::places::{QueryPlace, QueryPlaces, Reads};
 use super::progress::UpdateTask;
 use super::scan::Budget;
 use super::sink::database::Database;
 use super::sink::{Sink, SinkError, SinkFactory};
+use super::versions::Modules;
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
 use quokka_core::{EntityType, Partition};
@@ -16,7 +16,7 @@ use quokka_engine::partition::Partitions;
 use quokka_handler::js;
 use quokka_storage::log::Tail;
 use quokka_storage::store::Store;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -52,7 +52,11 @@ pub(super) struct Inner {
     pub parts: Parts,
     pub catalog: Catalog,
     /// The views that this node has code for.
-    pub modules: ArcSwap<BTreeMap<EntityType, Arc<Module>>>,
+    pub modules: ArcSwap<Modules>,
+    /// The views whose code an operator has asked for, until it has a generation.
+    pub requested: Mutex<HashSet<EntityType>>,
+    /// The views whose newest generation has other code than this node, with its version.
+    pub superseded: Mutex<HashMap<EntityType, String>>,
     /// The views that readers see.
     pub live: ArcSwap<BTreeMap<EntityType, Arc<LiveView>>>,
     /// The views that cannot be served, with the reasons.

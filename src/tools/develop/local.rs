@@ -56,10 +56,12 @@ fn is_on_this_machine(call: &Call) -> bool {
 
 pub async fn start(
     wanted: &Config,
-    extended: Extended,
+    mut extended: Extended,
     folder: &Path,
 ) -> anyhow::Result<(Server, Serving)> {
     let mut config = config(wanted, folder);
+    // It always serves files.
+    extended.deploy = false;
     for name in wanted.calls.keys().filter(|name| !config.calls.contains_key(*name)) {
         eprintln!(
             "calls to {name} are disabled: a development server calls only loopback addresses"

@@ -9,7 +9,7 @@ use super::leader;
 use super::link::{self, LinkContext};
 use super::member::{ClusterState, Joining, Membership};
 use super::options::{FAREWELL, Options, Topology};
-use super::peer::{FORWARDED, Peer, SCHEMA};
+use super::peer::{FORWARDED, Peer, PeerError, SCHEMA};
 use super::reach::{Identity, JoinError};
 use super::router::Router;
 use super::status::{NodeEntry, Status};
@@ -133,7 +133,24 @@ impl Cluster {
         path: &str,
         question: &T,
     ) -> Option<R> {
-        self.0.membership.peer.post(&node.url, path, question).await.ok()
+        self.request(node, path, question).await.ok()
+    }
+
+    /// Like [`Cluster::ask`], but returns why the request failed.
+    pub async fn request<T: Serialize, R: DeserializeOwned>(
+        &self,
+        node: &Member,
+        path: &str,
+        question: &T,
+    ) -> Result<R, PeerError> {
+        self.0.membership.peer.post(&node.url, path, question).await
+    }
+
+    /// The other nodes that this one knows.
+    pub fn others(&self) -> Vec<Member> {
+        let Status { node: own, nodes, .. } = self.status();
+        let others = nodes.into_iter().filter(|node| node.id != own);
+        others.map(|node| Member { id: node.id, url: node.url }).collect()
     }
 
     /// Handles a heartbeat from another node.

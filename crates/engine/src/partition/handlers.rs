@@ -5,6 +5,7 @@ use quokka_handler::{Handlers, Ran, Targets};
 use quokka_platform::metrics::CommandCounters;
 use quokka_storage::log::Catalog;
 use quokka_storage::store::StoreError;
+use quokka_storage::store::releases::ReleaseId;
 use quokka_storage::store::rules::Rules;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,6 +25,8 @@ const SINGLE_REFUSALS_MAX: usize = 4;
 pub(super) struct ActiveHandlers {
     pub handlers: Arc<dyn Handlers>,
     pub counters: CommandCounters,
+    /// The release that they belong to, or `None` for the node's own code.
+    release: Option<ReleaseId>,
     targets: Arc<Targets>,
     /// The approximate size of the largest recent state.
     largest_state: AtomicUsize,
@@ -33,7 +36,11 @@ pub(super) struct ActiveHandlers {
 }
 
 impl ActiveHandlers {
-    pub fn new(handlers: &Arc<dyn Handlers>, targets: &Arc<Targets>) -> ActiveHandlers {
+    pub fn new(
+        handlers: &Arc<dyn Handlers>,
+        targets: &Arc<Targets>,
+        release: Option<ReleaseId>,
+    ) -> ActiveHandlers {
         let reshaped = (handlers.description().shape > 0).then(|| SystemCommand::Reshape.name());
         let counters = CommandCounters::new(
             handlers.entity_type(),
@@ -42,6 +49,7 @@ impl ActiveHandlers {
         ActiveHandlers {
             handlers: handlers.clone(),
             counters,
+            release,
             targets: targets.clone(),
             largest_state: AtomicUsize::new(0),
             commands_per_call: AtomicUsize::new(CALL_MIN),
@@ -52,11 +60,12 @@ impl ActiveHandlers {
         self.handlers.description().shape
     }
 
-    /// Whether the handlers follow the catalog's rules, and no change of the rules blocks writes.
+    /// Whether the handlers are of the catalog's release and follow its rules, and no change of the
+    /// rules blocks writes.
     pub fn may_write(&self, catalog: &Catalog) -> bool {
         let none = Rules::default();
         let rules = catalog.rules.get(self.handlers.entity_type()).unwrap_or(&none);
-        rules.held_by == 0 && keeps(&*self.handlers, rules)
+        self.release == catalog.release.id && rules.held_by == 0 && keeps(&*self.handlers, rules)
     }
 
     /// The maximum number of bundle commands in the next call.

@@ -15,6 +15,7 @@ use quokka_core::{Answer, CommandId, CommandName, EntityId, EntityKey, EntityTyp
 use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::metrics::BatchMetrics;
 use quokka_storage::log::Log;
+use quokka_storage::store::releases::ReleaseId;
 use quokka_storage::store::{EventStore, StoreError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -288,7 +289,18 @@ impl Partitions {
 
     /// Activates new handlers from the next batch on. Their tables must already exist.
     pub fn replace_handlers(&self, handlers: HandlerSet) {
-        self.0.registry.replace_handlers(handlers);
+        self.0.registry.replace_handlers(handlers, None);
+    }
+
+    /// Like [`Partitions::replace_handlers`], for the handlers of a release. They can write only
+    /// while it is active.
+    pub(crate) fn serve_release(&self, handlers: HandlerSet, release: ReleaseId) {
+        self.0.registry.replace_handlers(handlers, Some(release));
+    }
+
+    /// The release of the active handlers, or `None` if they are the node's own.
+    pub fn release(&self) -> Option<ReleaseId> {
+        *self.0.registry.release.lock()
     }
 
     /// Waits until a type's handlers match its rules as known to this node, and returns them.
@@ -303,11 +315,12 @@ impl Partitions {
     }
 
     /// Returns whether some type has been unable to accept commands, because its code does not
-    /// match its rules, for longer than it takes to load another node's code.
+    /// match its rules or the active release, for longer than it takes to load that code.
     pub fn check_code(&self) -> bool {
         let lacks_code = self.handlers().iter().any(|(entity_type, handlers)| {
             !handlers.is_retired() && !keeps(&**handlers, &self.log().rules(entity_type))
         });
+        let lacks_code = lacks_code || self.release() != self.log().catalog().release.id;
         let mut since = self.0.lacks_code_since.lock();
         *since = lacks_code.then(|| since.unwrap_or_else(Instant::now));
         since.is_some_and(|since| since.elapsed() > LOADING_MAX)

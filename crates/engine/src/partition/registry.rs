@@ -11,6 +11,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use quokka_core::transaction::Uses;
 use quokka_core::{CommandName, EntityType, Partition, ShardId};
 use quokka_handler::{HandlerSet, Targets, uses};
+use quokka_storage::store::releases::ReleaseId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, mpsc};
@@ -18,6 +19,8 @@ use tokio::sync::{Mutex, mpsc};
 pub(super) struct Registry {
     shared: Arc<Shared>,
     pub handlers: ArcSwap<HandlerSet>,
+    /// The release of `handlers`.
+    pub release: parking_lot::Mutex<Option<ReleaseId>>,
     types: ArcSwap<BTreeMap<EntityType, Arc<TypeQueues>>>,
 }
 
@@ -38,14 +41,19 @@ pub(super) struct Queue {
 
 impl Registry {
     pub fn new(shared: Arc<Shared>) -> Registry {
-        Registry { shared, handlers: ArcSwap::default(), types: ArcSwap::default() }
+        Registry {
+            shared,
+            handlers: ArcSwap::default(),
+            release: Default::default(),
+            types: ArcSwap::default(),
+        }
     }
 
-    pub fn replace_handlers(&self, handlers: HandlerSet) {
+    pub fn replace_handlers(&self, handlers: HandlerSet, release: Option<ReleaseId>) {
         let shards = usize::from(self.shared.log.shards().get());
         let mut types = BTreeMap::clone(&self.types.load());
         let targets = Arc::new(Targets::new(&handlers));
-        let active = |found| Arc::new(ActiveHandlers::new(found, &targets));
+        let active = |found| Arc::new(ActiveHandlers::new(found, &targets, release));
         for (entity_type, queues) in &types {
             // A removed type keeps its queues, so that it reuses its workers if it returns.
             queues.handlers.store(handlers.get(entity_type).map(active));
@@ -61,6 +69,7 @@ impl Registry {
         }
         self.types.store(Arc::new(types));
         self.handlers.store(Arc::new(handlers));
+        *self.release.lock() = release;
     }
 
     /// Everything that a command uses under the active handlers.

@@ -97,11 +97,13 @@ impl Shared {
             self.waits_for_rules.notify_one();
             let (handlers, entity_type) = (&*found.handlers, found.handlers.entity_type());
             // Compiled-in handlers cannot be replaced by another node's code.
-            let is_hopeless =
-                handlers.files().is_none() && !keeps(handlers, &self.log.rules(entity_type));
+            let has_release = self.log.catalog().release.id.is_some();
+            let is_hopeless = handlers.files().is_none()
+                && (has_release || !keeps(handlers, &self.log.rules(entity_type)));
             if is_hopeless || Instant::now() >= deadline {
+                let what = if has_release { "release" } else { "`reshape` or `unique`" };
                 return Err(StoreError::Unavailable(format!(
-                    "the active `reshape` or `unique` of {entity_type} differs from the local code"
+                    "the active {what} of {entity_type} differs from the local code"
                 )));
             }
             tokio::time::sleep(RULES_PAUSE).await;

@@ -36,7 +36,8 @@ pub(super) enum Stale {
     Fence,
     /// The database has lost commits, perhaps some that the run builds on.
     Rollback,
-    /// The handlers do not follow the rules of their type, or a change of the rules blocks writes.
+    /// The handlers are not of the active release or do not follow the rules of their type, or a
+    /// change of the rules blocks writes.
     Rules,
 }
 
@@ -111,7 +112,8 @@ mod tests {
             let entity = (0..code_shape).fold(entity, |entity, _| entity.reshape(|_| {}));
             let code = entity.build(RandomKey::of(&log.identity())).unwrap();
             let targets = Arc::new(Targets::new(&HandlerSet::new()));
-            let mut snapshot = Snapshot::take(&log, Arc::new(ActiveHandlers::new(&code, &targets)));
+            let mut snapshot =
+                Snapshot::take(&log, Arc::new(ActiveHandlers::new(&code, &targets, None)));
             let mut catalog = Catalog::default();
             catalog.fence = fence;
             catalog.rules.insert(account(), Rules { shape, held_by, ..Rules::default() });

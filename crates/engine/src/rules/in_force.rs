@@ -53,6 +53,13 @@ pub fn compare(
     Ok(warnings)
 }
 
+/// Whether the code gives names to the functions of `reshape`. It must then become the code of the
+/// rules, because later code is compared with that.
+pub(super) fn adds_names(handlers: &dyn Handlers, before: Option<&dyn Handlers>) -> bool {
+    let has_names = |code: &dyn Handlers| !code.reshape_names().is_empty();
+    has_names(handlers) && !before.is_some_and(has_names)
+}
+
 /// Returns the warnings or the error that [`compare`] would report for a reload with this code.
 pub async fn preview(
     store: &dyn Store,

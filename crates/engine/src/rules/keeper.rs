@@ -2,7 +2,7 @@
 //!
 //! Code whose rules differ from the active ones is either new or outdated. New code activates its
 //! own rules. Outdated code was served under earlier rules; the node then serves the code stored in
-//! the database instead.
+//! the database instead. While a release is active, none of this applies ([`super::release`]).
 
 use super::error::RulesError;
 use super::own::{self, Own, Standing};
@@ -13,12 +13,12 @@ use crate::partition::{Partitions, keeps};
 use quokka_core::{EntityType, NodeId};
 use quokka_handler::js;
 use quokka_handler::{HandlerSet, Handlers};
-use quokka_storage::store::rules::Rules;
+use quokka_storage::store::rules::{self, Rules};
 use quokka_storage::store::{ServerPin, Store, StoreError, sources};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep};
 
 /// The interval between comparisons of code and rules, normally and while a command is waiting.
@@ -51,11 +51,13 @@ struct Backoff {
 
 /// Activates code, and follows the rules that other nodes activate.
 pub struct Keeper {
-    store: Arc<dyn Store>,
-    partitions: Partitions,
+    pub(super) store: Arc<dyn Store>,
+    pub(super) partitions: Partitions,
     js: js::Options,
-    /// Locked while the handlers of the partitions are replaced.
-    own: Mutex<BTreeMap<EntityType, Own>>,
+    /// Locked while the handlers of the partitions are replaced. Empty under a release.
+    pub(super) own: Mutex<BTreeMap<EntityType, Own>>,
+    /// Notified whenever the catalog may have changed.
+    pub(super) polled: Notify,
     /// Locked during an activation, which may take minutes.
     turn: Mutex<()>,
 }
@@ -63,11 +65,13 @@ pub struct Keeper {
 impl Keeper {
     /// Creates a keeper without any code.
     pub fn new(store: Arc<dyn Store>, partitions: Partitions, js: js::Options) -> Keeper {
-        Keeper { store, partitions, js, own: Mutex::default(), turn: Mutex::default() }
+        let (own, polled, turn) = Default::default();
+        Keeper { store, partitions, js, own, polled, turn }
     }
 
     /// Activates this code, unless it is incompatible with the stored data. The tables of its types
-    /// must exist. Returns the warnings that it logged.
+    /// must exist. Returns the warnings that it logged, or [`RulesError::Overtaken`] while a release
+    /// is active.
     pub async fn serve(
         &self,
         code: &HandlerSet,
@@ -102,6 +106,10 @@ impl Keeper {
     ) -> Result<Vec<String>, RulesError> {
         let (store, log) = (&*self.store, self.partitions.log());
         log.refresh_catalog().await?;
+        let pointer = log.catalog().release;
+        if pointer.id.is_some() {
+            return Err(RulesError::Overtaken);
+        }
         let (mut all, mut served, mut switches) = (BTreeMap::new(), code.clone(), Vec::new());
         let mut warnings = Vec::new();
         for (entity_type, handlers) in code {
@@ -133,11 +141,13 @@ impl Keeper {
         let switched = async {
             switch::prepare(&mut switches).await?;
             let mut own = self.own.lock().await;
-            for switch in &mut switches {
-                switch.commit().await?;
-            }
             if !switches.is_empty() {
+                let all = rules::Switch { pointer: Some((pointer, pointer)), ..Default::default() };
+                switch::commit(store, &mut switches, all).await?;
                 log.refresh_catalog().await?;
+            }
+            if log.catalog().release.id.is_some() {
+                return Err(RulesError::Overtaken);
             }
             self.partitions.replace_handlers(served);
             *own = all;
@@ -169,10 +179,8 @@ impl Keeper {
         if keeps(&**handlers, rules) {
             if is_requested || (noted.is_none() && unchanged.is_none()) {
                 let before = self.active_code(entity_type, rules, occasion).await?;
-                let has_names = |code: &Arc<dyn Handlers>| !code.reshape_names().is_empty();
-                let adds_names = has_names(handlers) && !before.as_ref().is_some_and(has_names);
+                let adds_names = in_force::adds_names(&**handlers, before.as_deref());
                 warnings.extend(self.try_on_documents(&**handlers, rules, occasion, before).await?);
-                // Later code is compared with the code of the rules, so that must have the names.
                 if adds_names {
                     return Ok(Standing::Next);
                 }
@@ -212,7 +220,7 @@ impl Keeper {
 
     /// The code to compare new code with: on a reload the code that this node serves, and otherwise
     /// that of the active rules.
-    async fn active_code(
+    pub(super) async fn active_code(
         &self,
         entity_type: &EntityType,
         rules: &Rules,
@@ -233,7 +241,7 @@ impl Keeper {
         Ok(stored.filter(has_other_names).or(Some(served)))
     }
 
-    async fn try_on_documents(
+    pub(super) async fn try_on_documents(
         &self,
         handlers: &dyn Handlers,
         rules: &Rules,
@@ -301,6 +309,7 @@ impl Keeper {
             };
             // Other components report a database outage.
             if are_known || log.refresh_catalog().await.is_ok() {
+                self.polled.notify_one();
                 let followed = async {
                     self.keep_tables(&mut tables_checked).await?;
                     self.end_old_holds(&mut holds).await?;
@@ -348,6 +357,9 @@ impl Keeper {
 
     async fn keep_rules(&self, backoff: &mut Option<Backoff>) -> Result<(), RulesError> {
         let all = self.own.lock().await;
+        if self.partitions.log().catalog().release.id.is_some() {
+            return Ok(());
+        }
         let mut lost = Vec::new();
         for (entity_type, own) in all.iter() {
             let rules = self.partitions.log().rules(entity_type);

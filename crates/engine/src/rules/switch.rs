@@ -1,4 +1,4 @@
-//! Activates new rules for a type, atomically for all nodes.
+//! Activates new rules for several types, atomically for all nodes.
 //!
 //! If the rules have unique constraints, the type is held for the last round of the index build:
 //! its commands wait. Any node releases a hold that lasts too long. A node that dies here therefore
@@ -37,7 +37,7 @@ pub(super) async fn release(
     rules::swap(store, entity_type, held, &Rules { held_by: 0, ..held.clone() }).await
 }
 
-/// Performs every step that can reject a switch. Afterwards, each switch needs one statement.
+/// Performs every step that can reject a switch. Afterwards, [`commit`] needs one statement.
 pub(super) async fn prepare(switches: &mut [Switch<'_>]) -> Result<(), RulesError> {
     for Switch { stored, handlers, rules, building } in &mut *switches {
         rules::prepare(stored.store, stored.entity_type).await?;
@@ -93,27 +93,45 @@ impl<'s> Switch<'s> {
         Ok(())
     }
 
-    /// Activates the rules, and stores their code for other nodes.
-    pub async fn commit(&mut self) -> Result<(), RulesError> {
+    /// Stores the code for other nodes, and returns its rules.
+    async fn next_rules(&mut self) -> Result<Rules, StoreError> {
         let (Stored { store, entity_type, .. }, code) = (self.stored, self.handlers.description());
         let revision = self.rules.revision + 1;
         sources::keep(store, entity_type, &code.version, revision, self.handlers.files()).await?;
-        // From here on the index may be active, whatever the database returns, so `give_up` must
-        // not remove it.
-        let index = self.building.take().map(|building| building.index);
+        let index = self.building.as_ref().map(|building| building.index.clone());
         let (handler_version, shape, unique) =
             (code.version.clone(), code.shape, code.unique.clone());
-        if self.rules.unique.is_some() && unique.is_none() {
+        Ok(Rules { revision, handler_version, shape, unique, index, ..Rules::default() })
+    }
+}
+
+/// Activates the rules of all prepared switches, together with whatever else `all` changes.
+pub(super) async fn commit(
+    store: &dyn Store,
+    switches: &mut [Switch<'_>],
+    mut all: rules::Switch,
+) -> Result<(), RulesError> {
+    for switch in &mut *switches {
+        let next = switch.next_rules().await?;
+        all.changes.push((switch.stored.entity_type.clone(), switch.rules.clone(), next));
+    }
+    // From here on the indexes may be active, whatever the database returns, so `give_up` must not
+    // remove them.
+    switches.iter_mut().for_each(|switch| switch.building = None);
+    if !rules::switch(store, &all).await? {
+        return Err(RulesError::Overtaken);
+    }
+    for (switch, (entity_type, seen, next)) in switches.iter_mut().zip(all.changes) {
+        if seen.unique.is_some() && next.unique.is_none() {
             tracing::warn!(%entity_type, "the new code drops all unique constraints");
         }
-        self.swap(Rules { revision, handler_version, shape, unique, index, ..Rules::default() })
-            .await?;
         tracing::info!(
-            %entity_type, version = %code.version, shape,
+            %entity_type, version = %next.handler_version, shape = next.shape,
             "new rules are active on all nodes"
         );
-        Ok(())
+        switch.rules = next;
     }
+    Ok(())
 }
 
 /// Releases the holds and removes unused indexes. If that fails, it is cleaned up later.

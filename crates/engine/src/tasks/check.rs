@@ -22,7 +22,28 @@ impl From<StoreError> for Stop {
 
 /// Returns one warning for each reason why pending tasks cannot run under this code.
 pub async fn check_pending(store: &dyn Store, handlers: &HandlerSet) -> Vec<String> {
-    let (targets, mut checked) = (Targets::new(handlers), 0);
+    match unrunnable(store, handlers, None).await {
+        Ok(Unrunnable { reasons, unchecked }) => reasons.into_iter().chain(unchecked).collect(),
+        Err(error) => vec![format!("the pending tasks could not be checked: {error}")],
+    }
+}
+
+/// The pending tasks that some code cannot run.
+#[derive(Debug)]
+pub struct Unrunnable {
+    /// One sentence for each reason.
+    pub reasons: Vec<String>,
+    /// A sentence that says so if there are too many tasks to check them all.
+    pub unchecked: Option<String>,
+}
+
+/// Finds the pending tasks that `handlers` cannot run, except those that `before` cannot run either.
+pub async fn unrunnable(
+    store: &dyn Store,
+    handlers: &HandlerSet,
+    before: Option<&HandlerSet>,
+) -> Result<Unrunnable, StoreError> {
+    let (targets, before, mut checked) = (Targets::new(handlers), before.map(Targets::new), 0);
     // By reason, without its details: how many tasks, and the warning for the first.
     let mut found: BTreeMap<String, (u64, String)> = BTreeMap::new();
     let mut check = |row: Row| {
@@ -31,7 +52,10 @@ pub async fn check_pending(store: &dyn Store, handlers: &HandlerSet) -> Vec<Stri
             return Err(Stop::TooMany);
         }
         let owner = &row.task.entity.entity_type;
-        if let Err(reason) = row.wanted().and_then(|wanted| targets.check(owner, &wanted)) {
+        let run = |targets: &Targets| row.wanted().and_then(|wanted| targets.check(owner, &wanted));
+        if let Err(reason) = run(&targets)
+            && before.as_ref().is_none_or(|before| run(before).is_ok())
+        {
             let kind = reason.split(": ").next().unwrap_or_default().to_owned();
             found.entry(kind).or_insert_with(|| (0, format!("{}: {reason}", row.task))).0 += 1;
         }
@@ -45,18 +69,17 @@ pub async fn check_pending(store: &dyn Store, handlers: &HandlerSet) -> Vec<Stri
         }
         Ok(())
     };
-    let stop = scanned.await.err();
+    let unchecked = match scanned.await {
+        Ok(()) => None,
+        Err(Stop::TooMany) => Some(format!("only the first {ROWS_MAX} pending tasks were checked")),
+        Err(Stop::Failed(error)) => return Err(error),
+    };
     let warning = |(count, first): (u64, String)| match count {
         1 => format!("this code cannot run the pending task {first}"),
         _ => format!("this code cannot run {count} pending tasks, such as {first}"),
     };
     let more = found.len().saturating_sub(WARNINGS_MAX);
-    let mut warnings: Vec<String> = found.into_values().take(WARNINGS_MAX).map(warning).collect();
-    warnings
-        .extend((more > 0).then(|| format!("pending tasks cannot run for {more} more reasons")));
-    warnings.extend(stop.map(|stop| match stop {
-        Stop::TooMany => format!("only the first {ROWS_MAX} pending tasks were checked"),
-        Stop::Failed(error) => format!("the pending tasks could not be checked: {error}"),
-    }));
-    warnings
+    let mut reasons: Vec<String> = found.into_values().take(WARNINGS_MAX).map(warning).collect();
+    reasons.extend((more > 0).then(|| format!("pending tasks cannot run for {more} more reasons")));
+    Ok(Unrunnable { reasons, unchecked })
 }

@@ -19,5 +19,5 @@ mod start;
 pub mod status;
 mod timers;
 
-pub use check::check_pending;
+pub use check::{Unrunnable, check_pending, unrunnable};
 pub use runner::{Options, Tasks};

@@ -158,6 +158,11 @@ impl Access {
         self.has_grant(|grant| grant.rule.allows(right))
     }
 
+    /// Whether the caller may list, deploy and roll back releases.
+    pub fn allows_releases(&self) -> bool {
+        self.has_grant(|grant| grant.rule.allows_releases())
+    }
+
     /// Whether the caller has a permission on an entity.
     pub fn allows_on(&self, right: Right<'_>, entity_id: &str) -> bool {
         self.has_grant(|grant| {

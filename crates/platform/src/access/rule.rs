@@ -62,6 +62,8 @@ impl Area {
 /// The keywords that a rule can start with.
 const KINDS: [&str; 8] =
     ["command", "read", "history", "feed", "erase", "view", "admin", "metrics"];
+/// The area of releases. It is not a variant of [`Area`], so that matches on one still compile.
+const RELEASES: &str = "releases";
 /// The wildcard.
 const ANY: &str = "*";
 
@@ -104,7 +106,8 @@ impl Rule {
             "view" => is_name(name) && part.is_none_or(|part| !part.is_empty()),
             "admin" => {
                 part.is_none()
-                    && (name == ANY || Area::ALL.into_iter().any(|area| area.name() == name))
+                    && ([ANY, RELEASES].contains(&name)
+                        || Area::ALL.into_iter().any(|area| area.name() == name))
             }
             "read" | "history" | "feed" | "erase" => is_name(name) && part.is_none(),
             _ => false,
@@ -116,7 +119,8 @@ impl Rule {
                     "view:by_owner, or view:by_owner.owner in a role that is bound to entities"
                 }
                 "admin" => {
-                    "admin:views, admin:archive, admin:handlers, admin:cluster, admin:tasks or admin:*"
+                    "admin:views, admin:archive, admin:handlers, admin:cluster, admin:tasks, \
+                     admin:releases or admin:*"
                 }
                 "metrics" | ANY => "metrics, or *",
                 _ => "read:account or read:*",
@@ -146,6 +150,11 @@ impl Rule {
     pub fn knows_type(&self, entity_type: &str) -> bool {
         let is_of_types = !matches!(self.kind, "view" | "admin" | "metrics");
         is_of_types && self.name.as_ref().is_none_or(|known| known == entity_type)
+    }
+
+    /// Whether it grants `admin:releases`.
+    pub fn allows_releases(&self) -> bool {
+        matches!(self.names(), (ANY, ..) | ("admin", None | Some(RELEASES), _))
     }
 
     /// Whether it grants a permission, on the entities that it applies to.

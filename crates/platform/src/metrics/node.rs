@@ -65,6 +65,16 @@ pub fn build(version: String, commit: String, schema: u32) {
     gauge!(BUILD_INFO, &labels).set(1.0);
 }
 
+/// Renders `quokka_code_info`. A gauge of the recorder would keep a series for all earlier code.
+pub fn code_info(release: Option<u64>, digest: &str) -> String {
+    let (name, release) = ("quokka_code_info", release.map(|number| number.to_string()));
+    format!(
+        "# HELP {name} Always 1. The labels identify the code that this node serves.\n\
+         # TYPE {name} gauge\n{name}{{release=\"{}\",digest=\"{digest}\"}} 1\n",
+        release.unwrap_or_default()
+    )
+}
+
 /// Updates the `process_*` metrics. They cover the server, without its handler processes.
 pub fn measure_process() {
     Collector::default().collect();

@@ -6,7 +6,7 @@ mod access_tests;
 
 use super::request_span::RequestSpan;
 use super::routes::{self, Endpoint, Flag, Match};
-use crate::http::admin::{archive, clock, cluster, handlers, monitoring, tasks, views};
+use crate::http::admin::{archive, clock, cluster, handlers, monitoring, releases, tasks, views};
 use crate::http::endpoints::{
     Target, bulk, bundle_events, bundles, commands, console, documents, erase, feed, openapi,
     problem_pages, read_type, read_view, reads,
@@ -204,13 +204,16 @@ async fn call(
         (CancelTask, task) => tasks::cancel(app, access, task, query, request_id).boxed(),
         (RunTask, task) => tasks::run(app, access, task, query).boxed(),
         (ReleaseCalls, _) => tasks::release(app, query).boxed(),
-        (ClusterStatus, _) => cluster::status(app, query).boxed(),
+        (ClusterStatus, _) => cluster::status(shared, query).boxed(),
         (ArchiveStatus, _) => archive::status(app, query).boxed(),
         (ArchiveFiles, _) => archive::files(app, query).boxed(),
         (RunArchive, _) => archive::act(shared, Task::Run, query).boxed(),
         (VerifyArchive, _) => archive::act(shared, Task::Verify, query).boxed(),
         (RestoreArchive, _) => archive::act(shared, Task::Restore, query).boxed(),
         (Reload, _) => handlers::reload(shared, query).boxed(),
+        (ListReleases, _) => releases::list(shared, query).boxed(),
+        (Deploy, _) => releases::deploy(shared, address, access, parts, body).boxed(),
+        (EndReleases, _) => releases::turn_off(shared, address, access, query).boxed(),
         (MigrationStatus | RetryMigration, _) => handlers::reshape(app, parts).boxed(),
         (ReadClock, _) => return clock::show(query),
         (MoveClock, _) => clock::change(shared, parts, body).boxed(),
@@ -222,10 +225,11 @@ async fn call(
         (ConsoleFile, [name, ..]) => return console::file(app, Some(name), parts),
         (Live, _) => return Ok(monitoring::live()),
         (Ready, _) => monitoring::ready(shared, access).boxed(),
-        (Metrics, _) => monitoring::metrics(app).map(Ok).boxed(),
+        (Metrics, _) => monitoring::metrics(shared).map(Ok).boxed(),
         (Heartbeat, _) => cluster::heartbeat(shared, parts, body).boxed(),
         (ViewQuestion, _) => cluster::answer_view_question(shared, parts, body).boxed(),
         (ArchiveQuestion, _) => cluster::answer_archive_question(shared, parts, body).boxed(),
+        (CodeQuestion, _) => cluster::answer_code_question(shared, parts, body).boxed(),
         (Link, _) => cluster::link(app, parts, body).boxed(),
         (MethodNotAllowed, _) => {
             return Err(Problem::method_not_allowed(&routes::allow(parts.uri.path())));

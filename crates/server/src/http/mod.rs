@@ -27,7 +27,7 @@ mod transport;
 
 pub use endpoints::{explain, page_of};
 pub use options::Options;
-pub use routes::{ARCHIVE_QUESTION, VIEW_QUESTION};
-pub use serve::serve;
-pub use state::{App, HandlerError, Health, Reload, ReloadError};
+pub use routes::{ARCHIVE_QUESTION, CODE_QUESTION, VIEW_QUESTION};
+pub use serve::{serve, serve_with};
+pub use state::{App, HandlerError, Health, Reload, ReloadError, deployment};
 pub use transport::raise_open_files;

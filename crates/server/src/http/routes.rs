@@ -16,6 +16,8 @@ use std::collections::BTreeSet;
 pub const VIEW_QUESTION: &str = "/v1/cluster/view";
 /// The path at which nodes check that they share the archive.
 pub const ARCHIVE_QUESTION: &str = "/v1/cluster/archive";
+/// The path at which nodes query each other about their code.
+pub const CODE_QUESTION: &str = "/v1/cluster/code";
 /// The metric label of requests that match no route.
 pub const UNKNOWN: &str = "unknown";
 
@@ -125,6 +127,9 @@ routes! {
     VerifyArchive: [POST] "/v1/admin/archive/verify", "admin", [], |_| admin(Area::Archive);
     RestoreArchive: [POST] "/v1/admin/archive/restore", "admin", [], |_| admin(Area::Archive);
     Reload: [POST] "/v1/admin/handlers/reload", "admin", [], |_| admin(Area::Handlers);
+    ListReleases: [GET HEAD] "/v1/admin/releases", "admin", [Json], |_| Needs::Releases;
+    Deploy: [POST] "/v1/admin/releases", "admin", [Json], |_| Needs::Releases;
+    EndReleases: [DELETE] "/v1/admin/releases", "admin", [Json], |_| Needs::Releases;
     MigrationStatus: [GET HEAD] "/v1/admin/reshape", "admin", [Json], |_| admin(Area::Handlers);
     RetryMigration: [POST] "/v1/admin/reshape", "admin", [], |_| admin(Area::Handlers);
     ReadClock: [GET HEAD] "/v1/admin/clock", "admin", [Json Unlisted TestOnly],
@@ -145,6 +150,7 @@ routes! {
     Heartbeat: [POST] heartbeat::PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     ViewQuestion: [POST] VIEW_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
     ArchiveQuestion: [POST] ARCHIVE_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
+    CodeQuestion: [POST] CODE_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
     Link: [POST] link::PATH, "link", [Unlisted Untraced], |_| Needs::Node;
 }
 

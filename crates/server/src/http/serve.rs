@@ -6,6 +6,7 @@ pub(super) mod tests;
 use super::options::Options;
 use super::{dispatch, routes};
 use crate::http::policy::{Audience, ListenAddress};
+use crate::http::state::deployment::Deployment;
 use crate::http::state::{App, Shared};
 use crate::http::transport::{connections_within, listener, raise_open_files, stop_linger};
 use quokka_platform::metrics;
@@ -25,7 +26,17 @@ const OPERATORS_MAX: usize = 100;
 /// The workers must run until this returns. It fails only if it cannot start.
 pub async fn serve(
     listener: TcpListener,
+    app: App,
+    shutdown: impl Future<Output = ()>,
+) -> io::Result<()> {
+    serve_with(listener, app, None, shutdown).await
+}
+
+/// Like [`serve`], with the endpoints for releases.
+pub async fn serve_with(
+    listener: TcpListener,
     mut app: App,
+    deployment: Option<Arc<dyn Deployment>>,
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
     let options = &app.options;
@@ -44,7 +55,7 @@ pub async fn serve(
     let audience = if operators.is_some() { Audience::Clients } else { Audience::All };
     let address = Arc::new(ListenAddress::new(&listener, &options, audience)?);
     let requests = metrics::RequestMetrics::new(&routes::labels());
-    let shared = Arc::new(Shared::new(app, requests, stop.clone(), stop_reading)?);
+    let shared = Arc::new(Shared::new(app, deployment, requests, stop.clone(), stop_reading)?);
     let rates = shared.rates.clone();
     let _forgetting = AbortOnDropHandle::new(tokio::spawn(async move { rates.forget().await }));
     let service = |address: Arc<ListenAddress>| {

@@ -8,10 +8,10 @@
 mod callers;
 mod check;
 pub mod code;
+mod deployment;
 mod error;
 mod local;
 mod options;
-mod reload;
 mod replica;
 mod roles;
 mod run;

@@ -13,7 +13,7 @@ use quokka_handler::js;
 use quokka_maintenance::archive;
 use quokka_platform::tls::Connector;
 use quokka_storage::store::Store;
-use quokka_views::{Module, Sinks, Views};
+use quokka_views::{Arrival, Module, Sinks, Views};
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -51,9 +51,7 @@ impl archive::ArchivePolicy for ArchivePolicy {
         while self.cluster.status().map_age_ms.is_none() && Instant::now() < give_up {
             sleep(JOINED_PAUSE).await;
         }
-        let status = self.cluster.status();
-        let others = status.nodes.into_iter().filter(|node| node.id != status.node);
-        others.map(|node| Member { id: node.id, url: node.url }).collect()
+        self.cluster.others()
     }
 
     async fn sees(&self, node: &Member, probe: archive::Probe) -> Option<bool> {
@@ -92,9 +90,10 @@ pub(super) fn start_views(
     sinks: Sinks,
     js: &js::Options,
     modules: Vec<Module>,
+    arrival: Arrival,
 ) -> Views {
     let owners = Arc::new(ViewOwners { cluster: cluster.clone(), shards: store.shards() });
-    Views::start(
+    Views::start_with(
         quokka_views::Parts {
             store: store.clone(),
             tail: feed.tail().clone(),
@@ -104,6 +103,7 @@ pub(super) fn start_views(
             js: js.clone(),
         },
         modules,
+        arrival,
     )
 }
 

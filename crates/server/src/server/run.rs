@@ -1,26 +1,26 @@
 //! Starts the components in order, and stops them in reverse order.
 
 use super::callers::{self, Reread, follow_keys, refuse_open};
-use super::code::{in_folder, js_options, known, load, load_views, prepare_types, refuse_imports};
+use super::code::{js_options, known};
+use super::deployment::{self, Code, CodeError, Loader, Serving};
 use super::error::ServeError;
 use super::local::{self, Ready};
 use super::options::{
     call_options, certificate_files, feed_options, http_options, partition_options, sinks,
     trace_options,
 };
-use super::reload::{Loaded, reload, versions};
 use super::replica::Watched;
 use super::roles::{ArchivePolicy, join_cluster, own_url, start_views};
 use super::signals::{Reloader, wait_for_shutdown};
 use super::storage::{open_store, retry_within};
 use super::systemd::{extending_timeout, notify};
-use crate::config::{Config, Extended, Topology};
+use crate::config::{Config, Extended};
 use crate::http::{self, App, Health, Reload};
 use metrics_exporter_prometheus::PrometheusHandle;
 use quokka_engine::cluster::Cluster;
 use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
-use quokka_engine::rules::{Keeper, Occasion, Reshaper, RulesError};
+use quokka_engine::rules::{Keeper, Reshaper, RulesError};
 use quokka_engine::tasks::{self, Tasks};
 use quokka_handler::js;
 use quokka_handler::native::{Entity, EntityError};
@@ -36,8 +36,9 @@ use quokka_platform::traces::Tracer;
 use quokka_storage::log::Log;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::folder::Folder;
+use quokka_storage::store::releases::Pointer;
 use quokka_storage::store::{self, Store};
-use quokka_views::{Module, View, Views, generated};
+use quokka_views::{Arrival, View, Views, generated};
 use sd_notify::NotifyState;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -164,51 +165,40 @@ async fn prepare(config: &Config) -> Result<Arc<dyn Store>, ServeError> {
     open_store(config).await
 }
 
-/// The code to serve, whose tables have been created.
-struct Code {
-    handlers: HandlerSet,
-    modules: Vec<Module>,
-    options: js::Options,
-    /// Whether it can be reloaded.
-    is_reloadable: bool,
-}
-
-async fn prepare_code(
-    config: &Config,
-    store: &dyn Store,
-    origin: Origin,
-) -> Result<Code, ServeError> {
-    let options = js_options(config, RandomKey::of(store.identity()));
-    let (mut handlers, own_views, is_reloadable) = match origin {
-        Origin::Rust(handlers, views) => (handlers, views, false),
-        Origin::JavaScript => (
-            load(config, &options)
-                .await
-                .map_err(|error| in_folder(config.entities.path.as_deref(), error))?,
-            Vec::new(),
-            true,
-        ),
+/// Loads the active release, or else the node's own code, and creates its tables.
+async fn prepare_code(loader: &Loader, origin: Origin) -> Result<(Code, Pointer), ServeError> {
+    let (config, store) = (&*loader.config, &*loader.store);
+    let (compiled, compiled_views) = match origin {
+        Origin::Rust(handlers, views) => (Some(handlers), views),
+        Origin::JavaScript => (None, Vec::new()),
     };
-    let prepared = retry_within(config.storage.retry_for, is_transient, async || {
-        prepare_types(store, &mut handlers).await
-    });
-    extending_timeout(prepared).await.map_err(ServeError::Tables)?;
-    let is_unavailable =
-        |error: &store::OpenError| matches!(error, store::OpenError::Unavailable(_));
-    let look = async || refuse_imports(store, &mut handlers).await;
-    retry_within(config.storage.retry_for, is_unavailable, look).await?;
+    let load = async || {
+        let pointer = store::rules::pointer(store).await?;
+        let code = match pointer.id {
+            None => loader.files(compiled.clone()).await?,
+            Some(id) if compiled.is_none() => loader.release(id, false).await?,
+            Some(_) => {
+                return Err(CodeError::refused([format!(
+                    "release {} is active, so entity types in Rust cannot be served: run \
+                     `quokka releases off` first",
+                    pointer.number
+                )]));
+            }
+        };
+        Ok((loader.with_tables(code).await?, pointer))
+    };
+    // Boxed, or applications that await the server would exceed the compiler's recursion limit.
+    let loaded = Box::pin(retry_within(config.storage.retry_for, CodeError::is_transient, load));
+    let (mut code, pointer) = extending_timeout(loaded).await?;
     // No version depends on this record, and the user may lack the privilege to create a table.
     if let Err(error) = store::format::record(store).await {
         tracing::info!(%error, "cannot record the schema in quokka_formats");
     }
-    let mut modules = load_views(config, &handlers, &[], &options)
-        .await
-        .map_err(|error| in_folder(config.views.path.as_deref(), error))?;
-    let known = known(config, handlers.keys());
-    for view in own_views {
-        modules.push(view.build(&known)?);
+    let known = known(config, code.handlers.keys());
+    for view in compiled_views {
+        code.views.push(view.build(&known)?);
     }
-    Ok(Code { handlers, modules, options, is_reloadable })
+    Ok((code, pointer))
 }
 
 pub(super) fn is_transient(error: &store::StoreError) -> bool {
@@ -248,17 +238,25 @@ async fn run(
     let metrics = install_metrics(&config)?;
     trace_options(&config).map(Tracer::install).transpose()?;
     let certificates = Arc::new(Certificates::load(certificate_files(&config))?);
-    let Code { handlers, modules, options: js, is_reloadable } =
-        prepare_code(&config, &*store, origin).await?;
+    let js = js_options(&config, RandomKey::of(store.identity()));
+    let loader = Loader {
+        config: Arc::new(config.clone()),
+        options: js.clone(),
+        store: store.clone(),
+        deploys: extended.deploy,
+    };
+    let is_compiled = matches!(origin, Origin::Rust(..));
+    let (code, pointer) = prepare_code(&loader, origin).await?;
+    let digest = code.manifest().digest();
     let archive = open_archive(&config, &store).await?;
     let partitions = Partitions::on(
         Log::with_archive(store.clone(), archive.clone()),
         partition_options(&config, &*store),
         store.clone(),
-        handlers,
+        code.handlers,
     );
     let watched = Watched::start(&config, &store, partitions.log())?;
-    let keeper = start_keeper(&config, &store, &partitions, &js).await?;
+    let keeper = start_keeper(&config, &store, &partitions, &js, pointer).await?;
     let listener = TcpListener::bind(&config.listen)
         .await
         .map_err(|source| ServeError::Listen { address: config.listen.clone(), source })?;
@@ -269,7 +267,8 @@ async fn run(
     let replica = watched.as_ref().map(|watched| watched.replica.clone());
     let feed = Feed::start_with(&feed_options(&config), partitions.log().clone(), replica);
     let sinks = if ready.is_some() { local::sinks(&config, &store) } else { sinks(&config)? };
-    let views = start_views(&feed, &cluster, &store, sinks, &js, modules);
+    let arrival = pointer.id.map_or(Serving::at_start(&config).1, Arrival::Release);
+    let views = start_views(&feed, &cluster, &store, sinks, &js, code.views, arrival);
     views.set_scan_max(extended.scan_max);
     views.set_poll(config.views.poll);
     views.wait_until_ready(VIEWS_MAX).await;
@@ -280,7 +279,16 @@ async fn run(
     tasks.start(background.clone()).await;
     tokio::spawn(background.clone().run_until_cancelled_owned(tasks.clone().keep_gauges()));
     let reshaper = Reshaper { store: store.clone(), cluster: cluster.clone() };
-    let _following = follow_rules(keeper.clone(), reshaper.clone(), background.clone());
+    let parts = deployment::Parts {
+        loader,
+        keeper: keeper.clone(),
+        cluster: cluster.clone(),
+        views: views.clone(),
+        tasks: tasks.clone(),
+        is_compiled,
+    };
+    let serving = Arc::new(Serving::new(parts, pointer, digest));
+    let _following = follow_code(keeper, serving.clone(), reshaper.clone(), background.clone());
     let archiver = archive.folder.as_ref().map(|_| {
         let options = archive::Options { after: config.archive.after, every: config.archive.every };
         let policy = Arc::new(ArchivePolicy { cluster: cluster.clone(), views: views.clone() });
@@ -297,16 +305,8 @@ async fn run(
         tokio::spawn(async move { archiver.follow(stop).await });
     }
     let eraser = start_eraser(&store, &partitions, &feed, &archive, archiver.as_ref(), &views);
-    let loaded = Loaded {
-        config: Arc::new(config.clone()),
-        options: js,
-        keeper,
-        cluster: cluster.clone(),
-        views: views.clone(),
-        store: store.clone(),
-        tasks: tasks.clone(),
-    };
-    let reload = is_reloadable.then(|| reload(Arc::new(loaded)));
+    let reloadable = (!is_compiled).then(|| serving.clone());
+    let reload = reloadable.clone().map(reload);
     let ready = ready.zip(reload.clone());
     let app = App {
         callers: callers.clone(),
@@ -322,7 +322,7 @@ async fn run(
         tasks: tasks.clone(),
         options: http_options(&config, &certificates),
         health: Health::new(store.clone()),
-        reload: reload.clone(),
+        reload,
         metrics,
         identity: store.identity().clone(),
         operators,
@@ -334,7 +334,7 @@ async fn run(
         callers: callers.clone(),
         reread,
         certificates,
-        reload,
+        code: reloadable,
         store: store.clone(),
         replica: watched,
         tasks: tasks.clone(),
@@ -343,7 +343,7 @@ async fn run(
     let shutdown = wait_for_shutdown(cluster.clone(), app.health.clone(), reloader, stopping)?;
     // Serve immediately: the node must be reachable at its own URL before it is ready.
     let (served, ()) = tokio::join!(
-        http::serve(listener, app, shutdown),
+        http::serve_with(listener, app, Some(serving), shutdown),
         announce(&config, &cluster, &partitions, store.engine(), address, ready)
     );
     served?;
@@ -362,26 +362,44 @@ async fn start_keeper(
     store: &Arc<dyn Store>,
     partitions: &Partitions,
     js: &js::Options,
+    pointer: Pointer,
 ) -> Result<Arc<Keeper>, RulesError> {
     let keeper = Keeper::new(store.clone(), partitions.clone(), js.clone());
-    let is_alone = config.cluster.topology == Topology::Single;
-    let occasion = if is_alone { Occasion::StartAlone } else { Occasion::Join };
+    if let Some(id) = pointer.id {
+        keeper.serve_release(HandlerSet::clone(&partitions.handlers()), id).await;
+        return Ok(Arc::new(keeper));
+    }
+    let (occasion, _) = Serving::at_start(config);
     let passes =
         |error: &RulesError| matches!(error, RulesError::Store(error) if is_transient(error));
     // Boxed, or applications that await the server would exceed the compiler's recursion limit.
     let serve = async || Box::pin(keeper.serve(&partitions.handlers(), &occasion)).await;
-    extending_timeout(retry_within(config.storage.retry_for, passes, serve)).await?;
+    match extending_timeout(retry_within(config.storage.retry_for, passes, serve)).await {
+        // A release was activated meanwhile. The handlers cannot write, and will be replaced.
+        Err(RulesError::Overtaken) if partitions.log().catalog().release.id.is_some() => {}
+        served => drop(served?),
+    }
     Ok(Arc::new(keeper))
 }
 
-/// The keeper outlives `stop`, because commands that drain during shutdown may still need it.
-fn follow_rules(
+/// Following outlives `stop`, because commands that drain during shutdown may still need new code.
+fn follow_code(
     keeper: Arc<Keeper>,
+    serving: Arc<Serving>,
     reshaper: Reshaper,
     stop: CancellationToken,
-) -> AbortOnDropHandle<()> {
+) -> AbortOnDropHandle<((), ())> {
     tokio::spawn(async move { stop.run_until_cancelled(reshaper.follow()).await });
-    AbortOnDropHandle::new(tokio::spawn(async move { keeper.follow().await }))
+    AbortOnDropHandle::new(tokio::spawn(
+        async move { tokio::join!(keeper.follow(), serving.follow()) },
+    ))
+}
+
+fn reload(serving: Arc<Serving>) -> Reload {
+    Arc::new(move || {
+        let serving = serving.clone();
+        Box::pin(async move { Ok(serving.reload().await?) })
+    })
 }
 
 /// Installs the metrics recorder and sets the constant metrics.
@@ -435,10 +453,9 @@ async fn announce(
     ready: Option<(oneshot::Sender<Ready>, Reload)>,
 ) {
     if cluster.is_reachable().await {
-        let types: Vec<String> = versions(&partitions.handlers())
-            .iter()
-            .map(|(entity_type, _)| entity_type.to_string())
-            .collect();
+        let handlers = partitions.handlers();
+        let with_code = handlers.iter().filter(|(_, code)| !code.is_retired());
+        let types: Vec<&str> = with_code.map(|(name, _)| name.as_str()).collect();
         callers::announce(&config.auth);
         tracing::info!(node = config.cluster.node, %address, storage, entity_types = types.join(","), version = *program::IN_WORDS, "quokka is ready");
         if let Some((ready, reload)) = ready {

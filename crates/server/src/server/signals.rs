@@ -1,12 +1,12 @@
 //! Signal handling: reload on SIGHUP, and shutdown on SIGTERM or SIGINT.
 
 use super::callers::{self, Reread};
+use super::deployment::Serving;
 use super::options::call_options;
-use super::reload::reload_on_signal;
 use super::replica::Watched;
 use super::systemd::{extending_timeout, notify};
 use crate::config::Config;
-use crate::http::{Health, Reload};
+use crate::http::{HandlerError, Health, ReloadError};
 use quokka_engine::cluster::{Cluster, JoinError};
 use quokka_engine::tasks::Tasks;
 use quokka_platform::access::Callers;
@@ -28,7 +28,8 @@ pub(super) struct Reloader {
     pub callers: Arc<Callers>,
     pub reread: Option<Reread>,
     pub certificates: Arc<Certificates>,
-    pub reload: Option<Reload>,
+    /// `None` if the handlers are compiled into the binary.
+    pub code: Option<Arc<Serving>>,
     pub store: Arc<dyn Store>,
     pub replica: Option<Watched>,
     pub tasks: Tasks,
@@ -41,7 +42,7 @@ impl Reloader {
         let url = self.read_config().map(|config| config.storage.url);
         let url = url.filter(|_| self.has_login());
         let (store, rest) =
-            (self.store.clone(), reload_on_signal(self.certificates.clone(), self.reload.clone()));
+            (self.store.clone(), reload(self.certificates.clone(), self.code.clone()));
         let views = self.views.clone();
         // Spawned, so that a slow reload does not block shutdown.
         tokio::spawn(async move {
@@ -88,6 +89,32 @@ impl Reloader {
             );
         }
         Some(config)
+    }
+}
+
+async fn reload(certificates: Arc<Certificates>, code: Option<Arc<Serving>>) {
+    // This fails only on a panic, which is already logged.
+    let _ = tokio::task::spawn_blocking(move || certificates.reload()).await;
+    let Some(code) = code else { return };
+    if let Some(release) = code.release() {
+        tracing::info!(release, "handlers not reloaded, because a release is active");
+        return code.compare_files().await;
+    }
+    match code.reload().await.map_err(ReloadError::from) {
+        Ok(_) => {}
+        Err(ReloadError::Unavailable(reason)) => {
+            tracing::error!(reason, "cannot reload handlers; keeping the previous ones")
+        }
+        Err(ReloadError::Invalid(errors)) => {
+            for HandlerError { file, line, message } in errors {
+                tracing::error!(
+                    file,
+                    line,
+                    message,
+                    "handlers not reloaded because of an error; keeping the previous ones"
+                );
+            }
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The catalog: what a writer must know about the log that the unique keys do not enforce. It lists
-//! the events that have moved to archive files, and the rules (schema version and unique
-//! constraints) of each type.
+//! the events that have moved to archive files, the rules (schema version and unique constraints)
+//! of each type, and the active release.
 //!
 //! Each change to the catalog stores a new *fence*, a random number in `quokka_log.edition`. Every
 //! `INSERT` of events includes the fence that its writer knows, and the database compares the two
@@ -9,6 +9,7 @@
 //! [`Log::refresh_catalog`](super::Log::refresh_catalog), and runs its commands again.
 
 use super::filter::Filter;
+use crate::store::releases::Pointer;
 use crate::store::rules::Rules;
 use quokka_core::{EntityType, Partition};
 use std::collections::{BTreeMap, HashMap};
@@ -22,6 +23,8 @@ pub struct Catalog {
     pub(super) files: HashMap<Partition, Vec<Arc<File>>>,
     /// The rules of each type that ever had any.
     pub rules: BTreeMap<EntityType, Rules>,
+    /// The active release, if any.
+    pub release: Pointer,
     /// The number of erased entities.
     pub erased: u64,
     /// The number of lost connections. If it has grown since, the log may have been rolled back.

@@ -7,6 +7,7 @@
 //! | 4 | patches in the newest row of an entity |
 //! | 5 | the archive |
 //! | 6 | the columns `caller`, `shape` and `tasks` |
+//! | 7 | no column: a database has this format only while a release is active |
 //!
 //! A table in an earlier format is migrated at the point where it would otherwise be created.
 //!
@@ -38,13 +39,16 @@ use quokka_platform::program::{IN_WORDS, SCHEMA};
 pub const OLDEST_SCHEMA: u32 = 5;
 /// The first release with that format.
 pub const OLDEST_PROGRAM: &str = "0.1.0 (commit caa1b03, schema 5)";
+/// The value of `quokka_meta.schema_version` while a release is active.
+pub(super) const WITH_RELEASE: u32 = 7;
 
 const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_formats.sql");
 const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_formats.sql");
 
 /// Fails if the database requires a newer binary.
 pub(super) fn admit(stored: u32) -> Result<(), OpenError> {
-    if stored > SCHEMA { Err(OpenError::Newer { stored, known: SCHEMA }) } else { Ok(()) }
+    let known = SCHEMA.max(WITH_RELEASE);
+    if stored > known { Err(OpenError::Newer { stored, known }) } else { Ok(()) }
 }
 
 /// Logs that `quokka_meta.schema_version` was raised.

@@ -29,6 +29,7 @@ pub mod mysql;
 mod open;
 mod pin;
 pub mod prune;
+pub mod releases;
 pub mod restore;
 pub mod rules;
 pub mod scan;

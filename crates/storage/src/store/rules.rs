@@ -2,18 +2,29 @@
 //!
 //! Rules change in one transaction with the fence that every INSERT of events already checks. A
 //! writer with outdated rules therefore cannot append, at no extra cost per INSERT.
+//!
+//! One more row is the [`Pointer`] to the active release, which the fence protects in the same way.
 
+use super::format::{OLDEST_SCHEMA, WITH_RELEASE};
+use super::releases::{self, Pointer};
 use super::scan::Reader;
 use super::table::{self, IfExists, number, text};
 use super::{Dialect, Sql, SqlStore, StoreError};
 use quokka_core::unique::UniqueIndex;
 use quokka_core::{EntityType, HandlerVersion};
 use sea_query::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const TABLE: &str = "quokka_rules";
 const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_rules.sql");
 const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_rules.sql");
+/// The name of the pointer's row. No entity type may start with `quokka`.
+const POINTER: &str = "quokka_release";
+/// The pointer's `shape` while a release is active. Binaries without releases cannot parse it, so
+/// they never learn the new fence, and cannot append.
+const UNREADABLE_SHAPE: u64 = 1 << 32;
+/// How often a switch is tried while other changes, such as archiving, replace the fence.
+const ATTEMPTS_MAX: usize = 50;
 
 /// The schema version and unique constraints of a type. A type without a row has the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -58,15 +69,35 @@ impl Progress {
 
 /// The rules of all types that ever had any.
 pub async fn read(store: &dyn SqlStore) -> Result<BTreeMap<EntityType, Rules>, StoreError> {
-    let mut all = BTreeMap::new();
+    Ok(read_with_pointer(store).await?.0)
+}
+
+/// The pointer to the active release.
+pub async fn pointer(store: &dyn SqlStore) -> Result<Pointer, StoreError> {
+    Ok(read_with_pointer(store).await?.1)
+}
+
+/// The rules and the pointer, as of one moment.
+pub async fn read_with_pointer(
+    store: &dyn SqlStore,
+) -> Result<(BTreeMap<EntityType, Rules>, Pointer), StoreError> {
+    let (mut all, mut pointer) = (BTreeMap::new(), Pointer::default());
     if !table::exists(store, TABLE).await? {
-        return Ok(all);
+        return Ok((all, pointer));
     }
     let select = "SELECT entity_type, revision, handler_version, shape, unique_by, \
         NULLIF(generation, 0), held_by, reshaped_to, looked_at, misfits FROM quokka_rules";
     for cells in store.select(Sql::plain(select), usize::MAX).await? {
         let mut cells = Reader(cells.into_iter());
         let entity_type = EntityType::trusted(&cells.text("entity_type")?);
+        if entity_type.as_str() == POINTER {
+            let revision = cells.number("revision")?;
+            let id = cells.text("handler_version")?.parse().ok();
+            // Its number is in `looked_at`, five columns on.
+            cells.0.nth(4);
+            pointer = Pointer { revision, id, number: cells.number("looked_at")? };
+            continue;
+        }
         let index = |generation| UniqueIndex { entity_type: entity_type.clone(), generation };
         let rules = Rules {
             revision: cells.number("revision")?,
@@ -85,7 +116,7 @@ pub async fn read(store: &dyn SqlStore) -> Result<BTreeMap<EntityType, Rules>, S
     }
     // The node that activated them may have crashed before the fence reached all servers.
     store.spread_edition().await?;
-    Ok(all)
+    Ok((all, pointer))
 }
 
 /// Inserts the row of a type, unless it exists.
@@ -103,38 +134,146 @@ pub async fn swap(
     seen: &Rules,
     next: &Rules,
 ) -> Result<bool, StoreError> {
-    let mut set =
-        "revision = ?, handler_version = ?, shape = ?, unique_by = ?, generation = ?, held_by = ?"
-            .to_owned();
-    let mut values = vec![
-        number(next.revision),
-        text(&next.handler_version.0),
-        number(next.shape.into()),
-        Value::String(next.unique.clone()),
-        number(next.index.as_ref().map_or(0, |index| index.generation)),
-        number(next.held_by),
-    ];
-    if next.shape != seen.shape {
-        set.push_str(", reshaped_to = ?, looked_at = ?, misfits = ?");
-        values.extend(Progress::beginning().values());
+    let changes = vec![(entity_type.clone(), seen.clone(), next.clone())];
+    switch(store, &Switch { changes, ..Switch::default() }).await
+}
+
+/// An atomic change of the rules of several types, and of the active release.
+#[derive(Debug, Default)]
+pub struct Switch {
+    /// The types whose rules change, each with the rules that it must still have and its new ones.
+    /// Their rows must exist.
+    pub changes: Vec<(EntityType, Rules, Rules)>,
+    /// Other types, each with the revision that it must still have.
+    pub unchanged: Vec<(EntityType, u64)>,
+    /// The pointer that must still be stored, and its new value, which may be the same.
+    pub pointer: Option<(Pointer, Pointer)>,
+}
+
+/// Applies all of a switch if its conditions hold, and returns whether it did. Waits until all
+/// appends under the old rules have finished.
+pub async fn switch(store: &dyn SqlStore, switch: &Switch) -> Result<bool, StoreError> {
+    if switch.new_pointer().is_some() {
+        prepare(store, &EntityType::trusted(POINTER)).await?;
     }
-    let Rules { revision, held_by, .. } = seen;
-    let is_still =
-        format!("entity_type = '{entity_type}' AND revision = {revision} AND held_by = {held_by}");
-    let edition = format!("edition = {}", rand::random_range(1..=i64::MAX));
-    let statements = match store.dialect() {
-        Dialect::Sqlite => vec![
-            Sql { text: format!("UPDATE {TABLE} SET {set} WHERE {is_still}"), values },
-            Sql::plain(format!("UPDATE quokka_log SET {edition} WHERE changes() > 0")),
-        ],
-        Dialect::MySql | Dialect::MariaDb => {
-            let text = format!(
-                "UPDATE quokka_log, {TABLE} SET {edition}, {set} WHERE id = 1 AND {is_still}"
-            );
-            vec![Sql { text, values }]
+    // Every change of the rules replaces the fence. A statement that finds the fence that was read
+    // before the rules therefore finds these rules.
+    let mut refused_at = None;
+    for _ in 0..ATTEMPTS_MAX {
+        let select = Sql::plain("SELECT edition FROM quokka_log WHERE id = 1");
+        let cells = store.select(select, usize::MAX).await?.pop().unwrap_or_default();
+        let fence = Reader(cells.into_iter()).number("edition")?;
+        let (all, pointer) = read_with_pointer(store).await?;
+        // If the fence has not changed since the last attempt, the draft is gone.
+        if !switch.may_replace(&all, pointer) || refused_at.replace(fence) == Some(fence) {
+            return Ok(false);
         }
-    };
-    Ok(store.change_edition(statements).await? > 0)
+        if store.change_edition(switch.statements(store.dialect(), fence)).await? > 0 {
+            return Ok(true);
+        }
+    }
+    Err(StoreError::Unavailable("the catalog keeps changing".into()))
+}
+
+impl Switch {
+    fn new_pointer(&self) -> Option<Pointer> {
+        self.pointer.filter(|(seen, next)| seen != next).map(|(_, next)| next)
+    }
+
+    fn may_replace(&self, all: &BTreeMap<EntityType, Rules>, pointer: Pointer) -> bool {
+        let state = |rules: &Rules| (rules.revision, rules.held_by);
+        let revision = |name| all.get(name).map_or(0, |rules: &Rules| rules.revision);
+        self.changes.iter().all(|(name, seen, _)| all.get(name).map(state) == Some(state(seen)))
+            && self.unchanged.iter().all(|(name, seen)| revision(name) == *seen)
+            && self.pointer.is_none_or(|(seen, _)| seen == pointer)
+    }
+
+    /// The new cells, by column and then by row.
+    fn cells(&self) -> BTreeMap<&'static str, Vec<(&str, Value)>> {
+        let mut columns: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut set = |row, cells: &[(&'static str, Value)]| {
+            for (column, value) in cells {
+                columns.entry(*column).or_default().push((row, value.clone()));
+            }
+        };
+        for (name, seen, next) in &self.changes {
+            let cells = [
+                ("revision", number(next.revision)),
+                ("handler_version", text(&next.handler_version.0)),
+                ("shape", number(next.shape.into())),
+                ("unique_by", Value::String(next.unique.clone())),
+                ("generation", number(next.index.as_ref().map_or(0, |index| index.generation))),
+                ("held_by", number(next.held_by)),
+            ];
+            set(name.as_str(), &cells);
+            if next.shape != seen.shape {
+                let [to, looked_at, misfits] = Progress::beginning().values();
+                let cells = [("reshaped_to", to), ("looked_at", looked_at), ("misfits", misfits)];
+                set(name.as_str(), &cells);
+            }
+        }
+        if let Some(next) = self.new_pointer() {
+            let cells = [
+                ("revision", number(next.revision)),
+                ("handler_version", text(&next.id.map(|id| id.to_string()).unwrap_or_default())),
+                ("shape", number(next.id.map_or(0, |_| UNREADABLE_SHAPE))),
+                ("looked_at", number(next.number)),
+            ];
+            set(POINTER, &cells);
+        }
+        columns
+    }
+
+    /// One statement, or on SQLite one transaction, that has an effect only under `fence`.
+    fn statements(&self, dialect: Dialect, fence: u64) -> Vec<Sql> {
+        let (mut set, mut rows, mut values) = (Vec::new(), BTreeSet::new(), Vec::new());
+        for (column, cells) in self.cells() {
+            let mut cases = String::new();
+            for (row, value) in cells {
+                cases += &format!("WHEN '{row}' THEN ? ");
+                rows.insert(format!("'{row}'"));
+                values.push(value);
+            }
+            set.push(format!("{column} = CASE entity_type {cases}ELSE {column} END"));
+        }
+        let edition = rand::random_range(1..=i64::MAX);
+        let (is_fenced, rows) = (format!("quokka_log.id = 1 AND edition = {fence}"), join(rows));
+        // Each is a table, its assignments and its condition.
+        let mut updates = vec![
+            ("quokka_log", format!("edition = {edition}"), is_fenced),
+            (TABLE, join(set), format!("entity_type IN ({rows})")),
+        ];
+        let mut needs_draft = String::new();
+        if let Some(Pointer { id, number, .. }) = self.new_pointer() {
+            let format = if id.is_some() { WITH_RELEASE } else { OLDEST_SCHEMA };
+            let set = format!("schema_version = {format}");
+            updates.push(("quokka_meta", set, "quokka_meta.id = 1".into()));
+            if let Some(id) = id {
+                let table = releases::TABLE;
+                let is_draft = format!("{table}.id = {id} AND number IS NULL");
+                needs_draft = format!(" AND EXISTS (SELECT 1 FROM {table} WHERE {is_draft})");
+                updates.push((table, format!("number = {number}"), is_draft));
+            }
+        }
+        if dialect != Dialect::Sqlite {
+            let tables = join(updates.iter().map(|(table, ..)| *table));
+            let set = join(updates.iter().map(|(_, set, _)| set));
+            let conditions = Vec::from_iter(updates.into_iter().map(|(.., condition)| condition));
+            let text = format!("UPDATE {tables} SET {set} WHERE {}", conditions.join(" AND "));
+            return vec![Sql { text, values }];
+        }
+        let has_begun = format!(" AND (SELECT edition FROM quokka_log) = {edition}");
+        let statement = |(table, set, condition)| {
+            let also = if table == "quokka_log" { &needs_draft } else { &has_begun };
+            let values = if table == TABLE { values.clone() } else { Vec::new() };
+            Sql { text: format!("UPDATE {table} SET {set} WHERE {condition}{also}"), values }
+        };
+        updates.into_iter().map(statement).collect()
+    }
+}
+
+fn join(parts: impl IntoIterator<Item = impl ToString>) -> String {
+    Vec::from_iter(parts.into_iter().map(|part| part.to_string())).join(", ")
 }
 
 /// Stores the progress of a migration, unless another node has updated it since `seen`.

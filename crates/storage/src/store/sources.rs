@@ -1,4 +1,6 @@
 //! The table `quokka_handlers`: the source code of entity types, by handler version.
+//!
+//! Rows whose version starts with `view-` belong to views.
 
 use super::table::{self, IfExists, number, text};
 use super::{Sql, SqlStore, StoreError};
@@ -22,11 +24,36 @@ pub async fn keep(
     revision: u64,
     files: Option<&Files>,
 ) -> Result<(), StoreError> {
+    insert(store, entity_type, version, revision, files, IfExists::Update).await
+}
+
+/// Stores a version that may never be served, unless it is stored already. Its revision is later
+/// than any real one.
+pub async fn add(
+    store: &dyn SqlStore,
+    name: &EntityType,
+    version: &HandlerVersion,
+    files: Option<&Files>,
+) -> Result<(), StoreError> {
+    if revision(store, name, version).await?.is_some() {
+        return Ok(());
+    }
+    insert(store, name, version, i64::MAX.unsigned_abs(), files, IfExists::Keep).await
+}
+
+async fn insert(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    version: &HandlerVersion,
+    revision: u64,
+    files: Option<&Files>,
+    if_exists: IfExists,
+) -> Result<(), StoreError> {
     table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await?;
     let files = Value::String(files.map(|files| serde_json::json!(files).to_string()));
     let row = vec![text(entity_type.as_str()), text(&version.0), number(revision), files];
     let (keys, others) = (["entity_type", "handler_version"], ["revision", "files"]);
-    table::insert(store, TABLE, &keys, &others, vec![row], IfExists::Update).await
+    table::insert(store, TABLE, &keys, &others, vec![row], if_exists).await
 }
 
 /// The revision under which a version was last served, or `None` if it never was.

@@ -52,11 +52,40 @@ impl Sources {
     /// Reads a directory, with blocking I/O.
     pub fn read(folder: &Path) -> Result<Sources, Vec<Problem>> {
         let mut attempts = (0..ATTEMPTS_MAX).map(|_| Reading::of(folder));
-        let Some(Reading { mut sources, mut problems, .. }) = attempts.find(Reading::is_current)
-        else {
+        let Some(Reading { sources, problems, .. }) = attempts.find(Reading::is_current) else {
             let message = format!("the links in {} keep changing: try again", folder.display());
             return Err(vec![problem("", message)]);
         };
+        Sources::with_modules(sources.files, problems, &folder.display().to_string())
+    }
+
+    /// The sources of a directory that was uploaded. `folder` names it in messages.
+    pub fn uploaded(
+        files: BTreeMap<String, String>,
+        folder: &str,
+    ) -> Result<Sources, Vec<Problem>> {
+        let is_source = |file: &&String| file.ends_with(".js") || file.ends_with(".ts");
+        let mut problems: Vec<Problem> = (files.keys().filter(|file| !is_source(file)))
+            .map(|file| problem(file, "only .js and .ts files can be deployed".into()))
+            .collect();
+        let bytes: usize = files.values().map(String::len).sum();
+        if bytes as u64 > BYTES_MAX {
+            let message = format!("{folder} has more than {} MiB of sources", BYTES_MAX >> 20);
+            problems.push(problem("", message));
+        }
+        if problems.is_empty() {
+            Sources::with_modules(files, problems, folder)
+        } else {
+            Err(problems)
+        }
+    }
+
+    fn with_modules(
+        files: BTreeMap<String, String>,
+        mut problems: Vec<Problem>,
+        folder: &str,
+    ) -> Result<Sources, Vec<Problem>> {
+        let mut sources = Sources { files, modules: Vec::new() };
         for (file, text) in sources.files.iter().filter(|(file, _)| !file.contains('/')) {
             let name = file.strip_suffix(".ts").unwrap_or(file.trim_end_matches(".js"));
             let is_module = || {
@@ -80,7 +109,7 @@ impl Sources {
         if sources.modules.is_empty() && problems.is_empty() {
             problems.push(problem(
                 "",
-                format!("{} contains no module (a file such as account.js)", folder.display()),
+                format!("{folder} contains no module (a file such as account.js)"),
             ));
         }
         if problems.is_empty() { Ok(sources) } else { Err(problems) }

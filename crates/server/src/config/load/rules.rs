@@ -139,6 +139,7 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("handlers.processes", Count(1, PROCESSES_MAX as u64)),
     ("handlers.sandbox", Word(&["required", "optional"])),
     ("handlers.dev", Switch),
+    ("handlers.deploy", Switch),
     ("limits.body_max", Bytes(Size::kibibytes(1), Size::mebibytes(4))),
     ("limits.document_max", Bytes(Size::kibibytes(1), Size::mebibytes(4))),
     ("limits.bulk_spill_max", Bytes(Size::kibibytes(0), Size::gibibytes(1024))),

@@ -3,9 +3,11 @@
 //! The latter accept only nodes of the same cluster. A node proves that it knows the database's
 //! secret or, if `cluster.ca` is set, presents a certificate signed by it.
 
+use super::releases::deployment;
 use crate::http::protocol::{
     Chunk, Code, HttpResult, Problem, RequestBody, json, request, streamed,
 };
+use crate::http::state::deployment::StatusWithCode;
 use crate::http::state::{App, Shared};
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -23,9 +25,18 @@ const QUESTION_BYTES_MAX: usize = 1 << 20;
 const CHUNKS: usize = 4;
 
 /// `GET /v1/cluster`.
-pub async fn status(app: &App, query: Option<&str>) -> HttpResult {
+pub async fn status(shared: &Shared, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
-    json::respond(&app.cluster.status_with_programs().await)
+    let code = async {
+        let deployment = shared.deployment.as_ref()?;
+        Some((deployment.served().0, deployment.others().await))
+    };
+    let (status, code) = tokio::join!(shared.app.cluster.status_with_programs(), code);
+    let code = code.map(|(own, mut all)| {
+        all.insert(status.node.clone(), own);
+        all
+    });
+    json::respond(&StatusWithCode { code: code.unwrap_or_default(), status })
 }
 
 fn check_peer(app: &App, parts: &Parts) -> Result<(), Problem> {
@@ -87,6 +98,18 @@ pub async fn answer_archive_question(
         Some(archiver) => json::respond(&archiver.sees(probe).await),
         None => json::respond(&false),
     }
+}
+
+/// `POST /v1/cluster/code`: reports this node's code, or takes part in a deploy.
+pub async fn answer_code_question(
+    shared: &Shared,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> HttpResult {
+    let (question, deployment) = (question(shared, parts, body).await?, deployment(shared)?);
+    // Spawned, so that loading continues if the other node stops waiting.
+    let answer = tokio::spawn(async move { deployment.answer(question).await }).await;
+    json::respond(&answer.map_err(|error| Problem::internal(error.to_string()))?)
 }
 
 /// `POST /v1/cluster/link`: streams frames in the request and response bodies until either side

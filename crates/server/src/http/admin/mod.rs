@@ -5,5 +5,6 @@ pub mod clock;
 pub mod cluster;
 pub mod handlers;
 pub mod monitoring;
+pub mod releases;
 pub mod tasks;
 pub mod views;

@@ -1,7 +1,8 @@
 //! The index page, the health checks and the metrics.
 
 use crate::http::protocol::{Body, Code, HttpResult, NOT_READY, body, json, with_headers};
-use crate::http::state::{App, Shared};
+use crate::http::state::Shared;
+use crate::http::state::deployment::{Deployment, OwnFiles, ServedCode};
 use hyper::Response;
 use hyper::header::CONTENT_TYPE;
 use quokka_core::EntityType;
@@ -19,6 +20,8 @@ struct Readiness {
     stopped_views: Vec<StoppedView>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Reason>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<ServedCode>,
 }
 
 #[derive(Serialize)]
@@ -61,13 +64,19 @@ pub async fn ready(shared: &Shared, access: &Access) -> HttpResult {
     if shared.stop.is_cancelled() || shared.app.health.is_draining() {
         add(Code::ShuttingDown, "the node is shutting down");
     }
-    if !shared.app.health.is_storage_ready().await {
+    let code = async {
+        let deployment =
+            shared.deployment.as_ref().filter(|_| !matches!(access, Access::Nobody))?;
+        Some(code_with_warnings(&**deployment).await)
+    };
+    let (is_storage_ready, code) = tokio::join!(shared.app.health.is_storage_ready(), code);
+    if !is_storage_ready {
         add(Code::StorageUnavailable, "the database is unreachable or does not accept writes");
     }
     if shared.app.partitions.check_code() {
         add(
             Code::StorageUnavailable,
-            "this node lacks the code for a type's `reshape` or `unique`",
+            "this node lacks the code of the active release, or for a type's `reshape` or `unique`",
         );
     }
     // The reason that a view stopped can quote documents.
@@ -78,7 +87,32 @@ pub async fn ready(shared: &Shared, access: &Access) -> HttpResult {
         code: "no-shards",
         detail: "the leader does not accept this node, so it owns no shards; check its log",
     });
-    readiness(reasons, stopped, left_out)
+    let (code, mut warnings) = code.map_or((None, Vec::new()), |(code, all)| (Some(code), all));
+    // A health check without a token may compare the whole body of a server that serves files.
+    let code = code
+        .filter(|code| access.name().is_some() || code.release.is_some() || !warnings.is_empty());
+    warnings.extend(left_out);
+    readiness(reasons, stopped, warnings, code)
+}
+
+async fn code_with_warnings(deployment: &dyn Deployment) -> (ServedCode, Vec<Reason>) {
+    let (others, (code, files)) = (deployment.others().await, deployment.served());
+    let differs = others.values().any(|other| other.digest != code.digest).then_some(Reason {
+        code: "code-differs",
+        detail: "another node serves different code; `quokka cluster` shows which",
+    });
+    let of_files = match files {
+        OwnFiles::Served => None,
+        OwnFiles::Behind => Some(Reason {
+            code: "code-behind",
+            detail: "newer code has replaced some of this node's modules; update them and reload",
+        }),
+        OwnFiles::Ignored => Some(Reason {
+            code: "files-ignored",
+            detail: "this node's files differ from the active release, which is served instead",
+        }),
+    };
+    (code, differs.into_iter().chain(of_files).collect())
 }
 
 /// A stopped view is reported, but the node stays ready because it can still handle commands. So
@@ -87,27 +121,38 @@ pub async fn ready(shared: &Shared, access: &Access) -> HttpResult {
 fn readiness(
     reasons: Vec<Reason>,
     stopped_views: Vec<StoppedView>,
-    warning: Option<Reason>,
+    warnings: Vec<Reason>,
+    code: Option<ServedCode>,
 ) -> HttpResult {
-    let warnings = Vec::from_iter(warning);
     if reasons.is_empty() {
-        return json::respond(&Readiness { status: "ready", reasons, stopped_views, warnings });
+        return json::respond(&Readiness {
+            status: "ready",
+            reasons,
+            stopped_views,
+            warnings,
+            code,
+        });
     }
     let stopped_views = Vec::new();
     let mut response =
-        json::respond(&Readiness { status: "not ready", reasons, stopped_views, warnings })?;
+        json::respond(&Readiness { status: "not ready", reasons, stopped_views, warnings, code })?;
     *response.status_mut() = NOT_READY;
     Ok(response)
 }
 
 /// `GET /metrics`.
-pub async fn metrics(app: &App) -> Response<Body> {
+pub async fn metrics(shared: &Shared) -> Response<Body> {
+    let app = &shared.app;
     app.health.measure().await;
     metrics::node::measure_process();
     metrics::node::QUEUE_LONGEST.set(app.partitions.longest_queue() as f64);
     metrics::queue_depth().set(app.partitions.queue_depth() as f64);
     metrics::oldest_append().set(app.partitions.oldest_append().as_secs_f64());
-    let response = body::response(metrics::render(&app.metrics));
+    let mut text = metrics::render(&app.metrics);
+    if let Some((code, _)) = shared.deployment.as_ref().map(|deployment| deployment.served()) {
+        text += &metrics::node::code_info(code.release, &code.digest);
+    }
+    let response = body::response(text);
     with_headers(response, [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")])
 }
 
@@ -117,14 +162,14 @@ mod tests {
 
     #[test]
     fn a_node_that_is_not_ready_gives_all_its_reasons() {
-        let ready = readiness(Vec::new(), Vec::new(), None).unwrap();
+        let ready = readiness(Vec::new(), Vec::new(), Vec::new(), None).unwrap();
         assert_eq!(
             (ready.status().as_u16(), ready.body().bytes()),
             (200, &br#"{"status":"ready"}"#[..])
         );
         let stopped =
             StoppedView { view: EntityType::trusted("share"), reason: "no \"disk\"".into() };
-        let without_view = readiness(Vec::new(), vec![stopped], None).unwrap();
+        let without_view = readiness(Vec::new(), vec![stopped], Vec::new(), None).unwrap();
         let expected =
             br#"{"status":"ready","stopped_views":[{"view":"share","reason":"no \"disk\""}]}"#;
         assert_eq!(
@@ -133,7 +178,7 @@ mod tests {
         );
         let reason = |code: Code, detail| Reason { code: code.as_str(), detail };
         let reasons = vec![reason(Code::ShuttingDown, "a"), reason(Code::StorageUnavailable, "b")];
-        let not_ready = readiness(reasons, Vec::new(), None).unwrap();
+        let not_ready = readiness(reasons, Vec::new(), Vec::new(), None).unwrap();
         let expected = br#"{"status":"not ready","reasons":[{"code":"shutting-down","detail":"a"},{"code":"storage-unavailable","detail":"b"}]}"#;
         assert_eq!((not_ready.status().as_u16(), not_ready.body().bytes()), (503, &expected[..]));
     }

@@ -103,7 +103,7 @@ pub async fn drop(app: &App, name: &str, query: Option<&str>) -> HttpResult {
     let generations = app.views.generation_numbers(&view).await.map_err(Problem::store)?;
     if let Some(reason) = possible_use(app, &view, &generations).await {
         let code = if type_of(name).is_some() { "the `query` export" } else { "its file" };
-        let detail = format!("{reason}: first remove {code} from every node, and reload");
+        let detail = format!("{reason}: first remove {code} from every node, and reload or deploy");
         return Err(Problem::new(Code::ViewInUse, detail).with_text("view", name));
     }
     if generations.is_empty() {

@@ -105,10 +105,14 @@ async fn every_route_admits_only_authorized_callers() {
         ("POST /v1/admin/archive/verify", "admin"),
         ("POST /v1/admin/archive/restore", "admin"),
         ("POST /v1/admin/handlers/reload", "admin"),
+        ("GET /v1/admin/releases", "admin"),
+        ("POST /v1/admin/releases", "admin"),
+        ("DELETE /v1/admin/releases", "admin"),
         // Not even an admin may call the endpoints for nodes.
         ("POST /v1/cluster/heartbeat", ""),
         ("POST /v1/cluster/view", ""),
         ("POST /v1/cluster/archive", ""),
+        ("POST /v1/cluster/code", ""),
         ("POST /v1/cluster/link", ""),
         ("DELETE /v1/entities/account/alice", "admin"),
     ];

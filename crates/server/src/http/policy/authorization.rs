@@ -23,13 +23,19 @@ pub enum Needs<'r> {
     Right(Right<'r>),
     /// The caller has this permission on the entity with this id.
     On(Right<'r>, &'r str),
+    /// The caller has `admin:releases`.
+    Releases,
 }
 
 impl Needs<'_> {
     /// Whether the request goes to the audit log: erasures and administrative changes do.
     pub fn is_audited(&self, method: &Method) -> bool {
         let changes = !matches!(*method, Method::GET | Method::HEAD);
-        changes && matches!(self, Needs::Right(Right::Admin(_)) | Needs::On(Right::Erase(_), _))
+        changes
+            && matches!(
+                self,
+                Needs::Right(Right::Admin(_)) | Needs::On(Right::Erase(_), _) | Needs::Releases
+            )
     }
 }
 
@@ -65,6 +71,7 @@ pub async fn authorize(
         Needs::Nothing | Needs::Node | Needs::Caller | Needs::Reader => true,
         Needs::Right(right) => access.allows(right),
         Needs::On(right, id) => access.allows_on(right, id),
+        Needs::Releases => access.allows_releases(),
     };
     if is_allowed { Ok(access) } else { Err(Problem::forbidden()) }
 }

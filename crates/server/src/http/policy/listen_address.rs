@@ -14,6 +14,8 @@ use tokio::net::TcpListener;
 pub struct ListenAddress {
     pub browsers: Browsers,
     pub audience: Audience,
+    /// Whether only this machine can reach it.
+    pub is_local: bool,
 }
 
 /// Whose requests an address serves.
@@ -38,14 +40,15 @@ impl ListenAddress {
             .then_some(HostCheck::Loopback)
             .or(options.has_console.then_some(HostCheck::Console));
         let browsers = Browsers::new(options.origins.clone(), options.hosts.clone(), host_check);
-        Ok(ListenAddress { browsers, audience })
+        Ok(ListenAddress { browsers, audience, is_local })
     }
 }
 
 impl Audience {
     /// Whether a route with this requirement is served here.
     pub fn serves(self, needs: &Needs<'_>) -> bool {
-        let is_for_operators = matches!(needs, Needs::Right(Right::Admin(_) | Right::Metrics));
+        let is_for_operators =
+            matches!(needs, Needs::Right(Right::Admin(_) | Right::Metrics) | Needs::Releases);
         match self {
             Audience::All => true,
             _ if matches!(needs, Needs::Nothing | Needs::Reader) => true,

@@ -1,6 +1,7 @@
 //! The components and shared state that endpoints use.
 
 use super::coalesced::Coalesced;
+use super::deployment::Deployment;
 use super::disk_budget::DiskBudget;
 use super::health::Health;
 use super::reload::{Reload, Reloaded};
@@ -112,6 +113,10 @@ pub struct Shared {
     /// Held during a search for the events of a bundle, which takes many reads.
     pub bundle_searches: tokio::sync::Mutex<()>,
     pub reloads: Arc<Coalesced<Reloaded>>,
+    /// `None` if the server was assembled without one.
+    pub deployment: Option<Arc<dyn Deployment>>,
+    /// Held during a deploy, including its upload.
+    pub deploys: Arc<tokio::sync::Mutex<()>>,
     /// Cancelled when shutdown begins.
     pub stop: CancellationToken,
     /// Cancelled shortly afterwards, to abandon request bodies that are still incomplete.
@@ -122,6 +127,7 @@ impl Shared {
     /// Fails if the node's name is not a valid header value.
     pub fn new(
         app: App,
+        deployment: Option<Arc<dyn Deployment>>,
         requests: RequestMetrics,
         stop: CancellationToken,
         stop_reading: CancellationToken,
@@ -142,6 +148,8 @@ impl Shared {
             downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)),
             bundle_searches: Default::default(),
             reloads: Arc::default(),
+            deployment,
+            deploys: Arc::default(),
             stop,
             stop_reading,
             app,

@@ -5,6 +5,7 @@
 
 mod app;
 mod coalesced;
+pub mod deployment;
 mod disk_budget;
 mod health;
 mod reload;

@@ -124,12 +124,16 @@ impl Archive {
             }
             files.push(kept.unwrap_or_else(|| Arc::new(file)));
         }
-        let rules = if fence == 0 { Default::default() } else { rules::read(&*self.store).await? };
+        let (rules, release) = match fence {
+            0 => Default::default(),
+            _ => rules::read_with_pointer(&*self.store).await?,
+        };
         #[expect(deprecated, reason = "`edition` is the released name of `fence`")]
         let known = Arc::new(Catalog {
             fence,
             files: partitions,
             rules,
+            release,
             erased,
             connections_lost: lost,
             edition: fence,

@@ -1,0 +1,106 @@
+//! Activates a release: the code of all types, for all nodes, in one statement.
+//!
+//! That statement replaces the fence, and handlers may write only under the release that they were
+//! loaded for. No older code can therefore commit afterwards, even on a node that is frozen.
+
+use super::error::RulesError;
+use super::in_force;
+use super::keeper::{Keeper, Occasion};
+use super::stored::Stored;
+use super::switch::{self, Switch};
+use crate::partition::keeps;
+use quokka_core::EntityType;
+use quokka_handler::{HandlerSet, Handlers};
+use quokka_storage::store::releases::{Pointer, ReleaseId};
+use quokka_storage::store::rules::{self, Rules};
+use quokka_storage::store::{ServerPin, sources};
+use std::sync::Arc;
+
+/// Code that was checked against the rules and the stored documents. The default has no types.
+#[derive(Default)]
+pub struct Checked {
+    /// Changes that may be unintended.
+    pub warnings: Vec<String>,
+    /// The code that needs new rules, with the rules that it was checked against.
+    changed: Vec<(Arc<dyn Handlers>, Rules)>,
+    /// The code that satisfies the rules, with their revision.
+    unchanged: Vec<(Arc<dyn Handlers>, u64)>,
+}
+
+impl Keeper {
+    /// Checks code as a reload does, and changes nothing. `tables` are the types that have one.
+    pub async fn check(
+        &self,
+        code: &HandlerSet,
+        tables: &[EntityType],
+    ) -> Result<Checked, RulesError> {
+        let (mut checked, occasion) = (Checked::default(), Occasion::Reload { old_nodes: vec![] });
+        let served = self.partitions.handlers();
+        for (entity_type, handlers) in code {
+            let rules = self.partitions.log().rules(entity_type);
+            let mut needs_rules = !keeps(&**handlers, &rules);
+            let is_served = served.get(entity_type).is_some_and(|served| {
+                !served.is_retired() && served.version() == handlers.version()
+            });
+            if needs_rules || !is_served {
+                let before = self.active_code(entity_type, &rules, &occasion).await?;
+                needs_rules |= in_force::adds_names(&**handlers, before.as_deref());
+                checked.warnings.extend(match tables.contains(entity_type) {
+                    true => self.try_on_documents(&**handlers, &rules, &occasion, before).await?,
+                    false => in_force::compare(&**handlers, &rules, before.as_deref())?,
+                });
+            }
+            match needs_rules {
+                true => checked.changed.push((handlers.clone(), rules)),
+                false => checked.unchanged.push((handlers.clone(), rules.revision)),
+            }
+        }
+        Ok(checked)
+    }
+
+    /// Builds the unique indexes of the code, and then replaces the pointer `seen` with `next`. The
+    /// tables of its types must exist. Nodes, including this one, do not serve the code yet.
+    pub async fn move_pointer(
+        &self,
+        code: &Checked,
+        seen: Pointer,
+        next: Pointer,
+    ) -> Result<(), RulesError> {
+        let (store, log) = (&*self.store, self.partitions.log());
+        let mut all = rules::Switch { pointer: Some((seen, next)), ..Default::default() };
+        for (handlers, revision) in &code.unchanged {
+            let (entity_type, version) = (handlers.entity_type(), handlers.version());
+            // After `releases off`, this tells a node that such a file is not new code.
+            if sources::revision(store, entity_type, version).await? != Some(*revision) {
+                sources::keep(store, entity_type, version, *revision, handlers.files()).await?;
+            }
+            all.unchanged.push((entity_type.clone(), *revision));
+        }
+        let mut switches = Vec::new();
+        for (handlers, rules) in &code.changed {
+            let stored = Stored { store, log, entity_type: handlers.entity_type() };
+            switches.push(Switch::new(stored, &**handlers, rules.clone()));
+        }
+        let switched = async {
+            switch::prepare(&mut switches).await?;
+            switch::commit(store, &mut switches, all).await
+        }
+        .await;
+        // Use a new pin, because the hold may have survived a failover.
+        ServerPin::now().scope(switch::give_up(&switches)).await;
+        switched
+    }
+
+    /// Serves the handlers of a release instead of the node's own code.
+    pub async fn serve_release(&self, handlers: HandlerSet, release: ReleaseId) {
+        let mut own = self.own.lock().await;
+        own.clear();
+        self.partitions.serve_release(handlers, release);
+    }
+
+    /// Completes when the catalog may have changed, and at least once a second while the database
+    /// is available. [`Keeper::follow`] must be running, and only one task may wait.
+    pub async fn polled(&self) {
+        self.polled.notified().await;
+    }
+}

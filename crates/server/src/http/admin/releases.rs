@@ -1,0 +1,114 @@
+//! `/v1/admin/releases`: lists releases, deploys or rolls back, and returns nodes to their files.
+
+use crate::http::policy::ListenAddress;
+use crate::http::protocol::{Code, HttpResult, Media, Problem, RequestBody, json, request};
+use crate::http::state::deployment::{DeployRequest, Deployed, Deployment};
+use crate::http::state::{ReloadError, Shared};
+use hyper::http::request::Parts;
+use quokka_platform::access::Access;
+use std::sync::Arc;
+use tokio::task::JoinHandle;
+
+/// The maximum size of an upload: two directories of 8 MiB each, escaped as JSON.
+const BODY_BYTES_MAX: usize = 20 << 20;
+/// The maximum length of a note, in characters.
+const NOTE_MAX: usize = 500;
+
+/// `GET /v1/admin/releases`.
+pub async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
+    let [limit] = request::parameters(query, ["limit"])?;
+    let limit = request::limit(limit.as_deref())?;
+    json::respond(&deployment(shared)?.list(limit).await.map_err(Problem::store)?)
+}
+
+/// `POST /v1/admin/releases`.
+pub async fn deploy(
+    shared: &Shared,
+    address: &ListenAddress,
+    access: &Access,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> HttpResult {
+    request::parameters(parts.uri.query(), [])?;
+    let deployment = enabled(shared, address, access)?;
+    request::check_content(&parts.headers, Media::Json)?;
+    let turn = shared.deploys.clone().lock_owned().await;
+    let request = parse(&shared.read_body(body, BODY_BYTES_MAX).await?)?;
+    let caller = access.name().map(str::to_owned);
+    respond(tokio::spawn(async move {
+        let _turn = turn;
+        deployment.deploy(request, caller.as_deref()).await
+    }))
+    .await
+}
+
+/// `DELETE /v1/admin/releases`.
+pub async fn turn_off(
+    shared: &Shared,
+    address: &ListenAddress,
+    access: &Access,
+    query: Option<&str>,
+) -> HttpResult {
+    request::parameters(query, [])?;
+    let deployment = enabled(shared, address, access)?;
+    let turn = shared.deploys.clone().lock_owned().await;
+    respond(tokio::spawn(async move {
+        let _turn = turn;
+        deployment.turn_off().await
+    }))
+    .await
+}
+
+pub(super) fn deployment(shared: &Shared) -> Result<Arc<dyn Deployment>, Problem> {
+    shared
+        .deployment
+        .clone()
+        .ok_or_else(|| Problem::new(Code::NotFound, "this server has no releases"))
+}
+
+/// Fails unless the active release may be changed through this node and address.
+fn enabled(
+    shared: &Shared,
+    address: &ListenAddress,
+    access: &Access,
+) -> Result<Arc<dyn Deployment>, Problem> {
+    let deployment = deployment(shared)?;
+    let detail = if !deployment.is_enabled() {
+        "deploys are disabled on this node: set handlers.deploy = true, and restart it"
+    } else if access.name().is_none() && !address.is_local {
+        "without [auth], only a loopback address accepts deploys: create a token with \
+         `quokka token new`, or set admin.listen to an address such as 127.0.0.1:9866"
+    } else {
+        return Ok(deployment);
+    };
+    Err(Problem::new(Code::Forbidden, detail))
+}
+
+fn parse(body: &[u8]) -> Result<DeployRequest, Problem> {
+    let request: DeployRequest = serde_json::from_slice(body)
+        .map_err(|error| Problem::wrong_fields("the body is not a release", &error))?;
+    let DeployRequest { entities, views, rollback, note, .. } = &request;
+    let is_line =
+        |note: &String| note.chars().count() <= NOTE_MAX && !note.contains(char::is_control);
+    if rollback.is_some() != entities.is_empty() || (rollback.is_some() && !views.is_empty()) {
+        Err(Problem::invalid_request("the body must have either files in entities, or rollback"))
+    } else if !note.as_ref().is_none_or(is_line) {
+        Err(Problem::invalid_request(format!(
+            "note must be one line of at most {NOTE_MAX} characters"
+        )))
+    } else {
+        Ok(request)
+    }
+}
+
+/// The work is a task of its own, so that it continues if the client disconnects.
+async fn respond(work: JoinHandle<Result<Deployed, ReloadError>>) -> HttpResult {
+    match work.await.map_err(|_| Problem::internal("the deploy ended unexpectedly"))? {
+        Ok(deployed) => json::respond(&deployed),
+        Err(ReloadError::Unavailable(cause)) => Err(Problem::unavailable(cause)),
+        Err(ReloadError::Invalid(errors)) => {
+            let detail = "the code was not activated; the previous code remains active";
+            Err(Problem::new(Code::InvalidHandlers, detail).with_document("errors", &errors))
+        }
+    }
+}

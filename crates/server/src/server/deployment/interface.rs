@@ -1,0 +1,58 @@
+//! What the HTTP endpoints call.
+
+use super::serving::Serving;
+use crate::http::ReloadError;
+use crate::http::deployment::{
+    CodeAnswer, CodeQuestion, DeployRequest, Deployed, Deployment, OwnFiles, Releases, ServedCode,
+};
+use async_trait::async_trait;
+use quokka_core::NodeId;
+use quokka_storage::store::StoreError;
+use std::collections::BTreeMap;
+
+#[async_trait]
+impl Deployment for Serving {
+    fn is_enabled(&self) -> bool {
+        self.parts.loader.deploys && !self.parts.is_compiled
+    }
+
+    async fn deploy(
+        &self,
+        request: DeployRequest,
+        caller: Option<&str>,
+    ) -> Result<Deployed, ReloadError> {
+        Ok(self.retrying(|| self.try_deploy(&request, caller)).await?)
+    }
+
+    async fn turn_off(&self) -> Result<Deployed, ReloadError> {
+        Ok(self.retrying(|| self.try_turn_off()).await?)
+    }
+
+    async fn list(&self, limit: usize) -> Result<Releases, StoreError> {
+        self.releases(limit).await
+    }
+
+    fn served(&self) -> (ServedCode, OwnFiles) {
+        self.report()
+    }
+
+    async fn others(&self) -> BTreeMap<NodeId, ServedCode> {
+        self.peers.reports().await
+    }
+
+    async fn answer(&self, question: CodeQuestion) -> CodeAnswer {
+        let refusal = match question {
+            CodeQuestion::Report => self.refusal(),
+            CodeQuestion::Prepare(id) => {
+                let loaded = self.load_release(id, true).await;
+                // A node without its database is like an unreachable one: it catches up later.
+                loaded
+                    .map(|code| self.keep_prepared(id, code))
+                    .err()
+                    .filter(|it| !it.is_transient())
+            }
+            CodeQuestion::Follow => self.follow_now().await.err(),
+        };
+        CodeAnswer { code: self.report().0, refusal: refusal.map(|error| error.to_string()) }
+    }
+}

@@ -1,0 +1,174 @@
+//! Loads code from the node's files, from an upload or from a release, and stores the sources of a
+//! release.
+
+use super::error::CodeError;
+use super::manifest::{Manifest, hash};
+use crate::config::Config;
+use crate::server::code::{in_folder, known, load, load_views, prepare_types, refuse_imports};
+use quokka_core::{EntityType, HandlerVersion};
+use quokka_handler::HandlerSet;
+use quokka_handler::js::{self, LoadError, Sources};
+use quokka_storage::store::releases::{self, ReleaseId};
+use quokka_storage::store::sources::{self, Files};
+use quokka_storage::store::{Store, StoreError};
+use quokka_views::{Module, documents, generated, module};
+use std::path::Path;
+use std::sync::Arc;
+
+/// The directories of a release, as messages name them.
+const ENTITIES: &str = "entities";
+const VIEWS: &str = "views";
+/// The name under which `quokka_handlers` stores the sources of views. They share one row, because
+/// a view's generation is stored with the whole directory.
+const VIEW_SOURCES: &str = "quokka_views";
+
+/// Loaded types and views.
+pub struct Code {
+    pub handlers: HandlerSet,
+    pub views: Vec<Module>,
+}
+
+impl Code {
+    pub fn manifest(&self) -> Manifest {
+        let views = self.views.iter().map(|view| (view.name.clone(), view.version.clone()));
+        let view_sources = self.view_files().map(|files| format!("view-{}", hash(files)));
+        Manifest { view_sources, ..Manifest::of(&self.handlers, views) }
+    }
+
+    fn view_files(&self) -> Option<&Files> {
+        self.views.iter().find_map(|view| view.code.as_ref())
+    }
+}
+
+/// What loading needs.
+#[derive(Clone)]
+pub struct Loader {
+    pub config: Arc<Config>,
+    pub options: js::Options,
+    pub store: Arc<dyn Store>,
+    /// `handlers.deploy`. Without `entities.path`, the node then has no types of its own.
+    pub deploys: bool,
+}
+
+impl Loader {
+    /// Loads the node's own files. `compiled` replaces the entities directory.
+    pub async fn files(&self, compiled: Option<HandlerSet>) -> Result<Code, CodeError> {
+        let (config, options) = (&*self.config, &self.options);
+        let handlers = match compiled {
+            Some(handlers) => handlers,
+            None if self.deploys && config.entities.path.is_none() => HandlerSet::new(),
+            None => load(config, options)
+                .await
+                .map_err(|error| CodeError::Load(config.entities.path.clone(), error))?,
+        };
+        let views = load_views(config, &handlers, &self.store.tables().await?, options).await;
+        let views = views.map_err(|error| CodeError::Load(config.views.path.clone(), error))?;
+        Ok(Code { handlers, views })
+    }
+
+    /// Loads uploaded files.
+    pub async fn upload(&self, entities: Files, views: Files) -> Result<Code, CodeError> {
+        let read = |files, folder| {
+            Sources::uploaded(files, folder).map_err(|all| within(folder)(LoadError::Sources(all)))
+        };
+        let views = if views.is_empty() { Sources::default() } else { read(views, VIEWS)? };
+        self.sources(read(entities, ENTITIES)?, views, true).await
+    }
+
+    /// Loads a stored release or draft. See [`Loader::manifest`] for `is_strict`.
+    pub async fn release(&self, id: ReleaseId, is_strict: bool) -> Result<Code, CodeError> {
+        let release = releases::by_id(&*self.store, id).await?.ok_or_else(|| lost("its row"))?;
+        self.manifest(&Manifest::stored(&release)?, is_strict).await
+    }
+
+    /// Loads the versions of a manifest. Unless `is_strict`, a view may name a sink that this node
+    /// lacks: once the release is active, that must not stop commands.
+    pub async fn manifest(&self, manifest: &Manifest, is_strict: bool) -> Result<Code, CodeError> {
+        let read = async |name: &str, version: &str| {
+            let (name, version) = (EntityType::trusted(name), HandlerVersion(version.into()));
+            let files = sources::files(&*self.store, &name, &version).await?;
+            files.ok_or_else(|| lost(&format!("the sources of {name}")))
+        };
+        let (mut entities, mut views) = (Sources::default(), Sources::default());
+        for (name, version) in &manifest.entities {
+            entities.files.extend(read(name, version).await?);
+            entities.modules.push(EntityType::trusted(name));
+        }
+        if let Some(version) = &manifest.view_sources {
+            let written = manifest.views.keys().filter(|name| documents::type_of(name).is_none());
+            views.modules = written.map(|name| EntityType::trusted(name)).collect();
+            views.files = read(VIEW_SOURCES, version).await?;
+        }
+        self.sources(entities, views, is_strict).await
+    }
+
+    /// All types share one pool of processes, so that transactions run in a single one.
+    async fn sources(
+        &self,
+        entities: Sources,
+        views: Sources,
+        is_strict: bool,
+    ) -> Result<Code, CodeError> {
+        let tables = self.store.tables().await?;
+        let known = is_strict.then(|| known(&self.config, entities.modules.iter().chain(&tables)));
+        let written = async {
+            match views.modules.is_empty() {
+                true => Ok(Vec::new()),
+                false => module::load_sources(&views, VIEWS, known.as_ref(), &self.options).await,
+            }
+        };
+        let handlers = js::load_sources(&entities, ENTITIES, &self.options);
+        let (handlers, written) = tokio::join!(handlers, written);
+        let handlers = handlers.map_err(within(ENTITIES))?;
+        let generated = generated::modules(&handlers).map_err(LoadError::Sources);
+        let mut views = generated.map_err(within(ENTITIES))?;
+        views.extend(written.map_err(within(VIEWS))?);
+        let problems =
+            Vec::from_iter(views.iter().filter(|_| is_strict).flat_map(Module::problems));
+        if !problems.is_empty() {
+            return Err(within(VIEWS)(LoadError::Sources(problems)));
+        }
+        Ok(Code { handlers, views })
+    }
+
+    /// Creates the tables of the types, and adds the retired types.
+    pub async fn with_tables(&self, mut code: Code) -> Result<Code, CodeError> {
+        prepare_types(&*self.store, &mut code.handlers).await?;
+        refuse_imports(&*self.store, &mut code.handlers).await?;
+        Ok(code)
+    }
+
+    /// The rows of `quokka_handlers` that the code needs. Fails if one would be too large.
+    pub fn rows<'c>(&self, code: &'c Code) -> Result<Vec<SourceRow<'c>>, CodeError> {
+        let of_views = code.manifest().view_sources.zip(code.view_files());
+        let of_views = of_views.map(|(version, files)| {
+            (EntityType::trusted(VIEW_SOURCES), HandlerVersion(version.into()), files)
+        });
+        let of_types = (code.handlers.iter())
+            .filter_map(|(name, code)| Some((name.clone(), code.version().clone(), code.files()?)));
+        let rows = Vec::from_iter(of_types.chain(of_views));
+        let bytes_max = self.store.write_bytes_max();
+        for (name, _, files) in &rows {
+            let bytes = serde_json::json!(files).to_string().len();
+            if bytes > bytes_max {
+                let what = if name.as_str() == VIEW_SOURCES { "the views" } else { name.as_str() };
+                return Err(CodeError::refused([format!(
+                    "the sources of {what} take {bytes} bytes, but the database accepts at most \
+                     {bytes_max} in a row (8 MiB, or half of max_allowed_packet)"
+                )]));
+            }
+        }
+        Ok(rows)
+    }
+}
+
+/// The name, the version and the files of a row of `quokka_handlers`.
+pub type SourceRow<'c> = (EntityType, HandlerVersion, &'c Files);
+
+fn within(folder: &str) -> impl Fn(LoadError) -> CodeError {
+    move |error| CodeError::Load(None, in_folder(Some(Path::new(folder)), error))
+}
+
+fn lost(what: &str) -> CodeError {
+    StoreError::Unavailable(format!("the database has a release, but not {what}")).into()
+}

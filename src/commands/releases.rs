@@ -1,0 +1,214 @@
+//! `quokka deploy`, `rollback` and `releases`. They upload files and print results; the server runs
+//! all checks.
+
+use super::cluster::ClusterArgs;
+use crate::tools::client::RequestError;
+use crate::tools::settings::{self, Folders};
+use crate::tools::terminal::print_response;
+use anyhow::{Context, anyhow};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand, ValueEnum};
+use quokka_engine::cluster::peer::PeerError;
+use quokka_handler::js::{LoadError, Problem, Sources};
+use quokka_server::config::Overrides;
+use quokka_server::http::deployment::{Check, DeployRequest, Deployed, Releases};
+use quokka_server::server::code::in_folder;
+use quokka_views::module::read_beside;
+use serde_json::Value;
+use std::fmt::Display;
+use std::path::Path;
+
+const PATH: &str = "/v1/admin/releases";
+
+const DEPLOY_EXAMPLES: &str = "\
+The server checks the code against callers, stored documents and pending tasks. It then switches all
+nodes at once. The command exits with 0 only if the release is active, or if a dry run found no
+error. It is safe to repeat. The server needs handlers.deploy = true.
+
+Examples:
+  # Deploy ./entities and ./views to the local server
+  quokka deploy
+  # Run only the checks, on all stored documents
+  quokka deploy --url https://prod:9865 --dry-run --documents
+  # Deploy a change that breaks callers
+  quokka deploy --url https://prod:9865 --allow callers --note 'Remove the old refund command'";
+
+const ROLLBACK_EXAMPLES: &str = "\
+A rollback creates a new release with the code of an earlier one. It does not change any data, and
+fails if a migration was added since.
+
+Examples:
+  # Return to the code of release 41
+  quokka rollback 41 --url https://prod:9865";
+
+const RELEASES_EXAMPLES: &str = "\
+Examples:
+  # List the newest releases
+  quokka releases
+  # Make all nodes serve their own files again, as a downgrade of quokka requires
+  quokka releases off";
+
+/// The subcommands for releases.
+#[derive(Debug, Subcommand)]
+pub enum ReleaseCommand {
+    /// Upload the modules, and activate them on all nodes as a new release
+    #[command(after_help = DEPLOY_EXAMPLES)]
+    Deploy {
+        #[command(flatten)]
+        folders: Folders,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Activate the code of an earlier release again
+    #[command(after_help = ROLLBACK_EXAMPLES)]
+    Rollback {
+        /// Number of the release
+        release: u64,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// List the releases, or return to serving files
+    #[command(after_help = RELEASES_EXAMPLES)]
+    Releases {
+        /// With `off`, deactivate the release, so that each node serves its own files
+        #[arg(hide_possible_values = true)]
+        action: Option<Action>,
+        /// How many releases to list
+        #[arg(long, value_name = "N", default_value_t = 20)]
+        limit: usize,
+        #[command(flatten)]
+        server: ClusterArgs,
+    },
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum Action {
+    Off,
+}
+
+/// The flags of a deploy and of a rollback.
+#[derive(Debug, Args)]
+pub struct Options {
+    /// One line to store with the release, such as a commit id
+    #[arg(long, value_name = "TEXT")]
+    note: Option<String>,
+    /// Run the checks, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Check all stored documents, instead of the 1,000 most recently changed of each type
+    #[arg(long)]
+    documents: bool,
+    /// Checks whose findings are only warnings, separated by commas
+    #[arg(long, value_name = "CHECKS", value_delimiter = ',', value_parser = check())]
+    allow: Vec<Check>,
+    #[command(flatten)]
+    server: ClusterArgs,
+}
+
+fn check() -> impl TypedValueParser<Value = Check> {
+    PossibleValuesParser::new([Check::Callers, Check::Tasks].map(Check::name))
+        .try_map(|name| serde_json::from_value(Value::String(name)))
+}
+
+pub(super) async fn run(command: ReleaseCommand) -> anyhow::Result<()> {
+    match command {
+        ReleaseCommand::Deploy { folders, options } => deploy(read(&folders)?, options).await,
+        ReleaseCommand::Rollback { release, options } => {
+            deploy(DeployRequest { rollback: Some(release), ..Default::default() }, options).await
+        }
+        ReleaseCommand::Releases { action: None, limit, server } => {
+            let client = server.trust.client(&server.url)?;
+            let releases: Releases = client.get(&format!("{PATH}?limit={limit}")).await?;
+            print_response(server.json, &releases, listing(&releases))
+        }
+        ReleaseCommand::Releases { action: Some(Action::Off), server, .. } => {
+            let client = server.trust.client(&server.url)?;
+            let result: Deployed = client.delete(PATH).await.map_err(with_errors)?;
+            let headline = "no release is active: each node serves its own files";
+            print_response(server.json, &result, report(headline, &result))
+        }
+    }
+}
+
+fn read(folders: &Folders) -> anyhow::Result<DeployRequest> {
+    let config = settings::find(folders, Overrides::default())?;
+    let entities = config.entities.path.as_deref();
+    let entities =
+        entities.context("there is no ./entities: name the directory with --entities")?;
+    let files = |folder: &Path, read: Result<Sources, Vec<Problem>>| {
+        read.map(|sources| sources.files)
+            .map_err(|all| in_folder(Some(folder), LoadError::Sources(all)))
+    };
+    let views = config.views.path.as_deref();
+    let views = views.map(|views| files(views, read_beside(views, Some(entities))));
+    Ok(DeployRequest {
+        entities: files(entities, Sources::read(entities))?,
+        views: views.transpose()?.unwrap_or_default(),
+        ..DeployRequest::default()
+    })
+}
+
+async fn deploy(code: DeployRequest, options: Options) -> anyhow::Result<()> {
+    let Options { note, dry_run, documents, allow, server } = options;
+    let request = DeployRequest { note, dry_run, documents, allow, ..code };
+    let client = server.trust.client(&server.url)?;
+    let result: Deployed = client.post(PATH, &request).await.map_err(with_errors)?;
+    let number = result.release.unwrap_or_default();
+    let headline = match (result.changed, dry_run) {
+        (false, _) => format!("release {number} is already active, with the same code"),
+        (true, false) => format!("release {number} is active"),
+        (true, true) => "the checks passed; nothing was changed".to_owned(),
+    };
+    print_response(server.json, &result, report(&headline, &result))
+}
+
+/// Adds the errors that a 422 response lists, each with its file and line.
+fn with_errors(error: RequestError) -> anyhow::Error {
+    let PeerError::Refused { body, .. } = &error.cause else { return error.into() };
+    let problem: Value = serde_json::from_str(body).unwrap_or_default();
+    let mut text = error.to_string();
+    for one in problem["errors"].as_array().into_iter().flatten() {
+        let line = one["line"].as_u64().map(|line| format!(":{line}")).unwrap_or_default();
+        let place = one["file"].as_str().map(|file| format!("{file}{line}: ")).unwrap_or_default();
+        text += &format!("\n  {place}{}", one["message"].as_str().unwrap_or_default());
+    }
+    anyhow!(text)
+}
+
+fn report(headline: &str, result: &Deployed) -> String {
+    let mut lines = vec![headline.to_owned()];
+    lines.extend(result.changes.iter().map(|change| format!("  {change}")));
+    lines.extend(named("views that are being rebuilt", &result.building_views));
+    let missing = "warning: these nodes did not confirm, and commit nothing until they catch up";
+    lines.extend(named(missing, &result.missing_nodes));
+    lines.extend(result.warnings.iter().map(|warning| format!("warning: {warning}")));
+    lines.join("\n")
+}
+
+fn listing(Releases { active, releases, building_views }: &Releases) -> String {
+    let mut lines = vec![match active {
+        Some(number) => format!("release {number} is active"),
+        None => "no release is active: each node serves its own files".to_owned(),
+    }];
+    lines.extend(named("views that are being rebuilt", building_views));
+    for release in releases {
+        let time = release.created_at.get(..19).unwrap_or_default().replace('T', " ");
+        let caller = release.caller.as_ref().map(|caller| format!("  by {caller}"));
+        let (number, digest, caller) =
+            (release.number, &release.digest, caller.unwrap_or_default());
+        lines.push(format!("\n{number}  {time} UTC  {digest}{caller}"));
+        let details = [
+            release.note.clone(),
+            named("changes", &release.changes),
+            named("allowed", &release.allowed),
+        ];
+        lines.extend(details.into_iter().flatten().map(|line| format!("    {line}")));
+    }
+    lines.join("\n")
+}
+
+/// A line with the items, unless there are none.
+fn named(label: &str, items: &[impl Display]) -> Option<String> {
+    let items: Vec<String> = items.iter().map(ToString::to_string).collect();
+    (!items.is_empty()).then(|| format!("{label}: {}", items.join(", ")))
+}
