@@ -1,8 +1,8 @@
-// The Health screen: readiness, nodes, slow and failing commands, views, migrations, the archive.
+// The Health screen: the status of the node and of the cluster.
 
 import { fetchReply, path, Problem, request } from "./api.js";
 import {
-  badge, card, count, empty, failure, h, main, notice, renew, repeat, size, table,
+  badge, card, count, empty, failure, h, main, notice, renew, repeat, size, table, time,
 } from "./dom.js";
 import { statusBadges } from "./views.js";
 
@@ -17,6 +17,7 @@ export async function health({ offer, signal }) {
   /** @type {[string, string, string, (response: any) => any][]} */
   const parts = [
     ["/v1/cluster", "see the nodes", "admin:cluster", nodes],
+    ["/v1/admin/releases", "see releases", "admin:releases", releases],
     ["/metrics", "see the metrics", "metrics", metrics()],
     ["/v1/views", "see view status", "admin:views", views],
     ["/v1/admin/reshape", "see migration progress", "admin:handlers", migrations],
@@ -120,8 +121,8 @@ function commands(samples) {
     rows.length ? table(heads, rows) : empty("No commands yet."));
 }
 
-/** @param {{ node: string, leader: string | null, nodes: any[], shards: any[] }} cluster */
-function nodes({ node, leader, nodes, shards }) {
+/** @param {{ node: string, leader: string | null, nodes: any[], shards: any[], code: any }} it */
+function nodes({ node, leader, nodes, shards, code }) {
   const rows = nodes.map(({ id, url, shards, last_heartbeat_ms, is_cut_off, program }) => [
     [id, " ", id === node && badge("quiet", "this node"), id === leader && badge("good", "leader"),
       is_cut_off && badge("bad", "cut off")],
@@ -129,12 +130,20 @@ function nodes({ node, leader, nodes, shards }) {
     countCell(shards),
     last_heartbeat_ms === null ? "–" : `${span(last_heartbeat_ms / 1000)} ago`,
     program && `${program.version} (${program.commit.slice(0, 8)})`,
+    code[id] && `${code[id].release ?? "files"} (${code[id].digest})`,
   ]);
   const unowned = shards.filter((owner) => owner === null).length;
   const note = unowned > 0 && badge("bad", `${count(unowned, "shard")} without an owner`);
   return card("Nodes", note,
-    table(["node", "address", "shards", "last heartbeat", "version"], rows));
+    table(["node", "address", "shards", "last heartbeat", "version", "code"], rows));
 }
+
+/** @param {{ active: number | null, releases: any[] }} response */
+const releases = ({ active, releases }) => releases[0] && card("Releases", null,
+  table(["release", "time", "caller", "note", "changes"], releases.map((it) => [
+    [it.number, " ", it.number === active && badge("good", "active")],
+    time(it.created_at), it.caller, it.note, h("td.long", it.changes.join(", ")),
+  ])));
 
 /** @param {{ views: any[] }} response */
 const views = ({ views }) => views.length > 0 && card("Views", null,

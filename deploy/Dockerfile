@@ -3,7 +3,8 @@
 #   docker build -f deploy/Dockerfile -t quokka --build-arg SOURCE_COMMIT=$(git rev-parse HEAD) .
 #   docker run --publish 9865:9865 --volume quokka:/var/lib/quokka quokka
 #
-# The first start prints the token that requests need. docs/getting-started/install.md has more.
+# The first start prints the token that requests need. With --env QUOKKA_HANDLERS__DEPLOY=true, the
+# server takes its code from `quokka deploy`. docs/getting-started/install.md has more.
 FROM rust:1-bookworm AS build
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends libprotobuf-dev protobuf-compiler \

@@ -1,7 +1,10 @@
 # Three nodes on one MariaDB. They elect their leader with a lease in the database.
 #
-#   docker compose --file deploy/database/compose.yaml up --build
-#   curl -sS http://127.0.0.1:9865/v1/cluster
+#   export QUOKKA_TOKEN=$(openssl rand -hex 32)
+#   export TOKEN_SHA256=$(printf %s "$QUOKKA_TOKEN" | sha256sum | cut -c 1-64)
+#   docker compose --file deploy/database/compose.yaml up --build --detach
+#   quokka deploy --entities examples/bank/entities
+#   quokka cluster
 #
 # The passwords below are examples. Replace them, or give each node a QUOKKA_STORAGE__URL_FILE.
 name: quokka-database
@@ -20,9 +23,10 @@ x-node: &node
     mariadb: { condition: service_healthy }
 
 x-settings: &settings
-  # The ports below are bound to loopback. Before you expose them, configure authentication: see
-  # docs/operations/access-control.md.
-  QUOKKA_AUTH__ALLOW_OPEN: "true"
+  # The nodes start without code, and get it from `quokka deploy`. That needs a token.
+  QUOKKA_HANDLERS__DEPLOY: "true"
+  QUOKKA_AUTH__TOKENS__ADMIN__SHA256: ${TOKEN_SHA256:?see the top of this file}
+  QUOKKA_AUTH__TOKENS__ADMIN__ROLES: '["admin"]'
   QUOKKA_STORAGE__URL: mysql://quokka:change-me@mariadb:3306/quokka
   QUOKKA_CLUSTER__TOPOLOGY: elected
   QUOKKA_CLUSTER__ELECTION: database

@@ -181,6 +181,20 @@ tests:
           - { labels: '{alertname="QuokkaNodeOutOfCluster", instance="a"}', value: 1 }
           - { labels: '{alertname="QuokkaNodeOutOfCluster", instance="b"}', value: 1 }
 
+  - name: the nodes of one cluster serve different code
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_code_info{job="quokka", instance="a", digest="1"}', values: 1x30 }
+      - { series: 'quokka_code_info{job="quokka", instance="b", digest="2"}', values: 1x30 }
+      - { series: 'quokka_code_info{job="other", instance="c", digest="3"}', values: 1x30 }
+      - { series: 'quokka_code_info{job="other", instance="d", digest="3"}', values: 1x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="QuokkaCodeDiffers"}', value: 1 }
+
   - name: archive runs fail
     interval: 1m
     input_series:

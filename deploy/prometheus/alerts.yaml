@@ -79,6 +79,13 @@ groups:
         annotations:
           summary: A node has no leader or owns no shards. Responses are correct, but slower.
 
+      - alert: QuokkaCodeDiffers
+        expr: count by (job) (count by (job, digest) (quokka_code_info)) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Nodes serve different code. Run `quokka cluster` to see which.
+
       # The window is longer than archive.every (10 minutes), so the alert stays on between runs.
       - alert: QuokkaArchiveFails
         expr: increase(quokka_archive_failures_total[30m]) > 0

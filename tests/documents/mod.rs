@@ -5,6 +5,7 @@ mod in_rust;
 mod migrations;
 mod queries;
 mod reading;
+mod releases;
 mod shape;
 mod unique;
 mod week_two;

@@ -40,8 +40,8 @@ async fn the_previous_format_opens_intact_and_keeps_its_hashes() {
     assert_eq!(noted, "5 6 0.1.0 (commit caa1b03, schema 5)");
 
     // A later format that allows a downgrade, and one that does not.
-    execute(&place, "INSERT INTO quokka_formats VALUES (7, 'later', 'this')").await;
-    for (oldest, opens) in [(6, true), (7, false)] {
+    execute(&place, "INSERT INTO quokka_formats VALUES (8, 'later', 'this')").await;
+    for (oldest, opens) in [(6, true), (8, false)] {
         execute(&place, &format!("UPDATE quokka_meta SET schema_version = {oldest}")).await;
         assert_eq!(setup.try_start().is_ok(), opens);
     }

@@ -13,6 +13,7 @@ start_with_views() {
 stage_monitoring() {
   start_with_views "sqlite:$place/quokka.sqlite"
   tests/deploy "$BASE"
+  tests/manifests $binary
   tests/openapi "$BASE"
   stop_quokka
   start_quokka "sqlite:$place/catalog.sqlite" --entities examples/catalog/entities

@@ -3,6 +3,7 @@
 import asyncio
 
 import model
+from features import releases
 from plants import first_event, plants
 
 LISTS = ["shapes"]
@@ -16,7 +17,8 @@ async def begin(me):
 async def reload(me):
     """Deploys new files to all nodes, and reloads one or all of them. A new `level` migrates the
     documents; it and a new `spelling` rebuild the index of unique values. A new `indexing`, which
-    may accompany any of them, rebuilds the views of the queryable types."""
+    may accompany any of them, rebuilds the views of the queryable types. While a release is active,
+    the reload fails, and the next deploy has these files."""
     cluster, code = me.cluster, me.cluster.state.code
     changes = ["build"] if cluster.is_stopping else ["build", "level", "spelling"]
     code[me.random.choice(changes) if code["level"] else "level"] += 1
@@ -30,6 +32,8 @@ async def reload(me):
     responses = await asyncio.gather(
         *(me.request(node, "POST", path, timeout=timeout) for node in nodes)
     )
+    if cluster.is_stopping and any("releases off" in text for _, text, _ in responses):
+        await releases.turn_off(me)
     return any(status == 200 for status, _, _ in responses)
 
 

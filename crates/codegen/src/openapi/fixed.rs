@@ -12,6 +12,7 @@ pub fn add(draft: &mut Draft<'_>) {
     add_public(draft);
     add_for_views(draft);
     add_for_tasks(draft);
+    add_for_releases(draft);
     add_for_operators(draft);
 }
 
@@ -139,6 +140,25 @@ fn add_for_tasks(draft: &mut Draft<'_>) {
     draft.add("POST /v1/admin/tasks/release", "release_calls", |it, _| {
         it.about("admin", "Release the calls that were held after a backup was restored")
             .answers(named("CallsReleased"))
+    });
+}
+
+fn add_for_releases(draft: &mut Draft<'_>) {
+    draft.add("GET /v1/admin/releases", "list_releases", |it, _| {
+        it.about("admin", "List the newest releases")
+            .parameters(&["Limit"])
+            .answers(named("ReleaseList"))
+    });
+    draft.add("POST /v1/admin/releases", "deploy_release", |it, _| {
+        it.about("admin", "Deploy code to all nodes, or roll back to an earlier release")
+            .takes(JSON, named("DeployRequest"))
+            .answers(named("Deployed"))
+            .problems(&[422])
+    });
+    draft.add("DELETE /v1/admin/releases", "deactivate_release", |it, _| {
+        it.about("admin", "Make all nodes serve their own files again")
+            .answers(named("Deployed"))
+            .problems(&[422])
     });
 }
 

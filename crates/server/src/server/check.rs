@@ -1,6 +1,7 @@
 //! `quokka check`: runs the checks of a startup without changing anything.
 
 use super::code::{faultless_views, in_folder, js_options, load, refuse_imports};
+use super::deployment::{Code, Loader};
 use super::error::ServeError;
 use super::options::{call_options, certificate_files};
 use super::replica::check_replica;
@@ -13,7 +14,7 @@ use quokka_core::EntityType;
 use quokka_engine::rules::trial::{self, Report};
 use quokka_engine::rules::{RulesError, in_force};
 use quokka_engine::tasks::check_pending;
-use quokka_handler::{HandlerSet, RandomKey};
+use quokka_handler::{HandlerSet, RandomKey, js};
 use quokka_platform::program::SCHEMA;
 use quokka_platform::tls::{Certificates, install_provider};
 use quokka_storage::log::Log;
@@ -21,6 +22,7 @@ use quokka_storage::store::format::{self, OLDEST_PROGRAM, OLDEST_SCHEMA};
 use quokka_storage::store::scan::Table;
 use quokka_storage::store::{self, Inspection, OpenError, Store, StoreError};
 use quokka_views::generated;
+use std::sync::Arc;
 
 /// Loads and validates everything that [`serve`] would, inspects the database without changing it,
 /// and returns a human-readable report.
@@ -33,7 +35,20 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
     let handlers = load(&config, &options)
         .await
         .map_err(|error| in_folder(config.entities.path.as_deref(), error))?;
+    let inspection = store::inspect(&store_options(&config)?).await?;
+    let tables = &inspection.tables;
+    let release = active_release(&config, tables, &options).await?;
     let mut found = String::from("the configuration and all handlers are valid");
+    if let Some((number, _)) = &release {
+        found.push_str(&format!("\nrelease {number} is active and loads; files are not served"));
+    }
+    let (handlers, views) = match release.filter(|_| config.entities.path.is_none()) {
+        Some((_, Code { handlers, views })) => (handlers, views),
+        None => {
+            let views = faultless_views(&config, &handlers, tables, &options).await;
+            (handlers, views.map_err(|error| in_folder(config.views.path.as_deref(), error))?)
+        }
+    };
     for handlers in handlers.values() {
         let show = |name| match (handlers.is_internal(name), handlers.uses(name).is_some()) {
             (true, true) => format!("{name} (internal transaction)"),
@@ -54,11 +69,6 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
     {
         found.push_str(&format!("\nwarning: {warning}"));
     }
-    let inspection = store::inspect(&store_options(&config)?).await?;
-    let tables = &inspection.tables;
-    let views = faultless_views(&config, &handlers, tables, &options)
-        .await
-        .map_err(|error| in_folder(config.views.path.as_deref(), error))?;
     for view in &views {
         found.push_str(&format!(
             "\n  view {} ({}): from {}",
@@ -79,6 +89,25 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
         found.push_str(&format!("\n{useless}"));
     }
     Ok(format!("{found}\n{}", check_database(&config, &handlers, &inspection).await?))
+}
+
+/// The number and the code of the active release, if there is one.
+async fn active_release(
+    config: &Config,
+    tables: &[EntityType],
+    options: &js::Options,
+) -> Result<Option<(u64, Code)>, ServeError> {
+    // An administrator may have created tables that no server has used yet.
+    let opened = match tables.is_empty() {
+        true => None,
+        false => store::open_as_it_is(&store_options(config)?).await.ok(),
+    };
+    let Some(store) = opened else { return Ok(None) };
+    let pointer = store::rules::pointer(&*store).await.map_err(RulesError::from)?;
+    let Some(id) = pointer.id else { return Ok(None) };
+    let (config, options) = (Arc::new(config.clone()), options.clone());
+    let code = Loader { config, options, store, deploys: false }.release(id, true).await?;
+    Ok(Some((pointer.number, code)))
 }
 
 /// The declarations of the configured modules. It does not query the database: the other entity
@@ -105,6 +134,9 @@ pub async fn check_documents(config: &Config) -> Result<(String, u64), ServeErro
     if tables.is_empty() {
         return Ok(("there are no documents".into(), 0));
     }
+    let release = active_release(config, &tables, &options).await?;
+    let release = release.filter(|_| config.entities.path.is_none());
+    let handlers = release.map_or(handlers, |(_, code)| code.handlers);
     let store = store::open_as_it_is(&store_options(config)?).await?;
     if coming_upgrade(&*store, &tables).await.map_err(RulesError::from)?.is_some() {
         return Err(ServeError::NotUpgraded);

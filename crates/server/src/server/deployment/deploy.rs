@@ -31,7 +31,7 @@ impl Serving {
     ) -> Result<Deployed, CodeError> {
         for _ in 0..ATTEMPTS_MAX {
             let pin = ServerPin::now();
-            match pin.scope(attempt()).await {
+            match pin.scope(Box::pin(attempt())).await {
                 Err(CodeError::Overtaken) => {}
                 Err(_) if self.parts.loader.store.has_server_changed(pin) => {}
                 ended => return ended,

@@ -137,7 +137,7 @@ impl Serving {
     /// Reads the pointer from the database, and serves what it names.
     pub(super) async fn refresh(&self) -> Result<Pointer, CodeError> {
         self.partitions().log().refresh_catalog().await?;
-        self.catch_up().await
+        Box::pin(self.catch_up()).await
     }
 
     async fn catch_up(&self) -> Result<Pointer, CodeError> {
@@ -206,7 +206,8 @@ impl Serving {
     ) -> Result<Vec<String>, CodeError> {
         let Parts { loader, keeper, views, .. } = &self.parts;
         let code = loader.with_tables(loader.files(None).await?).await?;
-        let served = keeper.serve(&code.handlers, &occasion).await;
+        // Boxed, or the futures that contain it would exceed the compiler's recursion limit.
+        let served = Box::pin(keeper.serve(&code.handlers, &occasion)).await;
         let mut warnings =
             served.map_err(|error| CodeError::of_rules(error, &code.handlers, ""))?;
         *self.files.lock() = Some(code.manifest().digest());

@@ -1,0 +1,101 @@
+//! Nodes that serve their own files.
+
+use super::*;
+use rustix::process::Signal;
+
+on_each_engine!(different_code_is_visible_and_old_files_do_not_revert_a_view, old_files);
+async fn old_files(place: Place) {
+    let codes = [version(1), version(1)];
+    let (mut cluster, nodes) = elected(codes.iter().map(|code| code.on(&place))).await;
+    nodes[0].price().await;
+    nodes[1].shows_tag(1).await;
+    assert_eq!(nodes[0].warns(&[]).await, json!({"status": "ready"}));
+
+    codes[0].write("entities/shop.js", &shop(2, ""));
+    codes[0].write("views/tagged.js", &tagged(2));
+    has(&nodes[0].reload().await, 200, "");
+    let digest = nodes[0].warns(&["code-differs"]).await["code"]["digest"].clone();
+    nodes[1].warns(&["code-differs", "code-behind"]).await;
+    let status = nodes[1].until("cluster", |status| status["code"]["n0"]["digest"] == digest).await;
+    assert_ne!(status["code"]["n1"]["digest"], digest);
+    let digest = digest.as_str().unwrap();
+    nodes[0].cli(&["cluster"], true, &[&format!("own code ({digest}): n0\n")]);
+    let info = format!(r#"quokka_code_info{{release="",digest="{digest}"}} 1"#);
+    has(&nodes[0].get("../metrics").await, 200, &info);
+    nodes[1].shows_tag(2).await;
+
+    // A restart, SIGHUP and a rebuild on the node with the old file.
+    cluster.stop(0).await;
+    cluster.stop(1).await;
+    cluster.restart(1).await;
+    cluster.server(1).has_logged("newer code has replaced this node's version of the view").await;
+    cluster.signal(1, Signal::HUP);
+    cluster.server(1).has_logged("handlers reloaded").await;
+    has(&nodes[1].post("admin/views/tagged/rebuild", Value::Null).await, 200, r#""generation":3"#);
+    nodes[1].until("views", |status| status["views"][0]["generation"] == 3).await;
+    assert_eq!(nodes[1].get("views/tagged/a").await.json()["document"]["tag"], 2);
+    nodes[1].warns(&["code-behind"]).await;
+
+    // A reload with changed files goes back.
+    cluster.restart(0).await;
+    codes[0].write("entities/shop.js", &shop(1, ""));
+    codes[0].write("views/tagged.js", &tagged(1));
+    has(&nodes[0].reload().await, 200, "");
+    cluster.server(0).has_logged("the view returns to an earlier version").await;
+    nodes[1].shows_tag(1).await;
+    nodes[1].warns(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_files_do_not_revert_the_indexes_of_a_type_unless_they_are_edited() {
+    let (place, code) = (Place::sqlite().unwrap(), version(1));
+    let plain = "export const query = {};";
+    let indexed = "export const query = { columns: { price: 'integer' }, indexes: [['price']] };";
+    let newest = "SELECT MAX(generation) FROM quokka_views WHERE view = '_shop'";
+    for (topology, text, generation) in [
+        ("elected", shop(1, plain), "1"),
+        ("elected", shop(1, indexed), "2"),
+        ("elected", shop(1, plain), "2"),
+        ("elected", shop(2, plain), "3"),
+        ("single", shop(1, indexed), "4"),
+    ] {
+        code.write("entities/shop.js", &text);
+        let server = code.on(&place).set("cluster.topology", topology).start();
+        Api::at(&server.base).until("views", |status| status["views"][0]["view"] == "_shop").await;
+        assert_eq!(select(&place, newest).await, generation, "{text}");
+        server.stop();
+    }
+}
+
+#[tokio::test]
+async fn a_release_wins_over_files_even_if_they_are_broken() {
+    let (place, code) = (Place::sqlite().unwrap(), version(1));
+    let setup = code.on(&place).set("handlers.deploy", "true");
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    // The same code has the same versions, so its view is not rebuilt.
+    has(&node.deploy(upload(1)).await, 200, r#""changed":true,"changes":[]"#);
+    assert_eq!(node.warns(&[]).await["code"]["release"], 1);
+    has(&node.deploy(upload(2)).await, 200, "");
+    node.warns(&["files-ignored"]).await;
+    server.stop();
+
+    code.write("entities/shop.js", "export const = 5;");
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    node.warns(&["files-ignored"]).await;
+    server.signal(Signal::HUP);
+    server.has_logged("handlers not reloaded, because a release is active").await;
+    has(&node.turn_off().await, 422, "shop.js");
+    assert_eq!(node.price().await, 2);
+
+    code.write("entities/shop.js", &shop(1, ""));
+    has(&node.turn_off().await, 200, r#""release":null,"changed":true"#);
+    assert_eq!(node.price().await, 1);
+    node.shows_tag(1).await;
+    // What earlier versions need in order to start and to append.
+    let stored = "SELECT schema_version FROM quokka_meta UNION ALL SELECT shape FROM quokka_rules";
+    assert_eq!(select(&place, stored).await, "5 0");
+    has(&node.deploy(upload(1)).await, 200, r#""release":3"#);
+    assert_eq!(select(&place, stored).await, "7 4294967296");
+}

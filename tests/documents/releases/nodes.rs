@@ -1,0 +1,139 @@
+//! Releases in a cluster.
+
+use super::*;
+use crate::support::quokka::Server;
+use futures_util::future::{join_all, select as first_of};
+use rustix::process::Signal;
+
+/// Sends commands to a node forever. Each must succeed if `must_succeed`.
+async fn load(node: &Api, must_succeed: bool) {
+    join_all((0..12).map(async |entity| {
+        loop {
+            let path = format!("shop/e{entity}/price");
+            match post(&node.0, &node.1, &path, "", "null").await {
+                Ok(reply) if must_succeed => has(&reply, 200, ""),
+                Err(error) if must_succeed => panic!("{error}"),
+                _ => {}
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }))
+    .await;
+}
+
+on_each_engine!(one_release_holds_with_a_frozen_and_a_killed_node, frozen_and_killed);
+async fn frozen_and_killed(place: Place) {
+    let (mut cluster, nodes) = elected([(); 3].map(|()| without_files(&place))).await;
+    has(&nodes[0].deploy(upload(1)).await, 200, r#""missing_nodes":[]"#);
+    let under_load = async {
+        has(&nodes[1].deploy(upload(2)).await, 200, r#""missing_nodes":[]"#);
+        for node in &nodes {
+            assert_eq!(node.price().await, 2);
+        }
+    };
+    let clients = join_all(nodes.iter().map(|node| load(node, true)));
+    first_of(Box::pin(under_load), Box::pin(clients)).await;
+
+    let under_faults = async {
+        // The frozen node has commands in progress, and more in its sockets.
+        nodes[1].price().await;
+        cluster.signal(1, Signal::STOP);
+        cluster.kill(2);
+        has(&nodes[0].deploy(upload(3)).await, 200, r#""release":3"#);
+        let old = "SELECT COUNT(*) FROM shop WHERE response <> '3'";
+        let before = select(&place, old).await;
+        cluster.signal(1, Signal::CONT);
+        cluster.restart(2).await;
+        for node in &nodes {
+            assert_eq!(node.price().await, 3);
+            node.shows_tag(3).await;
+        }
+        assert_eq!(select(&place, old).await, before);
+        let versions = "SELECT COUNT(DISTINCT handler_version) FROM shop WHERE response = '3'";
+        assert_eq!(select(&place, versions).await, "1");
+    };
+    let clients = join_all(nodes.iter().map(|node| load(node, false)));
+    first_of(Box::pin(under_faults), Box::pin(clients)).await;
+}
+
+on_each_engine!(one_release_wins_among_racing_deploys_and_reloads, racing);
+async fn racing(place: Place) {
+    let codes = [version(1), version(1)];
+    let setups = codes.iter().map(|code| code.on(&place).set("handlers.deploy", "true"));
+    let (_cluster, nodes) = elected(setups).await;
+    nodes[0].price().await;
+    let unique = "export const unique = { price: (state) => state.price };";
+    codes[1].write("entities/shop.js", &shop(9, unique));
+    let (first, second, reload) =
+        tokio::join!(nodes[0].deploy(upload(2)), nodes[1].deploy(upload(3)), nodes[1].reload());
+    assert!([200, 422].contains(&reload.status), "{}", reload.body);
+    let mut numbers = [&first, &second].map(|reply| reply.json()["release"].as_u64());
+    let price = if numbers[0] > numbers[1] { 2 } else { 3 };
+    numbers.sort();
+    assert_eq!(numbers, [Some(1), Some(2)], "{} {}", first.body, second.body);
+    for (node, entity) in nodes.iter().zip(["b", "c"]) {
+        assert_eq!(node.ok(&format!("shop/{entity}/price"), Value::Null).await["response"], price);
+        node.shows_tag(price).await;
+        assert_eq!(node.warns(&["files-ignored"]).await["code"]["release"], 2);
+    }
+    assert_eq!(select(&place, "SELECT COUNT(*) FROM quokka_releases").await, "2");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_cannot_load_a_release_fails_the_deploy() {
+    let place = Place::sqlite().unwrap();
+    let sink = r#"{ cache = { kind = "redis", url = "redis://127.0.0.1:1" } }"#;
+    let setups = [without_files(&place).set("sinks", sink), without_files(&place)];
+    let (_cluster, nodes) = elected(setups).await;
+    has(&nodes[0].deploy(upload(1)).await, 200, "");
+    let mut body = upload(2);
+    body["views"]["tagged.js"] = tagged(2).replace("from:", "sink: 'cache', from:").into();
+    has(&nodes[0].deploy(body).await, 422, "node n1: views/tagged.js");
+    assert_eq!(nodes[0].price().await, 1);
+    assert_eq!(select(&place, "SELECT number FROM quokka_releases").await, "1");
+}
+
+on_each_engine!(a_binary_without_releases_cannot_commit_until_they_are_off, older_binary);
+/// The node is in no cluster, so a deploy cannot notice it.
+async fn older_binary(place: Place) {
+    let Some(program) = std::env::var_os("TEST_OLD_BINARY") else {
+        return eprintln!("skipped: an older binary under a release, which needs TEST_OLD_BINARY");
+    };
+    let code = version(1);
+    let start_old = || {
+        let mut command = std::process::Command::new(&program);
+        command.args(["serve", "--listen", "127.0.0.1:0", "--storage", &place.url(), "--entities"]);
+        command.arg(code.0.path().join("entities")).env("QUOKKA_STORAGE__SHARDS", "6");
+        Server::run(command)
+    };
+    let (old_server, server) = (start_old().unwrap(), without_files(&place).start());
+    let (old, new) = (Api::at(&old_server.base), Api::at(&server.base));
+    assert_eq!(old.price().await, 1);
+    has(&new.deploy(upload(2)).await, 200, "");
+    let command = old.command("shop/a/price", "", Value::Null).await;
+    let bundle = old.bundle(&[line("shop/b/price", "", Value::Null)]).await;
+    assert!([command, bundle, old.reload().await].iter().all(|reply| reply.status >= 500));
+    assert!(start_old().err().unwrap().contains("schema"));
+    assert_eq!(select(&place, "SELECT COUNT(*) FROM shop").await, "1");
+
+    assert_eq!(new.price().await, 2);
+    has(&new.turn_off().await, 200, "");
+    assert_eq!(old.price().await, 1);
+    assert_eq!(Api::at(&start_old().unwrap().base).price().await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_without_releases_has_unknown_code_and_fails_the_deploy() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (old, own) = (listener.local_addr().unwrap(), crate::support::port::free());
+    tokio::spawn(axum::serve(listener, axum::Router::new()).into_future());
+    let place = Place::sqlite().unwrap();
+    let listed =
+        format!(r#"[{{id="new",url="http://127.0.0.1:{own}"}},{{id="old",url="http://{old}"}}]"#);
+    let setup = Setup { listen: format!("127.0.0.1:{own}"), ..without_files(&place) };
+    let setup = setup.set("cluster.topology", "static").set("cluster.node", "new");
+    let server = setup.set("cluster.nodes", &listed).start();
+    let node = Api::at(&server.base);
+    has(&node.deploy(upload(1)).await, 422, "node old: releases need quokka 0.16.0");
+    node.cli(&["cluster"], true, &["no response): old"]);
+}
