@@ -70,8 +70,8 @@ impl Keeper {
     }
 
     /// Activates this code, unless it is incompatible with the stored data. The tables of its types
-    /// must exist. Returns the warnings that it logged, or [`RulesError::Overtaken`] while a release
-    /// is active.
+    /// must exist. Returns the warnings that it logged, or [`RulesError::Overtaken`] while a
+    /// release is active.
     pub async fn serve(
         &self,
         code: &HandlerSet,

@@ -4,7 +4,8 @@
 //! nodes ([`quokka_storage::store::rules`]). [`Keeper`] activates new code: it compares it with the
 //! active code (`in_force`), tests it on stored documents (`trial`), builds the `index` of its
 //! unique values, and performs the `switch`. Other nodes then load that code from the database.
-//! A `release` does the same for the code of all types at once. [`Reshaper`] migrates the documents.
+//! A `release` does the same for the code of all types at once. [`Reshaper`] migrates the
+//! documents.
 
 mod error;
 pub mod in_force;

@@ -37,7 +37,8 @@ pub struct Unrunnable {
     pub unchecked: Option<String>,
 }
 
-/// Finds the pending tasks that `handlers` cannot run, except those that `before` cannot run either.
+/// Finds the pending tasks that `handlers` cannot run, except those that `before` cannot run
+/// either.
 pub async fn unrunnable(
     store: &dyn Store,
     handlers: &HandlerSet,

@@ -19,7 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the handler processes of a draft are kept. If it is activated later, it is loaded again.
+/// How long the handler processes of a draft are kept. If it is activated later, it is loaded
+/// again.
 const PREPARED_FOR: Duration = Duration::from_secs(60);
 /// The pauses between attempts to load the active code.
 const RETRY_MIN: Duration = Duration::from_millis(200);
