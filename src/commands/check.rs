@@ -54,9 +54,10 @@ pub(super) async fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
             settings::find(&Folders { config, entities, views }, args.settings.overrides())?;
         return compare(&config, &args.trust.client(url)?).await;
     }
-    let config = args.settings.load()?;
+    let (config, extended) = args.settings.load_extended()?;
     print(server::check(config.clone()).await?)?;
-    if let Some(warning) = settings::ignored_entities_warning(&config) {
+    if let Some(warning) = settings::ignored_entities_warning(&config).filter(|_| !extended.deploy)
+    {
         print(format!("warning: {warning}"))?;
     }
     if args.documents {

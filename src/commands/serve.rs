@@ -23,7 +23,8 @@ pub(super) fn run(settings: Settings) -> anyhow::Result<()> {
     let (config, extended) = settings.load_extended()?;
     bound_driver_memory();
     settings::start_log(&config)?;
-    if let Some(warning) = settings::ignored_entities_warning(&config) {
+    if let Some(warning) = settings::ignored_entities_warning(&config).filter(|_| !extended.deploy)
+    {
         tracing::warn!(target: "quokka", "{warning}");
     }
     let reread: Reread = Arc::new(move || settings.load());

@@ -7,14 +7,13 @@
 use super::catalog::{Code, Generation, GenerationStatus};
 use super::documents;
 use super::module::Module;
-use super::views::Views;
+use super::views::{Modules, Views};
 use quokka_core::{EntityType, HandlerVersion};
 use quokka_storage::store::releases::ReleaseId;
 use quokka_storage::store::{StoreError, rules, sources};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 /// The name under which `quokka_handlers` records the versions of views that were served.
 const SERVED: &str = "quokka_views_served";
@@ -30,18 +29,6 @@ pub enum Arrival {
     Reload,
     /// The code is that of a release.
     Release(ReleaseId),
-}
-
-/// The code that a node has for its views.
-#[derive(Default)]
-pub(super) struct Modules {
-    pub by_name: BTreeMap<EntityType, Arc<Module>>,
-    /// The release that it belongs to.
-    pub release: Option<ReleaseId>,
-    /// Identifies the file of each view. A view in Rust has none.
-    files: BTreeMap<EntityType, HandlerVersion>,
-    /// Whether the generations were reloaded since it arrived.
-    pub is_refreshed: AtomicBool,
 }
 
 impl Views {

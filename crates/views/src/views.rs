@@ -2,20 +2,21 @@
 
 use super::catalog::{Catalog, Generation};
 use super::definition::{DATABASE, Definition};
+use super::module::Module;
 use super::owners::{Owners, Question};
 use super::places::{QueryPlace, QueryPlaces, Reads};
 use super::progress::UpdateTask;
 use super::scan::Budget;
 use super::sink::database::Database;
 use super::sink::{Sink, SinkError, SinkFactory};
-use super::versions::Modules;
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
-use quokka_core::{EntityType, Partition};
+use quokka_core::{EntityType, HandlerVersion, Partition};
 use quokka_engine::partition::Partitions;
 use quokka_handler::js;
 use quokka_storage::log::Tail;
 use quokka_storage::store::Store;
+use quokka_storage::store::releases::ReleaseId;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -85,6 +86,18 @@ pub(super) struct Inner {
     pub refreshes: watch::Sender<u64>,
     pub stop: CancellationToken,
     pub tasks: TaskTracker,
+}
+
+/// The code that a node has for its views.
+#[derive(Default)]
+pub(super) struct Modules {
+    pub by_name: BTreeMap<EntityType, Arc<Module>>,
+    /// The release that it belongs to.
+    pub release: Option<ReleaseId>,
+    /// Identifies the file of each view. A view in Rust has none.
+    pub files: BTreeMap<EntityType, HandlerVersion>,
+    /// Whether the generations were reloaded since it arrived.
+    pub is_refreshed: AtomicBool,
 }
 
 /// A view as its readers see it.
