@@ -19,6 +19,8 @@ use std::fmt::Display;
 use std::path::Path;
 
 const PATH: &str = "/v1/admin/releases";
+const NO_RELEASE: &str = "no release is active: each node serves its own files";
+const PASSED: &str = "the checks passed; nothing was changed";
 
 const DEPLOY_EXAMPLES: &str = "\
 The server checks the code against callers, stored documents and pending tasks. It then switches all
@@ -26,7 +28,7 @@ nodes at once. The command exits with 0 only if the release is active, or if a d
 error. It is safe to repeat. The server needs handlers.deploy = true.
 
 Examples:
-  # Deploy ./entities and ./views to the local server
+  # Deploy the project in the current directory to the local server
   quokka deploy
   # Run only the checks, on all stored documents
   quokka deploy --url https://prod:9865 --dry-run --documents
@@ -35,7 +37,7 @@ Examples:
 
 const ROLLBACK_EXAMPLES: &str = "\
 A rollback creates a new release with the code of an earlier one. It does not change any data, and
-fails if a migration was added since.
+fails if one of its types has gained a migration since.
 
 Examples:
   # Return to the code of release 41
@@ -73,6 +75,9 @@ pub enum ReleaseCommand {
         /// With `off`, deactivate the release, so that each node serves its own files
         #[arg(hide_possible_values = true)]
         action: Option<Action>,
+        /// With `off`, run the checks, and change nothing
+        #[arg(long, requires = "action")]
+        dry_run: bool,
         /// How many releases to list
         #[arg(long, value_name = "N", default_value_t = 20)]
         limit: usize,
@@ -116,15 +121,16 @@ pub(super) async fn run(command: ReleaseCommand) -> anyhow::Result<()> {
         ReleaseCommand::Rollback { release, options } => {
             deploy(DeployRequest { rollback: Some(release), ..Default::default() }, options).await
         }
-        ReleaseCommand::Releases { action: None, limit, server } => {
+        ReleaseCommand::Releases { action: None, limit, server, .. } => {
             let client = server.trust.client(&server.url)?;
             let releases: Releases = client.get(&format!("{PATH}?limit={limit}")).await?;
             print_response(server.json, &releases, listing(&releases))
         }
-        ReleaseCommand::Releases { action: Some(Action::Off), server, .. } => {
+        ReleaseCommand::Releases { action: Some(Action::Off), dry_run, server, .. } => {
             let client = server.trust.client(&server.url)?;
-            let result: Deployed = client.delete(PATH).await.map_err(with_errors)?;
-            let headline = "no release is active: each node serves its own files";
+            let path = format!("{PATH}?dry_run={dry_run}");
+            let result: Deployed = client.delete(&path).await.map_err(with_errors)?;
+            let headline = if dry_run && result.changed { PASSED } else { NO_RELEASE };
             print_response(server.json, &result, report(headline, &result))
         }
     }
@@ -140,6 +146,9 @@ fn read(folders: &Folders) -> anyhow::Result<DeployRequest> {
             .map_err(|all| in_folder(Some(folder), LoadError::Sources(all)))
     };
     let views = config.views.path.as_deref();
+    if views.is_none() && Path::new("views").is_dir() {
+        eprintln!("warning: ./views is not included: set views.path, or pass --views views");
+    }
     let views = views.map(|views| files(views, read_beside(views, Some(entities))));
     Ok(DeployRequest {
         entities: files(entities, Sources::read(entities))?,
@@ -157,7 +166,7 @@ async fn deploy(code: DeployRequest, options: Options) -> anyhow::Result<()> {
     let headline = match (result.changed, dry_run) {
         (false, _) => format!("release {number} is already active, with the same code"),
         (true, false) => format!("release {number} is active"),
-        (true, true) => "the checks passed; nothing was changed".to_owned(),
+        (true, true) => PASSED.to_owned(),
     };
     print_response(server.json, &result, report(&headline, &result))
 }
@@ -188,7 +197,7 @@ fn report(headline: &str, result: &Deployed) -> String {
 fn listing(Releases { active, releases, building_views }: &Releases) -> String {
     let mut lines = vec![match active {
         Some(number) => format!("release {number} is active"),
-        None => "no release is active: each node serves its own files".to_owned(),
+        None => NO_RELEASE.to_owned(),
     }];
     lines.extend(named("views that are being rebuilt", building_views));
     for release in releases {

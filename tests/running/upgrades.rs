@@ -47,6 +47,22 @@ async fn the_previous_format_opens_intact_and_keeps_its_hashes() {
     }
 }
 
+#[tokio::test]
+async fn format_6_accepts_a_release_and_keeps_its_hashes() {
+    let place = Place::sqlite().unwrap();
+    let file = rusqlite::Connection::open(&place.url()["sqlite:".len()..]).unwrap();
+    file.execute_batch(include_str!("../samples/schema-6.sql")).unwrap();
+    let setup = notes(&place).set("handlers.deploy", "true");
+    let server = setup.start();
+    says(setup.run(&["deploy", "--url", &server.base]), true, &["release 1 is active"]);
+    let again = post(&client(), &server.base, "note/a/add", "c1", "\"one\"").await.unwrap();
+    assert_eq!(again.header("idempotency-replayed"), Some("true"));
+    let added = post(&client(), &server.base, "note/a/add", "new", "5").await.unwrap();
+    assert_eq!(added.json()["response"], 5);
+    let against = ["verify", "--against", "tests/samples/schema-6.txt"];
+    says(setup.run(&against), true, &["read 7 events", "is a prefix"]);
+}
+
 async fn an_upgrade_waits_for_a_dump_without_blocking_writes(database: Database) {
     let setup = Setup::on(database.url()).set("storage.retry_for", "0s");
     deposit(&setup.start(), "1").await;

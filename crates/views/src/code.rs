@@ -16,12 +16,12 @@ impl Views {
         view: &EntityType,
         generation: &Generation,
     ) -> Result<Arc<Module>, Stopped> {
+        if let Some(entity_type) = documents::type_of(view.as_str()) {
+            return Ok(Arc::new(generated::module(entity_type, generation.definition.clone())));
+        }
         let own = self.0.modules.load().by_name.get(view).cloned();
         if let Some(own) = own.filter(|own| own.version == generation.version) {
             return Ok(own);
-        }
-        if let Some(entity_type) = documents::type_of(view.as_str()) {
-            return Ok(Arc::new(generated::module(entity_type, generation.definition.clone())));
         }
         let lacking =
             || Stopped::Unavailable("this node lacks the code of this version of the view".into());

@@ -12,6 +12,7 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quokka_core::EntityType;
+use quokka_handler::HandlerSet;
 use quokka_storage::store::{ServerPin, StoreError};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -32,11 +33,18 @@ const UNANSWERED_MIN: u32 = 3;
 impl Views {
     /// Starts updating the views that this node owns.
     pub fn start(parts: Parts, modules: Vec<Module>) -> Views {
-        Views::start_with(parts, modules, Arrival::StartAlone)
+        let handlers = parts.partitions.handlers();
+        Views::start_with(parts, modules, &handlers, Arrival::StartAlone)
     }
 
-    /// Like [`Views::start`], for code that may be older than that of other nodes.
-    pub fn start_with(parts: Parts, modules: Vec<Module>, arrival: Arrival) -> Views {
+    /// Like [`Views::start`], for code that may be older than that of other nodes. See
+    /// [`Views::serve`].
+    pub fn start_with(
+        parts: Parts,
+        modules: Vec<Module>,
+        handlers: &HandlerSet,
+        arrival: Arrival,
+    ) -> Views {
         let inner = Inner {
             catalog: Catalog::new(parts.store.clone()),
             parts,
@@ -60,7 +68,7 @@ impl Views {
             tasks: TaskTracker::new(),
         };
         let views = Views(Arc::new(inner));
-        views.serve(modules, arrival);
+        views.serve(modules, handlers, arrival);
         views.0.tasks.spawn(views.clone().run());
         views
     }

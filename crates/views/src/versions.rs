@@ -9,6 +9,7 @@ use super::documents;
 use super::module::Module;
 use super::views::{Modules, Views};
 use quokka_core::{EntityType, HandlerVersion};
+use quokka_handler::HandlerSet;
 use quokka_storage::store::releases::ReleaseId;
 use quokka_storage::store::{StoreError, rules, sources};
 use sha2::{Digest, Sha256};
@@ -23,7 +24,7 @@ const SERVED: &str = "quokka_views_served";
 pub enum Arrival {
     /// A standalone server starts. It serves its files, even if they are older.
     StartAlone,
-    /// A cluster node starts, or returns to its files after a release.
+    /// A cluster node starts, or a node returns to its files after a release.
     Join,
     /// An operator reloads. The files that have changed are served, even if they are older.
     Reload,
@@ -33,11 +34,12 @@ pub enum Arrival {
 
 impl Views {
     /// Replaces the code. Changed views are rebuilt while their current generations serve reads.
-    pub fn serve(&self, modules: Vec<Module>, arrival: Arrival) {
+    /// `handlers` are the types that came with the modules, even if newer ones are served.
+    pub fn serve(&self, modules: Vec<Module>, handlers: &HandlerSet, arrival: Arrival) {
         let (before, mut next) = (self.0.modules.load(), Modules::default());
         let mut requested = self.0.requested.lock();
         for module in modules {
-            let (name, file) = (module.name.clone(), self.file_of(&module));
+            let (name, file) = (module.name.clone(), file_of(&module, handlers));
             match arrival {
                 Arrival::Reload if before.files.get(&name) == file.as_ref() => {}
                 Arrival::Reload | Arrival::StartAlone => _ = requested.insert(name.clone()),
@@ -56,7 +58,7 @@ impl Views {
 
     /// Like [`Views::serve`], for a reload.
     pub fn replace(&self, modules: Vec<Module>) {
-        self.serve(modules, Arrival::Reload);
+        self.serve(modules, &self.0.parts.partitions.handlers(), Arrival::Reload);
     }
 
     /// The release of the code, or `None` if it is the node's own.
@@ -70,20 +72,6 @@ impl Views {
         let version =
             |module: &Module| superseded.get(&module.name).unwrap_or(&module.version).clone();
         modules.by_name.iter().map(|(name, module)| (name.clone(), version(module))).collect()
-    }
-
-    /// The file of a generated view is that of its type, so that any edit there makes it new code.
-    fn file_of(&self, module: &Module) -> Option<HandlerVersion> {
-        let Module { name, version, code, .. } = module;
-        let of_type = match documents::type_of(name.as_str()) {
-            Some(entity_type) => {
-                let handlers = self.0.parts.partitions.handlers().get(entity_type)?.clone();
-                handlers.files().map(|_| handlers.version().to_string())?
-            }
-            None => code.as_ref().map(|_| String::new())?,
-        };
-        let hash = Sha256::digest(format!("{name} {version} {of_type}"));
-        Some(HandlerVersion(format!("view-{}", data_encoding::HEXLOWER.encode(&hash[..16])).into()))
     }
 
     /// Inserts a generation for each view whose newest one has other code, unless that code is
@@ -217,4 +205,18 @@ impl Views {
         self.0.refresh_now.notify_one();
         Ok(number + 1)
     }
+}
+
+/// The file of a generated view is that of its type, so that any edit there makes it new code.
+fn file_of(module: &Module, handlers: &HandlerSet) -> Option<HandlerVersion> {
+    let Module { name, version, code, .. } = module;
+    let of_type = match documents::type_of(name.as_str()) {
+        Some(entity_type) => {
+            let handlers = handlers.get(entity_type)?;
+            handlers.files().map(|_| handlers.version().to_string())?
+        }
+        None => code.as_ref().map(|_| String::new())?,
+    };
+    let hash = Sha256::digest(format!("{name} {version} {of_type}"));
+    Some(HandlerVersion(format!("view-{}", data_encoding::HEXLOWER.encode(&hash[..16])).into()))
 }

@@ -51,6 +51,7 @@ async fn old_files_do_not_revert_the_indexes_of_a_type_unless_they_are_edited() 
     let (place, code) = (Place::sqlite().unwrap(), version(1));
     let plain = "export const query = {};";
     let indexed = "export const query = { columns: { price: 'integer' }, indexes: [['price']] };";
+    let unique = format!("{indexed} export const unique = {{ price: (state) => state.price }};");
     let newest = "SELECT MAX(generation) FROM quokka_views WHERE view = '_shop'";
     for (topology, text, generation) in [
         ("elected", shop(1, plain), "1"),
@@ -58,6 +59,9 @@ async fn old_files_do_not_revert_the_indexes_of_a_type_unless_they_are_edited() 
         ("elected", shop(1, plain), "2"),
         ("elected", shop(2, plain), "3"),
         ("single", shop(1, indexed), "4"),
+        // The node then serves the type from the database too.
+        ("elected", shop(1, &unique), "4"),
+        ("elected", shop(1, plain), "4"),
     ] {
         code.write("entities/shop.js", &text);
         let server = code.on(&place).set("cluster.topology", topology).start();
@@ -98,4 +102,49 @@ async fn a_release_wins_over_files_even_if_they_are_broken() {
     assert_eq!(select(&place, stored).await, "5 0");
     has(&node.deploy(upload(1)).await, 200, r#""release":3"#);
     assert_eq!(select(&place, stored).await, "7 4294967296");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_files_of_all_nodes_are_checked_before_they_are_served_again() {
+    let (place, codes) = (Place::sqlite().unwrap(), [version(1), version(1)]);
+    let setups = codes.iter().map(|code| code.on(&place).set("handlers.deploy", "true"));
+    let (_cluster, nodes) = elected(setups).await;
+    let reshape = "export const reshape = { same: () => {} };";
+    let unique = "export const unique = { price: (state) => state.price };";
+    let mut body = upload(2);
+    body["entities"]["shop.js"] = shop(2, &format!("{reshape} {unique}")).into();
+    has(&nodes[0].deploy(body).await, 200, "");
+    nodes[0].price().await;
+    nodes[1].shows_tag(2).await;
+    has(&nodes[0].turn_off().await, 422, "reshape has fewer functions");
+    codes[0].write("entities/shop.js", &shop(3, reshape));
+    has(&nodes[0].turn_off().await, 422, "node n1: shop.js: reshape has fewer functions");
+    codes[1].write("entities/shop.js", &shop(3, reshape));
+    nodes[0].cli(&["releases", "off", "--dry-run"], true, &["nothing was changed", "drops unique"]);
+    assert_eq!(nodes[1].price().await, 2);
+
+    has(&nodes[0].turn_off().await, 200, "drops unique.price");
+    for node in &nodes {
+        node.warns(&[]).await;
+        node.shows_tag(1).await;
+        assert_eq!(node.price().await, 3);
+    }
+}
+
+#[tokio::test]
+async fn the_examples_never_run_on_the_documents_of_a_release() {
+    let place = Place::sqlite().unwrap();
+    let follower = without_files(&place).set("handlers.deploy", "false");
+    let (running, server) = (follower.start(), without_files(&place).start());
+    let node = Api::at(&server.base);
+    has(&node.deploy(json!({"entities": {"account.js": shop(1, "")}})).await, 200, "");
+    node.ok("account/a/price", Value::Null).await;
+    let deposit = async |base: &str| {
+        Api::at(base).command("account/a/deposit", "", json!({"amount": 1})).await
+    };
+    Api::at(&running.base).until("../health/ready", |ready| ready["code"]["release"] == 1).await;
+    has(&node.turn_off().await, 200, "");
+    Api::at(&running.base).until("../health/ready", |ready| ready["code"].is_null()).await;
+    has(&deposit(&running.base).await, 410, "entity-type-retired");
+    has(&deposit(&follower.start().base).await, 410, "entity-type-retired");
 }

@@ -92,9 +92,11 @@ async fn a_refused_deploy_changes_nothing_and_says_why() {
     node.shows_tag(1).await;
     node.ok("clock/a/change", json!({"ring": {"in": "1h"}})).await;
 
-    let stored = "SELECT COUNT(*) FROM sqlite_schema UNION ALL SELECT COUNT(*) FROM quokka_handlers \
-        UNION ALL SELECT COUNT(*) FROM quokka_releases UNION ALL SELECT edition FROM quokka_log";
+    let stored = "SELECT COUNT(*) FROM sqlite_schema UNION ALL SELECT edition FROM quokka_log \
+        UNION ALL SELECT COUNT(*) FROM quokka_releases \
+        UNION ALL SELECT COUNT(*) FROM quokka_handlers";
     let before = select(&place, stored).await;
+    node.cli(&["deploy", "--entities", &folders[0]], false, &["no views were uploaded"]);
     code.write("entities/added.js", &shop(1, ""));
     let strict = "export const state = { required: ['name'] };";
     for (file, text, expected) in [

@@ -157,6 +157,7 @@ fn add_for_releases(draft: &mut Draft<'_>) {
     });
     draft.add("DELETE /v1/admin/releases", "deactivate_release", |it, _| {
         it.about("admin", "Make all nodes serve their own files again")
+            .parameter(json!({"name": "dry_run", "in": "query", "schema": {"type": "boolean"}}))
             .answers(named("Deployed"))
             .problems(&[422])
     });

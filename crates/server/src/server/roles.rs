@@ -1,6 +1,7 @@
 //! Joins the cluster. Shard ownership decides which node handles commands, updates a view or
 //! archives a partition.
 
+use super::deployment::Code;
 use crate::config::{self, Config};
 use crate::http;
 use async_trait::async_trait;
@@ -13,7 +14,7 @@ use quokka_handler::js;
 use quokka_maintenance::archive;
 use quokka_platform::tls::Connector;
 use quokka_storage::store::Store;
-use quokka_views::{Arrival, Module, Sinks, Views};
+use quokka_views::{Arrival, Sinks, Views};
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -89,7 +90,7 @@ pub(super) fn start_views(
     store: &Arc<dyn Store>,
     sinks: Sinks,
     js: &js::Options,
-    modules: Vec<Module>,
+    code: Code,
     arrival: Arrival,
 ) -> Views {
     let owners = Arc::new(ViewOwners { cluster: cluster.clone(), shards: store.shards() });
@@ -102,7 +103,8 @@ pub(super) fn start_views(
             sinks,
             js: js.clone(),
         },
-        modules,
+        code.views,
+        &code.handlers,
         arrival,
     )
 }

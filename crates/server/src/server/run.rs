@@ -14,13 +14,13 @@ use super::roles::{ArchivePolicy, join_cluster, own_url, start_views};
 use super::signals::{Reloader, wait_for_shutdown};
 use super::storage::{open_store, retry_within};
 use super::systemd::{extending_timeout, notify};
-use crate::config::{Config, Extended};
+use crate::config::{Config, Extended, Topology};
 use crate::http::{self, App, Health, Reload};
 use metrics_exporter_prometheus::PrometheusHandle;
 use quokka_engine::cluster::Cluster;
 use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
-use quokka_engine::rules::{Keeper, Reshaper, RulesError};
+use quokka_engine::rules::{Keeper, Occasion, Reshaper, RulesError};
 use quokka_engine::tasks::{self, Tasks};
 use quokka_handler::js;
 use quokka_handler::native::{Entity, EntityError};
@@ -175,8 +175,12 @@ async fn prepare_code(loader: &Loader, origin: Origin) -> Result<(Code, Pointer)
     let load = async || {
         let pointer = store::rules::pointer(store).await?;
         let code = match pointer.id {
-            None => loader.files(compiled.clone()).await?,
-            Some(id) if compiled.is_none() => loader.release(id, false).await?,
+            None => loader.files(compiled.clone(), pointer.revision == 0).await?,
+            Some(id) if compiled.is_none() => {
+                loader.release(id, false).await.inspect_err(|_| {
+                    tracing::error!(release = pointer.number, "cannot load the active release");
+                })?
+            }
             Some(_) => {
                 return Err(CodeError::refused([format!(
                     "release {} is active, so entity types in Rust cannot be served: run \
@@ -253,7 +257,7 @@ async fn run(
         Log::with_archive(store.clone(), archive.clone()),
         partition_options(&config, &*store),
         store.clone(),
-        code.handlers,
+        code.handlers.clone(),
     );
     let watched = Watched::start(&config, &store, partitions.log())?;
     let keeper = start_keeper(&config, &store, &partitions, &js, pointer).await?;
@@ -267,8 +271,8 @@ async fn run(
     let replica = watched.as_ref().map(|watched| watched.replica.clone());
     let feed = Feed::start_with(&feed_options(&config), partitions.log().clone(), replica);
     let sinks = if ready.is_some() { local::sinks(&config, &store) } else { sinks(&config)? };
-    let arrival = pointer.id.map_or(Serving::at_start(&config).1, Arrival::Release);
-    let views = start_views(&feed, &cluster, &store, sinks, &js, code.views, arrival);
+    let arrival = pointer.id.map_or(at_start(&config).1, Arrival::Release);
+    let views = start_views(&feed, &cluster, &store, sinks, &js, code, arrival);
     views.set_scan_max(extended.scan_max);
     views.set_poll(config.views.poll);
     views.wait_until_ready(VIEWS_MAX).await;
@@ -356,6 +360,14 @@ async fn run(
     refused.map_or(Ok(()), |error| Err(ServeError::Cluster(error)))
 }
 
+/// Whether a node that starts with files may replace newer code with them.
+fn at_start(config: &Config) -> (Occasion, Arrival) {
+    match config.cluster.topology {
+        Topology::Single => (Occasion::StartAlone, Arrival::StartAlone),
+        Topology::Static | Topology::Elected => (Occasion::Join, Arrival::Join),
+    }
+}
+
 /// Activates the partitions' handlers, before any command arrives.
 async fn start_keeper(
     config: &Config,
@@ -369,7 +381,7 @@ async fn start_keeper(
         keeper.serve_release(HandlerSet::clone(&partitions.handlers()), id).await;
         return Ok(Arc::new(keeper));
     }
-    let (occasion, _) = Serving::at_start(config);
+    let (occasion, _) = at_start(config);
     let passes =
         |error: &RulesError| matches!(error, RulesError::Store(error) if is_transient(error));
     // Boxed, or applications that await the server would exceed the compiler's recursion limit.

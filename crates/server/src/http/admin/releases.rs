@@ -49,12 +49,16 @@ pub async fn turn_off(
     access: &Access,
     query: Option<&str>,
 ) -> HttpResult {
-    request::parameters(query, [])?;
+    let dry_run = match request::parameters(query, ["dry_run"])?[0].as_deref() {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(_) => return Err(Problem::invalid_query("dry_run", "dry_run must be true or false")),
+    };
     let deployment = enabled(shared, address, access)?;
     let turn = shared.deploys.clone().lock_owned().await;
     respond(tokio::spawn(async move {
         let _turn = turn;
-        deployment.turn_off().await
+        deployment.turn_off(dry_run).await
     }))
     .await
 }

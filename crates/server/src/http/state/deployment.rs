@@ -136,6 +136,8 @@ pub enum CodeQuestion {
     Report,
     /// Load this draft, because it is about to be activated.
     Prepare(ReleaseId),
+    /// Check the own files, because the release is about to be deactivated.
+    CheckFiles,
     /// Serve what the pointer names now.
     Follow,
 }
@@ -164,7 +166,7 @@ pub trait Deployment: Send + Sync {
     ) -> Result<Deployed, ReloadError>;
 
     /// Returns all nodes to their files. It fails like `deploy`.
-    async fn turn_off(&self) -> Result<Deployed, ReloadError>;
+    async fn turn_off(&self, dry_run: bool) -> Result<Deployed, ReloadError>;
 
     /// The newest releases, at most `limit`.
     async fn list(&self, limit: usize) -> Result<Releases, StoreError>;

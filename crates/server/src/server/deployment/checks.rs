@@ -12,7 +12,7 @@ use quokka_core::EntityType;
 use quokka_engine::rules::{Checked, RulesError, trial};
 use quokka_engine::tasks::{Unrunnable, unrunnable};
 use quokka_storage::store::OpenError;
-use quokka_views::generated;
+use quokka_views::{documents, generated};
 
 /// The directory of the entity types, as messages name it.
 pub const FOLDER: &str = "entities/";
@@ -51,6 +51,11 @@ impl Serving {
             }
         }
         if !refusals.is_empty() {
+            let is_written = |name: &EntityType| documents::type_of(name.as_str()).is_none();
+            let has_views = self.parts.views.versions().keys().any(is_written);
+            if has_views && request.rollback.is_none() && request.views.is_empty() {
+                refusals.push("no views were uploaded: pass --views DIR, or set views.path".into());
+            }
             return Err(CodeError::refused(refusals));
         }
         let of_types = handlers.values().flat_map(|one| one.warnings());
@@ -59,6 +64,14 @@ impl Serving {
         checked.warnings.extend(of_types.chain(of_views).cloned());
         checked.warnings.extend(handlers.values().flat_map(|one| generated::warnings(&**one)));
         Ok(checked)
+    }
+
+    /// Checks that this node could serve its own files again. Returns them, and warnings.
+    pub(super) async fn check_files(&self) -> Result<(Code, Vec<String>), CodeError> {
+        let (code, tables) = (self.load_files().await?, self.parts.loader.store.tables().await?);
+        let checked = self.parts.keeper.check(&code.handlers, &tables).await;
+        let checked = checked.map_err(|error| CodeError::of_rules(error, &code.handlers, ""))?;
+        Ok((code, checked.warnings))
     }
 
     /// The changes that break callers, and those that may.

@@ -14,7 +14,6 @@ use quokka_platform::clock::now_micros;
 use quokka_storage::store::releases::{self, Pointer, Release};
 use quokka_storage::store::{ServerPin, sources};
 use std::time::Duration;
-use tokio::time::timeout;
 
 /// How long a node may take to load a draft, and to confirm that it serves a release.
 const LOAD_WITHIN: Duration = Duration::from_secs(10);
@@ -43,10 +42,8 @@ impl Serving {
     /// The pointer, whose code this node then serves. If that code does not load, a deploy must
     /// still be able to replace it.
     async fn current_pointer(&self) -> Result<Pointer, CodeError> {
-        match self.refresh().await {
-            Err(error) if error.is_transient() => Err(error),
-            refreshed => Ok(refreshed.unwrap_or_else(|_| self.known_pointer())),
-        }
+        self.partitions().log().refresh_catalog().await?;
+        Ok(Box::pin(self.catch_up()).await.unwrap_or_else(|_| self.known_pointer()))
     }
 
     pub(super) async fn try_deploy(
@@ -141,19 +138,33 @@ impl Serving {
         Ok(next.number)
     }
 
-    pub(super) async fn try_turn_off(&self) -> Result<Deployed, CodeError> {
-        let seen = self.current_pointer().await?;
-        let mut deployed = Deployed { changed: seen.id.is_some(), ..Deployed::default() };
-        if deployed.changed {
-            let files = self.parts.loader.files(None).await?;
+    pub(super) async fn try_turn_off(&self, dry_run: bool) -> Result<Deployed, CodeError> {
+        let (seen, mut nodes) = (self.current_pointer().await?, self.parts.cluster.others());
+        let changed = seen.id.is_some();
+        let mut deployed = Deployed { release: seen.active(), changed, ..Deployed::default() };
+        if changed {
+            let reports = self.peers.ask_all(nodes, CodeQuestion::Report, REPORT_WITHIN).await;
+            // A node that cannot serve the release is waiting for this.
+            let capable = reports.into_iter().filter(|(_, reply)| matches!(reply, Reply::Done));
+            let capable = capable.map(|(node, _)| node).collect();
+            let replies = self.peers.ask_all(capable, CodeQuestion::CheckFiles, LOAD_WITHIN);
+            let (own, replies) = tokio::join!(self.check_files(), replies);
+            let (files, warnings) = own?;
+            nodes = reachable(replies)?;
             deployed.changes = files.manifest().changes(&self.manifest());
-            deployed.warnings = self.changes_for_callers(&files).0;
-            let moved =
-                self.parts.keeper.move_pointer(&Checked::default(), seen, seen.next(None)).await;
+            deployed.warnings = [self.changes_for_callers(&files).0, warnings].concat();
+        }
+        if dry_run {
+            return Ok(deployed);
+        }
+        if changed {
+            let (nothing, next) = (Checked::default(), seen.next(None));
+            *self.requested_off.lock() = Some(next);
+            let moved = self.parts.keeper.move_pointer(&nothing, seen, next).await;
             moved.map_err(|error| CodeError::of_rules(error, &HandlerSet::new(), ""))?;
             tracing::info!(release = seen.number, "the release was deactivated");
         }
-        Ok(self.announce(deployed, &self.parts.cluster.others()).await)
+        Ok(self.announce(Deployed { release: None, ..deployed }, &nodes).await)
     }
 
     /// Makes all nodes follow the pointer, and names those that do not confirm it. Only `expected`
@@ -165,9 +176,8 @@ impl Serving {
             let reply = self.peers.ask(node, CodeQuestion::Follow, limit).await;
             (!matches!(reply, Reply::Done)).then(|| node.id.clone())
         };
-        let own = timeout(LOAD_WITHIN, self.follow_now());
-        let (own, missing) = tokio::join!(own, join_all(others.iter().map(ask)));
-        let own = (!matches!(own, Ok(Ok(())))).then(|| self.parts.cluster.identity().node);
+        let (own, missing) = tokio::join!(self.follow_now(), join_all(others.iter().map(ask)));
+        let own = own.is_err().then(|| self.parts.cluster.identity().node);
         let missing_nodes: Vec<NodeId> =
             own.into_iter().chain(missing.into_iter().flatten()).collect();
         Deployed { missing_nodes, building_views: self.building_views(), ..deployed }
@@ -175,7 +185,8 @@ impl Serving {
 
     /// Serves what the pointer names now, including its views.
     pub(super) async fn follow_now(&self) -> Result<(), CodeError> {
-        self.refresh().await?;
+        self.partitions().log().refresh_catalog().await?;
+        Box::pin(self.catch_up()).await?;
         self.parts.views.wait_until_ready(VIEWS_WITHIN).await;
         Ok(())
     }

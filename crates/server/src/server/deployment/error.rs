@@ -19,13 +19,17 @@ pub enum CodeError {
     #[error(transparent)]
     Import(#[from] OpenError),
     /// A check failed.
-    #[error("{}", Vec::from_iter(.0.iter().map(|error| &*error.message)).join("; "))]
+    #[error("{}", Vec::from_iter(.0.iter().map(with_file)).join("; "))]
     Refused(Vec<HandlerError>),
     /// Another node changed the code first, or the database may have lost some of the work.
     #[error("the active code or the database changed during activation; try again")]
     Overtaken,
     #[error(transparent)]
     Store(#[from] StoreError),
+}
+
+fn with_file(HandlerError { file, message, .. }: &HandlerError) -> String {
+    file.as_ref().map_or_else(|| message.clone(), |file| format!("{file}: {message}"))
 }
 
 impl CodeError {

@@ -1,5 +1,6 @@
 //! What the HTTP endpoints call.
 
+use super::error::CodeError;
 use super::serving::Serving;
 use crate::http::ReloadError;
 use crate::http::deployment::{
@@ -24,8 +25,8 @@ impl Deployment for Serving {
         Ok(self.retrying(|| self.try_deploy(&request, caller)).await?)
     }
 
-    async fn turn_off(&self) -> Result<Deployed, ReloadError> {
-        Ok(self.retrying(|| self.try_turn_off()).await?)
+    async fn turn_off(&self, dry_run: bool) -> Result<Deployed, ReloadError> {
+        Ok(self.retrying(|| self.try_turn_off(dry_run)).await?)
     }
 
     async fn list(&self, limit: usize) -> Result<Releases, StoreError> {
@@ -41,16 +42,15 @@ impl Deployment for Serving {
     }
 
     async fn answer(&self, question: CodeQuestion) -> CodeAnswer {
+        // A node without its database is like an unreachable one: it catches up later.
+        let is_lasting = |error: &CodeError| !error.is_transient();
         let refusal = match question {
             CodeQuestion::Report => self.refusal(),
             CodeQuestion::Prepare(id) => {
                 let loaded = self.load_release(id, true).await;
-                // A node without its database is like an unreachable one: it catches up later.
-                loaded
-                    .map(|code| self.keep_prepared(id, code))
-                    .err()
-                    .filter(|it| !it.is_transient())
+                loaded.map(|code| self.keep_prepared(id, code)).err().filter(is_lasting)
             }
+            CodeQuestion::CheckFiles => self.check_files().await.err().filter(is_lasting),
             CodeQuestion::Follow => self.follow_now().await.err(),
         };
         CodeAnswer { code: self.report().0, refusal: refusal.map(|error| error.to_string()) }

@@ -51,12 +51,20 @@ pub struct Loader {
 }
 
 impl Loader {
-    /// Loads the node's own files. `compiled` replaces the entities directory.
-    pub async fn files(&self, compiled: Option<HandlerSet>) -> Result<Code, CodeError> {
+    /// Loads the node's own files. `compiled` replaces the entities directory. The example types
+    /// stand in for a missing directory only `before_releases`: they must never run on the
+    /// documents of a deployed type with the same name.
+    pub async fn files(
+        &self,
+        compiled: Option<HandlerSet>,
+        before_releases: bool,
+    ) -> Result<Code, CodeError> {
         let (config, options) = (&*self.config, &self.options);
         let handlers = match compiled {
             Some(handlers) => handlers,
-            None if self.deploys && config.entities.path.is_none() => HandlerSet::new(),
+            None if config.entities.path.is_none() && (self.deploys || !before_releases) => {
+                HandlerSet::new()
+            }
             None => load(config, options)
                 .await
                 .map_err(|error| CodeError::Load(config.entities.path.clone(), error))?,
@@ -99,7 +107,14 @@ impl Loader {
             views.modules = written.map(|name| EntityType::trusted(name)).collect();
             views.files = read(VIEW_SOURCES, version).await?;
         }
-        self.sources(entities, views, is_strict).await
+        let mut code = self.sources(entities, views, is_strict).await?;
+        // Another version of quokka may hash a view differently, but all nodes must agree.
+        for view in &mut code.views {
+            if let Some(version) = manifest.views.get(view.name.as_str()) {
+                view.version.clone_from(version);
+            }
+        }
+        Ok(code)
     }
 
     /// All types share one pool of processes, so that transactions run in a single one.

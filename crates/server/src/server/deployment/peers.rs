@@ -73,6 +73,11 @@ impl Peers {
         nodes.into_iter().zip(replies).collect()
     }
 
+    /// Discards the reports, because the other nodes are probably switching too.
+    pub fn forget(&self) {
+        *self.reports.lock() = Reports::default();
+    }
+
     /// The code of the other nodes. The report of a slow node may be seconds old.
     pub async fn reports(&self) -> BTreeMap<NodeId, ServedCode> {
         let (others, now) = (self.cluster.others(), Instant::now());

@@ -4,7 +4,7 @@ use super::error::CodeError;
 use super::loader::{Code, Loader};
 use super::manifest::Manifest;
 use super::peers::Peers;
-use crate::config::{Config, Topology};
+use crate::config::Config;
 use crate::http::deployment::{OwnFiles, ServedCode};
 use parking_lot::Mutex;
 use quokka_core::{EntityType, HandlerVersion};
@@ -12,19 +12,21 @@ use quokka_engine::cluster::Cluster;
 use quokka_engine::partition::Partitions;
 use quokka_engine::rules::{Keeper, Occasion};
 use quokka_engine::tasks::{Tasks, check_pending};
+use quokka_handler::js::LoadError;
 use quokka_platform::backoff::Backoff;
 use quokka_storage::store::releases::{Pointer, ReleaseId};
 use quokka_views::{Arrival, Views};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long the handler processes of a draft are kept. If it is activated later, it is loaded
 /// again.
 const PREPARED_FOR: Duration = Duration::from_secs(60);
-/// The pauses between attempts to load the active code.
+/// The pauses between attempts to load the active code. An attempt may read all documents.
 const RETRY_MIN: Duration = Duration::from_millis(200);
-const RETRY_MAX: Duration = Duration::from_secs(5);
+const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// The components that code is loaded into.
 pub struct Parts {
@@ -49,6 +51,11 @@ pub struct Serving {
     pointer: Mutex<Pointer>,
     /// The digest of the node's own files when they were last loaded. Empty if they do not load.
     files: Mutex<Option<String>>,
+    /// Whether it has never seen a release, not even one that the database has lost since.
+    before_releases: AtomicBool,
+    /// The pointer of a `releases off` that was sent to this node. It then activates its files as a
+    /// reload does, while the other nodes only join in.
+    pub(super) requested_off: Mutex<Option<Pointer>>,
     /// The draft that is about to be activated.
     prepared: Mutex<Option<(ReleaseId, Instant, Code)>>,
 }
@@ -63,15 +70,9 @@ impl Serving {
             reloading: Default::default(),
             pointer: Mutex::new(pointer),
             files: Mutex::new(pointer.id.is_none().then_some(digest)),
+            before_releases: AtomicBool::new(pointer.revision == 0),
+            requested_off: Mutex::default(),
             prepared: Mutex::default(),
-        }
-    }
-
-    /// How a node treats its own files when it starts to serve them.
-    pub fn at_start(config: &Config) -> (Occasion, Arrival) {
-        match config.cluster.topology {
-            Topology::Single => (Occasion::StartAlone, Arrival::StartAlone),
-            Topology::Static | Topology::Elected => (Occasion::Join, Arrival::Join),
         }
     }
 
@@ -114,36 +115,37 @@ impl Serving {
         if self.release().is_some() {
             self.compare_files().await;
         }
-        let (mut backoff, mut logged) = (Backoff::between(RETRY_MIN, RETRY_MAX), None);
+        let mut backoff = Backoff::between(RETRY_MIN, RETRY_MAX);
+        // The pointer whose code did not load, why, and when to try again.
+        let mut failed: Option<(Pointer, String, Instant)> = None;
         loop {
             self.parts.keeper.polled().await;
             self.prepared.lock().take_if(|(_, since, _)| since.elapsed() > PREPARED_FOR);
-            let error = self.catch_up().await.err().map(|error| error.to_string());
-            match &error {
+            let pointer = self.known_pointer();
+            failed.take_if(|(of, ..)| *of != pointer);
+            match &failed {
+                Some((.., retry_at)) if Instant::now() < *retry_at => continue,
+                Some(_) => {}
                 None => backoff.reset(),
-                Some(reason) => {
-                    if error != logged {
-                        tracing::error!(
-                            reason,
-                            "cannot load the active code; accepting no commands"
-                        );
-                    }
-                    backoff.wait().await;
-                }
             }
-            logged = error;
+            let before = failed.take();
+            let Err(error) = self.catch_up().await else { continue };
+            let reason = error.to_string();
+            if before.is_none_or(|(_, logged, _)| logged != reason) {
+                tracing::error!(reason, "cannot load the active code; accepting no commands");
+            }
+            let is_lasting =
+                matches!(error, CodeError::Load(_, LoadError::Sources(_)) | CodeError::Refused(_));
+            let pause = if is_lasting { backoff.next_delay() } else { RETRY_MIN };
+            failed = Some((pointer, reason, Instant::now() + pause));
         }
     }
 
-    /// Reads the pointer from the database, and serves what it names.
-    pub(super) async fn refresh(&self) -> Result<Pointer, CodeError> {
-        self.partitions().log().refresh_catalog().await?;
-        Box::pin(self.catch_up()).await
-    }
-
-    async fn catch_up(&self) -> Result<Pointer, CodeError> {
+    /// Serves what the pointer names, as this node last read it.
+    pub(super) async fn catch_up(&self) -> Result<Pointer, CodeError> {
         let _following = self.following.lock().await;
         let (pointer, Parts { keeper, views, tasks, .. }) = (self.known_pointer(), &self.parts);
+        self.before_releases.fetch_and(pointer.revision == 0, Ordering::Relaxed);
         let is_served = self.partitions().release() == pointer.id && views.release() == pointer.id;
         if !is_served {
             if let Some(id) = pointer.id {
@@ -152,12 +154,15 @@ impl Serving {
                     Some((.., code)) => code,
                     None => self.load_release(id, false).await?,
                 };
-                keeper.serve_release(code.handlers, id).await;
-                views.serve(code.views, Arrival::Release(id));
+                keeper.serve_release(code.handlers.clone(), id).await;
+                views.serve(code.views, &code.handlers, Arrival::Release(id));
+            } else if *self.requested_off.lock() == Some(pointer) {
+                self.serve_files(Occasion::Reload { old_nodes: vec![] }, Arrival::Reload).await?;
+                *self.requested_off.lock() = None;
             } else {
-                let (occasion, arrival) = Serving::at_start(&self.parts.loader.config);
-                self.serve_files(occasion, arrival).await?;
+                self.serve_files(Occasion::Join, Arrival::Join).await?;
             }
+            self.peers.forget();
         }
         let before = std::mem::replace(&mut *self.pointer.lock(), pointer);
         if !is_served {
@@ -199,6 +204,10 @@ impl Serving {
         *self.prepared.lock() = Some((id, Instant::now(), code));
     }
 
+    pub(super) async fn load_files(&self) -> Result<Code, CodeError> {
+        self.parts.loader.files(None, self.before_releases.load(Ordering::Relaxed)).await
+    }
+
     /// Loads and activates the node's own files. Returns warnings.
     async fn serve_files(
         &self,
@@ -206,13 +215,13 @@ impl Serving {
         arrival: Arrival,
     ) -> Result<Vec<String>, CodeError> {
         let Parts { loader, keeper, views, .. } = &self.parts;
-        let code = loader.with_tables(loader.files(None).await?).await?;
+        let code = loader.with_tables(self.load_files().await?).await?;
         // Boxed, or the futures that contain it would exceed the compiler's recursion limit.
         let served = Box::pin(keeper.serve(&code.handlers, &occasion)).await;
         let mut warnings =
             served.map_err(|error| CodeError::of_rules(error, &code.handlers, ""))?;
         *self.files.lock() = Some(code.manifest().digest());
-        views.serve(code.views, arrival);
+        views.serve(code.views, &code.handlers, arrival);
         // Loading has logged these, and `quokka dev` has printed them with its tests.
         if !loader.options.dev {
             warnings.extend(code.handlers.values().flat_map(|one| one.warnings()).cloned());
@@ -223,7 +232,7 @@ impl Serving {
     /// Notes whether the node's files differ from the release that it serves.
     pub async fn compare_files(&self) {
         if self.has_files() {
-            let digest = match self.parts.loader.files(None).await {
+            let digest = match self.load_files().await {
                 Ok(code) => code.manifest().digest(),
                 Err(error) if error.is_transient() => return,
                 Err(_) => String::new(),
