@@ -301,7 +301,11 @@ def check_token_query(query: Record, events: Events, callees: dict, report: Repo
     if not root:
         return  # `responses` reports this
     versions = {entity: version for entity, version, *_ in query.documents}
-    for event in [root, *(callees[root.bundle] if root.command in ROOTS else [])]:
+    written = [root, *(callees[root.bundle] if root.command in ROOTS else [])]
+    if events.was_lost(write.entity, write.id):
+        # A later failover lost it, so the final log has a retry, perhaps at another version.
+        written = [root := Record(root, version=write.version)]
+    for event in written:
         shown = versions.get(event.entity)
         if model.type_of(event.entity) == query.type and (
             shown < event.version

@@ -9,12 +9,16 @@ use super::keeper::{Keeper, Occasion};
 use super::stored::Stored;
 use super::switch::{self, Switch};
 use crate::partition::keeps;
+use futures_util::future::try_join_all;
 use quokka_core::EntityType;
 use quokka_handler::{HandlerSet, Handlers};
 use quokka_storage::store::releases::{Pointer, ReleaseId};
 use quokka_storage::store::rules::{self, Rules};
-use quokka_storage::store::{ServerPin, sources};
+use quokka_storage::store::{ServerPin, Store, StoreError, sources};
 use std::sync::Arc;
+
+/// How many types are recorded concurrently.
+const STATEMENTS_MAX: usize = 8;
 
 /// Code that was checked against the rules and the stored documents. The default has no types.
 #[derive(Default)]
@@ -69,12 +73,11 @@ impl Keeper {
         let (store, log) = (&*self.store, self.partitions.log());
         let mut all = rules::Switch { pointer: Some((seen, next)), ..Default::default() };
         for (handlers, revision) in &code.unchanged {
-            let (entity_type, version) = (handlers.entity_type(), handlers.version());
-            // After `releases off`, this tells a node that such a file is not new code.
-            if sources::revision(store, entity_type, version).await? != Some(*revision) {
-                sources::keep(store, entity_type, version, *revision, handlers.files()).await?;
-            }
-            all.unchanged.push((entity_type.clone(), *revision));
+            all.unchanged.push((handlers.entity_type().clone(), *revision));
+        }
+        for some in code.unchanged.chunks(STATEMENTS_MAX) {
+            try_join_all(some.iter().map(|(code, revision)| record(store, &**code, *revision)))
+                .await?;
         }
         let mut switches = Vec::new();
         for (handlers, rules) in &code.changed {
@@ -103,4 +106,14 @@ impl Keeper {
     pub async fn polled(&self) {
         self.polled.notified().await;
     }
+}
+
+/// Records the revision under which code is served. After `releases off`, this tells a node that
+/// such a file is not new code.
+async fn record(store: &dyn Store, code: &dyn Handlers, revision: u64) -> Result<(), StoreError> {
+    let (entity_type, version) = (code.entity_type(), code.version());
+    if sources::revision(store, entity_type, version).await? != Some(revision) {
+        sources::keep(store, entity_type, version, revision, code.files()).await?;
+    }
+    Ok(())
 }

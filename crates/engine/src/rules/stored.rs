@@ -1,5 +1,6 @@
 //! Scans the stored documents of a type in bounded memory. It only reads, and waits for no barrier.
 
+use futures_util::future::try_join_all;
 use quokka_core::{EntityId, EntityType, Event, Partition, SystemCommand};
 use quokka_handler::Handlers;
 use quokka_handler::system_commands::{self, Made};
@@ -12,6 +13,8 @@ pub(super) const PAGE: usize = 1000;
 const BYTES_MAX: usize = 4 << 20;
 /// The maximum number of events that one statement scans.
 const EVENTS_MAX: u64 = 20_000;
+/// The maximum number of partitions that are read concurrently.
+const READS_MAX: usize = 8;
 
 /// The documents of a type.
 #[derive(Clone, Copy)]
@@ -74,9 +77,11 @@ impl Stored<'_> {
     /// partition.
     pub async fn changed_last(&self) -> Result<Vec<EntityId>, StoreError> {
         let mut newest = Vec::new();
-        for (partition, head) in self.heads().await? {
-            let first = head.saturating_sub(PAGE as u64) + 1;
-            newest.extend(scan::changed(self.store, &partition, first..=head).await?);
+        for heads in Vec::from_iter(self.heads().await?).chunks(READS_MAX) {
+            let reads = heads.iter().map(|(partition, head)| {
+                scan::changed(self.store, partition, head.saturating_sub(PAGE as u64) + 1..=*head)
+            });
+            newest.extend(try_join_all(reads).await?.into_iter().flatten());
             newest.sort_unstable_by(|one, other| other.cmp(one));
             newest.truncate(PAGE);
         }

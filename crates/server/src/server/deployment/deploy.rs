@@ -6,7 +6,7 @@ use super::loader::Code;
 use super::peers::{REPORT_WITHIN, Reply};
 use super::serving::Serving;
 use crate::http::deployment::{CodeQuestion, DeployRequest, Deployed};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use quokka_core::{Member, NodeId};
 use quokka_engine::rules::Checked;
 use quokka_handler::HandlerSet;
@@ -21,6 +21,8 @@ const LOAD_WITHIN: Duration = Duration::from_secs(10);
 const VIEWS_WITHIN: Duration = Duration::from_secs(3);
 /// How often a change is tried if other nodes make theirs first.
 const ATTEMPTS_MAX: usize = 5;
+/// How many sources are stored concurrently.
+const STATEMENTS_MAX: usize = 8;
 
 impl Serving {
     /// Runs `attempt` until no other change, and no failover, interrupts it.
@@ -116,8 +118,12 @@ impl Serving {
         nodes: &[Member],
     ) -> Result<u64, CodeError> {
         let (loader, store) = (&self.parts.loader, &*self.parts.loader.store);
-        for (name, version, files) in loader.rows(&code)? {
-            sources::add(store, &name, &version, Some(files)).await?;
+        for rows in loader.rows(&code)?.chunks(STATEMENTS_MAX) {
+            try_join_all(
+                rows.iter()
+                    .map(|(name, version, files)| sources::add(store, name, version, Some(files))),
+            )
+            .await?;
         }
         let id = releases::insert_draft(store, draft).await?;
         let (next, handlers) = (seen.next(Some(id)), code.handlers.clone());
