@@ -684,3 +684,20 @@ test("an open server needs no token, and a stopped server is reported", async (t
     assert.doesNotMatch(await page.locator("main").innerText(), /is ready/);
   });
 });
+
+test("health shows the releases, and the code of each node", async (t) => {
+  const server = await serve(newProject(), { settings: { QUOKKA_HANDLERS__DEPLOY: "true" } });
+  t.after(server.stop);
+  const entities = { "note.js": "export const commands = { add: { handle() {} } };" };
+  await server.ask("/v1/admin/releases", {
+    method: "POST",
+    headers: { "Content-Type": "application/json" },
+    body: JSON.stringify({ entities, note: "<b>first</b>", allow: ["callers"] }),
+  });
+  await visit(browser, server.base, { name: t.name }, async (page) => {
+    await page.goto(`${server.base}/console#/health`);
+    await sees(page, "tr", /^1 active.*<b>first<\/b>added note/);
+    await sees(page, "tr", /node-1.*1 \([0-9a-f]{16}\)/);
+    await sees(page, ".notice", "files differ from the active release");
+  });
+});
