@@ -174,11 +174,15 @@ async fn an_import_has_no_release_and_accepts_the_same_code() {
 
 #[tokio::test]
 async fn a_rust_server_does_not_start_under_a_release() {
+    let program = std::path::Path::new(env!("CARGO_BIN_EXE_quokka"));
+    let program = program.with_file_name("examples/rust_handlers");
+    if !program.exists() && std::env::var_os("TEST_REQUIRE_SERVERS").is_none() {
+        return eprintln!("skipped: a Rust server, which needs `cargo build --examples`");
+    }
     let place = Place::sqlite().unwrap();
     let server = without_files(&place).start();
     has(&Api::at(&server.base).deploy(upload(1)).await, 200, "");
-    let program = std::path::Path::new(env!("CARGO_BIN_EXE_quokka"));
-    let mut command = std::process::Command::new(program.with_file_name("examples/rust_handlers"));
+    let mut command = std::process::Command::new(program);
     command.env("QUOKKA_STORAGE__URL", place.url()).env("QUOKKA_STORAGE__SHARDS", "6");
     command.env("QUOKKA_LISTEN", "127.0.0.1:0");
     let log = crate::support::quokka::Server::run(command).err().unwrap();
