@@ -102,6 +102,8 @@ async fn a_release_wins_over_files_even_if_they_are_broken() {
     assert_eq!(select(&place, stored).await, "5 0");
     has(&node.deploy(upload(1)).await, 200, r#""release":3"#);
     assert_eq!(select(&place, stored).await, "7 4294967296");
+    let oldest = select(&place, "SELECT oldest_program FROM quokka_formats WHERE format = 7").await;
+    assert!(oldest.contains("releases off"), "{oldest}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

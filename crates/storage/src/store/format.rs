@@ -78,9 +78,18 @@ pub async fn record(store: &dyn SqlStore) -> Result<(), StoreError> {
             store.execute(vec![Sql::plain(file)]).await?;
         }
     }
-    let row = vec![number(SCHEMA.into()), text(&IN_WORDS), text(OLDEST_PROGRAM)];
-    let others = ["made_by", "oldest_program"];
-    table::insert(store, "quokka_formats", &["format"], &others, vec![row], IfExists::Keep).await?;
+    insert(store, SCHEMA, OLDEST_PROGRAM).await?;
     tracing::info!(schema = SCHEMA, oldest_program = OLDEST_PROGRAM, "the schema is up to date");
     Ok(())
+}
+
+/// Explains the format of a database with a release. A binary that cannot open it refers to this.
+pub async fn record_release(store: &dyn SqlStore) -> Result<(), StoreError> {
+    insert(store, WITH_RELEASE, "0.16.0, until `quokka releases off`").await
+}
+
+async fn insert(store: &dyn SqlStore, format: u32, oldest: &str) -> Result<(), StoreError> {
+    let row = vec![number(format.into()), text(&IN_WORDS), text(oldest)];
+    let others = ["made_by", "oldest_program"];
+    table::insert(store, "quokka_formats", &["format"], &others, vec![row], IfExists::Keep).await
 }

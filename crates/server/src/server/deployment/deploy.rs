@@ -12,7 +12,7 @@ use quokka_engine::rules::Checked;
 use quokka_handler::HandlerSet;
 use quokka_platform::clock::now_micros;
 use quokka_storage::store::releases::{self, Pointer, Release};
-use quokka_storage::store::{ServerPin, sources};
+use quokka_storage::store::{ServerPin, format, sources};
 use std::time::Duration;
 
 /// How long a node may take to load a draft, and to confirm that it serves a release.
@@ -99,6 +99,8 @@ impl Serving {
             "a release was activated"
         );
         let mut deployed = self.announce(deployed, &nodes).await;
+        // No version depends on this record.
+        let _ = format::record_release(&*loader.store).await;
         // Tasks may have been set since the check.
         for warning in self.pending_warnings().await {
             if !deployed.warnings.contains(&warning) {
