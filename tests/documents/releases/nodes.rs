@@ -56,6 +56,27 @@ async fn frozen_and_killed(place: Place) {
     first_of(Box::pin(under_faults), Box::pin(clients)).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_command_fails_when_it_becomes_a_transaction_or_stops_being_one() {
+    let place = Place::sqlite().unwrap();
+    let server = without_files(&place).start();
+    let node = Api::at(&server.base);
+    let deploy = async |number: u32| {
+        let uses = if number % 2 == 1 { "uses: ['stall.price'], creates:" } else { "creates:" };
+        let shop_js = shop(number, "").replace("creates:", uses);
+        let entities = json!({"shop.js": shop_js, "stall.js": shop(0, "")});
+        has(&node.deploy(json!({"entities": entities, "allow": ["callers"]})).await, 200, "");
+        assert_eq!(node.price().await, number);
+    };
+    deploy(0).await;
+    let deploys = async {
+        for number in 1..=8 {
+            deploy(number).await;
+        }
+    };
+    first_of(Box::pin(deploys), Box::pin(load(&node, true))).await;
+}
+
 on_each_engine!(one_release_wins_among_racing_deploys_and_reloads, racing);
 async fn racing(place: Place) {
     let codes = [version(1), version(1)];

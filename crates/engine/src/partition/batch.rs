@@ -21,6 +21,8 @@ pub(super) enum Verdict {
     Abandoned,
     /// The command may be recorded in an archive file, which is searched outside the worker.
     Archived,
+    /// New code has made it a transaction while it was queued, so it changes queues.
+    Transaction,
 }
 
 /// Commands that are decided together.
@@ -211,14 +213,16 @@ impl Batch {
             Some(Verdict::Answer(answer, _)) => !answer.is_recorded(),
             Some(Verdict::Archived) => false,
             Some(Verdict::Failed(_)) => !self.first_attempts[first].is_same_request(retry),
-            Some(Verdict::Later | Verdict::Abandoned) | None => true,
+            Some(Verdict::Later | Verdict::Abandoned | Verdict::Transaction) | None => true,
         }
     }
 
     /// Finalizes the verdicts.
     pub fn decided(self) -> Decided {
         let verdicts = self.verdicts.into_iter().map(|verdict| match verdict {
-            Some(Verdict::Failed(_) | Verdict::Later) | None if self.may_still_land => {
+            Some(Verdict::Failed(_) | Verdict::Later | Verdict::Transaction) | None
+                if self.may_still_land =>
+            {
                 Verdict::Failed(CommandError::OutcomeUnknown)
             }
             verdict => verdict.unwrap_or(Verdict::Later),

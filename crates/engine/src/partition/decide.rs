@@ -10,7 +10,7 @@ use super::cache::CachedState;
 use super::command::CommandError;
 use super::handlers::ActiveHandlers;
 use super::metrics;
-use super::queue::{Envelope, RETRY_AFTER};
+use super::queue::Envelope;
 use super::refusal::{Basis, ReadEntity};
 use super::run::{PendingChunk, Run};
 use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
@@ -59,6 +59,10 @@ impl PartitionContext {
             }
             Verdict::Answer(answer, replay) => Ok((answer, replay)),
             Verdict::Failed(error) => Err(error),
+            Verdict::Transaction => match self.shared.transactions.get() {
+                Some(submit) => return submit(self.partition.entity_type.clone(), envelope),
+                None => Err(CommandError::ShuttingDown),
+            },
             Verdict::Later | Verdict::Abandoned | Verdict::Archived => return,
         };
         if let Some(handlers) = self.handlers.load().as_ref() {
@@ -327,9 +331,8 @@ impl PartitionContext {
             }
             let name = &batch.first_attempts[index].command.name;
             let verdict = match outcome {
-                // A reload has made it a transaction while it was queued.
                 Outcome::Failed(_) if run.snapshot.handlers.is_transaction(name) => {
-                    Verdict::Failed(CommandError::Overloaded { retry_after: RETRY_AFTER })
+                    Verdict::Transaction
                 }
                 Outcome::Failed(failure) => Verdict::Failed(CommandError::Failed(failure)),
                 Outcome::Read { outcome, response, version } => {

@@ -179,9 +179,11 @@ impl Inbox {
                     self.context.answer(retry, Verdict::Failed(error.clone()))
                 }
                 Verdict::Archived => self.quarantine.look_up(&self.context, retry),
-                Verdict::Answer(..) | Verdict::Failed(_) | Verdict::Later | Verdict::Abandoned => {
-                    again.push(retry)
-                }
+                Verdict::Answer(..)
+                | Verdict::Failed(_)
+                | Verdict::Later
+                | Verdict::Abandoned
+                | Verdict::Transaction => again.push(retry),
             }
         }
         let mut later = Vec::new();

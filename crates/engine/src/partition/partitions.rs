@@ -67,6 +67,7 @@ impl Partitions {
             large: Arc::new(Semaphore::new(STATES_BYTES_MAX >> 10)),
             queued: AtomicUsize::new(0),
             waits_for_rules: Default::default(),
+            transactions: Default::default(),
             alarms: Alarms::default(),
             closing: CancellationToken::new(),
             workers: TaskTracker::new(),
@@ -76,8 +77,16 @@ impl Partitions {
         shared.workers.spawn(async move { closing.run_until_cancelled_owned(log.watch()).await });
         let shared = Arc::new(shared);
         let registry = Arc::new(Registry::new(shared.clone()));
+        let bundles = Arc::new(BundleContext::new(shared.clone(), registry.clone()));
+        let scheduler = Arc::downgrade(&bundles);
+        shared.transactions.get_or_init(|| {
+            Box::new(move |entity_type, envelope| match scheduler.upgrade() {
+                Some(scheduler) => scheduler.adopt_transaction(entity_type, envelope),
+                None => envelope.answer(Err(CommandError::ShuttingDown)),
+            })
+        });
         let partitions = Partitions(Arc::new(Inner {
-            bundles: Arc::new(BundleContext::new(shared.clone(), registry.clone())),
+            bundles,
             shared,
             registry,
             lacks_code_since: Default::default(),

@@ -4,19 +4,19 @@ use super::alarms::Alarms;
 use super::cache::Caches;
 use super::command::CommandError;
 use super::handlers::{ActiveHandlers, keeps};
-use super::queue::{Arrivals, WaitsForStorage};
+use super::queue::{Arrivals, Envelope, WaitsForStorage};
 use super::snapshot::Snapshot;
 use super::under_way::UnderWay;
 use arc_swap::ArcSwapOption;
 use futures_util::future::{BoxFuture, FutureExt};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
-use quokka_core::{CommandId, EntityId, Head, LoadedEntity, Partition, StoredEvent};
+use quokka_core::{CommandId, EntityId, EntityType, Head, LoadedEntity, Partition, StoredEvent};
 use quokka_platform::backoff::Backoff;
 use quokka_platform::metrics::BatchMetrics;
 use quokka_storage::log::{Catalog, Log, Newest};
 use quokka_storage::store::{EventStore, StoreError};
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
@@ -61,6 +61,8 @@ pub struct Options {
     pub retry_for: Duration,
 }
 
+type SubmitTransaction = Box<dyn Fn(EntityType, Envelope) + Send + Sync>;
+
 /// What all workers share.
 pub(super) struct Shared {
     pub options: Options,
@@ -77,6 +79,8 @@ pub(super) struct Shared {
     pub queued: AtomicUsize,
     /// Notified by writers that wait for a change of rules or for matching code.
     pub waits_for_rules: Notify,
+    /// Moves a command to the queue of transactions, which is created after this.
+    pub transactions: OnceLock<SubmitTransaction>,
     pub alarms: Alarms,
     pub closing: CancellationToken,
     pub workers: TaskTracker,

@@ -74,12 +74,29 @@ impl BundleContext {
         entity_type: EntityType,
         envelope: Envelope,
     ) -> Result<(), CommandError> {
+        self.check_room().map(|()| self.queue_transaction(entity_type, envelope))
+    }
+
+    /// Like `submit_transaction`, for a command that was already accepted. Its caller gets any
+    /// error.
+    pub fn adopt_transaction(self: &Arc<Self>, entity_type: EntityType, envelope: Envelope) {
+        match self.check_room() {
+            Ok(()) => self.queue_transaction(entity_type, envelope),
+            Err(error) => envelope.answer(Err(error)),
+        }
+    }
+
+    fn check_room(&self) -> Result<(), CommandError> {
         if self.shared.closing.is_cancelled() {
             return Err(CommandError::ShuttingDown);
         }
         if self.is_full() {
             return Err(CommandError::Overloaded { retry_after: RETRY_AFTER });
         }
+        Ok(())
+    }
+
+    fn queue_transaction(self: &Arc<Self>, entity_type: EntityType, envelope: Envelope) {
         // From here on, the caller cannot know that the command had no effect. So it is given up
         // early enough to tell the caller.
         envelope.claim();
@@ -90,7 +107,6 @@ impl BundleContext {
         let mut bundle = Bundle::new(vec![root], timeout, Caller::Transaction(Box::new(envelope)));
         bundle.trace = trace;
         self.serve(self.queue.put(vec![bundle]));
-        Ok(())
     }
 
     /// Whether the queue has no room.
