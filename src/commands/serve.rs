@@ -27,7 +27,18 @@ pub(super) fn run(settings: Settings) -> anyhow::Result<()> {
     {
         tracing::warn!(target: "quokka", "{warning}");
     }
-    let reread: Reread = Arc::new(move || settings.load());
+    let at_start = extended.clone();
+    let reread: Reread = Arc::new(move || {
+        let (config, extended) = settings.load_extended()?;
+        // The server compares only the settings in `Config`.
+        if extended != at_start {
+            tracing::warn!(
+                target: "quokka",
+                "some changed settings cannot be reloaded; they take effect at the next start"
+            );
+        }
+        Ok(config)
+    });
     Ok(Runtime::new()?.block_on(server::serve_extended(config, extended, Some(reread), None))?)
 }
 

@@ -81,3 +81,17 @@ async fn malformed_and_oversized_uploads_are_refused() {
     }
     assert_eq!(node.get("admin/releases").await.json()["releases"], json!([]));
 }
+
+#[tokio::test]
+async fn sighup_warns_about_changed_settings_that_need_a_restart() {
+    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let file = folder.path().join("quokka.toml");
+    for changed in ["handlers.deploy = true", "views.scan_max = 7", "commands.timeout = '7s'"] {
+        std::fs::write(&file, "").unwrap();
+        let server = Setup { config: Some(file.clone()), ..place.setup() }.start();
+        std::fs::write(&file, changed).unwrap();
+        server.signal(rustix::process::Signal::HUP);
+        server.has_logged("they take effect at the next start").await;
+        server.stop();
+    }
+}
