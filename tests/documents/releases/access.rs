@@ -75,6 +75,8 @@ async fn malformed_and_oversized_uploads_are_refused() {
         (entities("Shop'.js", shop(1, "")), 422, "file name"),
         (entities("quokka:documents", String::new()), 422, "only .js and .ts"),
         (entities("lib/large.js", " ".repeat(8 << 20)), 422, "more than 8 MiB"),
+        // Each control character takes six bytes in the stored JSON.
+        (entities("large.js", shop(1, &format!("//{}", "\x01".repeat(3 << 19)))), 422, "in a row"),
         (entities("lib/large.js", " ".repeat(20 << 20)), 413, ""),
     ] {
         has(&node.deploy(body).await, status, expected);
