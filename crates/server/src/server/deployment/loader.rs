@@ -1,5 +1,4 @@
-//! Loads code from the node's files, from an upload or from a release, and stores the sources of a
-//! release.
+//! Loads code from the node's files, from an upload or from a release.
 
 use super::error::CodeError;
 use super::manifest::{Manifest, hash};
