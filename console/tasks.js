@@ -1,6 +1,7 @@
 // The Tasks screen: pending timers and calls, of all entities or of one, and actions on them.
 
 import { path, request, withQuery } from "./api.js";
+import { clock } from "./clock.js";
 import {
   badge, button, card, count, documentHref, empty, failure, fill, form, h, link, main, notice,
   pages, renew, repeat, search, side, time,
@@ -28,7 +29,8 @@ export async function tasks({ offer, parts, query, signal }) {
     h("div.card", rows.length ? rows : empty(`No tasks${next || cursor ? " on this page" : ""}.`)),
     pages(cursor, next, (cursor) => withQuery(`#/tasks/${state}`, { of, cursor })),
   ]);
-  return [side("State", links), main("Tasks", form("tools", go, only), list)];
+  const movable = await clock(offer, signal);
+  return [side("State", links), main("Tasks", form("tools", go, only), movable, list)];
 }
 
 /**

@@ -45,7 +45,7 @@
 //!
 //! | To | Use |
 //! |---|---|
-//! | start a server | [`Quokka`], [`server::Builder`], [`server::ServeError`], [`server::Reread`] |
+//! | start a server | [`Quokka`], [`server::Builder`], [`server::ServeError`], [`server::Reread`], [`server::RereadExtended`] |
 //! | load settings | [`Config`], [`config::load`], [`config::Overrides`], [`config::ConfigError`], [`config::Extended`], [`config::load_extended`] |
 //! | write logs | [`logging::init`], [`logging::Options`], [`logging::Format`], [`logging::LoggingError`] |
 //! | write handlers | [`Entity`], [`Context`], [`Rejection`] |
@@ -92,7 +92,7 @@ pub mod server {
     #[doc(hidden)]
     pub use quokka_server::server::*;
     #[doc(inline)]
-    pub use quokka_server::server::{Builder, Reread, ServeError};
+    pub use quokka_server::server::{Builder, Reread, RereadExtended, ServeError};
 }
 
 /// Views (projections) that are written in Rust.

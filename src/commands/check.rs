@@ -55,7 +55,7 @@ pub(super) async fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
         return compare(&config, &args.trust.client(url)?).await;
     }
     let (config, extended) = args.settings.load_extended()?;
-    print(server::check(config.clone()).await?)?;
+    print(server::check_extended(config.clone(), &extended).await?)?;
     if let Some(warning) = settings::ignored_entities_warning(&config).filter(|_| !extended.deploy)
     {
         print(format!("warning: {warning}"))?;

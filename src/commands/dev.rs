@@ -8,7 +8,7 @@ use crate::tools::settings::{self, DATA, Folders};
 use crate::tools::terminal::say;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use quokka_server::config::{Config, Overrides};
+use quokka_server::config::{Config, Extended, Overrides};
 use quokka_server::http::{HandlerError, ReloadError};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
@@ -63,7 +63,7 @@ pub async fn run(args: &DevArgs) -> anyhow::Result<()> {
     let _lock = lock_data(args)?;
     let settings = args.folders.config.clone().unwrap_or("quokka.toml".into());
     let watch = Watch::new(&config, vec![seeds::FILE.into(), settings.clone()]);
-    let mut dev = Dev { config: &config, args, settings, watch };
+    let mut dev = Dev { config: &config, extended: &extended, args, settings, watch };
     let report = loop {
         match dev.test().await {
             Ok(report) => break report,
@@ -71,8 +71,9 @@ pub async fn run(args: &DevArgs) -> anyhow::Result<()> {
         }
         dev.watch.saved().await;
     };
+    quokka_platform::clock::make_movable();
     let (server, serving) =
-        local::start(&config, extended, Path::new(DATA)).await.map_err(with_advice)?;
+        local::start(&config, extended.clone(), Path::new(DATA)).await.map_err(with_advice)?;
     let follow = async {
         let is_seeded = seed(&server).await;
         say(format!("quokka listens on {}", server.url));
@@ -123,6 +124,7 @@ async fn seed(server: &Server) -> bool {
 
 struct Dev<'d> {
     config: &'d Config,
+    extended: &'d Extended,
     args: &'d DevArgs,
     /// The configuration file.
     settings: PathBuf,
@@ -132,7 +134,8 @@ struct Dev<'d> {
 impl Dev<'_> {
     /// Loads the files, runs their tests and writes their types.
     async fn test(&self) -> anyhow::Result<Report> {
-        let (report, declared) = testing::run(self.config, &[], self.args.timeout).await?;
+        let (report, declared) =
+            testing::run(self.config, self.extended, &[], self.args.timeout).await?;
         generate::write(project::entities(self.config)?, generate::declarations(&declared))?;
         Ok(report)
     }

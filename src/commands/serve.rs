@@ -1,7 +1,7 @@
 //! `quokka serve`: runs the server until it gets a signal to stop.
 
 use crate::tools::settings::{self, Settings};
-use quokka_server::server::{self, Reread};
+use quokka_server::server::{self, RereadExtended};
 use std::sync::Arc;
 use tokio::runtime::Runtime;
 
@@ -27,18 +27,7 @@ pub(super) fn run(settings: Settings) -> anyhow::Result<()> {
     {
         tracing::warn!(target: "quokka", "{warning}");
     }
-    let at_start = extended.clone();
-    let reread: Reread = Arc::new(move || {
-        let (config, extended) = settings.load_extended()?;
-        // The server compares only the settings in `Config`.
-        if extended != at_start {
-            tracing::warn!(
-                target: "quokka",
-                "some changed settings cannot be reloaded; they take effect at the next start"
-            );
-        }
-        Ok(config)
-    });
+    let reread: RereadExtended = Arc::new(move || settings.load_extended());
     Ok(Runtime::new()?.block_on(server::serve_extended(config, extended, Some(reread), None))?)
 }
 

@@ -71,20 +71,20 @@ pub async fn run(args: &TestArgs) -> anyhow::Result<ExitCode> {
     ensure!(!args.seed, "--seed requires a program after `--`");
     project::entities(&config)?;
     if !args.watch {
-        return once(&config, args).await;
+        return once(&config, &extended, args).await;
     }
     let mut watch = Watch::new(&config, Vec::new());
     loop {
-        if let Err(error) = once(&config, args).await {
+        if let Err(error) = once(&config, &extended, args).await {
             say(format!("{error:#}"));
         }
         say(format!("\n{}", heading(&watch.saved().await)));
     }
 }
 
-async fn once(config: &Config, args: &TestArgs) -> anyhow::Result<ExitCode> {
+async fn once(config: &Config, extended: &Extended, args: &TestArgs) -> anyhow::Result<ExitCode> {
     let began = Instant::now();
-    let ran = testing::run(config, &args.filters, args.timeout).await;
+    let ran = testing::run(config, extended, &args.filters, args.timeout).await;
     if let Some(file) = &args.junit {
         let text = match &ran {
             Ok((report, _)) => report.junit(),

@@ -23,7 +23,7 @@ export function newProject() {
 }
 
 /** Serves a project until `stop`. `settings` are environment variables. */
-export async function serve(project, { token, settings } = {}) {
+export async function serve(project, { token, settings, command = "serve" } = {}) {
   const env = {
     ...process.env,
     // A debug build on a busy machine is slow with large documents.
@@ -33,7 +33,7 @@ export async function serve(project, { token, settings } = {}) {
     ...(!process.env.TEST_FROM_DISK && { QUOKKA_CONSOLE__ENABLED: "true" }),
     ...settings,
   };
-  const flags = ["serve", "--config", "quokka.toml", "--listen", "127.0.0.1:0"];
+  const flags = [command, "--config", "quokka.toml", "--listen", "127.0.0.1:0"];
   const child = spawn(binary, flags, { cwd: project, env, stdio: ["ignore", "pipe", "pipe"] });
   const ended = once(child, "close");
   process.prependListener("exit", () => child.kill("SIGKILL"));

@@ -162,3 +162,55 @@ test("setting a repeating timer neither loses a run nor invents missed ones", ()
   equal(a.state.runs.map((run) => run.task), task(BEGINNING + 3 * 3_600_000));
   equal(b.state.runs.map((run) => run.task), task(BEGINNING));
 });
+
+test("a mock sees the options of a call, and its headers count", () => {
+  const seen = [];
+  answer("hasty", (call) => {
+    seen.push(call);
+    const headers = { Location: "/7", "retry-after": "20", other: "1" };
+    return { status: call.attempt === 1 ? 202 : 503, headers };
+  });
+  const how = { to: "hasty", then: "note", retry: [202], final: [503] };
+  a.send({ ...how, method: "GET", query: { a: [1] }, headers: { A: "b" }, expose: ["location"] });
+  advance("19s");
+  equal(seen.length, 1);
+  advance("1s");
+  a.send({ ...how, method: "PUT" });
+  advance(0);
+  equal(requests(a), [
+    { status: 503, body: "", headers: { location: "/7" }, attempts: 2 },
+    { failed: "the method is not in the destination's methods", attempts: 0 },
+  ]);
+  a.send({ to: "hasty", form: { amount: 5 } });
+  a.send({ to: "hasty" });
+  advance(0);
+  const common = { path: null, url: null, body: null, attempt: 1 };
+  const shown = seen.map(({ id, ...call }) => call);
+  equal(shown[0], { ...common, method: "GET", query: { a: [1] }, headers: { a: "b" } });
+  equal(shown.filter((call) => call.form), [{ ...common, form: { amount: 5 } }]);
+  // A call without the options can be compared as a whole, and still has their defaults.
+  const plain = seen.slice(2).find((call) => !call.form);
+  equal([plain, plain.method, plain.headers], [{ ...common, id: plain.id }, "POST", {}]);
+});
+
+test("a monthly timer runs at each local month's end", () => {
+  a.set(["note", { cron: "0 0 1 * *", zone: "America/New_York" }]);
+  advance("100days");
+  pause("60days");
+  a.set(["note", { cron: "0 0 1 * *", zone: "America/New_York" }]);
+  advance(0);
+  const runs = a.state.runs.map(({ task }) => [new Date(task.planned).toISOString(), task.missed]);
+  const months = ["01-01T05", "02-01T05", "03-01T05", "04-01T04", "05-01T04"];
+  equal(runs, months.map((month, at) => [`2026-${month}:00:00.000Z`, at === 4 ? 1 : 0]));
+});
+
+test("a webhook is delivered once, with its exposed headers", () => {
+  hook("pay", { id: "evt_1", amount: 1 });
+  hook("pay", { id: "evt_1", amount: 2 }).is({ body: { id: "evt_1", amount: 1 } }, { version: 1 });
+  refuses(() => hook("pay", { id: "evt_2", no: true }), "no");
+  hook("pay", { id: "evt_2" }).is(null);
+  const headers = { "x-kind": "a", other: "b", "content-type": "application/x-www-form-urlencoded" };
+  hook("mail", "to=ann%40a.test", { id: "m1", headers });
+  entity("notice", "m1").is({ body: { to: "ann@a.test" }, headers: { "x-kind": "a" } });
+  equal([1, 2].map((body) => hook("mail", body).state.body), [1, 2]);
+});

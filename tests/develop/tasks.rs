@@ -1,19 +1,37 @@
 //! Timers and calls in `quokka test`, `dev` and `replay`.
 
 use super::project::{Project, has};
-use crate::support::quokka::{client, post};
+use crate::support::quokka::{client, get, post, send};
 
 const FILE: &str = "entities/clock.js";
-const HEAD: &str = "import { advance, answer, at, by, entity, equal, pause, refuses, test, \
-                    together } from 'quokka:test'; \
+const HEAD: &str = "import { advance, answer, at, by, entity, equal, hook, pause, refuses, \
+                    test, together } from 'quokka:test'; \
                     const a = entity('clock', 'a'), b = entity('clock', 'b');\n";
+const NOTICE: &str = "export const id = { maxLength: 64 };
+export const commands = { receive: { creates: true, internal: true, handle(state, request) {
+  if (request.body.no) throw reject('no', 'not this one');
+  Object.assign(state, request);
+} } };";
+const SETTINGS: &str = "[calls.hasty]
+url = 'http://never-called.invalid'
+give_up = '1m'
+methods = ['GET', 'POST']
+[hooks]
+pay = { verify = 'stripe', secret = 'whsec_example', run = 'notice.receive' }
+short = { verify = 'hmac', header = 'x', secret = 'an example', run = 'clock.note' }
+[hooks.mail]
+verify = 'standard'
+secret = 'whsec_AAECAwQFBgcICQoLDA0ODw=='
+run = 'notice.receive'
+expose = ['X-Kind']";
 
 fn with_tests(tests: &str) -> Project {
     Project::with(&[
         (FILE, include_str!("clock.js")),
         ("entities/other.js", "export const commands = { look: { reads: true, handle() {} } };"),
         ("entities/tests/clock.js", &format!("{HEAD}{tests}")),
-        ("quokka.toml", "[calls.hasty]\nurl = 'http://never-called.invalid'\ngive_up = '1m'"),
+        ("entities/notice.js", NOTICE),
+        ("quokka.toml", SETTINGS),
     ])
 }
 
@@ -44,6 +62,11 @@ const FAILING: &[(&str, &str)] = &[
     ("a.call(['x', { to: 'mail' }]); advance(0)", "calls mail, which has no mock"),
     ("answer('m', () => advance(1)); a.call(['x', { to: 'm' }]); advance(0)", "inside the mock"),
     ("together(() => advance(1))", "the clock cannot move inside a bundle"),
+    ("hook('none', {})", "the configuration has no [hooks.none]"),
+    ("hook('pay', {})", "needs an id in its body"),
+    ("hook('pay', { id: 'a' }, { id: 'b' })", "comes from its body"),
+    ("hook('short', {})", "needs a type with id = { maxLength: 64 }"),
+    ("a.send({ to: 'm', headers: { host: 'x' } })", "host is reserved"),
     ("advance(-1)", "the clock moves forwards"),
     ("pause('soon')", "not by \"soon\""),
 ];
@@ -80,4 +103,26 @@ async fn dev_shows_fired_commands_and_replay_compares_their_tasks() {
     let differs =
         "by the task clock/a relay: relay {\"in\":0}\n    /note/in: the tasks had 0, now 7";
     has(&project.run(&["replay"], 1), &[differs, "1 command of 6 would differ"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_clock_of_dev_can_be_moved_and_does_not_go_back_at_a_restart() {
+    let project = with_tests("");
+    let start = || {
+        let running = project.start(&["dev", "--listen", "127.0.0.1:0"]);
+        let printed = running.until("data in");
+        let base = printed.lines().find_map(|line| line.strip_prefix("quokka listens on "));
+        (base.unwrap().to_owned(), running)
+    };
+    let (base, running) = start();
+    let yearly = r#"["note",{"cron":"0 0 1 1 *","zone":"UTC"}]"#;
+    assert_eq!(post(&client(), &base, "clock/a/set", "", yearly).await.unwrap().status, 200);
+    let request = client().post(format!("{base}/v1/admin/clock"));
+    send(request.json(&serde_json::json!({"advance": "800days"}))).await.unwrap();
+    let document = get(&client(), &base, "/v1/entities/clock/a").await.unwrap().json();
+    assert!(document["state"]["runs"].as_array().unwrap().len() >= 2, "{document}");
+    drop(running);
+    let (base, _running) = start();
+    let now = get(&client(), &base, "/v1/admin/clock").await.unwrap().json();
+    assert!(now["now"].as_str().unwrap() > document["committed_at"].as_str().unwrap(), "{now}");
 }

@@ -43,7 +43,8 @@ async fn anonymous_clients_get_the_console_files_but_no_data() {
         let source = std::fs::read_to_string(&path).unwrap();
         assert_eq!(told.body.lines().count(), source.lines().count(), "{url}: {}", told.told());
         for (served, written) in told.body.lines().zip(source.lines()) {
-            let is_comment = ["/**", "* ", "*/"].iter().any(|it| written.trim().starts_with(it));
+            let is_comment =
+                ["/**", "* ", "*/", "// "].iter().any(|it| written.trim().starts_with(it));
             assert!(served == written || served.is_empty() && is_comment, "{url}: {written}");
         }
         bytes += told.body.len();

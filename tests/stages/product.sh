@@ -103,6 +103,8 @@ stage_docs() {
 
 stage_console() { tests/console/run $binary; }
 
+stage_providers() { tests/providers/run $binary; }
+
 stage_clients() {
   if python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))'; then
     clients/suite/run --binary $binary

@@ -3,11 +3,14 @@
 mod appends;
 mod calls;
 mod changes;
+mod cron;
 mod faults;
+mod hooks;
 mod internal;
 mod life;
 mod operating;
 mod order;
 pub mod provider;
+mod requests;
 mod timed;
 mod timers;

@@ -1,7 +1,7 @@
 //! A mock receiver of outgoing calls. It hands each request to the test, which may or may not
 //! respond.
 
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use data_encoding::BASE64;
 use ring::hmac;
@@ -16,23 +16,24 @@ pub struct Provider {
 }
 
 pub struct Request {
+    pub method: Method,
     pub path: String,
     pub body: String,
-    headers: HeaderMap,
+    pub headers: HeaderMap,
     answer: oneshot::Sender<Response>,
 }
 
 impl Provider {
     pub async fn start() -> Provider {
         let (tell, requests) = mpsc::unbounded_channel();
-        let take = move |uri: Uri, headers: HeaderMap, body: String| {
+        let take = move |method: Method, uri: Uri, headers: HeaderMap, body: String| {
             let (answer, answered) = oneshot::channel();
-            let _ = tell.send(Request { path: uri.to_string(), body, headers, answer });
+            let _ = tell.send(Request { method, path: uri.to_string(), body, headers, answer });
             async move { answered.await.unwrap_or(StatusCode::BAD_GATEWAY.into_response()) }
         };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/v1", listener.local_addr().unwrap());
-        let router = axum::Router::new().fallback(axum::routing::post(take));
+        let router = axum::Router::new().fallback(take);
         let serving = tokio::spawn(axum::serve(listener, router).into_future());
         Provider { url, requests, _task: AbortOnDropHandle::new(serving) }
     }

@@ -57,6 +57,8 @@ def mix(total, text):
 def run(state, command, request, command_id):
     """The new state, the response without its build, and whether it is a rejection."""
     old, new = state or {}, dict(state or {})
+    if command == "notice":
+        command, request = "open", request["body"]
     if command == "patch":
         merged = {**old, **request}
         return {name: value for name, value in merged.items() if value is not None}, {}, False

@@ -5,6 +5,7 @@
 //! | caller | any id without a space |
 //! | task | `TYPE/ID NAME VERSION PLANNED[ next TIME missed COUNT][ early or cancelled] #HASH` |
 //! | transaction | `via TYPE/ID COMMAND POSITION HASH[ fired]`: see [`Via`] |
+//! | incoming webhook | `hook NAME ENTITY_ID` |
 //! | system | starts with a space, such as ` shape 3` |
 //!
 //! A caller cannot send an id with a space, and so cannot forge an origin. Ids are stored and sent
@@ -21,6 +22,8 @@ pub enum Origin {
     Caller,
     /// A timer, or the outcome of an outgoing call.
     Task(Firing),
+    /// An incoming webhook whose signature was verified.
+    Hook,
     /// quokka itself.
     System {
         /// The schema version that a system command migrates to. Other ids, such as those of erased
@@ -43,6 +46,11 @@ impl Origin {
 }
 
 impl CommandId {
+    /// The id of the command for a webhook's delivery, which has this entity.
+    pub fn of_hook(name: &str, delivery: &EntityId) -> CommandId {
+        CommandId::trusted(&format!("hook {name} {delivery}"))
+    }
+
     /// Parses the id. For a caller's id, this only searches for a space.
     pub fn origin(&self) -> Origin {
         let id = self.as_str();
@@ -51,6 +59,7 @@ impl CommandId {
             Some(0) => Origin::System {
                 shape: id.strip_prefix(" shape ").and_then(|shape| shape.parse().ok()),
             },
+            Some(at) if &id[..at] == "hook" => Origin::Hook,
             Some(at) => parse_firing(&id[..at], &id[at + 1..]).map_or(Origin::Caller, Origin::Task),
         }
     }
@@ -147,7 +156,7 @@ impl Firing {
     pub fn of(command_id: &CommandId) -> Option<Firing> {
         match command_id.origin() {
             Origin::Task(firing) => Some(firing),
-            Origin::Caller | Origin::System { .. } => None,
+            Origin::Caller | Origin::Hook | Origin::System { .. } => None,
         }
     }
 }
@@ -167,7 +176,7 @@ impl SystemCommand {
     pub fn shape(command_id: &CommandId) -> Option<u32> {
         match command_id.origin() {
             Origin::System { shape } => shape,
-            Origin::Caller | Origin::Task(_) => None,
+            Origin::Caller | Origin::Hook | Origin::Task(_) => None,
         }
     }
 }

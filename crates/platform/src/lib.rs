@@ -2,7 +2,7 @@
 //!
 //! - [`access`]: authentication and authorization.
 //! - [`tls`]: certificates, and connections that use them.
-//! - [`calls`]: one attempt of an outgoing HTTP call.
+//! - [`calls`]: one attempt of an outgoing HTTP call, and incoming webhooks.
 //! - [`http_client`]: connections to a quokka server.
 //! - [`backoff`]: delays between retries.
 //! - [`metrics`], [`logging`], [`traces`]: telemetry.

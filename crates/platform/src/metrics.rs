@@ -14,7 +14,7 @@ mod requests;
 mod spans;
 mod tasks;
 
-pub use calls::{count_call, expect_calls};
+pub use calls::{HookOutcome, count_call, expect_calls};
 pub use commands::{CommandCounters, CommandOutcome};
 pub use replica::{Answered, ReplicaMetrics};
 pub use requests::RequestMetrics;

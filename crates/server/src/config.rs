@@ -17,11 +17,13 @@
 
 mod calls;
 mod extended;
+mod hooks;
 mod load;
 mod units;
 
 pub use calls::{Call, Tasks};
 pub use extended::Extended;
+pub use hooks::{Hook, Verify};
 pub(crate) use load::misleading::in_sqlite_url;
 pub use load::{ConfigError, Overrides, Problem, load, load_extended, load_from};
 pub use units::{Secret, Size, StorageUrl};
@@ -584,6 +586,14 @@ impl Config {
         for (section, name, value) in extended.entries() {
             let (header, value) = (format!("\n[{section}]\n"), toml::Value::try_from(value)?);
             text = text.replacen(&header, &format!("{header}{name} = {value}\n"), 1);
+        }
+        for (name, methods) in &extended.methods {
+            let (header, value) = (format!("\n[calls.{name}]\n"), toml::Value::try_from(methods)?);
+            text = text.replacen(&header, &format!("{header}methods = {value}\n"), 1);
+        }
+        if !extended.hooks.is_empty() {
+            let hooks = toml::to_string(&BTreeMap::from([("hooks", &extended.hooks)]))?;
+            text = format!("{text}\n{hooks}");
         }
         Ok(text)
     }

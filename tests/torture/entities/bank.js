@@ -19,6 +19,8 @@ export const state = {
 };
 export const commands = {
   open: { creates: true, request: amount, handle: (state, request, context) => step(state, context, request.amount) },
+  // Receives webhooks.
+  notice: { creates: true, internal: true, handle: (state, { body }, context) => step(state, context, body.amount) },
   deposit: {
     creates: "if-missing",
     request: amount,

@@ -136,12 +136,13 @@ export declare namespace Context {
   /** Milliseconds since 1970, or RFC 3339. */
   type Time = number | bigint | string | Date;
 
-  /** Runs once (`in` or `at`), repeatedly (`every`, from `in` or `at` if given), or `daily`. */
+  /** Runs once (`in`, `at`), repeatedly (`every`, from `in` or `at` if given), or by calendar. */
   type Timer<Type extends string = string, Run extends string = string, Request = unknown> = (
-    | { in: Duration; at?: never; every?: Duration; daily?: never; zone?: never }
-    | { in?: never; at: Time; every?: Duration; daily?: never; zone?: never }
-    | { in?: never; at?: never; every: Duration; daily?: never; zone?: never }
-    | { in?: never; at?: never; every?: never; daily: string; zone: string }
+    | { in: Duration; at?: never; every?: Duration; daily?: never; cron?: never; zone?: never }
+    | { in?: never; at: Time; every?: Duration; daily?: never; cron?: never; zone?: never }
+    | { in?: never; at?: never; every: Duration; daily?: never; cron?: never; zone?: never }
+    | { in?: never; at?: never; every?: never; daily: string; cron?: never; zone: string }
+    | { in?: never; at?: never; every?: never; daily?: never; cron: string; zone: string }
   ) & {
     /** The maximum extra delay. The actual delay is derived from the entity id. */
     spread?: Duration;
@@ -156,7 +157,21 @@ export declare namespace Context {
   type Call = ({ path?: string; url?: never } | { path?: never; url: string }) & {
     /** The name of a `[calls.NAME]` section in the configuration. */
     to: string;
+    /** Defaults to `"POST"`. It must be in the `methods` of the destination. */
+    method?: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
+    /** Appended to the query string. Nested values get names such as `metadata[order]`. */
+    query?: object;
     body?: unknown;
+    /** Sent instead of `body`, encoded like `query`. */
+    form?: object;
+    /** They are recorded in the event, so they must not contain secrets. */
+    headers?: { [name: string]: string | null | undefined };
+    /** The response headers that `then` receives. */
+    expose?: readonly string[];
+    /** Statuses that are retried, although they would end the call by default. */
+    retry?: readonly number[];
+    /** Statuses that end the call, although they would be retried by default. */
+    final?: readonly number[];
     /** The command of this entity that gets the `Answer`. */
     then?: string;
   };
@@ -166,6 +181,8 @@ export declare namespace Context {
     | {
         status: number;
         body: Body;
+        /** Those in `expose`, by lower-case name. */
+        headers?: { [name: string]: string | undefined };
         /** `body` is the beginning of the response, as a string. */
         truncated?: true;
         /** `body` is a string that may differ from what was sent. */
@@ -176,11 +193,22 @@ export declare namespace Context {
     | {
         status?: undefined;
         body?: undefined;
+        headers?: undefined;
         truncated?: undefined;
         undecodable?: undefined;
         failed: string;
         attempts: number;
       };
+
+  /** The request of the command that receives an incoming webhook. */
+  interface Delivery<Body = any> {
+    /** JSON, the fields of a form, or a string. */
+    body: Body;
+    /** Those in the hook's `expose`, by lower-case name. They are not signed. */
+    headers: { [name: string]: string | undefined };
+    /** `body` is a string, because it is not UTF-8, or is JSON that handlers cannot accept. */
+    undecodable?: true;
+  }
 }
 
 /** A command. If it creates the entity, the state may be `{}`. */

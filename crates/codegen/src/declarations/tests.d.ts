@@ -97,13 +97,28 @@ declare module "quokka:test" {
     standIn: (call: {
       /** The same for every attempt. */
       id: string;
+      method: string;
       path: string | null;
       url: string | null;
+      query: any;
       body: any;
+      form: any;
+      /** Those that the handler has set, by lower-case name. */
+      headers: { [name: string]: string | undefined };
       /** Starts at 1. */
       attempt: number;
-    }) => { status: number; body?: unknown } | null,
+    }) => { status: number; body?: unknown; headers?: { [name: string]: string } } | null,
   ): void;
+
+  /**
+   * Delivers a webhook to `[hooks.NAME]` without a signature, and returns the delivery's entity.
+   * A string is the raw body. `id` is the `webhook-id`, for `verify = "standard"`.
+   */
+  export function hook(
+    name: string,
+    body: unknown,
+    options?: { id?: string; headers?: { [name: string]: string } },
+  ): Tested<any>;
 
   /** Asserts that two values are equal as JSON. */
   export function equal(got: unknown, wanted: unknown): void;

@@ -62,6 +62,7 @@ fn add_for_callers(draft: &mut Draft<'_>) {
 
 fn add_public(draft: &mut Draft<'_>) {
     let open = |it: Operation, summary| it.about("server", summary).with("security", json!([]));
+    let text = || json!({"type": "string"});
     draft.add("GET /", "get_index", |it, _| {
         open(it, "Identify the server").answers_as(JSON, named("Index"))
     });
@@ -81,16 +82,23 @@ fn add_public(draft: &mut Draft<'_>) {
             .answers_as("text/html", json!({"type": "string"}))
             .problems(&[404])
     });
+    draft.add("POST /v1/hooks/{name}", "receive_webhook", |it, _| {
+        let name = json!({"name": "name", "in": "path", "required": true, "schema": text()});
+        open(it, "Receive a webhook, which its signature authenticates")
+            .parameter(name)
+            .takes("*/*", text())
+            .response("200", json!({"description": "The delivery is recorded"}))
+            .problems(&[401, 404, 409, 504])
+    });
     draft.add("GET /console", "get_console", |it, _| {
         open(it, "Open the console in a browser")
             .answers_as("text/html", json!({"type": "string"}))
             .conditional()
     });
     draft.add("GET /console/{file}", "get_console_file", |it, _| {
-        let text = json!({"type": "string"});
         open(it, "Read a static file of the console")
-            .parameter(json!({"name": "file", "in": "path", "required": true, "schema": text}))
-            .answers_as("*/*", text)
+            .parameter(json!({"name": "file", "in": "path", "required": true, "schema": text()}))
+            .answers_as("*/*", text())
             .conditional()
             .problems(&[404])
     });

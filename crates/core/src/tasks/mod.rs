@@ -7,8 +7,10 @@
 //! appended if the row is gone. So a task runs exactly once and never after its cancellation,
 //! whichever node fires it.
 
+mod cron;
 mod effects;
 mod firing;
+mod http;
 mod names;
 mod options;
 mod requested;
@@ -19,6 +21,7 @@ mod times;
 pub use effects::{CHAIN_PAUSE, Effects, NewTask, Pending, PendingTasks, first_overtaken};
 pub use effects::{EndedTasks, IfIdentical, remove_from};
 pub use firing::{CANCELLED, Cause, Firing, TaskKey, cancellation};
+pub use http::{HttpOptions, METHODS, is_form, is_header_name};
 pub use names::{TASK_NAME_MAX, task_name};
 pub use options::{OutsideCall, Timer, Wanted, changes, check};
 pub use requested::Requested;

@@ -1,5 +1,7 @@
 //! Parses and validates the options of tasks, as handlers pass them and events record them.
 
+use super::cron::{self, Cron};
+use super::http::HttpOptions;
 use super::names::task_name;
 use super::times::{First, Rule, Times};
 use crate::ids::ENTITY_ID_LIMIT;
@@ -21,9 +23,12 @@ const EVERY_MIN: i64 = 100;
 /// A smaller `at` is probably in seconds, and is invalid.
 const AT_MIN: f64 = 1e10;
 
-const TIMER_OPTIONS: [&str; 9] =
-    ["in", "at", "every", "daily", "zone", "spread", "run", "request", "on"];
-const CALL_OPTIONS: [&str; 5] = ["to", "path", "url", "body", "then"];
+const TIMER_OPTIONS: [&str; 10] =
+    ["in", "at", "every", "daily", "cron", "zone", "spread", "run", "request", "on"];
+const CALL_OPTIONS: [&str; 12] = [
+    "to", "path", "url", "body", "then", "method", "query", "form", "headers", "expose", "retry",
+    "final",
+];
 
 /// The task that a handler has requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +52,7 @@ pub struct Timer {
     pub on: Option<EntityKey>,
 }
 
-/// The options of `context.call`.
+/// The options of `context.call`. [`HttpOptions`] has the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutsideCall {
     /// The name of a destination in the configuration.
@@ -62,9 +67,13 @@ pub struct OutsideCall {
     pub then: Option<CommandName>,
 }
 
-struct Fields<'o>(BTreeMap<String, &'o RawValue>);
+pub(super) struct Fields<'o>(BTreeMap<String, &'o RawValue>);
 
 impl Fields<'_> {
+    pub fn parse(options: &str) -> Result<Fields<'_>, String> {
+        serde_json::from_str(options).map(Fields).map_err(|_| "options must be an object".into())
+    }
+
     fn only(&self, known: &[&str]) -> Result<(), String> {
         match self.0.keys().find(|name| !known.contains(&name.as_str())) {
             Some(name) => {
@@ -74,12 +83,12 @@ impl Fields<'_> {
         }
     }
 
-    fn get<T: DeserializeOwned>(&self, name: &str, form: &str) -> Result<Option<T>, String> {
+    pub fn get<T: DeserializeOwned>(&self, name: &str, form: &str) -> Result<Option<T>, String> {
         let read = self.0.get(name).map(|raw| serde_json::from_str(raw.get()));
         read.transpose().map_err(|_| format!("{name} must be {form}"))
     }
 
-    fn document(&self, name: &str) -> Json {
+    pub fn document(&self, name: &str) -> Json {
         self.0.get(name).map_or_else(Json::null, |raw| Json::trusted(raw.get()))
     }
 
@@ -133,33 +142,32 @@ impl Fields<'_> {
     fn rule(&self) -> Result<Rule, String> {
         let form = "a time of day such as \"03:00\"";
         let daily: Option<String> = self.get("daily", form)?;
-        let zone: Option<String> = self.get("zone", "a string such as \"Europe/Berlin\"")?;
-        match (self.first()?, self.duration("every")?, daily, zone) {
-            (Some(first), None, None, None) => Ok(Rule::Once(first)),
-            (_, Some(interval), None, None) if interval < EVERY_MIN => {
-                Err(format!("every must be at least {EVERY_MIN} milliseconds"))
-            }
-            (first, Some(interval), None, None) => {
-                Ok(Rule::Every(first.unwrap_or(First::In(interval)), interval))
-            }
-            (None, None, Some(time), Some(zone)) => {
+        let pattern: Option<String> = self.get("cron", cron::FORM)?;
+        let name: Option<String> = self.get("zone", "a string such as \"Europe/Berlin\"")?;
+        let zone = |option: &str| match &name {
+            Some(name) => find_zone(name),
+            None => Err(format!("{option} needs a zone, such as \"Europe/Berlin\" or \"UTC\"")),
+        };
+        match (self.first()?, self.duration("every")?, daily, pattern) {
+            (None, None, None, Some(text)) => Ok(Rule::Cron(Cron::parse(&text, zone("cron")?)?)),
+            (.., Some(_)) => Err("cron cannot be combined with in, at, every or daily".into()),
+            (None, None, Some(time), None) => {
+                let zone = zone("daily")?;
                 let is_plain = time.contains(':')
                     && time.bytes().all(|byte| byte.is_ascii_digit() || byte == b':');
                 let time = time.parse().ok().filter(|_| is_plain);
-                let found = TimeZoneDatabase::bundled().get(&zone).ok();
-                Ok(Rule::Daily(
-                    time.ok_or_else(|| format!("daily must be {form}"))?,
-                    found
-                        .filter(|found| !found.is_unknown())
-                        .ok_or_else(|| format!("unknown time zone {zone}"))?,
-                ))
+                Ok(Rule::Daily(time.ok_or_else(|| format!("daily must be {form}"))?, zone))
             }
-            (None, None, Some(_), None) => {
-                Err("daily needs a zone, such as \"Europe/Berlin\" or \"UTC\"".into())
+            (_, _, Some(_), None) => Err("daily cannot be combined with in, at or every".into()),
+            _ if name.is_some() => Err("zone can be used only with daily or cron".into()),
+            (Some(first), None, ..) => Ok(Rule::Once(first)),
+            (_, Some(interval), ..) if interval < EVERY_MIN => {
+                Err(format!("every must be at least {EVERY_MIN} milliseconds"))
             }
-            (_, _, None, Some(_)) => Err("zone can be used only with daily".into()),
-            (_, _, Some(_), _) => Err("daily cannot be combined with in, at or every".into()),
-            (None, None, None, None) => Err("specify a time with in, at, every or daily".into()),
+            (first, Some(interval), ..) => {
+                Ok(Rule::Every(first.unwrap_or(First::In(interval)), interval))
+            }
+            (None, None, ..) => Err("specify a time with in, at, every, daily or cron".into()),
         }
     }
 
@@ -177,11 +185,15 @@ impl Fields<'_> {
     }
 }
 
+fn find_zone(name: &str) -> Result<jiff::tz::TimeZone, String> {
+    let found = TimeZoneDatabase::bundled().get(name).ok().filter(|found| !found.is_unknown());
+    found.ok_or_else(|| format!("unknown time zone {name}"))
+}
+
 impl Wanted {
     /// Parses the options of the task with this name. The error is a message for the developer.
     pub fn parse(name: &CommandName, options: &str) -> Result<Wanted, String> {
-        let fields = serde_json::from_str(options).map_err(|_| "options must be an object")?;
-        let fields = Fields(fields);
+        let fields = Fields::parse(options)?;
         if let Some(to) = fields.get::<String>("to", "the name of a destination")? {
             fields.only(&CALL_OPTIONS)?;
             CommandName::new(&to).map_err(|_| "to must be the name of a section [calls.NAME]")?;
@@ -189,6 +201,7 @@ impl Wanted {
             if path.is_some() && url.is_some() {
                 return Err("specify path or url, not both".into());
             }
+            HttpOptions::of(&fields)?;
             let (body, then) = (fields.document("body"), fields.command("then")?);
             return Ok(Wanted::Call(OutsideCall { to, path, url, body, then }));
         }
@@ -211,7 +224,7 @@ impl Wanted {
 pub(super) fn interval(options: &Json) -> Option<i64> {
     // Fast path: this runs for every timer, and most do not repeat.
     options.as_str().contains("\"every\"").then_some(())?;
-    Fields(serde_json::from_str(options.as_str()).ok()?).duration("every").ok()?
+    Fields::parse(options.as_str()).ok()?.duration("every").ok()?
 }
 
 /// The tasks that an event set (with options) and cancelled (without).
@@ -245,10 +258,16 @@ pub fn check(
         let command = match Wanted::parse(name, options)? {
             Wanted::Call(call) => call.then,
             Wanted::Timer(Timer { times, run, on, .. }) => {
-                if let Rule::Once(First::At(time)) | Rule::Every(First::At(time), _) = times.rule
-                    && time - now > AHEAD_MAX
-                {
-                    return Err("at is over ten years ahead".into());
+                match times.rule {
+                    Rule::Once(First::At(time)) | Rule::Every(First::At(time), _)
+                        if time - now > AHEAD_MAX =>
+                    {
+                        return Err("at is over ten years ahead".into());
+                    }
+                    Rule::Cron(cron) if cron.after(now).is_none_or(|it| it - now > AHEAD_MAX) => {
+                        return Err("cron matches no time within ten years".into());
+                    }
+                    _ => {}
                 }
                 on.is_none_or(|on| on.entity_type == *entity_type).then_some(run)
             }

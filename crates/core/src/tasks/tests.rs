@@ -215,3 +215,79 @@ fn the_longest_task_name_leaves_room_in_the_id_of_its_command() {
         assert!(task_name(wrong).is_err(), "{wrong}");
     }
 }
+
+fn cron(pattern: &str, zone: &str) -> String {
+    format!(r#"{{"cron":"{pattern}","zone":"{zone}"}}"#)
+}
+
+/// `tests/providers` compares whole years with Python's `zoneinfo`.
+#[test]
+fn a_cron_timer_follows_the_calendar_and_the_wall_clock() {
+    let berlin = "Europe/Berlin";
+    for (pattern, zone, from, expected) in [
+        ("0 0 1 * *", berlin, "2027-03-01T00:00+01", "2027-04-01T00:00+02 2027-05-01T00:00+02"),
+        ("0 0 L * *", "UTC", "2028-01-31T12:00Z", "2028-02-29T00:00Z 2028-03-31T00:00Z"),
+        ("0 9 * * 2#1", "UTC", "2027-01-01T00:00Z", "2027-01-05T09:00Z 2027-02-02T09:00Z"),
+        ("0 0 * * 5L", "UTC", "2027-01-01T00:00Z", "2027-01-29T00:00Z 2027-02-26T00:00Z"),
+        ("0 0 1 * mon", "UTC", "2027-03-28T00:00Z", "2027-03-29T00:00Z 2027-04-01T00:00Z"),
+        ("30 2 * * *", berlin, "2027-03-28T00:59:59.999Z", "2027-03-28T01:00Z 2027-03-29T00:30Z"),
+        ("30 2 * * *", berlin, "2027-10-31T00:00Z", "2027-10-31T02:30+02 2027-11-01T02:30+01"),
+        ("30 * * * *", berlin, "2027-10-31T00:00Z", "2027-10-31T02:30+02 2027-10-31T02:30+01"),
+        // The gap ends at midnight, on a day that the pattern does not match.
+        ("30 23 27 * *", "America/Nuuk", "2027-03-01T00:00Z", "2027-03-28T00:00-01"),
+    ] {
+        let expected: Vec<i64> = expected.split(' ').map(time).collect();
+        assert_eq!(runs(&cron(pattern, zone), from, expected.len()), expected, "{pattern}");
+    }
+}
+
+#[test]
+fn a_cron_timer_counts_missed_runs_and_keeps_its_spread() {
+    let (order, from) = (entity("o1"), time("2027-01-01T00:00:01Z"));
+    let monthly = times(r#"{"cron":"0 0 1 * *","zone":"UTC","spread":"1h"}"#);
+    let first = monthly.first(&order, from).planned(from);
+    let offset = first - time("2027-02-01T00:00Z");
+    assert!((1..HOUR).contains(&offset));
+    // A commit after the first match does not skip it.
+    assert_eq!(monthly.first(&order, from).planned(first + HOUR), first);
+    let next = monthly.next(&order, first, time("2027-04-15T00:00Z"));
+    assert_eq!(next, Some((time("2027-05-01T00:00Z") + offset, 2)));
+}
+
+#[test]
+fn invalid_cron_patterns_and_request_options_are_explained() {
+    let call = |more: &str| format!(r#"{{"to":"bank",{more}}}"#);
+    let header = |name: &str, value: &str| call(&format!(r#""headers":{{"{name}":"{value}"}}"#));
+    for (options, expected) in [
+        (cron("0 0 0 1 * *", "UTC"), "five fields"),
+        (cron("@daily", "UTC"), "five fields"),
+        (cron("60 0 * * *", "UTC"), "five fields"),
+        (cron("*/0 * * * *", "UTC"), "five fields"),
+        (cron("0 0 30 2 *", "UTC"), "no time within ten years"),
+        (cron("0 0 * * *", "Mars/Base"), "unknown time zone Mars/Base"),
+        (r#"{"cron":"0 0 * * *"}"#.into(), "cron needs a zone"),
+        (r#"{"cron":"0 0 * * *","in":1,"zone":"UTC"}"#.into(), "cron cannot be combined"),
+        (call(r#""method":"get""#), "method must be GET"),
+        (call(r#""method":"GET","form":{}"#), "has no body or form"),
+        (call(r#""body":1,"form":{}"#), "body or form, not both"),
+        (call(r#""query":"a=1""#), "query must be an object"),
+        (call(r#""form":{},"headers":{"Content-Type":"text/xml"}"#), "another content-type"),
+        (call(r#""retry":[409],"final":[409]"#), "409 is in both"),
+        (call(r#""final":[99]"#), "from 200 to 599"),
+        (call(r#""expose":["a b"]"#), "not a valid header name"),
+        (call(r#""headers":{"A":"1","a":"2"}"#), "a is set twice"),
+        (call(r#""headers":{"a":1}"#), "an object of strings"),
+        (header("a", "1\\r\\nb: 2"), "printable ASCII"),
+        (header("a", "1\\nb: 2"), "printable ASCII"),
+        (header("a", "\\u0000"), "printable ASCII"),
+        (header("a: 1\\r\\nb", "2"), "not a valid header name"),
+        (header("Host", "other"), "host is reserved"),
+        (header("Webhook-Signature", "v1,"), "is reserved"),
+        (header("X_HTTP_Method_Override", "DELETE"), "is reserved"),
+        (header("X-Forwarded-For", "10.0.0.1"), "is reserved"),
+    ] {
+        let tasks = Json::trusted(format!(r#"{{"tick":{options}}}"#));
+        let error = check(&tasks, &EntityType::trusted("order"), 1 << 40, |_| true).unwrap_err();
+        assert!(error.contains(expected), "{options}: {error}");
+    }
+}

@@ -1,5 +1,6 @@
 //! When a timer is due. All times are milliseconds since 1970.
 
+use super::cron::Cron;
 use crate::EntityKey;
 use jiff::civil::Time;
 use jiff::tz::TimeZone;
@@ -7,6 +8,8 @@ use jiff::{Span, Timestamp};
 use sha2::{Digest, Sha256};
 
 const DAY: i64 = 86_400_000;
+/// The start of the year 5000, where the search for a match of a cron pattern ends.
+const NEVER: i64 = 95_617_584_000_000;
 
 /// The schedule of a timer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +24,7 @@ pub(super) enum Rule {
     Once(First),
     Every(First, i64),
     Daily(Time, TimeZone),
+    Cron(Cron),
 }
 
 /// The first run of a task. It may depend on the commit time, which only the database knows.
@@ -54,7 +58,8 @@ impl First {
 }
 
 impl Times {
-    /// The first time for a task of this entity. `about` may be off by hours.
+    /// The first time for a task of this entity that a handler set at `about`. The commit may be
+    /// hours from that.
     pub fn first(&self, entity: &EntityKey, about: i64) -> First {
         let offset = self.offset(entity);
         let first = match &self.rule {
@@ -64,6 +69,9 @@ impl Times {
                 let next = daily_after(before, *time, zone);
                 First::NextOf([before, next, daily_after(next, *time, zone)])
             }
+            // It counts from the handler's time: if the commit comes just after a month's end, the
+            // run that the handler expected is still made.
+            Rule::Cron(cron) => First::NextOf([cron.after(about).unwrap_or(NEVER); 3]),
         };
         first.later_by(offset)
     }
@@ -71,29 +79,31 @@ impl Times {
     /// For a run at `now` that was scheduled for `planned`: the time of the next run, and how many
     /// runs were missed in between. `None` if the timer does not repeat.
     pub fn next(&self, entity: &EntityKey, planned: i64, now: i64) -> Option<(i64, u64)> {
+        let offset = self.offset(entity);
+        let by_calendar = |after: &dyn Fn(i64) -> Option<i64>| {
+            let (mut next, mut missed) = (after(planned - offset)?, 0);
+            while next + offset <= now {
+                (next, missed) = (after(next)?, missed + 1);
+            }
+            Some((next + offset, missed))
+        };
         match &self.rule {
             Rule::Once(_) => None,
             Rule::Every(_, interval) => {
                 let missed = (now - planned).max(0) / interval;
                 Some((planned + (missed + 1) * interval, missed.unsigned_abs()))
             }
-            Rule::Daily(time, zone) => {
-                let offset = self.offset(entity);
-                let (mut next, mut missed) = (daily_after(planned - offset, *time, zone), 0);
-                while next + offset <= now {
-                    (next, missed) = (daily_after(next, *time, zone), missed + 1);
-                }
-                Some((next + offset, missed))
-            }
+            Rule::Daily(time, zone) => by_calendar(&|after| Some(daily_after(after, *time, zone))),
+            Rule::Cron(cron) => by_calendar(&|after| cron.after(after)),
         }
     }
 
-    /// Identifies the run for `planned`: by its day, or by its distance from the first run.
+    /// Identifies the run for `planned`: by its time, or by its distance from the first run.
     pub(super) fn name_of_run(&self, first_at: i64, planned: i64) -> i64 {
         match self.rule {
             Rule::Once(_) => 0,
             Rule::Every(..) => planned - first_at,
-            Rule::Daily(..) => planned,
+            Rule::Daily(..) | Rule::Cron(_) => planned,
         }
     }
 

@@ -27,10 +27,16 @@ const ROWS_MAX: usize = 100;
 impl Tasks {
     /// Activates new call destinations. Attempts in flight keep their previous settings.
     pub fn call_to(&self, all: BTreeMap<String, calls::Options>) {
+        let all = all.into_iter().map(|(name, options)| (name, Destination::new(options)));
+        self.set_destinations(all.collect());
+    }
+
+    /// Like [`Tasks::call_to`], for destinations that may allow other methods than POST.
+    pub fn set_destinations(&self, all: BTreeMap<String, Destination>) {
         let mut destinations = BTreeMap::new();
-        for (name, options) in all {
+        for (name, destination) in all {
             expect_calls(&name);
-            destinations.insert(name, Arc::new(Destination::new(options)));
+            destinations.insert(name, Arc::new(destination));
         }
         self.0.destinations.send_replace(destinations);
     }

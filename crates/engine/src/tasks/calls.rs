@@ -6,14 +6,15 @@
 
 use super::hosts::{Barred, Hosts, Turn};
 use super::poller::Work;
-use super::replies::{self, is_final, is_outcome, is_success, millis};
+use super::replies::{self, Verdict, is_processed, millis};
 use super::runner::Tasks;
+use super::span::TaskSpan;
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use quokka_core::tasks::{Cause, OutsideCall, Wanted};
+use quokka_core::tasks::{Cause, HttpOptions, OutsideCall, Wanted};
 use quokka_core::{CommandName, Json};
-use quokka_platform::calls::{Call, Destination, Failure};
+use quokka_platform::calls::{Call, Destination, Request};
 use quokka_platform::metrics::{TaskOutcome, count_call};
 use quokka_storage::store::StoreError;
 use quokka_storage::store::tasks::{self, Retry, Row};
@@ -63,13 +64,14 @@ impl Work for Calls {
     async fn begin(&self, row: Row) -> BoxFuture<'static, Result<(), StoreError>> {
         let (tasks, hosts, read_at) = (self.tasks.clone(), self.hosts.clone(), Instant::now());
         let trying = async move {
-            match (tasks.destination(&row.address), row.wanted()) {
+            let options = row.wanted().and_then(|wanted| match wanted {
+                Wanted::Call(wanted) => Ok((wanted, HttpOptions::parse(&row.options)?)),
+                Wanted::Timer(_) => Err("it is no call".into()),
+            });
+            match (tasks.destination(&row.address), options) {
                 (None, _) => tasks.mark_stuck(&row, row.attempts, &unknown(&row.address)).await,
-                (Some(to), Ok(Wanted::Call(wanted))) => {
-                    Attempt { tasks, row, wanted, to, read_at }.run(&hosts).await
-                }
-                (_, Ok(Wanted::Timer(_))) => {
-                    tasks.mark_stuck(&row, row.attempts, "it is no call").await
+                (Some(to), Ok((wanted, http))) => {
+                    Attempt { tasks, row, wanted, http, to, read_at }.run(&hosts).await
                 }
                 (_, Err(reason)) => tasks.mark_stuck(&row, row.attempts, &reason).await,
             }
@@ -83,6 +85,7 @@ struct Attempt {
     tasks: Tasks,
     row: Row,
     wanted: OutsideCall,
+    http: HttpOptions,
     to: Arc<Destination>,
     read_at: Instant,
 }
@@ -100,14 +103,14 @@ impl Attempt {
         let (is_late, last_reason) = (self.time_left() <= 0, row.reason.as_deref());
         let last_reason = last_reason.filter(|reason| *reason != unknown(&row.address));
         let share = options.running_max.div_ceil(if options.url.is_some() { 1 } else { 4 });
-        let turn = match self.to.url_of(&call) {
+        let turn = match self.to.request(&call, &self.http) {
             Err(reason) => Err(reason),
             // A call is attempted at least once, and again if an operator runs a stuck one.
             Ok(_) if is_late && row.attempts > 0 && wanted.then.is_some() => {
                 Err(last_reason.unwrap_or("no answer"))
             }
-            Ok(url) => match hosts.enter(&url.origin().ascii_serialization(), share) {
-                Ok(turn) => Ok(turn),
+            Ok(request) => match hosts.enter(&request.url.origin().ascii_serialization(), share) {
+                Ok(turn) => Ok((request, turn)),
                 Err(Barred::Failing) if is_late => Err(last_reason.unwrap_or(NOT_TRIED)),
                 Err(_) if is_late => return self.take(replies::wait(0)).await.map(drop),
                 Err(_) => {
@@ -128,7 +131,7 @@ impl Attempt {
             return Ok(());
         }
         match turn {
-            Ok(turn) => self.send(&call, turn).await,
+            Ok((request, turn)) => self.send(request, turn).await,
             Err(reason) => self.give_up(row.attempts, reason).await,
         }
     }
@@ -144,37 +147,36 @@ impl Attempt {
         tasks::take(self.tasks.store(), &self.row, for_time).await
     }
 
-    async fn send(&self, call: &Call<'_>, turn: Turn) -> Result<(), StoreError> {
+    async fn send(&self, mut request: Request, turn: Turn) -> Result<(), StoreError> {
         let (to, attempts) = (&self.row.address, self.row.attempts.saturating_add(1));
-        let outcome = self.to.send(call).await;
-        let status = outcome.as_ref().ok().map(|reply| reply.status);
+        let span = TaskSpan::of_call(&self.row, &self.http);
+        let traceparent = span.traceparent();
+        if let Some(Ok(value)) = traceparent.as_deref().map(TryInto::try_into) {
+            request.headers.insert("traceparent", value);
+        }
+        let outcome = self.to.exchange(request).await;
+        let status = outcome.as_ref().ok().map(|(reply, _)| reply.status);
+        span.answered(status);
         count_call(to, status);
-        if status.is_some_and(is_final) {
+        if status.is_some_and(|status| is_processed(status, &self.http)) {
             turn.answered();
         } else if turn.failed() {
             tracing::warn!(to, status, "calls to a host keep failing; sending one at a time");
         }
-        let reply = match outcome {
-            Ok(reply) => reply,
-            Err(Failure::Refused(reason)) => return self.give_up(self.row.attempts, reason).await,
-            Err(Failure::Unanswered(reason)) => return self.retry(attempts, &reason, None).await,
+        let (reply, headers) = match outcome {
+            Ok(response) => response,
+            Err(reason) => return self.retry(attempts, &reason, None).await,
         };
-        let reason = match &self.wanted.then {
-            None if is_success(reply.status) => {
+        match replies::judge((&self.wanted, &self.http), (&reply, &headers), attempts) {
+            Verdict::Done => {
                 let _turn = self.tasks.0.updates.acquire().await;
                 let was_there = tasks::remove(self.tasks.store(), &self.row).await?;
                 if was_there { TaskOutcome::Done } else { TaskOutcome::Dropped }.count();
-                return Ok(());
+                Ok(())
             }
-            Some(then) if is_outcome(reply.status, attempts) => {
-                match replies::answered(&reply, attempts) {
-                    Some(request) => return self.run_then(then, request).await,
-                    None => format!("status {}, but its body broke off", reply.status),
-                }
-            }
-            _ => format!("status {}", reply.status),
-        };
-        self.retry(attempts, &reason, reply.retry_after).await
+            Verdict::Then(then, result) => self.run_then(then, result, traceparent).await,
+            Verdict::Retry(reason) => self.retry(attempts, &reason, reply.retry_after).await,
+        }
     }
 
     async fn retry(
@@ -200,12 +202,18 @@ impl Attempt {
             return self.tasks.mark_stuck(&self.row, attempts, reason).await;
         };
         tracing::warn!(task = %self.row.task, reason, attempts, "giving up on a call");
-        self.run_then(then, replies::failed(reason, attempts)).await
+        self.run_then(then, replies::failed(reason, attempts), None).await
     }
 
-    async fn run_then(&self, then: &CommandName, request: Json) -> Result<(), StoreError> {
+    async fn run_then(
+        &self,
+        then: &CommandName,
+        request: Json,
+        traceparent: Option<String>,
+    ) -> Result<(), StoreError> {
         let (firing, own) = (self.row.firing(Cause::Due), &self.row.task.entity);
-        let sent = self.tasks.send(&firing, own, then.clone(), request.clone()).await;
+        let parent = traceparent.as_deref();
+        let sent = self.tasks.send(&firing, own, then.clone(), request.clone(), parent).await;
         self.tasks.settle(&self.row, sent, Some(&request)).await
     }
 }

@@ -81,6 +81,7 @@ impl Tasks {
         EntityKey { entity_type, entity_id }: &EntityKey,
         name: CommandName,
         request: Json,
+        traceparent: Option<&str>,
     ) -> Result<Pending, Unrecorded> {
         let Some(code) = self.partitions().handlers().get(entity_type).cloned() else {
             return Err(format!("unknown entity type {entity_type}").into());
@@ -101,7 +102,7 @@ impl Tasks {
             precondition: None,
             caller: None,
         };
-        let (router, asker) = (self.0.cluster.router(), Asker::Client { trace_id: None });
+        let (router, asker) = (self.0.cluster.router(), Asker::Client { trace_id: traceparent });
         Ok(router.submit(entity_type, command, WhenFull::Refuse, asker).await?)
     }
 

@@ -15,6 +15,7 @@ mod operate;
 mod poller;
 pub mod replies;
 mod runner;
+mod span;
 mod start;
 pub mod status;
 mod timers;

@@ -1,8 +1,10 @@
 //! Interprets the response to a call: whether it is final, what `then` receives, and the backoff.
 
-use quokka_core::Json;
+use hyper::HeaderMap;
 use quokka_core::json::write_string;
-use quokka_platform::calls::{Body, Reply};
+use quokka_core::tasks::{HttpOptions, OutsideCall};
+use quokka_core::{CommandName, Json};
+use quokka_platform::calls::{Body, Reply, exposed};
 use serde::de::IgnoredAny;
 use std::time::Duration;
 
@@ -12,26 +14,67 @@ const PAUSE_MAX: i64 = 2 * 3_600_000;
 /// The minimum delay for a call that was held back by its host's limit.
 const WAIT_MIN: i64 = 500;
 
-/// Whether the status is 2xx.
-pub fn is_success(status: u16) -> bool {
+/// What follows a response.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict<'c> {
+    /// The call has ended, and has no `then`.
+    Done,
+    /// The call has ended, and this command gets this request.
+    Then(&'c CommandName, Json),
+    /// The attempt has failed for this reason.
+    Retry(String),
+}
+
+/// Judges the response to an attempt, for the server and for `quokka test`.
+pub fn judge<'c>(
+    (call, options): (&'c OutsideCall, &HttpOptions),
+    (reply, headers): (&Reply, &HeaderMap),
+    attempts: u32,
+) -> Verdict<'c> {
+    let status = reply.status;
+    let by_default = match call.then {
+        Some(_) => is_outcome(status, attempts),
+        None => is_success(status),
+    };
+    if !options.finals.contains(&status) && (!by_default || options.retried.contains(&status)) {
+        return Verdict::Retry(format!("status {status}"));
+    }
+    let Some(then) = &call.then else { return Verdict::Done };
+    let headers = options.expose.as_ref().map(|names| exposed(headers, names));
+    match answered(reply, headers, attempts) {
+        Some(request) => Verdict::Then(then, request),
+        None => Verdict::Retry(format!("status {status}, but its body broke off")),
+    }
+}
+
+fn is_success(status: u16) -> bool {
     (200..300).contains(&status)
 }
 
-/// Returns whether the receiver has processed the call, even if it rejected it.
-pub(super) fn is_final(status: u16) -> bool {
+fn is_final(status: u16) -> bool {
     is_success(status) || (400..500).contains(&status) && !matches!(status, 408 | 425 | 429)
+}
+
+/// Returns whether the receiver has processed the call, even if it rejected it.
+pub(super) fn is_processed(status: u16, options: &HttpOptions) -> bool {
+    is_final(status) || options.finals.contains(&status)
 }
 
 /// Returns whether the status ends the call. A receiver that honours `Idempotency-Key` returns 409
 /// while an earlier attempt is still in progress, and that attempt may yet succeed.
-pub fn is_outcome(status: u16, attempts: u32) -> bool {
+fn is_outcome(status: u16, attempts: u32) -> bool {
     is_final(status) && (status != 409 || attempts == 1)
 }
 
 /// Builds the request for `then`. Returns `None` if the body was interrupted.
-pub fn answered(Reply { status, body, .. }: &Reply, attempts: u32) -> Option<Json> {
+fn answered(
+    Reply { status, body, .. }: &Reply,
+    headers: Option<Json>,
+    attempts: u32,
+) -> Option<Json> {
+    let headers = headers.map(|it| format!(r#","headers":{}"#, it.as_str())).unwrap_or_default();
     let request = |body: &str, more: &str| {
-        format!(r#"{{"attempts":{attempts},"body":{body},"status":{status}{more}}}"#)
+        format!(r#"{{"attempts":{attempts},"body":{body}{headers},"status":{status}{more}}}"#)
     };
     let (bytes, is_cut) = match body {
         Body::Whole(bytes) => (bytes, false),
@@ -73,12 +116,18 @@ pub fn whole_pause(attempts: u32) -> i64 {
     (PAUSE_FIRST << attempts.saturating_sub(1).min(20)).min(PAUSE_MAX)
 }
 
-/// The backoff, shortened by up to 20% of jitter, or the receiver's `Retry-After` if that is
-/// longer. `Retry-After` is capped, so that the call gets another attempt within `time_left`.
+/// The [`delay`] for a backoff that is shortened by up to 20% of jitter.
 pub(super) fn pause(attempts: u32, retry_after: Option<Duration>, time_left: i64) -> i64 {
-    let (whole, asked) = (whole_pause(attempts), retry_after.map_or(0, millis).min(PAUSE_MAX));
+    let whole = whole_pause(attempts);
+    delay(rand::random_range(whole - whole / 5..=whole), retry_after, time_left)
+}
+
+/// The backoff, or the receiver's `Retry-After` if that is longer. `Retry-After` is capped, so that
+/// the call gets another attempt within `time_left`.
+pub fn delay(backoff: i64, retry_after: Option<Duration>, time_left: i64) -> i64 {
+    let asked = retry_after.map_or(0, millis).min(PAUSE_MAX);
     let asked = if asked < time_left - time_left / 10 { asked } else { time_left / 2 };
-    rand::random_range(whole - whole / 5..=whole).max(asked).min(time_left)
+    backoff.max(asked).min(time_left)
 }
 
 /// The delay for a call that was held back by its host's limit. It grows with the call's age, so
@@ -100,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_body_is_passed_as_json_or_else_as_a_string() {
-        let request = |body| answered(&Reply { status: 200, retry_after: None, body }, 2);
+        let request = |body| answered(&Reply { status: 200, retry_after: None, body }, None, 2);
         let deep = format!("{}{}", "[".repeat(100), "]".repeat(100));
         for (sent, got) in [
             (&br#" {"id": 9007199254740993}"#[..], r#"{"id":9007199254740993}"#),

@@ -3,6 +3,7 @@
 use super::fire::target;
 use super::poller::Work;
 use super::runner::Tasks;
+use super::span::TaskSpan;
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -72,17 +73,28 @@ impl Work for Timers {
         let is_early = row.due_at.is_some_and(|due_at| due_at < row.planned_at);
         let cause = if is_early { Cause::Early } else { Cause::Due };
         let firing = row.firing(cause);
-        let sent = match (row.wanted(), &row.answer) {
+        let command = match (row.wanted(), &row.answer) {
             (Ok(Wanted::Timer(Timer { times, run, request, on })), _) => {
-                let firing = firing.by(&times, row.first_at, row.now);
-                tasks.send(&firing, on.as_ref().unwrap_or(own), run, request).await
+                Ok((firing.by(&times, row.first_at, row.now), on, run, request))
             }
             (Ok(Wanted::Call(OutsideCall { then: Some(then), .. })), Some(answer)) => {
-                tasks.send(&firing, own, then, answer.clone()).await
+                Ok((firing, None, then, answer.clone()))
             }
-            (Ok(Wanted::Call(_)), _) => Err("the call has no answer".to_owned().into()),
-            (Err(reason), _) => Err(reason.into()),
+            (Ok(Wanted::Call(_)), _) => Err("the call has no answer".to_owned()),
+            (Err(reason), _) => Err(reason),
         };
-        async move { tasks.settle(&row, sent, None).await }.boxed()
+        let (sent, span) = match command {
+            Ok((firing, on, name, request)) => {
+                let (span, target) = (TaskSpan::of_timer(&row, &name), on.as_ref().unwrap_or(own));
+                let parent = span.traceparent();
+                (tasks.send(&firing, target, name, request, parent.as_deref()).await, Some(span))
+            }
+            Err(reason) => (Err(reason.into()), None),
+        };
+        async move {
+            let _span = span;
+            tasks.settle(&row, sent, None).await
+        }
+        .boxed()
     }
 }

@@ -80,6 +80,11 @@ impl Timer {
         Timer(Fields::default().with("daily", time).with("zone", zone))
     }
 
+    /// Fires whenever a cron pattern such as `0 0 1 * *` matches the time in a zone.
+    pub fn cron(pattern: &str, zone: &str) -> Timer {
+        Timer(Fields::default().with("cron", pattern).with("zone", zone))
+    }
+
     /// Repeats the timer at this interval after it first fires.
     pub fn then_every(self, interval: Duration) -> Timer {
         Timer(self.0.with("every", milliseconds(interval)))
@@ -109,6 +114,20 @@ impl Timer {
 /// An outgoing HTTP call (webhook), for [`Context::call`](super::Context::call).
 ///
 /// The options are validated after the handler returns, and invalid options fail the command.
+///
+/// # Examples
+///
+/// ```
+/// # use quokka_handler::native as quokka;
+/// use quokka::Call;
+///
+/// let charge = Call::to("stripe")
+///     .path("/payment_intents")
+///     .form(serde_json::json!({"amount": 500, "metadata": {"order": "o-7"}}))
+///     .headers([("stripe-account", "acct_1")])
+///     .retry([409])
+///     .then("charged");
+/// ```
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Call(pub(super) Fields);
@@ -132,6 +151,41 @@ impl Call {
     /// Sets the request body.
     pub fn body(self, body: impl Serialize) -> Call {
         Call(self.0.with("body", body))
+    }
+
+    /// Sets the method, which must be in the destination's `methods`. The default is `POST`.
+    pub fn method(self, method: &str) -> Call {
+        Call(self.0.with("method", method))
+    }
+
+    /// Appends the fields of an object to the URL's query.
+    pub fn query(self, query: impl Serialize) -> Call {
+        Call(self.0.with("query", query))
+    }
+
+    /// Sends the fields of an object as a form, instead of a body.
+    pub fn form(self, form: impl Serialize) -> Call {
+        Call(self.0.with("form", form))
+    }
+
+    /// Sets the request headers. They are recorded in the event, so they must not hold secrets.
+    pub fn headers<'h>(self, headers: impl IntoIterator<Item = (&'h str, &'h str)>) -> Call {
+        Call(self.0.with("headers", BTreeMap::from_iter(headers)))
+    }
+
+    /// Sets the response headers that the command of [`Call::then`] receives.
+    pub fn expose<'h>(self, names: impl IntoIterator<Item = &'h str>) -> Call {
+        Call(self.0.with("expose", Vec::from_iter(names)))
+    }
+
+    /// Sets the statuses that are retried even if they would end the call by default.
+    pub fn retry(self, statuses: impl IntoIterator<Item = u16>) -> Call {
+        Call(self.0.with("retry", Vec::from_iter(statuses)))
+    }
+
+    /// Sets the statuses that end the call even if they would be retried by default.
+    pub fn final_statuses(self, statuses: impl IntoIterator<Item = u16>) -> Call {
+        Call(self.0.with("final", Vec::from_iter(statuses)))
     }
 
     /// Sets the command that receives the response, or the failure, on the same entity.

@@ -4,13 +4,12 @@
 //! prevents DNS rebinding. No proxy is used, because it would resolve the host again. Each call has
 //! its own connection.
 
+use super::destination::Request;
 use super::public::is_public;
 use super::reply::{self, Reply, cause};
 use crate::tls::{Address, Connector};
 use async_trait::async_trait;
-use bytes::Bytes;
 use http_body_util::Full;
-use hyper::Request;
 use hyper::header::{HOST, HeaderMap, HeaderValue};
 use hyper_util::rt::TokioIo;
 use std::io;
@@ -52,13 +51,13 @@ impl Network for System {
 }
 
 /// Returns `None` if the deadline passes before the response starts.
-pub(super) async fn post(
+pub(super) async fn send(
     network: &dyn Network,
     tls: &Connector,
-    url: &Url,
-    (mut headers, body): (HeaderMap, Bytes),
+    Request { method, url, mut headers, body }: Request,
     deadline: Instant,
-) -> Option<Result<Reply, String>> {
+) -> Option<Result<(Reply, HeaderMap), String>> {
+    let url = &url;
     let begun = async {
         let address = Address::of(url).ok_or("the host can have no certificate")?;
         let wire = connect(network, url).await?;
@@ -69,8 +68,10 @@ pub(super) async fn post(
         let connection = AbortOnDropHandle::new(tokio::spawn(connection));
         let host = HeaderValue::from_str(&url[Position::BeforeHost..Position::AfterPort]);
         headers.insert(HOST, host.map_err(|error| cause(&error))?);
-        let mut request = Request::post(&url[Position::BeforePath..Position::AfterQuery])
-            .body(Full::new(body))
+        let mut request = hyper::Request::builder()
+            .method(method)
+            .uri(&url[Position::BeforePath..Position::AfterQuery])
+            .body(Full::new(body.unwrap_or_default()))
             .map_err(|error| cause(&error))?;
         *request.headers_mut() = headers;
         let response = sender.send_request(request).await.map_err(|error| cause(&error))?;

@@ -1,7 +1,7 @@
 //! A destination (`[calls.NAME]`), and one attempt of a call to it.
 
 use super::anywhere::{self, Network, System};
-use super::encode::encode;
+use super::encode::{encode, form};
 use super::reply::{self, Reply, cause};
 use super::signature::Keys;
 use super::target;
@@ -9,7 +9,11 @@ use crate::proxy;
 use crate::tls::{Connector, pem};
 use bytes::Bytes;
 use humantime_serde::re::humantime::format_duration;
-use hyper::header::{ACCEPT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT};
+use hyper::Method;
+use hyper::header::{
+    ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, USER_AGENT,
+};
+use quokka_core::tasks::{HttpOptions, is_form};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -20,6 +24,9 @@ use url::Url;
 /// Below the idle timeout of common servers, so that no connection is reused as they close it.
 const IDLE_MAX: Duration = Duration::from_millis(1500);
 const JSON: &str = "application/json";
+const FORM: &str = "application/x-www-form-urlencoded";
+/// The HTTP client takes no URL of 64 KiB, and servers accept far less.
+const URL_BYTES_MAX: usize = 60 << 10;
 
 /// The configuration of a destination.
 #[derive(Clone)]
@@ -55,6 +62,20 @@ pub struct Call<'a> {
     pub body: &'a str,
 }
 
+/// One attempt of a call, as it is sent.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Request {
+    /// The method.
+    pub method: Method,
+    /// The URL, with the query.
+    pub url: Url,
+    /// The headers, including secrets.
+    pub headers: HeaderMap,
+    /// The body, if the method has one.
+    pub body: Option<Bytes>,
+}
+
 /// Why an attempt got no response. Handlers receive and record the reason, so it must not change.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Failure {
@@ -67,6 +88,7 @@ pub enum Failure {
 /// The destination of the calls with one `to`.
 pub struct Destination {
     options: Options,
+    methods: Vec<String>,
     network: Arc<dyn Network>,
     /// Created on the first call, because the system's root certificates take memory.
     client: OnceCell<Client>,
@@ -97,7 +119,13 @@ impl Destination {
     }
 
     pub(super) fn on(network: Arc<dyn Network>, options: Options) -> Destination {
-        Destination { options, network, client: OnceCell::new() }
+        Destination { options, methods: vec!["POST".into()], network, client: OnceCell::new() }
+    }
+
+    /// Allows these methods, instead of only POST.
+    #[must_use]
+    pub fn with_methods(self, methods: Vec<String>) -> Destination {
+        Destination { methods, ..self }
     }
 
     /// Its configuration.
@@ -115,55 +143,95 @@ impl Destination {
         }
     }
 
-    fn body_of(&self, call: &Call<'_>) -> Result<String, &'static str> {
-        let content_type = self.options.headers.get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
-        encode(content_type.unwrap_or(JSON), call.body)
+    /// Builds and signs the request of an attempt, or returns why the call is not allowed.
+    pub fn request(&self, call: &Call<'_>, options: &HttpOptions) -> Result<Request, &'static str> {
+        let method = (options.method.parse().ok())
+            .filter(|_| self.methods.iter().any(|allowed| allowed == options.method))
+            .ok_or("the method is not in the destination's methods")?;
+        let mut url = self.url_of(call)?;
+        if let Some(query) = &options.query {
+            // Not every server reads a `+` in a query as a space.
+            target::append_query(&mut url, &form(query)?.replace('+', "%20"));
+            if url.as_str().len() > URL_BYTES_MAX {
+                return Err("the query is too long");
+            }
+        }
+        let mut headers = self.headers(options).ok_or("a header is not valid")?;
+        let content_type = headers.get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
+        let content_type = content_type.unwrap_or(JSON);
+        let body = match (&options.form, options.method, call.body) {
+            (Some(fields), ..) if is_form(content_type) => Some(form(fields)?),
+            (Some(_), ..) => return Err("the destination's content-type is not that of a form"),
+            (None, "GET" | "DELETE", "null") => None,
+            (None, _, body) => Some(encode(content_type, body)?),
+        };
+        match body.as_deref() {
+            None => drop(headers.remove(CONTENT_TYPE)),
+            // Some servers refuse a POST without a length.
+            Some("") => drop(headers.insert(CONTENT_LENGTH, 0.into())),
+            Some(_) => {}
+        }
+        let signed = body.as_deref().unwrap_or_default().as_bytes();
+        self.identify(&mut headers, call, signed).ok_or("the id fits no header")?;
+        Ok(Request { method, url, headers, body: body.map(Bytes::from) })
     }
 
-    /// Makes one attempt of a call.
+    /// Makes one attempt of a call with the default options.
     pub async fn send(&self, call: &Call<'_>) -> Result<Reply, Failure> {
+        let request = self.request(call, &HttpOptions::default()).map_err(Failure::Refused)?;
+        self.exchange(request).await.map(|(reply, _)| reply).map_err(Failure::Unanswered)
+    }
+
+    /// Sends a request. Returns the response and its headers, or why there is none.
+    pub async fn exchange(&self, request: Request) -> Result<(Reply, HeaderMap), String> {
         let deadline = Instant::now() + self.options.timeout;
-        let url = self.url_of(call).map_err(Failure::Refused)?;
-        let body = Bytes::from(self.body_of(call).map_err(Failure::Refused)?);
-        let headers = self.headers(call, &body).ok_or(Failure::Refused("the id fits no header"))?;
-        let outcome = match self.client().await.map_err(Failure::Unanswered)? {
-            Client::Anywhere(tls) => {
-                anywhere::post(&*self.network, tls, &url, (headers, body), deadline).await
-            }
+        let outcome = match self.client().await? {
+            Client::Anywhere(tls) => anywhere::send(&*self.network, tls, request, deadline).await,
             Client::Named(client) => {
-                let sent = client.post(url).headers(headers).body(body).send();
-                match timeout_at(deadline, sent).await {
+                let Request { method, url, headers, body } = request;
+                let sent = client.request(method, url).headers(headers);
+                match timeout_at(deadline, sent.body(body.unwrap_or_default()).send()).await {
                     Ok(Ok(response)) => Some(Ok(reply::read(response.into(), deadline).await)),
                     Ok(Err(error)) => Some(Err(cause(&error.without_url()))),
                     Err(_) => None,
                 }
             }
         };
-        let reason = match outcome {
-            Some(Ok(reply)) => return Ok(reply),
-            Some(Err(cause)) => format!("no answer: {cause}"),
-            None => format!("no answer within {}", format_duration(self.options.timeout)),
-        };
-        Err(Failure::Unanswered(reason))
+        match outcome {
+            Some(outcome) => outcome.map_err(|cause| format!("no answer: {cause}")),
+            None => Err(format!("no answer within {}", format_duration(self.options.timeout))),
+        }
     }
 
-    fn headers(&self, call: &Call<'_>, body: &[u8]) -> Option<HeaderMap> {
+    /// The defaults, overridden by the handler's headers, overridden by the configured ones.
+    fn headers(&self, options: &HttpOptions) -> Option<HeaderMap> {
         let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
+        let content_type = if options.form.is_some() { FORM } else { JSON };
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         headers.insert(USER_AGENT, HeaderValue::from_static("quokka"));
+        // Servers with a CGI interface do not tell `_` from `-`.
+        let is_configured = |name: &str| self.options.headers.contains_key(name.replace('_', "-"));
+        for (name, value) in options.headers.iter().filter(|(name, _)| !is_configured(name)) {
+            headers.insert(HeaderName::try_from(name).ok()?, value.try_into().ok()?);
+        }
         headers.extend(self.options.headers.clone());
+        Some(headers)
+    }
+
+    /// Adds the call's id, the time and the signature.
+    fn identify(&self, headers: &mut HeaderMap, call: &Call<'_>, body: &[u8]) -> Option<()> {
         // Not the movable test clock: the receiver compares this with the real time.
         let seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         headers.insert("webhook-id", call.id.try_into().ok()?);
         headers.insert("webhook-timestamp", seconds.into());
-        headers.insert("idempotency-key", call.id.try_into().ok()?);
+        headers.entry("idempotency-key").or_insert(call.id.try_into().ok()?);
         headers.insert("quokka-version", call.version.into());
         if let Some(keys) = &self.options.keys {
             let signature = keys.sign(call.id, seconds, body);
             headers.insert("webhook-signature", signature.try_into().ok()?);
         }
-        Some(headers)
+        Some(())
     }
 
     async fn client(&self) -> Result<&Client, String> {

@@ -4,7 +4,7 @@ use super::decode::{BODY_BYTES_MAX, Body, decode};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::Response;
-use hyper::header::RETRY_AFTER;
+use hyper::header::{HeaderMap, RETRY_AFTER};
 use std::error::Error;
 use std::num::IntErrorKind;
 use std::time::{Duration, SystemTime};
@@ -21,18 +21,18 @@ pub struct Reply {
     pub body: Body,
 }
 
-pub(super) async fn read<B>(response: Response<B>, deadline: Instant) -> Reply
+pub(super) async fn read<B>(response: Response<B>, deadline: Instant) -> (Reply, HeaderMap)
 where
     B: hyper::body::Body<Data = Bytes> + Unpin,
 {
     let (head, body) = response.into_parts();
-    let asked = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok());
     let body = timeout_at(deadline, read_body(body)).await.unwrap_or(Body::Broken);
-    Reply {
+    let reply = Reply {
         status: head.status.as_u16(),
-        retry_after: asked.and_then(|text| retry_after(text, SystemTime::now())),
+        retry_after: retry_after(&head.headers),
         body: decode(&head.headers, body),
-    }
+    };
+    (reply, head.headers)
 }
 
 async fn read_body(mut body: impl hyper::body::Body<Data = Bytes> + Unpin) -> Body {
@@ -49,8 +49,13 @@ async fn read_body(mut body: impl hyper::body::Body<Data = Bytes> + Unpin) -> Bo
     Body::Whole(bytes)
 }
 
+/// The delay that a response with these headers requests.
+pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    parse_delay(headers.get(RETRY_AFTER)?.to_str().ok()?, SystemTime::now())
+}
+
 /// Seconds, or a date (RFC 9110, 10.2.3).
-fn retry_after(text: &str, now: SystemTime) -> Option<Duration> {
+fn parse_delay(text: &str, now: SystemTime) -> Option<Duration> {
     match text.trim().parse() {
         Ok(seconds) => return Some(Duration::from_secs(seconds)),
         Err(error) if *error.kind() == IntErrorKind::PosOverflow => {
@@ -85,7 +90,7 @@ mod tests {
             ("-1", None),
             ("soon", None),
         ] {
-            assert_eq!(retry_after(text, now), seconds.map(Duration::from_secs), "{text}");
+            assert_eq!(parse_delay(text, now), seconds.map(Duration::from_secs), "{text}");
         }
     }
 }

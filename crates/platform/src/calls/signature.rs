@@ -8,7 +8,7 @@ const KEY_BYTES_MIN: usize = 16;
 
 /// The signing keys of a destination: one, or several during a key rotation.
 #[derive(Clone)]
-pub struct Keys(Vec<hmac::Key>);
+pub struct Keys(pub(super) Vec<hmac::Key>);
 
 impl Keys {
     /// Parses whitespace-separated secrets. Each must be `whsec_` followed by a key in Base64.

@@ -21,12 +21,16 @@ pub(super) fn below(base: &Url, path: &str) -> Result<Url, &'static str> {
         let above = base.path().trim_end_matches('/');
         url.set_path(&format!("{above}/{}", path.trim_start_matches('/')));
     }
-    match base.query() {
+    append_query(&mut url, query);
+    Ok(url)
+}
+
+pub(super) fn append_query(url: &mut Url, query: &str) {
+    match url.query() {
         _ if query.is_empty() => {}
         Some(own) => url.set_query(Some(&format!("{own}&{query}"))),
         None => url.set_query(Some(query)),
     }
-    Ok(url)
 }
 
 /// Whether a server could interpret a segment as `.` or `..`. Some servers decode before they

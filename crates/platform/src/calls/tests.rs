@@ -8,6 +8,8 @@ use crate::tls::{install_provider, pem};
 use async_trait::async_trait;
 use hyper::HeaderMap;
 use parking_lot::Mutex;
+use quokka_core::Json;
+use quokka_core::tasks::HttpOptions;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -205,4 +207,55 @@ fn a_handler_url_is_accepted_only_with_any() {
     assert!(any.url_of(&with_url).is_ok());
     assert!(any.url_of(&CALL).is_err());
     assert!(any.url_of(&Call { path: Some("/x"), ..with_url }).is_err());
+}
+
+/// The request for these options, to a destination with these headers that allows GET and POST.
+fn request(headers: &str, options: &str) -> Result<Request, &'static str> {
+    let options = Json::trusted(options);
+    let destination = Destination::new(Options {
+        url: "https://shop.test/v1?key=1".parse().ok(),
+        keys: None,
+        headers: crate::traces::parse_headers(headers).unwrap(),
+        ca: None,
+        timeout: Duration::ZERO,
+        give_up: Duration::ZERO,
+        running_max: 1,
+    });
+    let destination = destination.with_methods(vec!["GET".into(), "POST".into()]);
+    destination.request(&Call { body: "null", ..CALL }, &HttpOptions::parse(&options).unwrap())
+}
+
+#[test]
+fn a_call_without_options_has_the_same_headers_in_every_version() {
+    let Request { method, headers, body, .. } = request("a=1", "{}").unwrap();
+    let names: Vec<&str> = headers.keys().map(|name| name.as_str()).collect();
+    let expected = "content-type accept-encoding user-agent a webhook-id webhook-timestamp \
+                    idempotency-key quokka-version";
+    assert_eq!(names.join(" "), expected);
+    assert_eq!((method.as_str(), body), ("POST", Some("null".into())));
+}
+
+#[test]
+fn the_configuration_limits_methods_and_overrides_headers() {
+    assert!(request("a=1", r#"{"method":"DELETE"}"#).unwrap_err().contains("methods"));
+    assert!(request("content-type=text/xml", r#"{"form":{}}"#).unwrap_err().contains("form"));
+    let options = r#"{"method":"GET","query":{"a":["x y+"],"b":null},
+        "headers":{"X-Key":"theirs","x_key":"theirs","Idempotency-Key":"mine"}}"#;
+    let Request { url, headers, body, .. } = request("x-key=ours", options).unwrap();
+    assert_eq!((url.query(), body), (Some("key=1&a%5B0%5D=x%20y%2B"), None));
+    assert_eq!([&headers["x-key"], &headers["idempotency-key"]], ["ours", "mine"]);
+    assert!(!headers.values().any(|value| value == "theirs" || value == "application/json"));
+}
+
+#[tokio::test]
+async fn a_call_to_a_handler_url_has_its_method_and_response_headers() {
+    let created = "HTTP/1.1 201 Created\r\nlocation: /7\r\ncontent-length: 0\r\n\r\n";
+    let world = World::new(Script(created, None), &["11.0.0.1"]);
+    let destination = world.destination(None, Duration::from_secs(600));
+    let destination = destination.with_methods(vec!["PUT".into()]);
+    let options = HttpOptions::parse(&Json::trusted(r#"{"method":"PUT","query":{"a":1}}"#));
+    let call = Call { url: Some("https://shop.test/in"), ..CALL };
+    let request = destination.request(&call, &options.unwrap()).unwrap();
+    assert_eq!(destination.exchange(request).await.unwrap().1["location"], "/7");
+    assert!(world.requests.lock()[0].starts_with("PUT /in?a=1 HTTP/1.1\r\n"));
 }

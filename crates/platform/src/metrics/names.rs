@@ -85,6 +85,8 @@ names! {
         "1 while calls are held after a restore from a backup, otherwise 0.";
     counter CALLS_TOTAL = "quokka_calls_total",
         "Attempts of outgoing calls by this node, by destination and status.";
+    counter HOOKS_TOTAL = "quokka_hooks_total",
+        "Incoming webhooks that this node received, by hook and outcome.";
     gauge REPLICA_IN_USE = "quokka_replica_in_use", "1 while reads may go to the replica.";
     gauge REPLICA_LAG = "quokka_replica_lag_seconds",
         "Age of the newest heartbeat seen on the replica.";

@@ -71,6 +71,12 @@ impl Span {
         Span(SpanData { span_kind: SpanKind::Server, ..data })
     }
 
+    /// A span for a request that is about to be sent.
+    pub fn of_call(name: String, parent: Parent) -> Span {
+        let Span(data) = Span::new(name, parent, SystemTime::now());
+        Span(SpanData { span_kind: SpanKind::Client, ..data })
+    }
+
     /// This span as the parent of others.
     pub fn as_parent(&self) -> Parent {
         let context = &self.0.span_context;

@@ -13,7 +13,7 @@ mod traces;
 
 use super::units::has_secret_path;
 use super::{Config, Extended, StorageUrl};
-use calls::{finish_call, keys_of_calls};
+use calls::{finish_call, finish_hook, keys_of_sections};
 use certificates::check_certificates;
 use cluster::finish_cluster;
 use figment::providers::{Format, Serialized, Toml};
@@ -21,7 +21,7 @@ use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 use quokka_platform::access::Callers;
 use quokka_platform::text_file;
-pub(super) use rules::{CALL_RULES, RULES};
+pub(super) use rules::{RULES, SECTION_RULES};
 use rules::{Rule, is_storage_url};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -35,8 +35,8 @@ const ENVIRONMENT_PREFIX: &str = "QUOKKA_";
 /// Variables that the CLI's client commands read. They are not server settings.
 const CLIENT_VARIABLES: [&str; 3] = ["QUOKKA_TOKEN", "QUOKKA_CA", "QUOKKA_URL"];
 /// The sections whose contents are not listed in the defaults.
-const NAMED_SECTIONS: [&str; 6] =
-    ["sinks", "calls", "auth.tokens", "auth.certificates", "auth.jwt", "auth.roles"];
+const NAMED_SECTIONS: [&str; 7] =
+    ["sinks", "calls", "hooks", "auth.tokens", "auth.certificates", "auth.jwt", "auth.roles"];
 const DEFAULTS: &str = "the defaults";
 const COMMAND_LINE: &str = "the command line";
 
@@ -130,10 +130,9 @@ pub fn load_from(
     overrides: &Overrides,
 ) -> Result<Config, ConfigError> {
     let (config, extended) = load_layers(file, environment, overrides)?;
-    let entries = extended.entries().into_iter().zip(Extended::default().entries());
-    let problems: Vec<Problem> = (entries.filter(|(entry, default)| entry != default))
-        .map(|((section, name, _), _)| Problem {
-            key: format!("{section}.{name}"),
+    let problems: Vec<Problem> = (extended.changed().into_iter())
+        .map(|key| Problem {
+            key,
             source: "all layers".into(),
             message: "has no effect unless the program calls config::load_extended".into(),
         })
@@ -162,9 +161,9 @@ pub(super) fn load_layers(
     }
     let defaults = Figment::from(Serialized::defaults(&known));
     let figment = layers.iter().fold(defaults, |figment, layer| figment.merge(layer));
-    let of_calls = keys_of_calls(&figment);
-    let of_calls = of_calls.iter().map(|(key, rule)| (key.as_str(), *rule));
-    for (key, rule) in RULES.iter().map(|(key, rule)| (*key, Some(rule))).chain(of_calls) {
+    let of_sections = keys_of_sections(&figment);
+    let of_sections = of_sections.iter().map(|(key, rule)| (key.as_str(), *rule));
+    for (key, rule) in RULES.iter().map(|(key, rule)| (*key, Ok(rule))).chain(of_sections) {
         let value = figment.find_value(key).ok().filter(|value| value.to_empty().is_none());
         let Some(value) = value else { continue };
         let source_of = |key: &str| {
@@ -172,14 +171,17 @@ pub(super) fn load_layers(
             metadata.map(|metadata| metadata.name.to_string())
         };
         let (source, before) = (source_of(key).unwrap_or_else(|| DEFAULTS.into()), problems.len());
-        let Some(rule) = rule else {
-            let keys: Vec<&str> = CALL_RULES.iter().map(|(key, _)| *key).collect();
-            let message = format!("unknown key; expected one of {}", keys.join(", "));
-            problems.push(Problem { key: key.into(), source, message });
-            continue;
+        let rule = match rule {
+            Ok(rule) => rule,
+            Err(known) => {
+                let keys: Vec<&str> = known.iter().map(|(key, _)| *key).collect();
+                let message = format!("unknown key; expected one of {}", keys.join(", "));
+                problems.push(Problem { key: key.into(), source, message });
+                continue;
+            }
         };
         let is_allowed = rule.allows(&figment, key);
-        if !is_allowed || !matches!(rule, Rule::Time(..) | Rule::Bytes(..) | Rule::Calls(_)) {
+        if !is_allowed || !matches!(rule, Rule::Time(..) | Rule::Bytes(..) | Rule::Named(_)) {
             misleading::find(key, &value, &mut |key, message| {
                 let source = source_of(key).unwrap_or_else(|| source.clone());
                 problems.push(Problem { key: key.into(), source, message });
@@ -206,17 +208,11 @@ pub(super) fn load_layers(
             message: error.kind.to_string(),
         }])
     })?;
-    Ok((finish(config, &layers)?, extended))
+    finish(config, extended, &layers)
 }
 
 fn extract(figment: &Figment) -> Result<(Config, Extended), Box<figment::Error>> {
-    let extended = Extended::extract(figment)?;
-    let mut rest: Dict = figment.extract()?;
-    for (section, name, _) in extended.entries() {
-        if let Some(Value::Dict(_, section)) = rest.get_mut(section) {
-            section.remove(name);
-        }
-    }
+    let (extended, rest) = Extended::extract(figment)?;
     Ok((Value::from(rest).deserialize()?, extended))
 }
 
@@ -224,6 +220,7 @@ fn extract(figment: &Figment) -> Result<(Config, Extended), Box<figment::Error>>
 pub(super) fn known_keys() -> Dict {
     let defaults = Value::serialize(Config::default()).ok();
     let mut known = defaults.and_then(Value::into_dict).unwrap_or_default();
+    known.insert("hooks".into(), Dict::new().into());
     for (section, name, value) in Extended::default().entries() {
         if let Some(Value::Dict(_, section)) = known.get_mut(section) {
             section.insert(name.into(), value);
@@ -274,7 +271,10 @@ fn environment_layers(
                 _ if is_toml => parse_toml_value(&value).unwrap_or_else(|| Value::from(value)),
                 Some(Value::Array(..)) => list(&value),
                 // A key without a default gets its type from its rule.
-                _ if is_number(&path.join(".")) || is_non_string_call_key(&path) => {
+                _ if matches!(section_rule(&path), Some(Rule::Texts(..))) => list(&value),
+                _ if is_number(&path.join("."))
+                    || matches!(section_rule(&path), Some(Rule::Count(..) | Rule::Switch)) =>
+                {
                     value.trim().parse::<Value>().unwrap_or_else(|never| match never {})
                 }
                 Some(Value::Bool(..)) => {
@@ -298,10 +298,11 @@ fn is_number(key: &str) -> bool {
     RULES.iter().any(|(known, rule)| *known == key && matches!(rule, Rule::Count(..) | Rule::Ratio))
 }
 
-fn is_non_string_call_key(path: &[String]) -> bool {
-    let [section, _, key] = path else { return false };
-    let is_non_string = |rule: &Rule| matches!(rule, Rule::Count(..) | Rule::Switch);
-    section == "calls" && CALL_RULES.iter().any(|(known, rule)| known == key && is_non_string(rule))
+/// The rule of a key such as `calls.mail.timeout`.
+fn section_rule(path: &[String]) -> Option<&'static Rule> {
+    let [section, _, key] = path else { return None };
+    let (_, rules) = SECTION_RULES.iter().find(|(known, _)| known == section)?;
+    rules.iter().find(|(known, _)| known == key).map(|(_, rule)| rule)
 }
 
 /// Parses a list in a variable: a TOML array, or comma-separated strings.
@@ -416,7 +417,7 @@ fn nearest(key: &str) -> Option<&'static str> {
 /// Whether a key may hold a secret, if only by mistake.
 fn is_secret(key: &str) -> bool {
     ["password", ".headers", ".secret"].iter().any(|end| key.ends_with(end))
-        || ["auth.tokens", "calls"].contains(&key)
+        || ["auth.tokens", "calls", "hooks"].contains(&key)
 }
 
 /// Formats a value for an error message, masking secrets in URLs.
@@ -438,7 +439,11 @@ fn shown(key: &str, value: &Value) -> String {
 }
 
 /// Checks rules that span several keys, and reads the URL from its file.
-fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
+fn finish(
+    mut config: Config,
+    mut extended: Extended,
+    layers: &[Layer],
+) -> Result<(Config, Extended), ConfigError> {
     let mut problems = Vec::new();
     let mut refuse = |key: &str, source: &str, message: String| {
         problems.push(Problem { key: key.into(), source: source.into(), message })
@@ -484,6 +489,11 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
             refuse(&format!("calls.{name}.{key}"), "all layers together", message)
         });
     }
+    for (name, hook) in &mut extended.hooks {
+        if let Err((key, message)) = finish_hook(name, hook) {
+            refuse(&format!("hooks.{name}.{key}"), "all layers together", message);
+        }
+    }
     for (name, sink) in &mut config.sinks {
         let key = format!("sinks.{name}.url_file");
         match sink.url_file.as_ref().map(|path| (path, text_file::read(path))) {
@@ -521,7 +531,7 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
             );
         }
     }
-    if problems.is_empty() { Ok(config) } else { Err(ConfigError(problems)) }
+    if problems.is_empty() { Ok((config, extended)) } else { Err(ConfigError(problems)) }
 }
 
 /// Reads the URL from the file in `storage.NAME_file`. If a later layer sets the URL itself, the

@@ -1,3 +1,5 @@
+mod outside;
+
 use super::load::RULES;
 use super::*;
 use std::path::Path;
@@ -74,7 +76,7 @@ fn every_setting_has_a_rule() {
         match value.into_dict() {
             None => keys.push(name),
             // The user chooses the names of these sections.
-            Some(_) if name == "sinks" || name == "calls" => keys.push(name),
+            Some(_) if ["sinks", "calls", "hooks"].contains(&name.as_str()) => keys.push(name),
             Some(section) => keys.extend(section.keys().map(|key| format!("{name}.{key}"))),
         }
     }
@@ -607,62 +609,4 @@ fn the_etcd_password_is_never_shown() {
     );
     let both = format!("{from_its_file}\netcd_password = \"other\"");
     assert!(from_file(&both).unwrap_err()[0].contains("set only one of them"));
-}
-
-const WHSEC: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
-
-#[test]
-fn calls_are_set_by_the_file_by_variables_and_by_files_of_secrets() {
-    let secrets = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&secrets, format!("{WHSEC}\n{WHSEC}\n")).unwrap();
-    let file = "[calls.mail]\nurl = \"https://mail.test/send\"\ntimeout = \"2s\"";
-    let environment = [
-        ("QUOKKA_CALLS__MAIL__SECRET", WHSEC),
-        ("QUOKKA_CALLS__MAIL__HEADERS", "authorization=Bearer hush"),
-        ("QUOKKA_CALLS__SHOPS__ANY", "true"),
-        ("QUOKKA_CALLS__SHOPS__RUNNING_MAX", "3"),
-        ("QUOKKA_CALLS__SHOPS__SECRET_FILE", secrets.path().to_str().unwrap()),
-    ];
-    let config = loaded(file, &environment, &Overrides::default()).unwrap();
-    let (mail, shops) = (&config.calls["mail"], &config.calls["shops"]);
-    assert_eq!((mail.timeout.as_secs(), mail.give_up.as_secs()), (2, 3 * 86_400));
-    assert_eq!(mail.secret, Some(Secret::new(WHSEC)));
-    assert_eq!((shops.any, shops.running_max), (true, 3));
-    assert_eq!(shops.secret, Some(Secret::new(format!("{WHSEC}\n{WHSEC}"))));
-    let printed = config.to_toml().unwrap();
-    let shown = format!("{printed}{config:?}");
-    assert!(!shown.contains("whsec_") && !shown.contains("hush"), "{shown}");
-    assert!(from_file(&printed).unwrap_err()[0].contains("restore the real path"));
-    assert_eq!(&from_file(&printed.replace("***", "send")).unwrap().calls["shops"], shops);
-}
-
-#[test]
-fn errors_in_calls_are_reported_without_secrets() {
-    let url = "url = 'https://mail.test'";
-    for (section, expected) in [
-        (String::new(), "calls.a.url (from all layers together): is missing"),
-        ("url = 'ftp://mail.test'".into(), "calls.a.url (from FILE): is \"ftp:"),
-        (format!("{url}\nany = true"), "calls.a.any (from all layers together): url is also"),
-        (format!("{url}\nsecret = 'hush'"), "calls.a.secret (from FILE): is not allowed"),
-        (format!("{url}\nsecrets = 'hush'"), "calls.a.secrets (from FILE): unknown key"),
-        (format!("{url}\nheaders = {{ a = 'hush' }}"), "calls.a.headers (from FILE): is not"),
-        (format!("{url}\nheaders = 'Webhook-Id=hush'"), "contains webhook-id, which quokka sets"),
-        ("any = true\nheaders = 'a=hush'".into(), "would be sent to arbitrary hosts"),
-        (format!("{url}\nsecret = '{WHSEC}'\nsecret_file = 'a'"), "set only one of them"),
-        (format!("{url}\nsecret_file = 'Cargo.toml'"), "invalid content; expected whsec_"),
-        (format!("{url}\nca = 'Cargo.toml'"), "holds no certificate"),
-        (format!("{url}\nrunning_max = 0"), "is 0; allowed: a whole number from 1"),
-        (format!("{url}\n[calls.'b c']\nany = true"), "calls (from FILE): is not allowed"),
-    ] {
-        let problems = from_file(&format!("[calls.a]\n{section}")).unwrap_err().join("\n");
-        assert!(problems.contains(expected) && !problems.contains("hush"), "{problems}");
-    }
-}
-
-#[test]
-fn the_keys_of_calls_are_all_explained() {
-    let manual = include_str!("../../../../docs/guides/calls.md");
-    for (key, _) in load::CALL_RULES {
-        assert!(FILE.contains(key) && manual.contains(&format!("`{key}`")), "{key}");
-    }
 }

@@ -8,10 +8,10 @@ use super::request_span::RequestSpan;
 use super::routes::{self, Endpoint, Flag, Match};
 use crate::http::admin::{archive, clock, cluster, handlers, monitoring, releases, tasks, views};
 use crate::http::endpoints::{
-    Target, bulk, bundle_events, bundles, commands, console, documents, erase, feed, openapi,
-    problem_pages, read_type, read_view, reads,
+    Target, bulk, bundle_events, bundles, commands, console, documents, erase, feed, hooks,
+    openapi, problem_pages, read_type, read_view, reads,
 };
-use crate::http::policy::{ClientAddress, ListenAddress, Needs, authorize};
+use crate::http::policy::{ClientAddress, ListenAddress, authorize};
 use crate::http::protocol::{
     Body, Code, HttpResult, Media, Problem, REQUEST_ID, RequestBody, RequestId, command_response,
     request,
@@ -114,7 +114,7 @@ async fn dispatch(
     let needs = found.needs();
     let is_here = address.audience.serves(&needs);
     let is_audited = needs.is_audited(&parts.method);
-    let is_counted = !matches!(needs, Needs::Nothing | Needs::Node);
+    let is_counted = needs.needs_caller();
     let admitted = authorize(&shared.app.callers, parts, needs).await;
     if is_counted {
         let by = admitted.as_ref().unwrap_or(&Access::Nobody);
@@ -186,6 +186,7 @@ async fn call(
             bulk::run(shared.clone(), access.clone(), body, request_id.clone(), parts).boxed()
         }
         (Bundle, _) => bundles::run(shared, access, parts, body, request_id).boxed(),
+        (Hook, [name, ..]) => hooks::receive(shared, name, parts, body, request_id).boxed(),
         (ReadEntities, _) => documents::many(shared, access, parts, body).boxed(),
         (Feed, _) => feed::run(shared, access, parts, request_id).boxed(),
         (QueryView, [view, ..]) => read_view(shared, access, view, None, parts).boxed(),

@@ -103,6 +103,7 @@ routes! {
 
     BulkCommands: [POST] "/v1/commands", "commands", [], |_| Needs::Caller;
     Bundle: [POST] "/v1/bundles", "bundle", [Json], |_| Needs::Caller;
+    Hook: [POST] "/v1/hooks/{name}", "hook", [NotEmpty], |_| Needs::Signature;
     ReadEntities: [POST] "/v1/reads", "list", [Json], |_| Needs::Caller;
     Feed: [GET HEAD] "/v1/feed", "feed", [], |_| Needs::Caller;
 

@@ -9,6 +9,7 @@ use crate::http::policy::{Audience, ListenAddress};
 use crate::http::state::deployment::Deployment;
 use crate::http::state::{App, Shared};
 use crate::http::transport::{connections_within, listener, raise_open_files, stop_linger};
+use quokka_platform::calls::Hooks;
 use quokka_platform::metrics;
 use std::io;
 use std::sync::Arc;
@@ -29,16 +30,18 @@ pub async fn serve(
     app: App,
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
-    serve_with(listener, app, None, shutdown).await
+    serve_with(listener, app, None, Arc::default(), shutdown).await
 }
 
-/// Like [`serve`], with the endpoints for releases.
+/// Like [`serve`], with the endpoints for releases, and with incoming webhooks.
 pub async fn serve_with(
     listener: TcpListener,
     mut app: App,
     deployment: Option<Arc<dyn Deployment>>,
+    hooks: Arc<Hooks>,
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
+    super::admin::clock::catch_up(&app).await;
     let options = &app.options;
     let connections_max =
         connections_within(options.connections_max, raise_open_files(), options.files_reserved);
@@ -55,7 +58,8 @@ pub async fn serve_with(
     let audience = if operators.is_some() { Audience::Clients } else { Audience::All };
     let address = Arc::new(ListenAddress::new(&listener, &options, audience)?);
     let requests = metrics::RequestMetrics::new(&routes::labels());
-    let shared = Arc::new(Shared::new(app, deployment, requests, stop.clone(), stop_reading)?);
+    let shared =
+        Arc::new(Shared::new(app, deployment, hooks, requests, stop.clone(), stop_reading)?);
     let rates = shared.rates.clone();
     let _forgetting = AbortOnDropHandle::new(tokio::spawn(async move { rates.forget().await }));
     let service = |address: Arc<ListenAddress>| {

@@ -2,7 +2,7 @@
 
 use super::error::ServeError;
 use super::storage::{retry_within, store_options};
-use crate::config::{Config, ConfigError};
+use crate::config::{Config, ConfigError, Extended};
 use quokka_platform::access::settings::Auth;
 use quokka_platform::access::{self, Callers};
 use quokka_storage::store;
@@ -10,6 +10,14 @@ use std::sync::Arc;
 
 /// Reloads the configuration.
 pub type Reread = Arc<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;
+
+/// Like [`Reread`], with the extended settings.
+pub type RereadExtended = Arc<dyn Fn() -> Result<(Config, Extended), ConfigError> + Send + Sync>;
+
+/// Adapts a function that does not reload the extended settings.
+pub(super) fn keeping(extended: Extended, reread: Reread) -> RereadExtended {
+    Arc::new(move || Ok((reread()?, extended.clone())))
+}
 
 /// Fails if a new database would be exposed to the network without authentication. An existing
 /// database is still served, with a warning.
@@ -72,17 +80,20 @@ pub(super) fn follow_keys(callers: &Callers) {
 }
 
 /// Reloads the configuration and activates `[auth]`. On any error, the previous settings remain.
-pub(super) fn reload_auth(callers: &Callers, reread: Option<&Reread>) -> Option<Config> {
+pub(super) fn reload_auth(
+    callers: &Callers,
+    reread: Option<&RereadExtended>,
+) -> Option<(Config, Extended)> {
     let Some(reread) = reread else {
         tracing::info!("[auth] not reloaded: this binary has no reload function");
         return None;
     };
-    let replaced = reread().map_err(|error| error.to_string()).and_then(|config| {
-        callers.replace(&config.auth).map_err(|(key, reason)| format!("{key}: {reason}"))?;
-        Ok(config)
+    let replaced = reread().map_err(|error| error.to_string()).and_then(|both| {
+        callers.replace(&both.0.auth).map_err(|(key, reason)| format!("{key}: {reason}"))?;
+        Ok(both)
     });
     match &replaced {
-        Ok(config) => {
+        Ok((config, _)) => {
             follow_keys(callers);
             announce(&config.auth);
         }

@@ -3,12 +3,13 @@
 use super::code::{faultless_views, in_folder, js_options, load, refuse_imports};
 use super::deployment::{Code, Loader};
 use super::error::ServeError;
-use super::options::{call_options, certificate_files};
+use super::hooks;
+use super::options::{certificate_files, destinations};
 use super::replica::check_replica;
 use super::storage::store_options;
 use super::useless_rules::useless_rules;
 use super::warnings::{lacking_privileges, warnings};
-use crate::config::Config;
+use crate::config::{Config, Extended};
 use quokka_codegen::Declared;
 use quokka_core::EntityType;
 use quokka_engine::rules::trial::{self, Report};
@@ -27,6 +28,11 @@ use std::sync::Arc;
 /// Loads and validates everything that [`serve`] would, inspects the database without changing it,
 /// and returns a human-readable report.
 pub async fn check(config: Config) -> Result<String, ServeError> {
+    check_extended(config, &Extended::default()).await
+}
+
+/// Like [`check`], with the extended settings.
+pub async fn check_extended(config: Config, extended: &Extended) -> Result<String, ServeError> {
     install_provider();
     store::check_url(config.storage.url.expose())?;
     Certificates::load(certificate_files(&config))?;
@@ -78,17 +84,34 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
         ));
         found.extend(view.map.warnings().iter().map(|warning| format!("\nwarning: {warning}")));
     }
-    for (name, options) in call_options(&config)? {
-        // The path may contain a secret.
-        let place = options.url.map(|url| url.origin().ascii_serialization());
-        let place = place.unwrap_or_else(|| "any public address".into());
-        let signed = if options.keys.is_some() { "signed" } else { "not signed" };
-        found.push_str(&format!("\n  calls to {name}: {place}, {signed}"));
-    }
+    found.push_str(&describe_outside(&config, extended, &handlers)?);
     for useless in useless_rules(&config.auth, &handlers, tables, &views) {
         found.push_str(&format!("\n{useless}"));
     }
     Ok(format!("{found}\n{}", check_database(&config, &handlers, &inspection).await?))
+}
+
+/// One line for each destination of calls, each hook and each warning about a hook.
+fn describe_outside(
+    config: &Config,
+    extended: &Extended,
+    handlers: &HandlerSet,
+) -> Result<String, ServeError> {
+    let mut found = String::new();
+    for (name, destination) in destinations(config, extended)? {
+        let options = destination.options();
+        // The path may contain a secret.
+        let place = options.url.as_ref().map(|url| url.origin().ascii_serialization());
+        let place = place.unwrap_or_else(|| "any public address".into());
+        let signed = if options.keys.is_some() { "signed" } else { "not signed" };
+        found.push_str(&format!("\n  calls to {name}: {place}, {signed}"));
+    }
+    for hook in hooks::build(extended)? {
+        let (name, entity_type, command) = (&hook.name, &hook.entity_type, &hook.command);
+        found.push_str(&format!("\n  POST /v1/hooks/{name} runs {entity_type}.{command}"));
+        found.extend(hooks::warnings(&hook, handlers).iter().map(|it| format!("\nwarning: {it}")));
+    }
+    Ok(found)
 }
 
 /// The number and the code of the active release, if there is one.

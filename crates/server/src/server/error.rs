@@ -54,7 +54,7 @@ pub enum ServeError {
         /// What is wrong.
         reason: String,
     },
-    /// This `[calls]` setting is invalid.
+    /// This `[calls]` or `[hooks]` setting is invalid.
     #[error("{0} cannot be used")]
     Call(String),
     /// The `[auth]` settings are invalid.

@@ -3,13 +3,14 @@
 //! Startup prepares storage, handlers, tables, workers and the listener; no request is accepted
 //! before all are ready. Shutdown (SIGTERM, SIGINT) closes the listener, then drains the requests
 //! in flight and the queues, all within `shutdown.grace`. SIGHUP reloads handlers, certificates,
-//! `[auth]`, `[calls]`, the replica's URL and the database password.
+//! `[auth]`, `[calls]`, `[hooks]`, the replica's URL and the database password.
 
 mod callers;
 mod check;
 pub mod code;
 mod deployment;
 mod error;
+mod hooks;
 mod local;
 mod options;
 mod replica;
@@ -22,10 +23,11 @@ mod useless_rules;
 mod verify;
 mod warnings;
 
-pub use callers::Reread;
-pub use check::{check, check_documents, declared};
+pub use callers::{Reread, RereadExtended};
+pub use check::{check, check_documents, check_extended, declared};
 pub use error::ServeError;
 pub use local::Ready;
+pub use options::destinations;
 pub use run::{Builder, serve, serve_again, serve_extended, serve_locally};
 pub use storage::store_options;
 pub use verify::derived_options;

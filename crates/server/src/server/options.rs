@@ -1,12 +1,12 @@
 //! Translates the configuration into the options of each component.
 
 use super::error::ServeError;
-use crate::config::{self, Config, Reuse, SinkKind};
+use crate::config::{self, Config, Extended, Reuse, SinkKind};
 use crate::http;
 use quokka_engine::cluster;
 use quokka_engine::feed;
 use quokka_engine::partition;
-use quokka_platform::calls::{self, Keys};
+use quokka_platform::calls::{self, Destination, Keys};
 use quokka_platform::tls::{self, Certificates};
 use quokka_platform::traces;
 use quokka_storage::log::TailOptions;
@@ -40,9 +40,10 @@ pub(super) fn trace_options(config: &Config) -> Option<traces::Options> {
 }
 
 /// The destinations of outgoing calls, by name.
-pub(super) fn call_options(
+pub fn destinations(
     config: &Config,
-) -> Result<BTreeMap<String, calls::Options>, ServeError> {
+    extended: &Extended,
+) -> Result<BTreeMap<String, Destination>, ServeError> {
     let mut all = BTreeMap::new();
     for (name, call) in &config.calls {
         // An application may have built its configuration without `load`.
@@ -63,7 +64,11 @@ pub(super) fn call_options(
             give_up: call.give_up,
             running_max: call.running_max,
         };
-        all.insert(name.clone(), options);
+        let destination = match extended.methods.get(name) {
+            Some(methods) => Destination::new(options).with_methods(methods.clone()),
+            None => Destination::new(options),
+        };
+        all.insert(name.clone(), destination);
     }
     Ok(all)
 }

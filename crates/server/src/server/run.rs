@@ -1,12 +1,13 @@
 //! Starts the components in order, and stops them in reverse order.
 
-use super::callers::{self, Reread, follow_keys, refuse_open};
+use super::callers::{self, Reread, RereadExtended, follow_keys, keeping, refuse_open};
 use super::code::{js_options, known};
 use super::deployment::{self, Code, CodeError, Loader, Serving};
 use super::error::ServeError;
+use super::hooks;
 use super::local::{self, Ready};
 use super::options::{
-    call_options, certificate_files, feed_options, http_options, partition_options, sinks,
+    certificate_files, destinations, feed_options, http_options, partition_options, sinks,
     trace_options,
 };
 use super::replica::Watched;
@@ -29,6 +30,7 @@ use quokka_handler::{HandlerSet, RandomKey};
 use quokka_maintenance::archive::{self, Archiver};
 use quokka_maintenance::erasure::Eraser;
 use quokka_platform::access::Callers;
+use quokka_platform::calls::Hooks;
 use quokka_platform::metrics;
 use quokka_platform::program::{self, Program};
 use quokka_platform::tls::{Certificates, install_provider};
@@ -60,6 +62,7 @@ pub struct Builder {
     views: Vec<View>,
     extended: Extended,
     reread: Option<Reread>,
+    reread_extended: Option<RereadExtended>,
 }
 
 impl Builder {
@@ -92,6 +95,13 @@ impl Builder {
         self
     }
 
+    /// Like [`Builder::reread`], but also updates `[hooks]` and the methods of `[calls]`.
+    #[must_use]
+    pub fn reread_extended(mut self, reread: RereadExtended) -> Builder {
+        self.reread_extended = Some(reread);
+        self
+    }
+
     /// Serves until the process gets SIGTERM or SIGINT. The setting `entities.path` is ignored.
     pub async fn serve(self, config: Config) -> Result<(), ServeError> {
         let store = prepare(&config).await?;
@@ -115,7 +125,8 @@ impl Builder {
             return Err(EntityError { entity_type, errors }.into());
         }
         let origin = Origin::Rust(handlers, self.views);
-        run(config, self.extended, store, origin, self.reread, None).await
+        let reread = self.reread.map(|reread| keeping(self.extended.clone(), reread));
+        run(config, self.extended, store, origin, self.reread_extended.or(reread), None).await
     }
 }
 
@@ -134,6 +145,7 @@ pub async fn serve(config: Config) -> Result<(), ServeError> {
 
 /// Like [`serve`], but calls `reread` to reload the configuration on SIGHUP.
 pub async fn serve_again(config: Config, reread: Option<Reread>) -> Result<(), ServeError> {
+    let reread = reread.map(|reread| keeping(Extended::default(), reread));
     serve_extended(config, Extended::default(), reread, None).await
 }
 
@@ -150,7 +162,7 @@ pub async fn serve_locally(
 pub async fn serve_extended(
     config: Config,
     extended: Extended,
-    reread: Option<Reread>,
+    reread: Option<RereadExtended>,
     ready: Option<oneshot::Sender<Ready>>,
 ) -> Result<(), ServeError> {
     let store = prepare(&config).await?;
@@ -232,7 +244,7 @@ async fn run(
     extended: Extended,
     store: Arc<dyn Store>,
     origin: Origin,
-    reread: Option<Reread>,
+    reread: Option<RereadExtended>,
     ready: Option<oneshot::Sender<Ready>>,
 ) -> Result<(), ServeError> {
     let callers = Callers::new(&config.auth)
@@ -279,7 +291,9 @@ async fn run(
     let background = CancellationToken::new();
     let task_options = tasks::Options { running_max: config.tasks.running_max };
     let tasks = Tasks::new(task_options, store.clone(), cluster.clone());
-    tasks.call_to(call_options(&config)?);
+    tasks.set_destinations(destinations(&config, &extended)?);
+    let hooks = Arc::new(Hooks::default());
+    hooks::activate(&hooks, &extended, &partitions.handlers())?;
     tasks.start(background.clone()).await;
     tokio::spawn(background.clone().run_until_cancelled_owned(tasks.clone().keep_gauges()));
     let reshaper = Reshaper { store: store.clone(), cluster: cluster.clone() };
@@ -289,6 +303,7 @@ async fn run(
         cluster: cluster.clone(),
         views: views.clone(),
         tasks: tasks.clone(),
+        hooks: hooks.clone(),
         is_compiled,
     };
     let serving = Arc::new(Serving::new(parts, pointer, digest));
@@ -335,6 +350,9 @@ async fn run(
     let _renewal = AbortOnDropHandle::new(tokio::spawn(certificates.clone().follow()));
     let reloader = Reloader {
         config: config.clone(),
+        extended,
+        hooks: hooks.clone(),
+        partitions: partitions.clone(),
         callers: callers.clone(),
         reread,
         certificates,
@@ -347,7 +365,7 @@ async fn run(
     let shutdown = wait_for_shutdown(cluster.clone(), app.health.clone(), reloader, stopping)?;
     // Serve immediately: the node must be reachable at its own URL before it is ready.
     let (served, ()) = tokio::join!(
-        http::serve_with(listener, app, Some(serving), shutdown),
+        http::serve_with(listener, app, Some(serving), hooks, shutdown),
         announce(&config, &cluster, &partitions, store.engine(), address, ready)
     );
     served?;

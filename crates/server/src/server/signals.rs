@@ -1,15 +1,18 @@
 //! Signal handling: reload on SIGHUP, and shutdown on SIGTERM or SIGINT.
 
-use super::callers::{self, Reread};
+use super::callers::{self, RereadExtended};
 use super::deployment::Serving;
-use super::options::call_options;
+use super::hooks;
+use super::options::destinations;
 use super::replica::Watched;
 use super::systemd::{extending_timeout, notify};
-use crate::config::Config;
+use crate::config::{Config, Extended};
 use crate::http::{HandlerError, Health, ReloadError};
 use quokka_engine::cluster::{Cluster, JoinError};
+use quokka_engine::partition::Partitions;
 use quokka_engine::tasks::Tasks;
 use quokka_platform::access::Callers;
+use quokka_platform::calls::Hooks;
 use quokka_platform::tls::Certificates;
 use quokka_storage::store::Store;
 use quokka_views::Views;
@@ -25,14 +28,17 @@ use tokio::time::{Instant, sleep};
 pub(super) struct Reloader {
     /// The configuration at startup.
     pub config: Config,
+    pub extended: Extended,
     pub callers: Arc<Callers>,
-    pub reread: Option<Reread>,
+    pub reread: Option<RereadExtended>,
     pub certificates: Arc<Certificates>,
     /// `None` if the handlers are compiled into the binary.
     pub code: Option<Arc<Serving>>,
     pub store: Arc<dyn Store>,
     pub replica: Option<Watched>,
     pub tasks: Tasks,
+    pub hooks: Arc<Hooks>,
+    pub partitions: Partitions,
     pub views: Views,
 }
 
@@ -68,9 +74,9 @@ impl Reloader {
         self.config.storage.url.expose().starts_with("mysql:")
     }
 
-    /// Reloads the configuration, and activates `[auth]`, `[calls]` and the replica's URL.
+    /// Reloads the configuration, and activates `[auth]`, `[calls]`, `[hooks]` and the replica's URL.
     fn read_config(&self) -> Option<Config> {
-        let config = callers::reload_auth(&self.callers, self.reread.as_ref())?;
+        let (config, mut extended) = callers::reload_auth(&self.callers, self.reread.as_ref())?;
         let mut rest = Config { auth: self.config.auth.clone(), ..config.clone() };
         if self.has_login() {
             rest.storage.url = self.config.storage.url.clone();
@@ -79,11 +85,15 @@ impl Reloader {
             replica.open_again(url);
             rest.storage.replica_url = self.config.storage.replica_url.clone();
         }
-        if let Ok(options) = call_options(&config) {
-            self.tasks.call_to(options);
+        if let Ok(destinations) = destinations(&config, &extended) {
+            self.tasks.set_destinations(destinations);
             rest.calls = self.config.calls.clone();
+            extended.methods = self.extended.methods.clone();
         }
-        if rest != self.config {
+        if hooks::activate(&self.hooks, &extended, &self.partitions.handlers()).is_ok() {
+            extended.hooks = self.extended.hooks.clone();
+        }
+        if rest != self.config || extended != self.extended {
             tracing::warn!(
                 "some changed settings cannot be reloaded; they take effect at the next start"
             );

@@ -1,6 +1,7 @@
 //! Handles the requests of the `quokka:test` module. Each command runs in a handler process
 //! immediately, and later in a second process, which must produce the same bytes.
 
+mod hooks;
 mod tasks;
 mod transactions;
 
@@ -22,7 +23,9 @@ use quokka_core::{
 use quokka_handler::integers::Integers;
 use quokka_handler::js::test_file::{Reply, Stage};
 use quokka_handler::{HandlerSet, Targets};
-use quokka_server::config::Config;
+use quokka_platform::calls::Destination;
+use quokka_server::config::{Config, Extended, Hook};
+use quokka_server::server::destinations;
 use quokka_views::documents::type_of;
 use quokka_views::value::{Kind, Value as Cell};
 use serde::de::DeserializeOwned;
@@ -44,6 +47,9 @@ pub struct World {
     handlers: HandlerSet,
     repeaters: HandlerSet,
     targets: Targets,
+    hooks: BTreeMap<String, Hook>,
+    /// They only build requests, and never send one.
+    destinations: BTreeMap<String, Destination>,
     /// The destinations that tests have called but that are not configured.
     unconfigured: HashSet<String>,
     /// Keyed by the names that [`integers`] assigns.
@@ -123,7 +129,7 @@ impl Stage for World {
 }
 
 impl World {
-    pub fn load(config: &Config) -> anyhow::Result<(World, Declared)> {
+    pub fn load(config: &Config, extended: &Extended) -> anyhow::Result<(World, Declared)> {
         let runtime = Rc::new(tokio::runtime::Builder::new_current_thread().enable_all().build()?);
         let options = again::patient(project::options(config));
         let both =
@@ -134,6 +140,8 @@ impl World {
             commands: 0,
             config: config.clone(),
             targets: Targets::new(&code.handlers),
+            hooks: extended.hooks.clone(),
+            destinations: destinations(config, extended)?,
             unconfigured: HashSet::new(),
             handlers: code.handlers,
             repeaters,
@@ -188,6 +196,9 @@ impl World {
             ("due", [now, end]) => return self.due(read(now, "a time")?, read(end, "a time")?),
             ("fire", [now, answer]) => {
                 return self.fire(read(now, "a time")?, answer.as_ref()).await;
+            }
+            ("hook", [now, delivery]) => {
+                return self.hook(read(now, "a time")?, read(delivery, hooks::FORM)?).await;
             }
             ("view", [name, query]) => {
                 let (name, query): (String, String) =

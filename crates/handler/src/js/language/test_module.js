@@ -178,11 +178,16 @@ const later = (by, name) => {
   return circumstances.now + ask("move", by)[0];
 };
 
-const answerTo = ({ task, to, call: sent }) => {
+const answerTo = ({ task, to, call: sent, http }) => {
   const mock = mocks.get(to);
   if (!mock) {
     const example = `answer("${to}", (call) => ({ status: 200 }))`;
     throw new Error(`the task ${task} calls ${to}, which has no mock; add one: ${example}`);
+  }
+  // Defaults are not enumerable, so that `equal(call, …)` need not list what a call does not use.
+  for (const [name, value] of Object.entries(http)) {
+    const enumerable = name === "method" ? value !== "POST" : Object.keys(value ?? {}).length > 0;
+    Object.defineProperty(sent, name, { value, enumerable });
   }
   const given = call(() => mock(sent), "answer");
   if (given === null) return null;
@@ -190,8 +195,9 @@ const answerTo = ({ task, to, call: sent }) => {
     const wanted = "{ status, body }, or null for no response";
     throw new TypeError(`the mock of ${to} must return ${wanted}, not ${show(given)}`);
   }
-  const { status, body = "" } = only(given, ["status", "body"]);
-  return body instanceof Uint8Array ? { status, body: null, bytes: [...body] } : { status, body };
+  const { status, body = "", headers = {} } = only(given, ["status", "body", "headers"]);
+  const content = body instanceof Uint8Array ? { body: null, bytes: [...body] } : { body };
+  return { status, headers, ...content };
 };
 
 export function advance(by) {
@@ -218,6 +224,14 @@ export function answer(to, mock) {
     throw new TypeError('answer takes a destination and a function: ("mail", (call) => …)');
   }
   mocks.set(to, mock);
+}
+
+export function hook(name, body, options = {}) {
+  if (!isRunning) throw new Error("hook must be called inside a test; each test starts empty");
+  const { id, headers = {} } = only(options, ["id", "headers"]);
+  const [value, code, message] = ask("hook", circumstances.now, { name, body, id, headers });
+  if (code !== undefined) throw new Refusal(code, message, value, `the webhook ${name}`);
+  return entity(...value);
 }
 
 export function view(name, query = "") {

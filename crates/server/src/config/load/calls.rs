@@ -1,7 +1,9 @@
-//! Validates the `[calls.NAME]` sections and reads their secrets from files.
+//! Validates the `[calls.NAME]` and `[hooks.NAME]` sections and reads their secrets from files.
 
-use super::rules::{CALL_RULES, HEADERS, Rule, SECRETS, are_headers, are_secrets};
-use crate::config::{Call, Secret};
+use super::rules::{
+    HEADERS, Rule, Rules, SECRETS, SECTION_RULES, are_headers, are_secrets, is_given,
+};
+use crate::config::{Call, Hook, Secret};
 use figment::Figment;
 use figment::value::Dict;
 use quokka_platform::calls::reserved_header;
@@ -11,17 +13,26 @@ use quokka_platform::traces::parse_headers;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Returns every full key in these sections with its rule, or `None` for an unknown key.
-pub(super) fn keys_of_calls(figment: &Figment) -> Vec<(String, Option<&'static Rule>)> {
-    let sections: BTreeMap<String, Dict> = figment.extract_inner("calls").unwrap_or_default();
+/// Returns every full key in these sections with its rule. An unknown key gets all rules.
+pub(super) fn keys_of_sections(figment: &Figment) -> Vec<(String, Result<&'static Rule, Rules>)> {
     let mut keys = Vec::new();
-    for (name, section) in sections {
-        for key in section.keys() {
-            let rule = CALL_RULES.iter().find(|(known, _)| known == key).map(|(_, rule)| rule);
-            keys.push((format!("calls.{name}.{key}"), rule));
+    for (above, rules) in SECTION_RULES {
+        let sections: BTreeMap<String, Dict> = figment.extract_inner(above).unwrap_or_default();
+        for (name, section) in sections {
+            for key in section.keys() {
+                let rule = rules.iter().find(|(known, _)| known == key).map(|(_, rule)| rule);
+                keys.push((format!("{above}.{name}.{key}"), rule.ok_or(rules)));
+            }
         }
     }
     keys
+}
+
+/// An error has the key within the section.
+pub(super) fn finish_hook(name: &str, hook: &mut Hook) -> Result<(), (&'static str, String)> {
+    let secret = read(&mut hook.secret, hook.secret_file.as_deref(), is_given, "a secret");
+    secret.map_err(|message| ("secret_file", message))?;
+    hook.build(name).map(drop)
 }
 
 /// Calls `refuse` with the key within the section.

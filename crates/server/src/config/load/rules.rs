@@ -1,11 +1,12 @@
 //! The allowed values of each setting, as described in error messages and `config/quokka.toml`.
 
 use super::PROCESSES_MAX;
-use crate::config::{Node, Sink, Size};
+use crate::config::{Node, Sink, Size, hooks};
 use figment::Figment;
 use figment::value::Dict;
 use humantime_serde::re::humantime::format_duration;
 use quokka_core::NodeId;
+use quokka_core::tasks::{METHODS, is_header_name};
 use quokka_engine::cluster::peer::is_node_url;
 use quokka_platform::access::settings::{Certificate, Jwt, Role, Token};
 use serde::de::DeserializeOwned;
@@ -36,13 +37,13 @@ pub(in crate::config) enum Rule {
     Nodes(&'static str),
     /// Named sinks, and their description.
     Sinks(&'static str),
-    /// Named call destinations, and their description. [`CALL_RULES`] has the keys of each.
-    Calls(&'static str),
+    /// Named sections, and their description. [`SECTION_RULES`] has the keys of each.
+    Named(&'static str),
     /// Sections that pass the check, and their description.
     Sections(fn(&Figment, &str) -> bool, &'static str),
 }
 
-use Rule::{Bytes, Calls, Count, Nodes, Ratio, Sections, Sinks, Switch, Text, Texts, Time, Word};
+use Rule::{Bytes, Count, Named, Nodes, Ratio, Sections, Sinks, Switch, Text, Texts, Time, Word};
 
 pub(super) const fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -63,9 +64,13 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ),
     (
         "calls",
-        Calls(
+        Named(
             "sections such as [calls.mail], named by a-z, 0-9 and _, each with url or any = true",
         ),
+    ),
+    (
+        "hooks",
+        Named("sections such as [hooks.stripe], named by a-z, 0-9 and _, each with verify and run"),
     ),
     ("http.origins", Texts(is_origin, "a list such as [\"https://app.example.com\"], or [\"*\"]")),
     ("http.hosts", Texts(is_host, "a list such as [\"api.example.com\"], or [\"*\"]")),
@@ -195,10 +200,26 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("traces.queue_max", Count(100, 1_000_000)),
 ];
 
-/// The keys of each `[calls.NAME]`.
-pub(in crate::config) const CALL_RULES: &[(&str, Rule)] = &[
+pub(in crate::config) type Rules = &'static [(&'static str, Rule)];
+
+/// The keys of each `[calls.NAME]` and `[hooks.NAME]`.
+pub(in crate::config) const SECTION_RULES: [(&str, Rules); 2] =
+    [("calls", CALL_RULES), ("hooks", HOOK_RULES)];
+
+const HOOK_RULES: Rules = &[
+    ("verify", Word(&["standard", "stripe", "hmac"])),
+    ("header", Text(is_header_name, "the name of a header, such as x-hub-signature-256")),
+    ("secret", Text(is_given, "a string")),
+    ("secret_file", Text(is_given, "the path of a readable file")),
+    ("run", Text(is_command, "an entity type and a command, such as stripe_event.receive")),
+    ("expose", Texts(is_header_name, "a list of header names, such as [\"x-github-event\"]")),
+    ("tolerance", Time(s(1), s(86_400))),
+];
+
+const CALL_RULES: Rules = &[
     ("url", Text(is_http_url, "an http or https URL such as https://mail.internal/send")),
     ("any", Switch),
+    ("methods", Texts(is_method, "a list of GET, POST, PUT, PATCH and DELETE")),
     ("secret", Text(are_secrets, SECRETS)),
     ("secret_file", Text(is_given, "the path of a readable file")),
     ("headers", Text(are_headers, HEADERS)),
@@ -225,7 +246,7 @@ impl fmt::Display for Rule {
             | Texts(_, words)
             | Nodes(words)
             | Sinks(words)
-            | Calls(words)
+            | Named(words)
             | Sections(_, words) => f.write_str(words),
         }
     }
@@ -257,9 +278,9 @@ impl Rule {
             Sinks(_) => figment
                 .extract_inner::<BTreeMap<String, Sink>>(key)
                 .is_ok_and(|sinks| sinks.keys().all(|name| is_sink_name(name))),
-            Calls(_) => figment
+            Named(_) => figment
                 .extract_inner::<BTreeMap<String, Dict>>(key)
-                .is_ok_and(|calls| calls.keys().all(|name| is_call_name(name))),
+                .is_ok_and(|all| all.keys().all(|name| is_section_name(name))),
             Sections(check, _) => check(figment, key),
             Nodes(_) => figment.extract_inner::<Vec<Node>>(key).is_ok_and(|nodes| {
                 nodes.iter().all(|node| is_node_name(&node.id) && is_node_url(&node.url))
@@ -298,7 +319,15 @@ pub(super) fn are_secrets(text: &str) -> bool {
     quokka_platform::calls::Keys::parse(text).is_some()
 }
 
-fn is_call_name(name: &str) -> bool {
+fn is_method(text: &str) -> bool {
+    METHODS.contains(&text)
+}
+
+fn is_command(text: &str) -> bool {
+    hooks::target(text).is_some()
+}
+
+fn is_section_name(name: &str) -> bool {
     quokka_core::CommandName::new(name).is_ok()
 }
 

@@ -65,6 +65,18 @@ pub async fn change(shared: &Shared, parts: &Parts, body: impl RequestBody) -> H
     show(None)
 }
 
+/// Moves a movable clock past the newest event, which an earlier run may have recorded in the
+/// future.
+pub async fn catch_up(app: &App) {
+    if clock::is_movable()
+        && let Ok(Some(newest)) = newest_event(app).await
+        && newest >= clock::now_micros()
+    {
+        clock::set(newest + 1000);
+        tracing::warn!(now = shown(newest), "the clock was set to the time of the newest event");
+    }
+}
+
 fn check_range(time: i64) -> Result<(), Problem> {
     match TIMES.contains(&time) {
         true => Ok(()),

@@ -1,4 +1,4 @@
-//! Serves the files of the web console, unchanged except that type comments are removed.
+//! Serves the files of the web console, unchanged except that comments are removed.
 //!
 //! The files contain no data, so they are public. The page loads everything it shows through the
 //! ordinary API, with its user's token.
@@ -27,6 +27,7 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files![
     "api.js",
     "changes.js",
+    "clock.js",
     "documents.js",
     "dom.js",
     "entity.js",
@@ -46,14 +47,14 @@ const FILES: &[(&str, &str)] = files![
     "views.js",
 ];
 
-/// Removes `/** … */` comments that occupy whole lines. The lines are left empty, so that line
+/// Removes comments that occupy whole lines. The lines are left empty, so that line
 /// numbers in the browser match the source.
-fn without_types(script: &str) -> String {
+fn without_comments(script: &str) -> String {
     let (mut served, mut is_comment) = (String::new(), false);
     for line in script.lines() {
         let opens = line.trim_start().starts_with("/**");
         is_comment |= opens && line.find("*/").is_none_or(|end| end + 2 == line.len());
-        served.push_str(if is_comment { "" } else { line });
+        served.push_str(if is_comment || line.trim_start().starts_with("// ") { "" } else { line });
         served.push('\n');
         is_comment &= !line.ends_with("*/");
     }
@@ -81,7 +82,7 @@ pub fn file(app: &App, name: Option<&str>, parts: &Parts) -> HttpResult {
         Some("svg") => "image/svg+xml",
         _ => "text/html; charset=utf-8",
     };
-    let text = if name.ends_with(".js") { without_types(text) } else { (*text).to_owned() };
+    let text = if name.ends_with(".js") { without_comments(text) } else { (*text).to_owned() };
     let headers = [
         (CONTENT_TYPE, media),
         (CONTENT_SECURITY_POLICY, POLICY),
@@ -99,11 +100,12 @@ mod tests {
     fn only_comments_with_lines_of_their_own_are_left_out() {
         for (script, expected) in [
             ("/** a */\nb\n", "\nb\n"),
+            ("  // a\nb // c\n", "\nb // c\n"),
             ("  /**\n   * a\n   */\n  b\n", "\n\n\n  b\n"),
             ("/** a */ (b)\nc\n", "/** a */ (b)\nc\n"),
             ("/** a */ b /** c */\nd /** e */\n", "/** a */ b /** c */\nd /** e */\n"),
         ] {
-            assert_eq!(without_types(script), expected, "{script}");
+            assert_eq!(without_comments(script), expected, "{script}");
         }
     }
 }

@@ -11,6 +11,7 @@ pub mod console;
 pub mod documents;
 pub mod erase;
 pub mod feed;
+pub mod hooks;
 mod listing;
 mod min_token;
 pub mod openapi;

@@ -87,7 +87,7 @@ fn may_ask(audience: Audience, access: &Access, needs: Needs<'_>) -> bool {
     audience.serves(&needs)
         && match needs {
             Needs::Node => false,
-            Needs::Nothing | Needs::Caller | Needs::Reader => true,
+            Needs::Nothing | Needs::Signature | Needs::Caller | Needs::Reader => true,
             // A generated id cannot match a permission that is limited to some entities.
             Needs::Right(right @ Right::Command { .. }) => access.reach(right) == Reach::Everything,
             Needs::Right(right) | Needs::On(right, _) => access.allows(right),

@@ -14,6 +14,8 @@ pub enum Needs<'r> {
     Nothing,
     /// The caller is a node of this cluster. The endpoint checks that.
     Node,
+    /// The request is signed. The endpoint checks that.
+    Signature,
     /// The caller is authenticated. The endpoint checks permissions for each item in the request.
     Caller,
     /// Like `Caller`, but served at every listen address. The response depends on the caller's
@@ -28,6 +30,11 @@ pub enum Needs<'r> {
 }
 
 impl Needs<'_> {
+    /// Whether the caller must pass `[auth]`, and is then subject to the rate limit.
+    pub fn needs_caller(&self) -> bool {
+        !matches!(self, Needs::Nothing | Needs::Node | Needs::Signature)
+    }
+
     /// Whether the request goes to the audit log: erasures and administrative changes do.
     pub fn is_audited(&self, method: &Method) -> bool {
         let changes = !matches!(*method, Method::GET | Method::HEAD);
@@ -62,13 +69,12 @@ pub async fn authorize(
     let certificate = parts.extensions.get::<ClientCertificate>();
     let certificate = certificate.map_or(&[][..], |shown| &shown.names);
     let shown = Credentials { authorization, certificate };
-    // The endpoints for nodes authenticate their peers themselves.
-    if matches!(needs, Needs::Nothing | Needs::Node) {
+    if !needs.needs_caller() {
         return Ok(callers.recognise(shown).unwrap_or_default());
     }
     let access = callers.authenticate(shown).await.map_err(Problem::unauthenticated)?;
     let is_allowed = match needs {
-        Needs::Nothing | Needs::Node | Needs::Caller | Needs::Reader => true,
+        Needs::Nothing | Needs::Node | Needs::Signature | Needs::Caller | Needs::Reader => true,
         Needs::Right(right) => access.allows(right),
         Needs::On(right, id) => access.allows_on(right, id),
         Needs::Releases => access.allows_releases(),

@@ -16,5 +16,5 @@ pub use command_response::{HANDLED_BY, etag};
 pub use event_stream::{CHUNK_BYTES, EventStream, Gone, HEARTBEAT};
 pub use problem::{Code, HttpResult, MOVED, NO_CONTENT, NOT_MODIFIED, NOT_READY, Problem};
 pub use request::{IDEMPOTENCY_KEY, Media};
-pub use request_body::{RequestBody, read_body, without_mark};
+pub use request_body::{RequestBody, read_body, read_raw_body, without_mark};
 pub use request_id::{REQUEST_ID, RequestId, traceparent};

@@ -164,8 +164,8 @@ pub fn check_transfer(headers: &HeaderMap) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Fails if the body is compressed or its media type is not `media`.
-pub fn check_content(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
+/// Fails if the body is compressed.
+pub fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
     for encoding in headers.get_all(CONTENT_ENCODING) {
         if !encoding.as_bytes().eq_ignore_ascii_case(b"identity") {
             return Err(Problem::new(
@@ -174,6 +174,12 @@ pub fn check_content(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
             ));
         }
     }
+    Ok(())
+}
+
+/// Fails if the body is compressed or its media type is not `media`.
+pub fn check_content(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
+    check_encoding(headers)?;
     let mut types = headers.get_all(CONTENT_TYPE).iter();
     let given = match (types.next(), types.next()) {
         (Some(value), None) => value.to_str().unwrap_or_default(),

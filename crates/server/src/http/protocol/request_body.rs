@@ -28,12 +28,22 @@ impl<B: hyper::body::Body<Data = Bytes, Error: Display + Send> + Unpin + Send + 
 {
 }
 
+/// Like [`read_raw_body`], but without a byte-order mark.
+pub async fn read_body(
+    body: impl RequestBody,
+    bytes_max: usize,
+    timeout: Duration,
+    stop_reading: &CancellationToken,
+) -> Result<Bytes, Problem> {
+    read_raw_body(body, bytes_max, timeout, stop_reading).await.map(without_mark)
+}
+
 /// Reads a whole body of at most `bytes_max` bytes. Each KiB must arrive within `timeout`. During
 /// shutdown, `stop_reading` ends the wait.
 ///
 /// If the declared length exceeds the limit, this fails before reading. Without a declared length,
 /// it fails as soon as the limit is exceeded.
-pub async fn read_body(
+pub async fn read_raw_body(
     body: impl RequestBody,
     bytes_max: usize,
     timeout: Duration,
@@ -47,7 +57,7 @@ pub async fn read_body(
     }
     tokio::select! {
         biased;
-        read = collect(body, bytes_max, timeout) => read.map(without_mark),
+        read = collect(body, bytes_max, timeout) => read,
         () = stop_reading.cancelled() => Err(Problem::shutting_down()),
     }
 }

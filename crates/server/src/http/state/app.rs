@@ -24,6 +24,7 @@ use quokka_maintenance::archive::status::Job;
 use quokka_maintenance::archive::{Archiver, Stopped};
 use quokka_maintenance::erasure::Eraser;
 use quokka_platform::access::{Access, Callers};
+use quokka_platform::calls::Hooks;
 use quokka_platform::metrics::RequestMetrics;
 use quokka_storage::log::archive::Archive;
 use quokka_views::Views;
@@ -115,6 +116,7 @@ pub struct Shared {
     pub reloads: Arc<Coalesced<Reloaded>>,
     /// `None` if the server was assembled without one.
     pub deployment: Option<Arc<dyn Deployment>>,
+    pub hooks: Arc<Hooks>,
     /// Held during a deploy, including its upload.
     pub deploys: Arc<tokio::sync::Mutex<()>>,
     /// Cancelled when shutdown begins.
@@ -128,6 +130,7 @@ impl Shared {
     pub fn new(
         app: App,
         deployment: Option<Arc<dyn Deployment>>,
+        hooks: Arc<Hooks>,
         requests: RequestMetrics,
         stop: CancellationToken,
         stop_reading: CancellationToken,
@@ -149,6 +152,7 @@ impl Shared {
             bundle_searches: Default::default(),
             reloads: Arc::default(),
             deployment,
+            hooks,
             deploys: Arc::default(),
             stop,
             stop_reading,

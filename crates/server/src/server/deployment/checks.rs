@@ -6,6 +6,7 @@ use super::loader::Code;
 use super::serving::Serving;
 use crate::http::deployment::{Check, DeployRequest};
 use crate::server::code::refuse_imports;
+use crate::server::hooks;
 use quokka_codegen::Declared;
 use quokka_codegen::changes::{self, Change, Verdict};
 use quokka_core::EntityType;
@@ -89,6 +90,12 @@ impl Serving {
                 Verdict::Undecided => undecided.push(format!("may break callers: {words}")),
                 Verdict::Safe => {}
             }
+        }
+        // A hook's command is internal, and so not part of the declarations.
+        let served = self.partitions().handlers();
+        for hook in self.parts.hooks.all().iter().filter(|it| hooks::fault(it, &served).is_none()) {
+            let fault = hooks::fault(hook, &code.handlers);
+            breaking.extend(fault.map(|fault| format!("breaks callers: {fault}")));
         }
         (breaking, undecided)
     }

@@ -14,6 +14,7 @@ use quokka_engine::rules::{Keeper, Occasion};
 use quokka_engine::tasks::{Tasks, check_pending};
 use quokka_handler::js::LoadError;
 use quokka_platform::backoff::Backoff;
+use quokka_platform::calls::Hooks;
 use quokka_storage::store::releases::{Pointer, ReleaseId};
 use quokka_views::{Arrival, Views};
 use std::sync::Arc;
@@ -35,6 +36,7 @@ pub struct Parts {
     pub cluster: Cluster,
     pub views: Views,
     pub tasks: Tasks,
+    pub hooks: Arc<Hooks>,
     /// Whether the entity types are in Rust. They cannot be replaced.
     pub is_compiled: bool,
 }

@@ -2,19 +2,24 @@
 //! gets the response from its mock if the task is a call, and then fires it. No HTTP request is
 //! sent.
 
+use super::hooks::header_map;
 use super::{World, plain, read, refusal};
 use crate::tools::develop::show;
 use crate::tools::terminal;
 use anyhow::Context;
 use humantime_serde::re::humantime::{format_duration, parse_duration};
-use quokka_core::tasks::{Cause, Firing, OutsideCall, Pending, TaskKey, Timer, Wanted};
+use hyper::HeaderMap;
+use quokka_core::tasks::{
+    Cause, Firing, HttpOptions, METHODS, OutsideCall, Pending, TaskKey, Timer, Wanted,
+};
 use quokka_core::{CommandName, Creates, EntityKey, Invocation, Json};
-use quokka_engine::tasks::replies::{self, is_outcome, is_success, whole_pause};
+use quokka_engine::tasks::replies::{self, Verdict, whole_pause};
 use quokka_handler::js::test_file::Reply;
 use quokka_platform::calls::{self, BODY_BYTES_MAX, Body, Call, Destination, Options};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// A hundred years.
 const MOVE_MAX: f64 = 36_525.0 * 86_400_000.0;
@@ -38,14 +43,19 @@ fn firing(task: &TaskKey, Pending { set, planned, .. }: &Pending) -> Firing {
 }
 
 /// Converts a mock's response to what a server would read. `None` means no response.
-fn reply(answer: Option<&Json>) -> anyhow::Result<Option<calls::Reply>> {
+fn reply(answer: Option<&Json>) -> anyhow::Result<Option<(calls::Reply, HeaderMap)>> {
     #[derive(Deserialize)]
     struct Answer {
         status: u16,
         body: Box<RawValue>,
         bytes: Option<Vec<u8>>,
+        headers: BTreeMap<String, String>,
     }
-    let Some(Answer { status, body, bytes }) = answer.map(Json::parse).transpose()?.flatten()
+    let Some(Answer { status, body, bytes, headers }) = answer
+        .map(Json::parse)
+        .transpose()
+        .context("the headers of a mock must be strings")?
+        .flatten()
     else {
         return Ok(None);
     };
@@ -57,10 +67,13 @@ fn reply(answer: Option<&Json>) -> anyhow::Result<Option<calls::Reply>> {
     };
     let is_cut = bytes.len() > BODY_BYTES_MAX;
     bytes.truncate(BODY_BYTES_MAX);
-    let body =
-        calls::decode(&Default::default(), if is_cut { Body::Cut } else { Body::Whole }(bytes));
-    Ok(Some(calls::Reply { status, retry_after: None, body }))
+    let headers = header_map(headers)?;
+    let body = calls::decode(&headers, if is_cut { Body::Cut } else { Body::Whole }(bytes));
+    Ok(Some((calls::Reply { status, retry_after: calls::retry_after(&headers), body }, headers)))
 }
+
+/// The options of a call, in both parts.
+type Both<'c> = (&'c OutsideCall, &'c HttpOptions);
 
 impl World {
     /// Returns the next task that is due by `end`: its time, and for a call the mock's request.
@@ -69,7 +82,8 @@ impl World {
         let Some((task, pending)) = &self.test.due else { return Ok(Json::null().into()) };
         let mut told = json!({"time": pending.due.max(now), "task": task.to_string()});
         if let Wanted::Call(call) = wanted(task, pending)?
-            && self.why_not_sent(task, pending, &call, pending.due.max(now)).is_none()
+            && let http = http_options(pending)?
+            && self.why_not_sent(task, pending, (&call, &http), pending.due.max(now)).is_none()
         {
             if !self.config.calls.contains_key(&call.to)
                 && self.unconfigured.insert(call.to.clone())
@@ -87,6 +101,12 @@ impl World {
                 "body": call.body.parse::<Value>()?,
                 "attempt": self.test.agenda.attempts(task) + 1,
             });
+            told["http"] = json!({
+                "method": http.method,
+                "query": http.query.as_ref().map(Json::parse::<Value>).transpose()?,
+                "form": http.form.as_ref().map(Json::parse::<Value>).transpose()?,
+                "headers": http.headers,
+            });
         }
         Ok(plain(told))
     }
@@ -103,7 +123,8 @@ impl World {
                 self.send(&firing, on.as_ref().unwrap_or(own), run, request, now).await
             }
             Wanted::Call(call) => {
-                let told = self.record_attempt(&task, &pending, &call, reply(answer)?, now);
+                let options = (&call, &http_options(&pending)?);
+                let told = self.record_attempt(&task, &pending, options, reply(answer)?, now);
                 match call.then.zip(told) {
                     Some((then, request)) => self.send(&firing, own, then, request, now).await,
                     None => Ok(Json::null().into()),
@@ -122,24 +143,15 @@ impl World {
         &self,
         task: &TaskKey,
         pending: &Pending,
-        call: &OutsideCall,
+        (call, http): Both<'_>,
         now: i64,
     ) -> Option<String> {
-        let settings = self.config.calls.get(&call.to);
-        let is_anywhere = settings.map_or(call.url.is_some(), |settings| settings.any);
-        let settings = settings.cloned().unwrap_or_default();
-        // This destination only validates the call's URL.
-        let destination = Destination::new(Options {
-            url: "http://stand-in.invalid".parse().ok().filter(|_| !is_anywhere),
-            keys: None,
-            headers: Default::default(),
-            ca: None,
-            timeout: settings.timeout,
-            give_up: settings.give_up,
-            running_max: settings.running_max,
-        });
-        let (path, url) = (call.path.as_deref(), call.url.as_deref());
-        if let Err(reason) = destination.url_of(&Call { id: "", version: 0, path, url, body: "" }) {
+        let unconfigured = unconfigured(call);
+        let destination = self.destinations.get(&call.to).unwrap_or(&unconfigured);
+        let (path, url, body) = (call.path.as_deref(), call.url.as_deref(), call.body.as_str());
+        if let Err(reason) =
+            destination.request(&Call { id: "", version: 0, path, url, body }, http)
+        {
             return Some(reason.into());
         }
         let is_late = now >= self.give_up_at(pending, call) && call.then.is_some();
@@ -151,25 +163,25 @@ impl World {
         &mut self,
         task: &TaskKey,
         pending: &Pending,
-        call: &OutsideCall,
-        reply: Option<calls::Reply>,
+        options @ (call, _): Both<'_>,
+        reply: Option<(calls::Reply, HeaderMap)>,
         now: i64,
     ) -> Option<Json> {
         let (not_sent, end) =
-            (self.why_not_sent(task, pending, call, now), self.give_up_at(pending, call));
+            (self.why_not_sent(task, pending, options, now), self.give_up_at(pending, call));
         let attempts = self.test.agenda.attempts(task) + u32::from(not_sent.is_none());
         let has_ended = not_sent.is_some() || now >= end;
-        let reason = match (not_sent, reply, &call.then) {
-            (Some(reason), ..) => reason,
-            (_, Some(reply), None) if is_success(reply.status) => {
+        let retry_after = reply.as_ref().and_then(|(reply, _)| reply.retry_after);
+        let verdict =
+            reply.map(|(reply, headers)| replies::judge(options, (&reply, &headers), attempts));
+        let reason = match (not_sent, verdict) {
+            (Some(reason), _) | (_, Some(Verdict::Retry(reason))) => reason,
+            (_, Some(Verdict::Done)) => {
                 self.test.agenda.remove(task);
                 return None;
             }
-            (_, Some(reply), Some(_)) if is_outcome(reply.status, attempts) => {
-                return replies::answered(&reply, attempts);
-            }
-            (_, Some(reply), _) => format!("status {}", reply.status),
-            (_, None, _) => {
+            (_, Some(Verdict::Then(_, request))) => return Some(request),
+            (_, None) => {
                 let settings = self.config.calls.get(&call.to).cloned().unwrap_or_default();
                 format!("no answer within {}", format_duration(settings.timeout))
             }
@@ -177,7 +189,8 @@ impl World {
         if has_ended && call.then.is_some() {
             return Some(replies::failed(&reason, attempts));
         }
-        let due = (!has_ended).then(|| end.min(now + whole_pause(attempts)));
+        let due = (!has_ended)
+            .then(|| now + replies::delay(whole_pause(attempts), retry_after, end - now));
         self.test.agenda.retry(task, (attempts, reason), due);
         None
     }
@@ -215,4 +228,23 @@ impl World {
 
 fn wanted(task: &TaskKey, pending: &Pending) -> anyhow::Result<Wanted> {
     Wanted::parse(&task.name, pending.set.options.as_str()).map_err(anyhow::Error::msg)
+}
+
+fn http_options(pending: &Pending) -> anyhow::Result<HttpOptions> {
+    HttpOptions::parse(&pending.set.options).map_err(anyhow::Error::msg)
+}
+
+/// A destination that allows whatever some configuration would allow.
+fn unconfigured(call: &OutsideCall) -> Destination {
+    let settings = quokka_server::config::Call::default();
+    let options = Options {
+        url: "http://stand-in.invalid".parse().ok().filter(|_| call.url.is_none()),
+        keys: None,
+        headers: HeaderMap::new(),
+        ca: None,
+        timeout: settings.timeout,
+        give_up: settings.give_up,
+        running_max: settings.running_max,
+    };
+    Destination::new(options).with_methods(METHODS.map(String::from).into())
 }
