@@ -102,7 +102,7 @@ async fn deliveries_are_recognized_after_an_export_and_import_and_can_be_replaye
     let pending = tasks(&server.base).await;
     let file = folder.path().join("all.jsonl").display().to_string();
     for (setup, arguments) in [
-        (&from, &["export", &file][..]),
+        (&from, &["export", "--to", &file][..]),
         (&to, &["import", &file]),
         (&to, &["replay"]),
         (&to, &["verify"]),

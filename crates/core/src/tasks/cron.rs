@@ -5,7 +5,7 @@ use croner::errors::CronError;
 use croner::parser::{CronParser, Seconds, Year};
 use croner::{CivilDateTime, CronDateTime, Resolution, Weekday};
 use jiff::civil::DateTime;
-use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use std::cmp::Ordering;
 
@@ -54,13 +54,18 @@ impl Cron {
                 }
                 continue;
             }
-            match self.zone.to_ambiguous_timestamp(found).offset() {
-                AmbiguousOffset::Fold { after, .. } if self.is_fixed && after == offset => {
-                    from = run.checked_add(SignedDuration::from_secs(1)).ok()?;
-                }
-                _ => return Some(run.as_millisecond()),
+            if !(self.is_fixed && self.has_occurred(found, run)) {
+                return Some(run.as_millisecond());
             }
+            from = run.checked_add(SignedDuration::from_secs(1)).ok()?;
         }
+    }
+
+    /// Whether the clock has already shown `time` before `now`, because it was set back.
+    fn has_occurred(&self, time: DateTime, now: Timestamp) -> bool {
+        let Ok(yesterday) = now.checked_sub(SignedDuration::from_hours(24)) else { return false };
+        let first = self.zone.to_offset(yesterday).to_timestamp(time);
+        first.is_ok_and(|first| first < now && self.zone.to_datetime(first) == time)
     }
 }
 

@@ -114,6 +114,8 @@ async fn every_route_admits_only_authorized_callers() {
         ("POST /v1/cluster/archive", ""),
         ("POST /v1/cluster/code", ""),
         ("POST /v1/cluster/link", ""),
+        // No token stands in for a signature.
+        ("POST /v1/hooks/stripe", ""),
         ("DELETE /v1/entities/account/alice", "admin"),
     ];
     for (asked, expected) in cases {
@@ -122,7 +124,7 @@ async fn every_route_admits_only_authorized_callers() {
         for caller in CALLERS {
             let (status, body) = ask(&server, caller, method, path, "").await;
             match status {
-                401 => assert_eq!(caller, "stranger", "{asked}: {body}"),
+                401 => assert!(caller == "stranger" || path.contains("/hooks/"), "{asked}: {body}"),
                 403 => assert!(caller != "stranger" || expected.is_empty(), "{asked}: {body}"),
                 _ => let_in.push(caller),
             }
