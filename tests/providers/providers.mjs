@@ -75,9 +75,9 @@ for (const [sender, [hook, sign]] of Object.entries(SENDERS)) {
     assert.equal(await deliver(body.trim(), now), 401);
     if (hook !== "github") assert.equal(await deliver(body, now - 3600), 401);
     assert.deepEqual([await deliver(body, now), await deliver(body, now - 1)], [200, 200]);
-    const { entities } = JSON.parse(await server.ask("/v1/entities/notice"));
-    const found = entities.filter(({ state }) => state.body?.id === event.id);
-    assert.deepEqual(found.map(({ version, state }) => [version, state.body]), [[1, event]]);
+    const { events } = JSON.parse(await server.ask("/v1/feed"));
+    const bodies = events.map(({ request }) => request.body);
+    assert.deepEqual(bodies.filter((it) => it?.id === event.id), [event]);
   });
 }
 
