@@ -50,6 +50,7 @@
 //! | write logs | [`logging::init`], [`logging::Options`], [`logging::Format`], [`logging::LoggingError`] |
 //! | write handlers | [`Entity`], [`Context`], [`Rejection`] |
 //! | schedule commands and outgoing HTTP calls | [`Timer`], [`Call`], [`Fired`] |
+//! | calculate with dates in time zones | [`time::local`], [`time::instant`], [`time::add`], [`time::Local`], [`time::TimeError`] |
 //! | write views (projections) | [`view::View`], [`view::RecordedEvent`], [`view::ViewError`] |
 //!
 //! Everything else, including the `quokka-*` crates, is internal and hidden from this
@@ -93,6 +94,24 @@ pub mod server {
     pub use quokka_server::server::*;
     #[doc(inline)]
     pub use quokka_server::server::{Builder, Reread, ServeError};
+}
+
+/// Date arithmetic in time zones, with the same results as `quokka:time` in JavaScript.
+///
+/// Times are milliseconds since the Unix epoch, like [`Context::now`]. The functions read no clock
+/// and no system file, so handlers that use them stay deterministic.
+///
+/// ```
+/// use quokka::time;
+///
+/// let start = time::instant("2027-01-31T09:00", "Europe/Berlin")?;
+/// let renewal = time::add(start, "1 month", "Europe/Berlin")?;
+/// assert_eq!(time::local(renewal, "Europe/Berlin")?.date, "2027-02-28");
+/// # Ok::<(), time::TimeError>(())
+/// ```
+pub mod time {
+    #[doc(inline)]
+    pub use quokka_core::calendar::{Local, TimeError, add, instant, local};
 }
 
 /// Views (projections) that are written in Rust.

@@ -8,11 +8,18 @@ use super::{
 use crate::tools::settings::Settings;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::process::ExitCode;
+use std::sync::LazyLock;
 use tokio::runtime::Runtime;
+
+/// The build, and the time zone rules on which the results of handlers and timers depend.
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let tzdb = quokka_core::calendar::tzdb_version();
+    format!("{}, tzdb {tzdb}", *quokka_platform::program::IN_WORDS)
+});
 
 /// A document database server that runs each JSON command exactly once
 #[derive(Debug, Parser)]
-#[command(name = "quokka", version = quokka_platform::program::IN_WORDS.as_str())]
+#[command(name = "quokka", version = VERSION.as_str())]
 #[command(after_help = EXAMPLES, arg_required_else_help = true)]
 pub struct Cli {
     /// The subcommand.

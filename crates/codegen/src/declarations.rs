@@ -12,6 +12,8 @@ const FOR_MODULES: &str = include_str!("declarations/modules.d.ts");
 /// Declares `quokka:documents`, and ends inside the module `quokka:test`, which the generated text
 /// closes.
 const FOR_TESTS: &str = include_str!("declarations/tests.d.ts");
+/// Declares `quokka:time` and `quokka:crypto`. Only a file without exports can declare a module.
+const BUILT_IN: &str = include_str!("declarations/built_in.d.ts");
 
 /// The names that those two files declare, and the TypeScript built-ins that they use.
 const RESERVED: &[&str] = &[
@@ -62,7 +64,7 @@ pub fn print_for_tests(declared: &Declared) -> String {
             ));
         }
     }
-    format!("{FOR_TESTS}\n{}}}\n", indented(&parts.join("\n")))
+    format!("{FOR_TESTS}\n{}}}\n\n{BUILT_IN}", indented(&parts.join("\n")))
 }
 
 fn model(declared: &Declared) -> Api {

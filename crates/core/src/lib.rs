@@ -5,6 +5,7 @@
 
 pub mod answer;
 pub mod batch;
+pub mod calendar;
 pub mod difference;
 pub mod event;
 pub mod event_json;

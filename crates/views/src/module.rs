@@ -189,17 +189,18 @@ pub async fn load_sources(
     known: Option<&KnownNames>,
     options: &Options,
 ) -> Result<Vec<Module>, LoadError> {
-    let loaded: HandlerSet = js::load_without_logging(&wrapped(own), label, options)
-        .await
-        .map_err(|error| match error {
+    let loaded: HandlerSet = js::load_view_wrappers(&wrapped(own), label, options).await.map_err(
+        |error| match error {
             LoadError::Sources(problems) => LoadError::Sources(
                 problems.into_iter().map(|problem| in_folder(own, problem)).collect(),
             ),
             error @ LoadError::Process(_) => error,
-        })?;
+        },
+    )?;
     let (mut modules, mut problems) = (Vec::new(), Vec::new());
     let folder = format!("{}/", label.trim_end_matches('/'));
     let wrapped_folder = format!("{folder}{FOLDER}");
+    let code = stored_files(own, &loaded);
     for (name, handlers) in loaded {
         let file = js::module_file(&own.files, name.as_str());
         let defined = define(&*handlers, known)
@@ -226,9 +227,21 @@ pub async fn load_sources(
             warnings,
             chunk_events_max: EVENTS_MAX.into(),
         });
-        modules.push(Module { name, definition, version, code: Some(own.needed()), map });
+        modules.push(Module { name, definition, version, code: Some(code.clone()), map });
     }
     if problems.is_empty() { Ok(modules) } else { Err(LoadError::Sources(problems)) }
+}
+
+/// The files to store with the views. They are part of a release's digest, which an `.mjs` file
+/// must not change unless it is imported.
+fn stored_files(own: &Sources, loaded: &HandlerSet) -> Code {
+    let is_imported = |file: &str| {
+        let mut imports = loaded.values().filter_map(|handlers| handlers.files());
+        imports.any(|files| files.contains_key(&js::beside(FOLDER, file)))
+    };
+    let mut own = own.clone();
+    own.files.retain(|file, _| !file.ends_with(".mjs") || is_imported(file));
+    own.needed()
 }
 
 /// Moves the modules into a subdirectory, and puts their wrappers at the top level.

@@ -32,10 +32,16 @@ impl Watch {
     }
 
     fn read(&self) -> Seen {
-        let (mut texts, mut seen) = (Vec::new(), Seen::new());
-        for folder in &self.folders {
-            let files =
-                Sources::read(folder).map(|sources| sources.files).unwrap_or_else(|problems| {
+        let (mut texts, mut seen) = (Vec::<(PathBuf, Vec<u8>)>::new(), Seen::new());
+        // Views come first, because they may import an `.mjs` file that no entity type does.
+        for folder in self.folders.iter().rev() {
+            let is_named = |path: &str| {
+                let name = path.rsplit('/').next().unwrap_or(path).as_bytes();
+                texts.iter().any(|(_, text)| memchr::memmem::find(text, name).is_some())
+            };
+            let files = Sources::read_also(folder, &is_named)
+                .map(|sources| sources.files)
+                .unwrap_or_else(|problems| {
                     // The other files cannot be read until this is fixed, but have not been
                     // deleted.
                     seen.extend(

@@ -64,6 +64,24 @@ pub async fn load_without_logging(
     label: &str,
     options: &Options,
 ) -> Result<HandlerSet, LoadError> {
+    start(sources, label, options, false).await
+}
+
+/// As [`load_without_logging`], for modules whose commands map events. They get no random bytes.
+pub async fn load_view_wrappers(
+    sources: &Sources,
+    label: &str,
+    options: &Options,
+) -> Result<HandlerSet, LoadError> {
+    start(sources, label, options, true).await
+}
+
+async fn start(
+    sources: &Sources,
+    label: &str,
+    options: &Options,
+    are_views: bool,
+) -> Result<HandlerSet, LoadError> {
     let sources = &sources.clone().with_built_in();
     let needed = sources.needed();
     let mut ignored_files = ignored_files(sources, &needed);
@@ -76,6 +94,7 @@ pub async fn load_without_logging(
         needs_filter: options.needs_filter,
         random: options.random,
         is_dev: options.dev,
+        are_views,
         resident_min: options.resident_min,
         plain_after_useless: options.plain_after_useless,
     });

@@ -136,11 +136,15 @@ impl Code {
         if let Some(schema) = &command.request {
             schema.check(call.request).map_err(Failure::InvalidRequest)?;
         }
-        let random = || self.random.dice(&self.entity_type, call.entity_id, call.command_id);
         *cursor = Cursor::new(cursor.journal());
         let cursor = RefCell::new(cursor);
         let results = |request| cursor.borrow_mut().next(request).map(|entry| entry.result.clone());
-        let context = Context::new(call, &random, (!command.uses.is_empty()).then_some(&results));
+        let context = Context::new(
+            call,
+            &self.entity_type,
+            &self.random,
+            (!command.uses.is_empty()).then_some(&results),
+        );
         let decision = without_panic(|| (command.run)(&context));
         if let Some(reason) = context.misuse.take() {
             return Err(exception(format!("{}.{}: {reason}", self.entity_type, call.command)));

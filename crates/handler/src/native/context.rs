@@ -2,7 +2,7 @@
 
 use super::rejection::Rejection;
 use super::tasks::{Call, Fields, Fired, Timer};
-use crate::random::Dice;
+use crate::random::{Dice, RandomBytes, RandomKey, uuid};
 use quokka_core::tasks::{Firing, Requested};
 use quokka_core::transaction::Request;
 use quokka_core::{CommandId, CommandName, EntityId, EntityType, Json, Version, batch};
@@ -19,8 +19,10 @@ type Results<'a> = &'a dyn Fn(Request) -> Option<Result<Json, Json>>;
 /// atomically with its event.
 pub struct Context<'a> {
     pub(super) call: batch::Call<'a>,
-    random: &'a dyn Fn() -> Dice,
+    entity_type: &'a EntityType,
+    random: &'a RandomKey,
     dice: RefCell<Option<Dice>>,
+    bytes: RefCell<Option<RandomBytes>>,
     pub(super) is_deleted: Cell<bool>,
     tasks: RefCell<Fields>,
     unnamed_calls: RefCell<Vec<Fields>>,
@@ -34,14 +36,18 @@ pub struct Context<'a> {
 impl<'a> Context<'a> {
     pub(super) fn new(
         call: batch::Call<'a>,
-        random: &'a dyn Fn() -> Dice,
+        entity_type: &'a EntityType,
+        random: &'a RandomKey,
         results: Option<Results<'a>>,
     ) -> Context<'a> {
-        let (dice, is_deleted, tasks, unnamed_calls, cancels_all, misuse) = Default::default();
+        let (dice, bytes, is_deleted, tasks, unnamed_calls, cancels_all, misuse) =
+            Default::default();
         Context {
             call,
+            entity_type,
             random,
             dice,
+            bytes,
             is_deleted,
             tasks,
             unnamed_calls,
@@ -206,7 +212,24 @@ impl<'a> Context<'a> {
 
     /// Returns a random number in `[0, 1)`. The sequence is the same if the command runs again.
     pub fn random(&self) -> f64 {
-        self.dice.borrow_mut().get_or_insert_with(self.random).next_unit()
+        let dice = || self.random.dice(self.entity_type, self.entity_id(), self.command_id());
+        self.dice.borrow_mut().get_or_insert_with(dice).next_unit()
+    }
+
+    /// Fills the buffer with random bytes, like `crypto.getRandomValues` in JavaScript.
+    ///
+    /// The bytes are the same if the command runs again, and cannot be predicted without the
+    /// database's secret. Taking them does not change the sequence of [`Context::random`].
+    pub fn random_bytes(&self, buffer: &mut [u8]) {
+        let bytes = || self.random.bytes(self.entity_type, self.entity_id(), self.command_id());
+        self.bytes.borrow_mut().get_or_insert_with(bytes).fill(buffer);
+    }
+
+    /// Returns a version 4 UUID that is made from the next 16 of the [`Context::random_bytes`].
+    pub fn random_uuid(&self) -> String {
+        let mut bytes = [0; 16];
+        self.random_bytes(&mut bytes);
+        uuid(bytes)
     }
 }
 

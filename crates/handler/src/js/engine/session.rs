@@ -190,7 +190,8 @@ impl<'js> Session<'_, 'js> {
         } else {
             decided
         };
-        if self.stop == Stop::Finished && self.module.is_stained() {
+        self.module.free_scratch(self.ctx);
+        if self.stop == Stop::Finished && self.module.is_stained(self.ctx) {
             self.stop = Stop::NeedsNewRealm;
         }
         decided

@@ -20,6 +20,7 @@ pub struct LoadContext {
     pub(super) scripts: Scripts,
     pub(super) memory_limit: usize,
     pub(super) random: RandomKey,
+    pub(super) are_views: bool,
     pub(super) shared: Arc<Shared>,
     /// The analysis of each module, cached from its first load.
     pub(super) forms: Rc<RefCell<BTreeMap<EntityType, KnownForms>>>,
@@ -38,6 +39,7 @@ impl LoadContext {
             scripts: Scripts::new(load.files.clone()),
             memory_limit: load.memory_limit,
             random: load.random,
+            are_views: load.are_views,
             shared: shared.clone(),
             forms: Rc::default(),
             resident_min: load.resident_min,

@@ -1,5 +1,6 @@
 //! Evaluates a module for the first time, and prepares its re-evaluation for each command.
 
+use super::built_in::BuiltIn;
 use super::context::{KnownForms, LoadContext};
 use super::exports::Command;
 use super::fault::{Explained, explain};
@@ -7,13 +8,12 @@ use super::fresh::Forms;
 use super::imports::Imports;
 use super::prelude::Prelude;
 use super::sources::{locate, module_file};
+use super::{jobs, script};
 use crate::js::process::protocol::Problem;
 use quokka_core::{CommandName, EntityType};
-use rquickjs::context::EvalOptions;
 use rquickjs::object::Filter;
 use rquickjs::promise::PromiseState;
 use rquickjs::{Array, Ctx, Error, Function, Object, Persistent, Value};
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -49,7 +49,6 @@ pub fn prepare<'js>(
     from: &LoadContext,
     prelude: &Prelude<'js>,
     commands: &BTreeMap<CommandName, Command>,
-    is_stained: &Cell<bool>,
 ) -> (Option<Persistent<Array<'static>>>, KnownForms) {
     let ctx = evaluated.namespace.ctx();
     let file = module_file(from.files(), entity_type.as_str());
@@ -60,10 +59,9 @@ pub fn prepare<'js>(
     if let Ok(found) = forms.as_ref()
         && found.may_keep.is_some()
     {
-        is_stained.set(false);
         match compile(ctx, found, prelude, untried) {
-            Ok(_) if is_stained.get() => {
-                forms = Rc::new(Err(slow(&file, "its top level creates a promise")))
+            Ok(_) if jobs::are_pending(ctx) => {
+                forms = Rc::new(Err(slow(&file, "its top level waits for a promise")))
             }
             Ok(array) => functions = Some(Persistent::save(ctx, array)),
             Err(error) => {
@@ -85,11 +83,12 @@ fn compile<'js>(
 ) -> Result<Array<'js>, Error> {
     let functions = Array::new(ctx.clone())?;
     for (place, (file, form)) in forms.list.iter().enumerate() {
-        // Use the file's name, for stack traces and dynamic imports.
-        let mut options = EvalOptions::default();
-        options.filename = Some(file.clone());
-        functions
-            .set(place, ctx.eval_with_options::<Function<'js>, _>(form.text.as_str(), options)?)?;
+        let function = match BuiltIn::named(file) {
+            Some(built_in) => script::compile(ctx, file, "(exports) => () => exports")?
+                .call((built_in.exports(ctx)?,))?,
+            None => script::compile(ctx, file, &form.text)?,
+        };
+        functions.set(place, function)?;
     }
     for name in commands.into_iter().flat_map(BTreeMap::keys) {
         let made: Array<'js> = prelude.renew.call((functions.clone(), name.as_str()))?;
@@ -126,7 +125,7 @@ pub fn evaluate<'js>(
     let module = rquickjs::Module::declare(ctx.clone(), file, source).map_err(thrown)?;
     let (module, promise) = module.eval().map_err(thrown)?;
     let has_waited = promise.state() == PromiseState::Pending;
-    run_jobs(ctx);
+    jobs::run(ctx);
     match promise.state() {
         PromiseState::Resolved => {}
         PromiseState::Rejected => {
@@ -143,7 +142,7 @@ pub fn evaluate<'js>(
     let mut names = BTreeMap::from([(file.to_owned(), keys(&namespace).map_err(thrown)?)]);
     for import in imports.found.borrow().clone() {
         let promise = rquickjs::Module::import(ctx, import.as_str()).map_err(thrown)?;
-        run_jobs(ctx);
+        jobs::run(ctx);
         if let Some(Ok(namespace)) = promise.result::<Object<'js>>() {
             names.insert(import, keys(&namespace).map_err(thrown)?);
         }
@@ -168,9 +167,4 @@ fn type_imported_as_value(
 /// The names that a module exports.
 fn keys(namespace: &Object<'_>) -> Result<BTreeSet<String>, Error> {
     namespace.own_keys::<String>(Filter::new().string()).collect()
-}
-
-/// Runs pending jobs. The time limit for loading applies.
-fn run_jobs(ctx: &Ctx<'_>) {
-    while ctx.execute_pending_job() {}
 }

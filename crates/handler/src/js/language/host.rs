@@ -1,8 +1,9 @@
 //! The host functions available to handlers: deterministic random numbers, logging, and the
 //! suspension of a transaction.
 
+use super::web::Random;
 use crate::js::process::protocol::{ERROR_PREFIX, LOG_PREFIX};
-use crate::random::{Dice, RandomKey};
+use crate::random::{Dice, RandomBytes, RandomKey};
 use quokka_core::{CommandId, EntityId, EntityType};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -20,6 +21,9 @@ pub struct Host {
     random: RandomKey,
     command: RefCell<Option<(EntityId, CommandId)>>,
     dice: RefCell<Option<Dice>>,
+    bytes: RefCell<Option<RandomBytes>>,
+    /// Whether the commands map the events of a view.
+    is_view: bool,
     lines_left: Cell<u32>,
     /// The errors that were already logged.
     complaints: RefCell<BTreeSet<String>>,
@@ -30,14 +34,16 @@ pub struct Host {
 }
 
 impl Host {
-    pub fn new(entity_type: &EntityType, random: RandomKey) -> Host {
+    pub fn new(entity_type: &EntityType, random: RandomKey, is_view: bool) -> Host {
         let entity_type = entity_type.clone();
-        let (command, dice, complaints, held) = Default::default();
+        let (command, dice, bytes, complaints, held) = Default::default();
         Host {
             entity_type,
             random,
             command,
             dice,
+            bytes,
+            is_view,
             lines_left: Cell::new(LOG_LINES_MAX),
             complaints,
             held,
@@ -78,6 +84,7 @@ impl Host {
     pub fn rest(&self) {
         *self.command.borrow_mut() = None;
         *self.dice.borrow_mut() = None;
+        *self.bytes.borrow_mut() = None;
         self.lines_left.set(LOG_LINES_MAX);
     }
 
@@ -125,5 +132,20 @@ impl Host {
             Some(held) => held.push(line),
             None => eprintln!("{line}"),
         }
+    }
+}
+
+impl Random for Host {
+    fn fill(&self, buffer: &mut [u8]) -> Result<(), &'static str> {
+        // All commands of a view have the same id, so different events would get the same UUID.
+        if self.is_view {
+            return Err("a view has no random bytes: derive the value from the event");
+        }
+        let command = self.command.borrow();
+        let (entity_id, command_id) =
+            command.as_ref().ok_or("random numbers are known only while a command runs")?;
+        let bytes = || self.random.bytes(&self.entity_type, entity_id, command_id);
+        self.bytes.borrow_mut().get_or_insert_with(bytes).fill(buffer);
+        Ok(())
     }
 }

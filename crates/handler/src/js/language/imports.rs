@@ -1,5 +1,6 @@
-//! Resolves imports. Only files in the handler directory can be imported.
+//! Resolves imports. Only built-in modules and files in the handler directory can be imported.
 
+use super::built_in::BuiltIn;
 use super::sources::{locate, place_of, resolve};
 use super::typescript;
 use crate::js::process::protocol::Problem;
@@ -40,7 +41,7 @@ impl Scripts {
 pub struct Imports {
     pub files: Rc<BTreeMap<String, String>>,
     problems: Rc<Vec<Problem>>,
-    /// The files that were imported.
+    /// The files and built-in modules that were imported.
     pub found: Rc<RefCell<BTreeSet<String>>>,
     /// Why the last import failed.
     pub refused: Rc<RefCell<Option<Problem>>>,
@@ -95,6 +96,10 @@ impl Loader for Imports {
         name: &str,
         _: Option<ImportAttributes<'js>>,
     ) -> Result<rquickjs::Module<'js, Declared>, Error> {
+        if let Some(built_in) = BuiltIn::named(name) {
+            self.found.borrow_mut().insert(name.to_owned());
+            return built_in.declare(ctx, name);
+        }
         let source = self.source(name)?;
         self.found.borrow_mut().insert(name.to_owned());
         rquickjs::Module::declare(ctx.clone(), name, source)

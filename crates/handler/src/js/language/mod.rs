@@ -1,6 +1,8 @@
 //! JavaScript and TypeScript modules: reading sources, loading each module into its own realm,
 //! re-evaluating it for each command, validating its exports, and the globals that it can use.
 
+mod built_in;
+mod bytes;
 pub mod context;
 mod evaluate;
 pub mod exports;
@@ -8,12 +10,16 @@ mod fault;
 mod fresh;
 mod host;
 mod imports;
+mod jobs;
 mod locale;
 mod memory;
 pub mod mistakes;
 pub mod module;
 pub mod prelude;
 mod reshape;
+mod scratch;
+mod script;
 pub mod sources;
 pub mod test_file;
 mod typescript;
+mod web;

@@ -8,7 +8,9 @@ use super::host::Host;
 use super::imports::Imports;
 use super::memory::Memory;
 use super::prelude::{Prelude, SavedPrelude};
+use super::scratch::Scratch;
 use super::sources::module_file;
+use super::{jobs, web};
 use crate::contract::name_unique;
 use crate::integers::Integers;
 use crate::js::large::record::{Recorder, SavedRecorder};
@@ -47,6 +49,7 @@ pub struct Module {
     unique: Vec<String>,
     prelude: SavedPrelude,
     namespace: Persistent<Object<'static>>,
+    scratch: Persistent<Object<'static>>,
     residents: RefCell<Residents>,
     recorder: RefCell<Option<SavedRecorder>>,
     /// The functions that re-evaluate the module. `None` if it is stateless, or if each command
@@ -58,7 +61,8 @@ pub struct Module {
     entity_type: EntityType,
     file: String,
     files: Rc<BTreeMap<String, String>>,
-    is_stained: Rc<Cell<bool>>,
+    /// Whether a realm that can run only one command has done so.
+    is_used_up: Cell<bool>,
     /// The number of events of promises.
     promises: Rc<Cell<u64>>,
     memory: Rc<Memory>,
@@ -78,33 +82,36 @@ impl Module {
         let memory = Memory::new(from.memory_limit);
         let runtime = Runtime::new_with_alloc(memory.allocator()).map_err(broken)?;
         runtime.set_max_stack_size(STACK_MAX);
-        let host = Rc::new(Host::new(entity_type, from.random));
+        let host = Rc::new(Host::new(entity_type, from.random, from.are_views));
         let (shared, watched) = (from.shared.clone(), host.clone());
         runtime.set_interrupt_handler(Some(Box::new(move || {
             shared.is_overrun() || watched.is_suspended()
         })));
-        let is_stained = Rc::new(Cell::new(false));
         let promises = Rc::new(Cell::new(0));
-        let (stain, counted) = (is_stained.clone(), promises.clone());
-        // Creating a promise can leave a job in the queue. Commands never run jobs, so the realm is
-        // recreated to keep them from accumulating.
-        runtime.set_promise_hook(Some(Box::new(move |_, _, _, _| {
-            stain.set(true);
-            counted.set(counted.get() + 1);
-        })));
+        let counted = promises.clone();
+        runtime.set_promise_hook(Some(Box::new(move |_, _, _, _| counted.set(counted.get() + 1))));
         let imports = Imports::new(from.scripts.clone());
         runtime.set_loader(imports.clone(), imports.clone());
         let context = Context::custom::<Intrinsics>(&runtime).map_err(broken)?;
         let loaded: Result<_, Vec<Problem>> = context.with(|ctx| {
-            let prelude = Prelude::run(&ctx, &host, from.is_dev).map_err(broken)?;
+            web::install(&ctx, from.files(), &file, host.clone()).map_err(broken)?;
+            let scratch = Scratch::new(&ctx).map_err(broken)?;
+            let prelude = Prelude::run(&ctx, &host, &scratch, from.is_dev).map_err(broken)?;
             let evaluated = evaluate(&ctx, &file, &imports)?;
             let exports = exports::read(&evaluated.namespace, &file, from.files(), &prelude)?;
+            let as_loaded = scratch.get().map_err(broken)?;
             let (functions, forms) =
-                prepare(&evaluated, entity_type, from, &prelude, &exports.commands, &is_stained);
+                prepare(&evaluated, entity_type, from, &prelude, &exports.commands);
+            // The trial in `prepare` has replaced the scratch global, which a command needs if it
+            // runs on the loaded instance. A stateless module never asks for one. It gets the
+            // frozen global, so that isolation does not depend on that proof.
+            let global = if forms.is_ok() { ctx.globals().into_value() } else { as_loaded };
+            scratch.set(global).map_err(broken)?;
+            let scratch = Persistent::save(&ctx, scratch.0);
             let namespace = Persistent::save(&ctx, evaluated.namespace);
-            Ok((exports, SavedPrelude::new(&ctx, prelude), namespace, functions, forms))
+            Ok((exports, SavedPrelude::new(&ctx, prelude), namespace, scratch, functions, forms))
         });
-        let (exports, prelude, namespace, functions, forms) = loaded?;
+        let (exports, prelude, namespace, scratch, functions, forms) = loaded?;
         let Exports {
             commands,
             state_schema,
@@ -117,7 +124,6 @@ impl Module {
         let reading = commands.iter().filter(|(_, command)| command.reads);
         let internal = commands.iter().filter(|(_, command)| command.is_internal);
         let transactions = commands.iter().filter(|(_, command)| !command.uses.is_empty());
-        is_stained.set(false);
         let manifest = Manifest {
             commands: commands
                 .iter()
@@ -155,6 +161,7 @@ impl Module {
                 unique: unique.into_keys().collect(),
                 prelude,
                 namespace,
+                scratch,
                 residents,
                 recorder,
                 functions,
@@ -164,7 +171,7 @@ impl Module {
                 entity_type,
                 file,
                 files,
-                is_stained,
+                is_used_up: Cell::new(false),
                 promises,
                 memory,
                 is_dev: from.is_dev,
@@ -233,8 +240,7 @@ impl Module {
             return renew.call::<_, Array<'js>>((functions.clone().restore(ctx)?, ""))?.get(2);
         }
         if !self.is_lasting() {
-            // This realm can run only one command.
-            self.is_stained.set(true);
+            self.is_used_up.set(true);
         }
         self.namespace.clone().restore(ctx)
     }
@@ -278,9 +284,19 @@ impl Module {
         self.state_schema.as_ref().and_then(Schema::integers)
     }
 
-    /// Whether a command has left something behind, so that the realm must be recreated.
-    pub fn is_stained(&self) -> bool {
-        self.is_stained.get()
+    /// Whether a command has left something behind, so that the realm must be recreated. Commands
+    /// never run the jobs of promises, which would otherwise accumulate.
+    pub fn is_stained(&self, ctx: &Ctx<'_>) -> bool {
+        self.is_used_up.get() || jobs::are_pending(ctx)
+    }
+
+    /// Frees what a command has left on the scratch global, so that the next one has that memory
+    /// when its state is parsed. Isolation does not depend on this.
+    pub fn free_scratch(&self, ctx: &Ctx<'_>) {
+        if self.functions.is_some() {
+            // Overwriting an existing property allocates nothing, and so cannot fail.
+            _ = self.scratch.clone().restore(ctx).and_then(|holder| Scratch(holder).clear());
+        }
     }
 
     /// A number that grows whenever script creates a promise.

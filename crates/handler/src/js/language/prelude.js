@@ -2,7 +2,7 @@
 // commands share, disables code generation from strings, and makes time and randomness per-command.
 //
 // Handlers can catch errors from this file and store them. Do not change their text or position.
-(function (random, log, isDev, suspend) {
+(function (random, log, isDev, suspend, scratch) {
   "use strict";
   const { apply, construct, defineProperty, deleteProperty, getOwnPropertyDescriptor, getPrototypeOf, ownKeys } = Reflect;
   const { freeze } = Object;
@@ -140,7 +140,7 @@
     }
   }
   for (const { prototype } of [Function, Array, EngineDate, Promise, Map, Set]) {
-    allowOverride(prototype, ["constructor", "toString"]);
+    allowOverride(prototype, namesToOverride(prototype));
   }
 
   // Freezes a value and everything reachable from it.
@@ -188,13 +188,13 @@
     [].values().map((value) => value), Iterator.from({ next() {} }), async function () {}, Rejection, random,
     ...overridable,
   ];
-  harden(globalThis);
+  harden(scratch.install());
   hidden.forEach(harden);
   areEngines = false;
 
   // Re-evaluates a module, which is the last of `files`. Returns [handler, command, exports].
   const renew = (files, name) => {
-    now = undefined;
+    now = scratch.current = undefined;
     const made = [];
     const importFile = (place) => {
       if (made[place] === undefined) {
@@ -400,6 +400,11 @@
     defineProperty(context, "read", { value: (type, id) => next("read", [type, id]) });
     return context;
   };
+
+  // Date libraries assign their own getters and setters to the prototype of a subclass.
+  function namesToOverride(prototype) {
+    return prototype === EngineDate.prototype ? ownKeys(prototype) : ["constructor", "toString"];
+  }
 
   return { renew, invoke, reshape, unique, unbox };
 });

@@ -3,6 +3,7 @@
 
 use super::host::Host;
 use super::locale;
+use super::scratch::Scratch;
 use rquickjs::{Ctx, Error, Exception, Function, Object, Persistent};
 use std::rc::Rc;
 
@@ -34,7 +35,12 @@ pub struct Prelude<'js> {
 
 impl<'js> Prelude<'js> {
     /// Runs the script. With `is_dev`, rejections record their stack and locale arguments throw.
-    pub fn run(ctx: &Ctx<'js>, host: &Rc<Host>, is_dev: bool) -> Result<Prelude<'js>, Error> {
+    pub fn run(
+        ctx: &Ctx<'js>,
+        host: &Rc<Host>,
+        scratch: &Scratch<'js>,
+        is_dev: bool,
+    ) -> Result<Prelude<'js>, Error> {
         if is_dev {
             locale::throw_on_use(ctx)?;
         } else {
@@ -60,7 +66,7 @@ impl<'js> Prelude<'js> {
         )?;
         let suspended = host.clone();
         let suspend = Function::new(ctx.clone(), move || suspended.suspend())?;
-        let made: Object<'js> = prelude.call((random, log, is_dev, suspend))?;
+        let made: Object<'js> = prelude.call((random, log, is_dev, suspend, scratch.0.clone()))?;
         let plain = ctx.globals().get::<_, Object<'js>>("Object")?.get("prototype")?;
         Ok(Prelude {
             renew: made.get("renew")?,

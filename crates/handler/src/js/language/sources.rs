@@ -4,11 +4,13 @@
 //! subdirectories are helpers, imported by relative path. Names that start with a dot are ignored.
 //! `*.ts` files work the same way, but may also be input for the user's own compiler. So a `*.js`
 //! file with the same name takes precedence, and a `*.ts` file is a module only if its exports look
-//! like those of one.
+//! like those of one. `*.mjs` files are only helpers, and are read only if another file names them,
+//! because the directory may also hold the scripts of other tools.
 //!
 //! Symbolic links are followed as long as they stay inside the directory. A Kubernetes ConfigMap
 //! consists of such links (`lib -> ..data/lib`), and is updated by replacing `..data`.
 
+use super::built_in::BuiltIn;
 use crate::js::process::protocol::Problem;
 use heck::ToSnakeCase;
 use quokka_core::EntityType;
@@ -25,7 +27,7 @@ const DIRECTORY_DEPTH_MAX: usize = 16;
 /// How many times a directory is read if its links change during the read.
 const ATTEMPTS_MAX: usize = 5;
 /// Extensions of files that other tools import, and that are not read here.
-const UNREAD_EXTENSIONS: [&str; 7] = ["mjs", "cjs", "mts", "cts", "jsx", "tsx", "json"];
+const UNREAD_EXTENSIONS: [&str; 6] = ["cjs", "mts", "cts", "jsx", "tsx", "json"];
 
 /// The name and source of the module with ready-made commands.
 const DOCUMENTS: (&str, &str) = ("quokka:documents", include_str!("documents.js"));
@@ -51,7 +53,16 @@ pub struct Sources {
 impl Sources {
     /// Reads a directory, with blocking I/O.
     pub fn read(folder: &Path) -> Result<Sources, Vec<Problem>> {
-        let mut attempts = (0..ATTEMPTS_MAX).map(|_| Reading::of(folder));
+        Sources::read_also(folder, &|_| false)
+    }
+
+    /// Like [`Sources::read`], and adds the `*.mjs` files whose paths `is_wanted` accepts. That is
+    /// for files that are imported only from another directory.
+    pub fn read_also(
+        folder: &Path,
+        is_wanted: &dyn Fn(&str) -> bool,
+    ) -> Result<Sources, Vec<Problem>> {
+        let mut attempts = (0..ATTEMPTS_MAX).map(|_| Reading::of(folder, is_wanted));
         let Some(Reading { sources, problems, .. }) = attempts.find(Reading::is_current) else {
             let message = format!("the links in {} keep changing: try again", folder.display());
             return Err(vec![problem("", message)]);
@@ -64,9 +75,10 @@ impl Sources {
         files: BTreeMap<String, String>,
         folder: &str,
     ) -> Result<Sources, Vec<Problem>> {
-        let is_source = |file: &&String| file.ends_with(".js") || file.ends_with(".ts");
+        let is_source =
+            |file: &&String| [".js", ".mjs", ".ts"].iter().any(|end| file.ends_with(end));
         let mut problems: Vec<Problem> = (files.keys().filter(|file| !is_source(file)))
-            .map(|file| problem(file, "only .js and .ts files can be deployed".into()))
+            .map(|file| problem(file, "only .js, .mjs and .ts files can be deployed".into()))
             .collect();
         let bytes: usize = files.values().map(String::len).sum();
         if bytes as u64 > BYTES_MAX {
@@ -93,7 +105,7 @@ impl Sources {
                     && module_file(&sources.files, name) == *file
                     && EXPORT.as_ref().is_some_and(|export| export.is_match(text))
             };
-            if file.ends_with(".ts") && !is_module() {
+            if file.ends_with(".mjs") || file.ends_with(".ts") && !is_module() {
                 continue;
             }
             match EntityType::new(name) {
@@ -125,21 +137,15 @@ impl Sources {
         self
     }
 
-    /// The files, except TypeScript files that no module can reach. Every process would have to
-    /// strip their types, and the directory may hold an entire application.
+    /// The files, except `*.ts` and `*.mjs` files that no module can reach. Every process would have
+    /// to strip their types, and the directory may hold an entire application.
     pub fn needed(&self) -> BTreeMap<String, String> {
-        let mut needed = self.files.clone();
-        needed.retain(|file, _| !file.ends_with(".ts"));
         let own = self.modules.iter().map(|name| module_file(&self.files, name.as_str()));
-        let (mut open, mut reached): (Vec<String>, _) = (own.collect(), BTreeSet::new());
-        while let Some(file) = open.pop() {
-            let Some(text) = self.files.get(&file).filter(|_| reached.insert(file.clone())) else {
-                continue;
-            };
-            let paths = text.split(['"', '\'']).filter(|quoted| quoted.starts_with('.'));
-            open.extend(paths.filter_map(|path| resolve(&self.files, &file, path).ok()));
-            needed.insert(file, text.clone());
-        }
+        let reached = reachable(&self.files, own.collect());
+        let mut needed = self.files.clone();
+        needed.retain(|file, _| {
+            reached.contains(file) || !(file.ends_with(".ts") || file.ends_with(".mjs"))
+        });
         needed
     }
 
@@ -162,6 +168,22 @@ impl Sources {
     }
 }
 
+/// The files in `open`, and all that they may import, directly or indirectly.
+pub fn reachable(files: &BTreeMap<String, String>, mut open: Vec<String>) -> BTreeSet<String> {
+    let mut reached = BTreeSet::new();
+    while let Some(file) = open.pop() {
+        if let Some(text) = files.get(&file).filter(|_| reached.insert(file.clone())) {
+            open.extend(quoted_paths(text).filter_map(|path| resolve(files, &file, path).ok()));
+        }
+    }
+    reached
+}
+
+/// The strings of a source that could be the paths of imports, found without parsing it.
+fn quoted_paths(text: &str) -> impl Iterator<Item = &str> {
+    text.split(['"', '\'']).filter(|quoted| quoted.starts_with('.'))
+}
+
 fn problem(file: &str, message: String) -> Problem {
     Problem { file: file.to_owned(), place: None, message }
 }
@@ -174,12 +196,14 @@ struct Reading {
     bytes_left: u64,
     /// The TypeScript files found, each with its path relative to the directory.
     typed: Vec<(PathBuf, String)>,
+    /// The `*.mjs` files that were found but not yet read, by their relative paths.
+    unread: BTreeMap<String, PathBuf>,
     /// The directory itself and the links in it, each with its target when it was first seen.
     links: Vec<(PathBuf, Option<PathBuf>)>,
 }
 
 impl Reading {
-    fn of(folder: &Path) -> Reading {
+    fn of(folder: &Path, is_wanted: &dyn Fn(&str) -> bool) -> Reading {
         let root = std::fs::canonicalize(folder).ok();
         let mut reading = Reading {
             root: root.clone().unwrap_or_else(|| folder.to_owned()),
@@ -187,10 +211,12 @@ impl Reading {
             problems: Vec::new(),
             bytes_left: BYTES_MAX,
             typed: Vec::new(),
+            unread: BTreeMap::new(),
             links: vec![(folder.to_owned(), root)],
         };
         reading.folder(folder, "", 0, true);
         reading.typescript();
+        reading.named_mjs(is_wanted);
         reading
     }
 
@@ -252,12 +278,13 @@ impl Reading {
                 self.file(&entry.path(), path);
             } else if path.ends_with(".ts") && !path.ends_with(".d.ts") {
                 self.typed.push((entry.path(), path));
+            } else if path.ends_with(".mjs") {
+                self.unread.insert(path, entry.path());
             }
         }
     }
 
-    /// Reads the TypeScript files last, shallowest first. An unreadable helper is replaced by a
-    /// stub that throws the error when it is imported. The stub can become part of a version hash.
+    /// Reads the TypeScript files after the JavaScript files, shallowest first.
     fn typescript(&mut self) {
         let mut typed = std::mem::take(&mut self.typed);
         typed.retain(|(_, path)| !path.contains("node_modules/"));
@@ -265,12 +292,44 @@ impl Reading {
         for (file, path) in typed {
             let compiled = format!("{}js", path.trim_end_matches("ts"));
             let may_be_module = !path.contains('/') && !self.sources.files.contains_key(&compiled);
-            let before = self.problems.len();
-            self.file(&file, path.clone());
-            if !may_be_module && let Some(problem) = self.problems.drain(before..).next() {
-                let message = serde_json::Value::from(problem.message);
-                self.sources.files.insert(path, format!("throw new Error({message});"));
+            if may_be_module { self.file(&file, path) } else { self.helper(&file, path) }
+        }
+    }
+
+    /// Reads the `*.mjs` files that other files name. They come last, and those that modules name
+    /// come first among them, so that stray files do not use up the size limit.
+    fn named_mjs(&mut self, is_wanted: &dyn Fn(&str) -> bool) {
+        if self.unread.is_empty() {
+            return;
+        }
+        let wanted = self.unread.keys().filter(|path| is_wanted(path));
+        let mut open: Vec<String> = self.sources.files.keys().chain(wanted).cloned().collect();
+        open.retain(|path| !path.contains("node_modules/") || path.ends_with(".mjs"));
+        open.sort_by_key(|path| std::cmp::Reverse(path.matches('/').count()));
+        let mut seen = BTreeSet::new();
+        while let Some(path) = open.pop() {
+            if let Some(file) = self.unread.remove(&path) {
+                self.helper(&file, path.clone());
             }
+            let files = &self.sources.files;
+            let Some(text) = files.get(&path).filter(|_| seen.insert(path.clone())) else {
+                continue;
+            };
+            open.extend(quoted_paths(text).filter_map(|name| {
+                let unread = Some(beside(&path, name)).filter(|it| self.unread.contains_key(it));
+                unread.or_else(|| resolve(files, &path, name).ok())
+            }));
+        }
+    }
+
+    /// Reads a file that may never be imported. If that fails, it is replaced by a stub that throws
+    /// the error when it is imported. The stub can become part of a version hash.
+    fn helper(&mut self, file: &Path, path: String) {
+        let before = self.problems.len();
+        self.file(file, path.clone());
+        if let Some(problem) = self.problems.drain(before..).next() {
+            let message = serde_json::Value::from(problem.message);
+            self.sources.files.insert(path, format!("throw new Error({message});"));
         }
     }
 
@@ -315,7 +374,7 @@ pub fn module_file(files: &BTreeMap<String, String>, name: &str) -> String {
 
 /// Resolves an import in the file `base`.
 pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Result<String, String> {
-    if name.starts_with("quokka:") && files.contains_key(name) {
+    if BuiltIn::named(name).is_some() || name.starts_with("quokka:") && files.contains_key(name) {
         return Ok(name.to_owned());
     }
     if !name.starts_with("./") && !name.starts_with("../") {
@@ -338,8 +397,8 @@ pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Resu
         Err(format!("cannot import \"{name}\": it is outside the folder"))
     } else if path.rsplit_once('.').is_some_and(|(_, end)| UNREAD_EXTENSIONS.contains(&end)) {
         Err(format!(
-            "cannot import \"{name}\": only ES modules named *.js or *.ts can be imported; \
-             rename or convert the file"
+            "cannot import \"{name}\": only ES modules named *.js, *.mjs or *.ts can be \
+             imported; rename or convert the file"
         ))
     } else {
         Err(format!("cannot import \"{name}\": there is no file {path}"))
@@ -394,183 +453,4 @@ pub fn place_of(source: &str, at: usize) -> Option<(u32, u32)> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use std::os::unix::fs::symlink;
-
-    fn files(names: &[&str]) -> BTreeMap<String, String> {
-        names.iter().map(|name| ((*name).to_owned(), String::new())).collect()
-    }
-
-    #[test]
-    fn typescript_is_a_module_if_it_exports_like_one() {
-        let is_module = |text| EXPORT.as_ref().unwrap().is_match(text);
-        for text in [
-            "\u{feff}export const commands: A = {}",
-            "import a from './a'; export let state = a",
-            "/** a */ export default {}",
-            "a\r\n  export * from './lib/a'",
-            "export const { commands } = make()",
-            "export { // ä\n a as commands }",
-        ] {
-            assert!(is_module(text), "{text}");
-        }
-        for text in ["// was: export const commands", "export const stateless = (state) => 1"] {
-            assert!(!is_module(text), "{text}");
-        }
-    }
-
-    #[test]
-    fn typescript_is_needed_if_a_module_can_reach_it() {
-        let mut files = files(&["b.js", "b.ts", "lib/ring.ts", "lib/unused.js", "lib/unused.ts"]);
-        files.insert("a.ts".into(), "// it's\nimport \"./lib/one\"".into());
-        files.insert("lib/one.ts".into(), "import './two.js'; import '../a.ts'".into());
-        files.insert("lib/two.js".into(), "import './ring.js'".into());
-        let modules = vec![EntityType::trusted("a"), EntityType::trusted("b")];
-        let needed = Sources { files, modules }.needed().into_keys().collect::<Vec<_>>().join(" ");
-        assert_eq!(needed, "a.ts b.js lib/one.ts lib/ring.ts lib/two.js lib/unused.js");
-    }
-
-    #[test]
-    fn imports_stay_inside_the_directory() {
-        let files = files(&["account.js", "lib/money.js", "lib/deep/round.js"]);
-        for (base, name, expected) in [
-            ("account.js", "./lib/money.js", Ok("lib/money.js")),
-            ("lib/money.js", "./deep/round.js", Ok("lib/deep/round.js")),
-            ("lib/deep/round.js", "../money.js", Ok("lib/money.js")),
-            ("lib/deep/round.js", "../../account.js", Ok("account.js")),
-            ("account.js", "./lib/../lib//./money.js", Ok("lib/money.js")),
-            ("account.js", "../account.js", Err("outside")),
-            ("lib/money.js", "../../etc/passwd", Err("outside")),
-            ("account.js", "/etc/passwd", Err("only files of this folder")),
-            ("account.js", "fs", Err("only files of this folder")),
-            ("account.js", "https://example.com/a.js", Err("only files of this folder")),
-            ("account.js", "./lib/other.js", Err("there is no file lib/other.js")),
-            ("account.js", "./lib/money", Err("there is no file")),
-            ("account.js", "./lib/money.mjs", Err("named *.js or *.ts")),
-        ] {
-            let resolved = resolve(&files, base, name);
-            match expected {
-                Ok(path) => assert_eq!(resolved.as_deref(), Ok(path), "{name}"),
-                Err(part) => assert!(
-                    resolved.as_ref().is_err_and(|error| error.contains(part)),
-                    "{name}: {resolved:?}"
-                ),
-            }
-        }
-    }
-
-    #[test]
-    fn words_are_located() {
-        let source = "export const commands = {\n  reopen: {},\n  open: { handel() {} },\n};\n";
-        for (words, place) in [
-            (&["commands"][..], Some((1, 14))),
-            (&["commands", "open"], Some((3, 3))),
-            (&["commands", "open", "handel"], Some((3, 11))),
-            (&["commands", "open", "missing"], Some((3, 3))),
-            (&["missing"], None),
-            (&[""], None),
-        ] {
-            assert_eq!(locate(source, words), place, "{words:?}");
-        }
-    }
-
-    #[test]
-    fn a_directory_is_read() {
-        let folder = tempfile::tempdir().unwrap();
-        let write =
-            |name: &str, text: &[u8]| std::fs::write(folder.path().join(name), text).unwrap();
-        let messages = || {
-            Sources::read(folder.path())
-                .unwrap_err()
-                .iter()
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-        };
-        assert!(messages()[0].contains("contains no module"), "{:?}", messages());
-        write("account.js", b"a");
-        write("readme.md", b"b");
-        write(".hidden.js", b"c");
-        std::fs::create_dir(folder.path().join("lib")).unwrap();
-        write("lib/money.js", b"d");
-        let sources = Sources::read(folder.path()).unwrap();
-        assert_eq!(sources.files.keys().collect::<Vec<_>>(), ["account.js", "lib/money.js"]);
-        assert_eq!(sources.modules, [EntityType::trusted("account")]);
-        write("Bad-Name.js", b"");
-        write("binary.js", b"\xff");
-        write("zero.js", b"\0");
-        assert_eq!(messages().len(), 3, "{:?}", messages());
-        assert!(
-            Sources::read(&folder.path().join("missing")).unwrap_err()[0]
-                .message
-                .contains("cannot be read")
-        );
-    }
-
-    /// Writes a version of a ConfigMap and activates it, as the kubelet does.
-    fn publish(folder: &Path, version: &str) {
-        let data = folder.join(version);
-        std::fs::create_dir_all(data.join("lib/deep")).unwrap();
-        for file in ["account.js", "lib/money.js", "lib/deep/round.ts"] {
-            std::fs::write(data.join(file), version).unwrap();
-        }
-        symlink(version, folder.join("..data_tmp")).unwrap();
-        std::fs::rename(folder.join("..data_tmp"), folder.join("..data")).unwrap();
-    }
-
-    #[test]
-    fn a_config_map_is_read_in_one_version() {
-        let folder = tempfile::tempdir().unwrap();
-        let folder = folder.path();
-        publish(folder, "..2026_1");
-        for name in ["account.js", "lib"] {
-            symlink(format!("..data/{name}"), folder.join(name)).unwrap();
-        }
-        let expected = |version: &str| {
-            let names = ["account.js", "lib/money.js", "lib/deep/round.ts"];
-            BTreeMap::from(names.map(|name| (name.to_owned(), version.to_owned())))
-        };
-        assert_eq!(Sources::read(folder).unwrap().files, expected("..2026_1"));
-        let overtaken = Reading::of(folder);
-        publish(folder, "..2026_2");
-        assert!(!overtaken.is_current());
-        assert_eq!(Sources::read(folder).unwrap().files, expected("..2026_2"));
-    }
-
-    #[test]
-    fn links_neither_leave_the_directory_nor_form_cycles() {
-        let top = tempfile::tempdir().unwrap();
-        let path = |name: &str| top.path().join(name);
-        for file in ["outside/secret.js", "in/account.js", "in/a/one.js", "in/b/two.js"] {
-            std::fs::create_dir_all(path(file).parent().unwrap()).unwrap();
-            std::fs::write(path(file), "").unwrap();
-        }
-        for (link, target) in
-            [("out", "../outside"), ("own", "."), ("a/up", ".."), ("a/b", "../b"), ("b/a", "../a")]
-        {
-            symlink(target, path("in").join(link)).unwrap();
-        }
-        let files: Vec<String> = Sources::read(&path("in")).unwrap().files.into_keys().collect();
-        assert_eq!(files, ["a/b/two.js", "a/one.js", "account.js", "b/a/one.js", "b/two.js"]);
-        symlink("../../outside/secret.js", path("in/b/secret.js")).unwrap();
-        let problems = Sources::read(&path("in")).unwrap_err();
-        assert!(problems.iter().all(|it| it.message.contains("leads out")), "{problems:?}");
-    }
-
-    #[test]
-    fn the_version_covers_the_module_and_its_imports() {
-        let mut sources =
-            Sources { files: files(&["a.js", "lib/b.js", "lib/c.js"]), modules: Vec::new() };
-        let imports: BTreeSet<String> = ["lib/b.js".to_owned()].into();
-        let version = |sources: &Sources| sources.version(&EntityType::trusted("a"), &imports);
-        let first = version(&sources);
-        assert_eq!(first.len(), 16);
-        sources.files.insert("lib/c.js".into(), "not imported".into());
-        assert_eq!(version(&sources), first);
-        sources.files.insert("lib/b.js".into(), "imported".into());
-        let second = version(&sources);
-        assert_ne!(second, first);
-        sources.files.insert("a.js".into(), "own".into());
-        assert_ne!(version(&sources), second);
-    }
-}
+mod tests;

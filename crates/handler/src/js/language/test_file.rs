@@ -4,14 +4,17 @@
 use super::evaluate::evaluate;
 use super::fault::{explain, place_in};
 use super::imports::{Imports, Scripts};
-use super::locale;
 use super::sources::Sources;
+use super::{locale, scratch, web};
 use crate::integers::Integers;
 use crate::js::process::protocol::Problem;
 use crate::js::values::{WriteError, Writer, to_js};
+use crate::random::RandomBytes;
 use quokka_core::Json;
 use rquickjs::function::Rest;
+use rquickjs::object::Property;
 use rquickjs::{Array, Context, Ctx, Error, Exception, Function, Object, Runtime, Value};
+use sha2::{Digest, Sha256};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -104,6 +107,7 @@ impl TestFile {
         let context = Context::full(&runtime).map_err(broken)?;
         let names = context.with(|ctx| {
             locale::throw_on_use(&ctx).map_err(broken)?;
+            install_globals(&ctx, &imports.files, file).map_err(broken)?;
             offer(&ctx, stage).map_err(broken)?;
             for file in [MODULE, file] {
                 evaluate(&ctx, file, &imports).map_err(|mut problems| {
@@ -134,6 +138,19 @@ impl TestFile {
             Err(Thrown { message, places })
         })
     }
+}
+
+/// Adds the globals that handlers have. Random bytes are the same in every run of the file.
+fn install_globals(
+    ctx: &Ctx<'_>,
+    files: &BTreeMap<String, String>,
+    file: &str,
+) -> Result<(), Error> {
+    let random = RandomBytes::new(Sha256::digest(file).into());
+    web::install(ctx, files, file, Rc::new(RefCell::new(random)))?;
+    // The global object of a test is not frozen, so it needs no scratch global.
+    let global = || Property::from(ctx.globals()).writable().configurable();
+    scratch::NAMES.iter().try_for_each(|name| ctx.globals().prop(*name, global()))
 }
 
 /// The object shared with `test_module.js`.

@@ -105,6 +105,8 @@ pub struct Load {
     pub plain_after_useless: u32,
     /// `handlers.dev`: whether a rejection that is not thrown fails the command.
     pub is_dev: bool,
+    /// Whether the modules are the wrappers of views.
+    pub are_views: bool,
 }
 
 /// The result of loading a module.

@@ -8,10 +8,12 @@
 //! - its top level only defines constants and functions, using the syntax in [`TOP_LEVEL`], and
 //!   calls nothing;
 //! - its functions use module-level names only as their [`Kind`] allows;
+//! - its functions do not name the [scratch global](scratch);
 //! - all other syntax in its functions is in [`FUNCTIONS`].
 //!
 //! A module with any other syntax is assumed to keep state.
 
+use crate::js::language::scratch;
 use oxc_allocator::Allocator;
 use oxc_ast::AstKind;
 use oxc_ast::ast::{
@@ -51,7 +53,8 @@ const READING: [&str; 3] = ["includes", "indexOf", "test"];
 /// What a name refers to, which determines what a function may do with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A primitive, or a value that the function creates itself. Any use is allowed.
+    /// A primitive, a frozen built-in, or a value that the function creates itself. Any use is
+    /// allowed.
     Free,
     /// An array or object of primitives, or a stateless regular expression. Only property reads are
     /// allowed, as in `name.field`.
@@ -277,6 +280,9 @@ impl<'a> Visit<'a> for Checker {
         for (name, worst) in scope.mentions {
             match (scope.names.get(&name), self.scopes.last_mut()) {
                 (None, Some(around)) => around.mentions.push((name, worst)),
+                (None, None) if scratch::NAMES.contains(&name.as_str()) => {
+                    self.refuse(format!("a function may change `{name}`"));
+                }
                 (None, None) | (Some(Kind::Free), _) => {}
                 (Some(kind), _) if *kind == worst => {}
                 _ => self.refuse(format!("a function may change `{name}`")),

@@ -2,6 +2,7 @@
 
 use super::clean::{self, Kind};
 use super::rewrite::{Form, Origin, Parsed, parse};
+use crate::js::language::built_in::BuiltIn;
 use crate::js::language::sources::resolve;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug)]
 pub struct Forms {
     /// One function per file, after those of its imports. Imports refer to indexes in this list.
+    /// The function of a built-in module has no text.
     pub list: Vec<(String, Form)>,
     /// Why the module may keep state between commands. `None` if it is stateless and needs no
     /// re-evaluation.
@@ -61,6 +63,16 @@ impl Rewriter<'_> {
     fn file(&mut self, file: &str) -> Result<usize, (String, String)> {
         if let Some(place) = self.done.iter().position(|done| done.file == file) {
             return Ok(place);
+        }
+        if let Some(built_in) = BuiltIn::named(file) {
+            let names = || built_in.names().iter().map(|name| (*name).to_owned());
+            self.done.push(Done {
+                file: file.to_owned(),
+                form: Form { text: String::new(), shift: 0 },
+                constants: names().collect(),
+                kinds: names().map(|name| (name, Kind::Free)).collect(),
+            });
+            return Ok(self.done.len() - 1);
         }
         let wrong = |message: String| (file.to_owned(), message);
         if self.open.iter().any(|open| open == file) {
@@ -123,13 +135,18 @@ impl Rewriter<'_> {
         };
         let names = parsed.names.iter();
         let names = names.map(|(number, name, local)| (local.clone(), other(*number, name)));
-        let namespaces = parsed.namespaces.iter().map(|(_, local)| (local.clone(), Kind::Other));
+        let all = |number: usize| match BuiltIn::named(&self.done[places[number]].file) {
+            Some(_) => Kind::Free,
+            None => Kind::Other,
+        };
+        let namespaces = parsed.namespaces.iter();
+        let namespaces = namespaces.map(|(number, local)| (local.clone(), all(*number)));
         let known = clean::check(source, names.chain(namespaces).collect())?;
         let kinds = parsed.exports.iter().map(|(name, origin)| {
             let kind = match origin {
                 Origin::Local(local) => known.get(local).copied().unwrap_or(Kind::Other),
                 Origin::From(number, name) => other(*number, name),
-                Origin::All(_) => Kind::Other,
+                Origin::All(number) => all(*number),
             };
             (name.clone(), kind)
         });

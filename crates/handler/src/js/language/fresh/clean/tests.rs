@@ -313,6 +313,7 @@ fn load(name: &str, files: BTreeMap<String, String>) -> (Module, Option<String>)
         resident_min: usize::MAX,
         plain_after_useless: 0,
         is_dev: false,
+        are_views: false,
     };
     let shared = Arc::new(Shared::new(File::open("/dev/null").unwrap()));
     let context = LoadContext::new(&load, &shared);

@@ -1,0 +1,36 @@
+//! The scratch global: a writable object that inherits from the frozen global object.
+//!
+//! Libraries keep their settings on `globalThis`. The scratch global belongs to one evaluation of a
+//! module, like the module's own variables, so nothing on it survives a command.
+
+use super::script;
+use rquickjs::{Ctx, Error, Object, Undefined, Value};
+
+/// The names of the scratch global.
+pub const NAMES: [&str; 3] = ["globalThis", "self", "global"];
+
+/// The object that holds the scratch global of a realm.
+pub struct Scratch<'js>(pub Object<'js>);
+
+impl<'js> Scratch<'js> {
+    /// Creates the holder. The prelude defines the names.
+    pub fn new(ctx: &Ctx<'js>) -> Result<Scratch<'js>, Error> {
+        let script = script::compile(ctx, "quokka:global", include_str!("scratch.js"))?;
+        script.call((NAMES.to_vec(),)).map(Scratch)
+    }
+
+    /// What the names refer to. It is undefined until one of them is used.
+    pub fn get(&self) -> Result<Value<'js>, Error> {
+        self.0.get("current")
+    }
+
+    /// Makes the names refer to another object.
+    pub fn set(&self, global: Value<'js>) -> Result<(), Error> {
+        self.0.set("current", global)
+    }
+
+    /// Drops the scratch global.
+    pub fn clear(&self) -> Result<(), Error> {
+        self.0.set("current", Undefined)
+    }
+}
