@@ -78,11 +78,14 @@ async fn a_server_logs_a_locale_and_keeps_its_results() {
 #[test]
 fn a_library_that_cannot_load_fails_with_the_reason() {
     for (source, reason) in [
-        ("import './lib/one.mjs';", "only ES modules named *.js or *.ts"),
+        ("import './lib/one.cjs';", "only ES modules named *.js, *.mjs or *.ts"),
         ("import 'zod';", "bundle an npm package"),
-        ("globalThis.__library ??= {};", "the global object and all built-in objects are frozen"),
+        (
+            "Array.prototype.last ??= () => {};",
+            "the global object and all built-in objects are frozen",
+        ),
     ] {
-        let project = Project::with(&[("entities/a.js", source), ("entities/lib/one.mjs", "")]);
+        let project = Project::with(&[("entities/a.js", source), ("entities/lib/one.cjs", "")]);
         has(&project.run(&["check", "--entities", "entities"], 1), &[reason]);
     }
 }

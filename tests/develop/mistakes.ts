@@ -1,5 +1,7 @@
 // Compiled with the bank example: every marked line must be an error, and no other line.
 
+import { hmac, sha256 } from "quokka:crypto";
+import { add, instant, local } from "quokka:time";
 import { advance, answer, entity, pause } from "quokka:test";
 import type { Account, Context, Reshape, View } from "../quokka";
 
@@ -43,6 +45,22 @@ export function globals() {
   // @ts-expect-error: nor other threads
   Atomics;
   return [BigInt.asIntN(64, BigInt("1")).toString(16), [..."aa".matchAll(/a/g)].toSorted().at(0)];
+}
+
+export function web() {
+  // @ts-expect-error: it needs promises
+  crypto.subtle;
+  // @ts-expect-error: only UTF-8 is supported
+  new TextDecoder("latin1");
+  // @ts-expect-error: a zone is required
+  local(0);
+  // @ts-expect-error: a digest is a string unless bytes are requested
+  sha256("a").byteLength;
+  const url = new URL(`/?${new URLSearchParams({ id: crypto.randomUUID() })}`, "https://a.example");
+  const key = hmac(crypto.getRandomValues(new Uint8Array(8)), atob(btoa("a")), "bytes");
+  const due = add(instant("2027-01-31", "UTC"), "1 month", "UTC");
+  const text = new TextDecoder().decode(new self.TextEncoder().encode(url.href));
+  return structuredClone({ due: local(due, "UTC").date, text, digest: sha256(key, "base64") }).due;
 }
 
 export const named: Reshape = { cents: (state) => void (state.price *= 100) };

@@ -1,5 +1,6 @@
 //! The development commands, run in a project directory as from a terminal.
 
+mod built_in;
 mod dev;
 mod internal;
 mod language;

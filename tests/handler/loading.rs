@@ -173,7 +173,7 @@ const BROKEN: &[(&str, &[&str])] = &[
     ("throw 'a fit'", &["threw \"a fit\""]),
     ("Array.prototype.map = 1;", &["1:1: TypeError: 'map' is read-only"]),
     ("Object.prototype.x = 1;", &["1:1: TypeError: object is not extensible"]),
-    ("globalThis.x = 1;", &["1:1: TypeError: object is not extensible"]),
+    ("globalThis.Map = 1;", &["1:1: TypeError: 'Map' is read-only"]),
     (
         "const started = Date.now();",
         &["1:21: TypeError: the time is known only while a command runs"],

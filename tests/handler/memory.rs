@@ -53,6 +53,13 @@ const COUNTERS: &[(&str, &str)] = &[
     ),
     ("a re-export", "import { count } from './lib/again.js'; const hit = () => count();"),
     ("an ambiguous slash", "const f = {} / 2; let n = 0; const hit = () => ++n;"),
+    ("globalThis", "const hit = () => globalThis.n = (globalThis.n ?? 0) + 1;"),
+    ("self", "self.memo ??= { n: 0 }; const hit = () => ++self.memo.n;"),
+    ("global", "const root = global; const hit = () => root.n = (self.n ?? 0) + 1;"),
+    (
+        "a settled promise",
+        "const memo = Promise.resolve(); const hit = () => memo.n = (memo.n ?? 0) + 1;",
+    ),
     // Modules that cannot be re-evaluated in the same realm.
     (
         "an import that changes",
@@ -67,10 +74,14 @@ const COUNTERS: &[(&str, &str)] = &[
         "a promise at the top level",
         "let n = 7; Promise.resolve().then(() => { n = 0; }); const hit = () => ++n;",
     ),
+    (
+        "the scratch global of a module that waits for a promise",
+        "Promise.resolve().then(() => { self.n = 0; }); const hit = () => ++self.n;",
+    ),
     ("import.meta", "import.meta.n = 0; const hit = () => ++import.meta.n;"),
     (
         "async commands in between",
-        "let n = 0; const hit = () => { Promise.resolve(); return ++n; };",
+        "let n = 0; const hit = () => { Promise.resolve().then(); return ++n; };",
     ),
 ];
 
@@ -160,8 +171,10 @@ const SHARED: &str = "
         [].values(), ''[Symbol.iterator](), new Map().entries(), new Set().entries(), ''.matchAll(/a/g),
         [].values().map(String), Iterator.from({ next() {} }), function* () {}, async function* () {}, async () => {},
         new Uint8Array(1), new Error(''), reject('no', ''), new Date(), Object(Symbol()), new Proxy({}, {}),
+        new URL('a:b'), new URLSearchParams().keys(), new TextEncoder(), new TextDecoder(), structuredClone, atob, crypto,
     ];
-    const seen = new Set();
+    // Each command has its own scratch global.
+    const seen = new Set([globalThis]);
     const open = [];
     const visit = (value, path) => {
         if (Object(value) !== value || seen.has(value)) return;
@@ -177,7 +190,7 @@ const SHARED: &str = "
             visit(got, name);
         }
     };
-    visit(globalThis, 'globalThis');
+    visit(Object.getPrototypeOf(globalThis), 'globalThis');
     samples.forEach((sample, at) => visit(Object.getPrototypeOf(sample), `sample ${at}`));
     return [seen.size > 500, open];";
 

@@ -1,12 +1,16 @@
 //! Handlers in JavaScript, in real handler processes.
 
+mod built_in;
 mod integers;
 mod large;
+mod libraries;
 mod limits;
 mod loading;
 mod memory;
 mod processes;
+mod scratch;
 mod semantics;
+mod web;
 
 use quokka::core::batch::HandlerFaultKind;
 use quokka::core::patch::Draft;
@@ -214,4 +218,16 @@ pub fn fault_kind(outcome: &Outcome) -> Option<HandlerFaultKind> {
         Outcome::Failed(Failure::HandlerFailed(fault)) => Some(fault.kind),
         _ => None,
     }
+}
+
+/// The response of an accepted command.
+#[track_caller]
+pub fn response<T: serde::de::DeserializeOwned>(outcome: &Outcome) -> T {
+    let Outcome::Accepted { response, .. } = outcome else { panic!("{}", show(outcome)) };
+    response.parse().unwrap()
+}
+
+/// Options for commands that do a lot of work, in a binary that is not optimized.
+pub fn patient() -> Options {
+    Options { time_limit: Duration::from_secs(20), ..options() }
 }

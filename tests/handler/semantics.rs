@@ -160,7 +160,16 @@ const BODIES: &[(&str, &str)] = &[
         "Exception thing.js:2: TypeError: 'toString' is read-only",
     ),
     ("Object.prototype.leak = 1", "Exception thing.js:2: TypeError: object is not extensible"),
-    ("globalThis.leak = 1", "Exception thing.js:2: TypeError: object is not extensible"),
+    (
+        "Object.getPrototypeOf(globalThis).leak = 1",
+        "Exception thing.js:2: TypeError: object is not extensible",
+    ),
+    ("globalThis.leak = 1; leak", "Exception thing.js:2: ReferenceError: leak is not defined"),
+    ("Date.prototype.getTime = null", "Exception thing.js:2: TypeError: 'getTime' is read-only"),
+    (
+        "class Late extends Date {} Late.prototype.getHours = () => 25; return [new Late(0).getHours(), new Date(0).getHours()]",
+        r#"[25,0] {"a":1}"#,
+    ),
     ("leak = 1", "Exception thing.js:2: ReferenceError: leak is not defined"),
     ("Math.random = () => 4", "Exception thing.js:2: TypeError: 'random' is read-only"),
     ("commands.run.handle = null", r#"null {"a":1}"#),

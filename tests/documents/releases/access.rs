@@ -73,7 +73,7 @@ async fn malformed_and_oversized_uploads_are_refused() {
         (json!({"entities": {"lib/only.js": ""}}), 422, "contains no module"),
         (entities("quokka_meta.js", shop(1, "")), 422, "reserved"),
         (entities("Shop'.js", shop(1, "")), 422, "file name"),
-        (entities("quokka:documents", String::new()), 422, "only .js and .ts"),
+        (entities("quokka:documents", String::new()), 422, "only .js, .mjs and .ts"),
         (entities("lib/large.js", " ".repeat(8 << 20)), 422, "more than 8 MiB"),
         // Each control character takes six bytes in the stored JSON.
         (entities("large.js", shop(1, &format!("//{}", "\x01".repeat(3 << 19)))), 422, "in a row"),

@@ -150,3 +150,35 @@ async fn the_examples_never_run_on_the_documents_of_a_release() {
     has(&deposit(&running.base).await, 410, "entity-type-retired");
     has(&deposit(&follower.start().base).await, 410, "entity-type-retired");
 }
+
+#[tokio::test]
+async fn mjs_files_are_deployed_and_count_only_if_they_are_imported() {
+    let (place, code) = (Place::sqlite().unwrap(), version(1));
+    let server = without_files(&place).start();
+    let node = Api::at(&server.base);
+    let [entities, views] = ["entities", "views"].map(|name| code.0.path().join(name));
+    let folders = ["--entities", entities.to_str().unwrap(), "--views", views.to_str().unwrap()];
+    let deploy = |says: &str| node.cli(&[&["deploy"], &folders[..]].concat(), true, &[says]);
+    let comment = "// Built by './build.mjs' from './huge.mjs'.";
+    code.write("entities/shop.js", &shop(1, comment));
+    code.write("views/tagged.js", &(tagged(1) + comment));
+    deploy("release 1 is active");
+    for folder in ["entities", "views"] {
+        code.write(&format!("{folder}/build.mjs"), "import fs from 'node:fs';");
+        code.write(&format!("{folder}/huge.mjs"), &" ".repeat(9 << 20));
+    }
+    deploy("release 1 is already active");
+    code.write("entities/shop.js", &shop(7, "import { n } from './n.mjs';").replace('7', "n"));
+    let view = tagged(7).replace('7', "n") + "import { n } from '../entities/n.mjs';";
+    code.write("views/tagged.js", &view);
+    for number in [2, 3] {
+        code.write("entities/n.mjs", &format!("export const n = {number};"));
+        deploy(&format!("release {number} is active"));
+        assert_eq!(node.price().await, number);
+        node.shows_tag(number).await;
+    }
+    // A rollback loads the stored files.
+    node.cli(&["rollback", "2"], true, &["release 4 is active"]);
+    assert_eq!(node.price().await, 2);
+    node.shows_tag(2).await;
+}

@@ -191,6 +191,21 @@ async fn the_context_describes_the_command() {
 }
 
 #[tokio::test]
+async fn uuids_and_bytes_come_from_one_stream() {
+    let draw = |(): (), _: &mut Balance, context: &Context<'_>| {
+        let (id, mut bytes) = (context.random_uuid(), [0; 3]);
+        context.random_bytes(&mut bytes);
+        Ok((id, bytes))
+    };
+    let shown = run(account().command("draw", draw), Some(r#"{"balance":1}"#), &[("draw", "null")]);
+    // Computed with Python's `hashlib` and `hmac`.
+    assert_eq!(
+        shown.await,
+        [r#"["c8bddd49-86fb-4000-88b6-0bb78341597d",[210,52,201]] {"balance":1}"#]
+    );
+}
+
+#[tokio::test]
 async fn schemas_are_enforced() {
     let entity = account()
         .state_schema(&json!({ "properties": { "balance": { "maximum": 100 } } }))

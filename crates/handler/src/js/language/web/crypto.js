@@ -1,8 +1,9 @@
 // The global `crypto`. Its bytes are derived from the command, so they are the same in a replay.
 //
 // Handlers can catch errors from this file and store them. Do not change their text or position.
-(function ({ randomBytes, randomUuid }) {
+(function (host) {
   "use strict";
+  const { randomBytes, randomUuid } = host;
   const BYTES_MAX = 65536;
   const typedArray = Object.getPrototypeOf(Uint8Array.prototype);
   const { get: typeName } = Object.getOwnPropertyDescriptor(typedArray, Symbol.toStringTag);

@@ -1,8 +1,9 @@
 // `TextEncoder` and `TextDecoder`, for UTF-8 only.
 //
 // Handlers can catch errors from this file and store them. Do not change their text or position.
-(function ({ encodeUtf8, decodeUtf8 }) {
+(function (host) {
   "use strict";
+  const { encodeUtf8, decodeUtf8 } = host;
   const LABELS = "utf-8 utf8 unicode-1-1-utf-8 unicode11utf8 unicode20utf8 x-unicode20utf8";
 
   class TextEncoder {

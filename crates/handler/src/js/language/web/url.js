@@ -1,8 +1,9 @@
 // `URL` and `URLSearchParams`. The host parses URLs, and returns an object with their components.
 //
 // Handlers can catch errors from this file and store them. Do not change their text or position.
-(function ({ parseUrl, changeUrl, percentDecode }) {
+(function (host) {
   "use strict";
+  const { parseUrl, changeUrl, percentDecode } = host;
   const { defineProperty } = Object;
   const text = (value) => `${value}`.toWellFormed();
   const isObject = (value) => Object(value) === value;

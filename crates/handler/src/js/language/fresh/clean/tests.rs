@@ -391,6 +391,52 @@ fn a_built_in_used_as_a_handler_may_modify_its_command() {
 }
 
 #[test]
+fn built_in_modules_and_web_globals_keep_a_module_stateless() {
+    for source in [
+        "import { local } from 'quokka:time'; const hit = () => local(0, 'UTC').weekday;",
+        "import * as time from 'quokka:time'; const hit = () => time.add(0, '1d', 'UTC');",
+        "import { sha256 } from 'quokka:crypto'; const hit = () => sha256('a');",
+        "const hit = () => [new URL('a:b'), btoa('a'), crypto.randomUUID(), structuredClone(1)];",
+        "const hit = (self) => { const global = self; return global; };",
+    ] {
+        let (module, found) = load_source(source);
+        assert_eq!(found, None, "{source}");
+        let [first, second] = responses(&module, false);
+        assert!(first.starts_with("[true,") && first == second, "{source}: {first} {second}");
+    }
+}
+
+#[test]
+fn the_scratch_global_is_state() {
+    for name in ["globalThis", "self", "global", r"s\u0065lf"] {
+        let (module, found) =
+            load_source(&format!("const hit = () => {name}.n = ({name}.n ?? 0) + 1;"));
+        assert!(found.is_some_and(|found| found.contains("a function may change")), "{name}");
+        assert!(responses(&module, false).iter().all(|it| it.starts_with("[true,1,")), "{name}");
+    }
+}
+
+#[test]
+fn a_stateless_module_has_no_scratch_global_and_no_unnamed_web_globals() {
+    let (module, found) = load_source("const hit = () => btoa('a');");
+    assert_eq!(found, None);
+    let check = "[Object.isFrozen(self), typeof btoa, typeof URL, typeof crypto].join()";
+    let seen: String = module.context().with(|ctx| ctx.eval(check).unwrap());
+    assert_eq!(seen, "true,function,undefined,undefined");
+}
+
+#[test]
+fn only_a_waiting_job_makes_a_promise_need_a_new_realm() {
+    for (promise, is_stained) in [("Promise.resolve()", false), ("Promise.resolve().then()", true)]
+    {
+        let source = format!("const ready = Promise.resolve(); const hit = () => void {promise};");
+        let (module, _) = load_source(&source);
+        responses(&module, false);
+        assert_eq!(module.context().with(|ctx| module.is_stained(&ctx)), is_stained, "{promise}");
+    }
+}
+
+#[test]
 fn an_imported_name_is_not_declared_again() {
     for source in ["const memo = 1;", "function memo() {}"] {
         let imported = BTreeMap::from([("memo".to_owned(), Kind::Table)]);
