@@ -38,12 +38,14 @@ fn migrations_and_commands_each_start_afresh() {
 fn unique_functions_keep_nothing() {
     let module = "import { probe } from './lib/probe.mjs';
         export const unique = { name: (state) => state.name + probe() };
-        export const commands = { open: { creates: true, handle(state, name) { state.name = name; } } };";
+        export const commands = {
+          open: { creates: true, handle(state, name) { state.name = name; } },
+        };";
     // If the count went on, the second entity would get another value.
     let tests = "test('all', () => {
           entity('thing', 'x').open('same');
           entity('thing', 'y').open('other');
-          refuses(() => entity('thing', 'z').open('same'), 'unique-violation');
+          refuses(() => entity('thing', 'z').open('same'), 'not-unique');
         });";
     has(&project(module, tests).run(&["test"], 0), &["1 test passed"]);
 }

@@ -11,8 +11,9 @@ async fn assert_results(cases: &[(&str, &str)]) {
         "import {{ add, instant, local }} from 'quokka:time';
         import {{ hmac, sha256 }} from 'quokka:crypto';
         const filled = (byte, count) => new Uint8Array(count).fill(byte);
-        const result = (f) => {{ try {{ return `${{f()}}`; }} catch (error) {{ return `${{error}}`; }} }};
-        export const commands = {{ run: {{ creates: true, handle: () => [{functions}].map(result) }} }};"
+        const result = (f) => {{ try {{ return f(); }} catch (error) {{ return error; }} }};
+        const handle = () => [{functions}].map(result).map(String);
+        export const commands = {{ run: {{ creates: true, handle }} }};"
     );
     let outcomes = Module::new(&source).await.run(&[("run", "0")]).await;
     let results: Vec<String> = response(&outcomes[0]);
@@ -144,8 +145,9 @@ async fn the_functions_cannot_hold_state() {
         let source = format!(
             "import * as time from 'quokka:time'; import * as digests from 'quokka:crypto'; {start}
             export const commands = {{ run: {{ creates: true, handle: () =>
-                [time, digests].flatMap((all) => [Reflect.set(all, 'n', 1), ...Object.values(all).map(
-                    (f) => Object.isFrozen(f) && !('prototype' in f) && f.name)]) }} }};"
+                [time, digests].flatMap((all) => [Reflect.set(all, 'n', 1),
+                    ...Object.values(all).map((f) => Object.isFrozen(f) && !('prototype' in f) && f.name),
+                ]) }} }};"
         );
         let outcomes = Module::new(&source).await.run(&[("run", "0")]).await;
         assert_eq!(

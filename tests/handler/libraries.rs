@@ -1,6 +1,7 @@
 //! Real npm packages, bundled as the manual describes.
 
 use crate::develop::project::Project;
+use crate::support::place::Place;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -14,7 +15,8 @@ const CASES: [(&str, &str, &str, &str); 5] = [
         "zod",
         "z",
         "[z.config().note ?? null, z.config({ note: 1 }).note, z.url().safeParse('a b').success,
-          z.object({ site: z.url(), key: z.base64() }).parse({ site: 'https://a.example', key: 'YQ==' }),
+          z.object({ site: z.url(), key: z.base64() })
+            .parse({ site: 'https://a.example', key: 'YQ==' }),
           z.object({ n: z.int() }).safeParse({ n: 0.5 }).error.issues[0].path]",
         r#"[null,1,false,{"key":"YQ==","site":"https://a.example"},["n"]]"#,
     ),
@@ -27,13 +29,15 @@ const CASES: [(&str, &str, &str, &str); 5] = [
     (
         "lodash-es",
         "cloneDeep, groupBy, isEqual, uniqueId",
-        "[groupBy([1, 2, 3], (n) => n % 2), isEqual(cloneDeep(new Set([{}])), new Set([{}])), uniqueId()]",
+        "[groupBy([1, 2, 3], (n) => n % 2),
+          isEqual(cloneDeep(new Set([{}])), new Set([{}])), uniqueId()]",
         r#"[{"0":[2],"1":[1,3]},true,"1"]"#,
     ),
     (
         "@date-fns/tz",
         "TZDate",
-        "[new TZDate(Date.now(), '+05:30').getHours(), new TZDate(2027, 0, 31, '-03:00').toISOString()]",
+        "[new TZDate(Date.now(), '+05:30').getHours(),
+          new TZDate(2027, 0, 31, '-03:00').toISOString()]",
         r#"[3,"2027-01-31T00:00:00.000-03:00"]"#,
     ),
     ("uuid", "v4, v7, version", "[v4(), v7()].map(version)", "[4,7]"),
@@ -65,8 +69,8 @@ fn bundle(folder: &Path, entry: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-#[test]
-fn bundled_packages_run_without_a_new_realm_for_each_command() {
+#[tokio::test]
+async fn bundled_packages_run_without_a_new_realm_for_each_command() {
     let Some(packages) = installed() else {
         return eprintln!("skipped: bundled npm packages, which need Node and npm");
     };
@@ -88,11 +92,11 @@ fn bundled_packages_run_without_a_new_realm_for_each_command() {
     }
     project.write("entities/tests/all.js", &tests);
     assert!(project.run(&["test"], 0).contains("5 tests passed"));
-    // The last module shows that the warning would be printed.
+    // The last module shows that the warning would be logged.
     let slow = "await 0; export const commands = { run: { handle() {} } };";
-    project.write("entities/slow.js", slow);
-    let printed = project.run(&["check", "--entities", "entities"], 0);
-    let warnings =
-        Vec::from_iter(printed.lines().filter(|line| line.contains("new JavaScript engine")));
-    assert!(warnings.len() == 1 && warnings[0].contains("slow.js"), "{printed}");
+    project.write("entities/zzz.js", slow);
+    let place = Place::sqlite().unwrap();
+    let server = place.setup().entities(&project.path().join("entities")).start();
+    server.has_logged("zzz.js").await;
+    assert_eq!(server.log().matches("new JavaScript engine").count(), 1, "{}", server.log());
 }

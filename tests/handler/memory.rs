@@ -171,7 +171,8 @@ const SHARED: &str = "
         [].values(), ''[Symbol.iterator](), new Map().entries(), new Set().entries(), ''.matchAll(/a/g),
         [].values().map(String), Iterator.from({ next() {} }), function* () {}, async function* () {}, async () => {},
         new Uint8Array(1), new Error(''), reject('no', ''), new Date(), Object(Symbol()), new Proxy({}, {}),
-        new URL('a:b'), new URLSearchParams().keys(), new TextEncoder(), new TextDecoder(), structuredClone, atob, crypto,
+        new URL('a:b'), new URLSearchParams().keys(), new TextEncoder(), new TextDecoder(),
+        structuredClone, atob, crypto,
     ];
     // Each command has its own scratch global.
     const seen = new Set([globalThis]);

@@ -167,7 +167,8 @@ const BODIES: &[(&str, &str)] = &[
     ("globalThis.leak = 1; leak", "Exception thing.js:2: ReferenceError: leak is not defined"),
     ("Date.prototype.getTime = null", "Exception thing.js:2: TypeError: 'getTime' is read-only"),
     (
-        "class Late extends Date {} Late.prototype.getHours = () => 25; return [new Late(0).getHours(), new Date(0).getHours()]",
+        "class Late extends Date {} Late.prototype.getHours = () => 25; \
+         return [new Late(0).getHours(), new Date(0).getHours()]",
         r#"[25,0] {"a":1}"#,
     ),
     ("leak = 1", "Exception thing.js:2: ReferenceError: leak is not defined"),

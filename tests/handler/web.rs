@@ -53,7 +53,8 @@ async fn a_large_state_is_cloned_like_a_small_one() {
 #[tokio::test]
 async fn random_bytes_belong_to_the_command_and_leave_math_random_alone() {
     let body = "const id = request ? crypto.randomUUID() : '';
-        return [id, request ? crypto.getRandomValues(new Uint8Array(20)).toHex() : '', Math.random()];";
+        const bytes = request ? crypto.getRandomValues(new Uint8Array(20)).toHex() : '';
+        return [id, bytes, Math.random()];";
     let module = Module::of_body(body).await;
     let run = async |request| -> Vec<(String, String, f64)> {
         module.run(&[("run", request); 2]).await.iter().map(response).collect()
@@ -103,7 +104,8 @@ async fn hostile_arguments_do_not_harm_the_process() {
     let source = "import { sha256 } from 'quokka:crypto';
         const failure = (f) => { try { f(); } catch (error) { return error.name; } };
         export const commands = { run: { creates: true, handle() {
-            const [long, url, detached] = [' '.repeat(400_000), new URL('http://a'), new ArrayBuffer(8)];
+            const [long, url] = [' '.repeat(400_000), new URL('http://a')];
+            const detached = new ArrayBuffer(8);
             const view = new Uint8Array(detached);
             detached.transfer();
             let deep = [];

@@ -129,7 +129,7 @@ const shape = (value, seen = []) => {
 };
 each("clone", [
   () => [undefined, null, -0, NaN, 2n ** 70n, "a", true],
-  () => Object.assign([1, , 3, ,], { map: "own" }),
+  () => Object.defineProperty([1, , 3, ,], "map", { value: "own", enumerable: true }),
   () => JSON.parse('{ "__proto__": { "a": 1 }, "toString": 2, "constructor": 3 }'),
   () => ({ get a() { delete this.b; return 1; }, b: 2, [Symbol()]: 3 }),
   () => Object.assign(Object.create(null), { a: 1 }),

@@ -1,4 +1,4 @@
-//! Compiles the scripts that are part of the binary. Each consists of one function expression.
+//! Compiles scripts that consist of one function expression.
 
 use rquickjs::context::EvalOptions;
 use rquickjs::{Ctx, Error, Function};

@@ -137,8 +137,8 @@ impl Sources {
         self
     }
 
-    /// The files, except `*.ts` and `*.mjs` files that no module can reach. Every process would have
-    /// to strip their types, and the directory may hold an entire application.
+    /// The files, except `*.ts` and `*.mjs` files that no module can reach. Every process would
+    /// have to strip their types, and the directory may hold an entire application.
     pub fn needed(&self) -> BTreeMap<String, String> {
         let own = self.modules.iter().map(|name| module_file(&self.files, name.as_str()));
         let reached = reachable(&self.files, own.collect());
