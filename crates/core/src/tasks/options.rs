@@ -5,10 +5,9 @@ use super::http::HttpOptions;
 use super::names::task_name;
 use super::times::{First, Rule, Times};
 use crate::ids::ENTITY_ID_LIMIT;
-use crate::{CommandName, EntityId, EntityKey, EntityType, Json};
+use crate::{CommandName, EntityId, EntityKey, EntityType, Json, calendar};
 use humantime_serde::re::humantime::parse_duration;
 use jiff::Timestamp;
-use jiff::tz::TimeZoneDatabase;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -145,7 +144,7 @@ impl Fields<'_> {
         let pattern: Option<String> = self.get("cron", cron::FORM)?;
         let name: Option<String> = self.get("zone", "a string such as \"Europe/Berlin\"")?;
         let zone = |option: &str| match &name {
-            Some(name) => find_zone(name),
+            Some(name) => calendar::zone(name),
             None => Err(format!("{option} needs a zone, such as \"Europe/Berlin\" or \"UTC\"")),
         };
         match (self.first()?, self.duration("every")?, daily, pattern) {
@@ -183,11 +182,6 @@ impl Fields<'_> {
             entity_id: EntityId::new(&id, ENTITY_ID_LIMIT).map_err(wrong)?,
         }))
     }
-}
-
-fn find_zone(name: &str) -> Result<jiff::tz::TimeZone, String> {
-    let found = TimeZoneDatabase::bundled().get(name).ok().filter(|found| !found.is_unknown());
-    found.ok_or_else(|| format!("unknown time zone {name}"))
 }
 
 impl Wanted {
