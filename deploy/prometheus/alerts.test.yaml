@@ -34,6 +34,10 @@ tests:
       - { series: 'quokka_tasks_overdue_seconds', values: 0x9 75 0x19 }
       - { series: 'quokka_tasks_stuck', values: 0x30 }
       - { series: 'quokka_task_commands_failed_total', values: 0 3x29 }
+      - { series: 'quokka_hooks_total{hook="a", outcome="accepted"}', values: 0+5x30 }
+      - { series: 'quokka_hooks_total{hook="a", outcome="unverified"}', values: 0+1x30 }
+      - { series: 'quokka_hooks_total{hook="a", outcome="failed"}', values: 0 1x29 }
+      - { series: 'quokka_hooks_total{hook="", outcome="unverified"}', values: 0+1x30 }
       - { series: 'up{job="other"}', values: 0x30 }
     promql_expr_test:
       - expr: count_over_time(ALERTS{alertstate="firing"}[1h])
@@ -229,6 +233,10 @@ tests:
       - { series: 'quokka_tasks_stuck{instance="b"}', values: 1x30 }
       # One task, retried after 1 s, 2 s, 4 s and so on.
       - { series: 'quokka_task_commands_failed_total', values: 0 6 7 8x1 9x3 10x8 11x12 }
+      - { series: 'quokka_hooks_total{hook="a", outcome="unverified"}', values: 0+1x30 }
+      - { series: 'quokka_hooks_total{hook="a", outcome="accepted"}', values: 7x30 }
+      - { series: 'quokka_hooks_total{hook="b", outcome="failed"}', values: 0+1x30 }
+      - { series: 'quokka_hooks_total{hook="b", outcome="accepted"}', values: 0+5x30 }
     promql_expr_test:
       - expr: *firing
         eval_time: 22m
@@ -236,3 +244,5 @@ tests:
           - { labels: '{alertname="QuokkaTasksOverdue"}', value: 1 }
           - { labels: '{alertname="QuokkaTasksFail"}', value: 1 }
           - { labels: '{alertname="QuokkaTasksStuck"}', value: 1 }
+          - { labels: '{alertname="QuokkaWebhooksFail", hook="a"}', value: 1 }
+          - { labels: '{alertname="QuokkaWebhooksFail", hook="b"}', value: 1 }

@@ -122,3 +122,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Timers or calls are no longer retried. Run `quokka tasks list --state stuck`.
+
+      # Anybody can send an unsigned request, so those count only if no delivery is recorded.
+      - alert: QuokkaWebhooksFail
+        expr: >-
+          sum without (instance, outcome) (increase(quokka_hooks_total{outcome="failed"}[15m])) > 0
+          or
+          sum without (instance, outcome)
+            (increase(quokka_hooks_total{hook!="", outcome=~"unverified|stale"}[15m])) > 0
+          unless
+          sum without (instance, outcome)
+            (increase(quokka_hooks_total{outcome=~"accepted|rejected|duplicate"}[15m])) > 0
+        for: 20m
+        labels: { severity: warning }
+        annotations:
+          summary: Incoming webhooks keep failing or cannot be verified. The log has the reason.

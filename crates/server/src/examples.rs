@@ -1,6 +1,6 @@
 //! The examples that are compiled into the binary. A server without `entities.path` serves their
-//! entity types, except those of `catalog`, `stock` and `tickets`, which are served separately.
-//! Every example is also a template for `quokka new`.
+//! entity types, except those of `billing`, `catalog`, `stock` and `tickets`, which are served
+//! separately. Every example but `billing`, which needs its mock, is also a template for `quokka new`.
 
 /// The modules of the built-in entity types, as (file name, source). Messages show the file name.
 pub const ENTITIES: &[(&str, &str)] = &[
@@ -48,7 +48,7 @@ mod tests {
         for example in std::fs::read_dir(examples).unwrap() {
             let example = example.unwrap().path();
             if let Ok(entities) = std::fs::read_dir(example.join("entities"))
-                && !["catalog", "stock", "tickets"].iter().any(|name| example.ends_with(name))
+                && !["billing", "catalog", "stock", "tickets"].iter().any(|name| example.ends_with(name))
             {
                 files.extend(entities.map(|file| file.unwrap().file_name().into_string().unwrap()));
             }

@@ -210,8 +210,12 @@ impl Destination {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         headers.insert(USER_AGENT, HeaderValue::from_static("quokka"));
+        let has_login = self.options.url.as_ref().is_some_and(|url| url.authority().contains('@'));
         // Servers with a CGI interface do not tell `_` from `-`.
-        let is_configured = |name: &str| self.options.headers.contains_key(name.replace('_', "-"));
+        let is_configured = |name: &str| {
+            self.options.headers.contains_key(name.replace('_', "-"))
+                || has_login && name == "authorization"
+        };
         for (name, value) in options.headers.iter().filter(|(name, _)| !is_configured(name)) {
             headers.insert(HeaderName::try_from(name).ok()?, value.try_into().ok()?);
         }

@@ -213,7 +213,7 @@ fn a_handler_url_is_accepted_only_with_any() {
 fn request(headers: &str, options: &str) -> Result<Request, &'static str> {
     let options = Json::trusted(options);
     let destination = Destination::new(Options {
-        url: "https://shop.test/v1?key=1".parse().ok(),
+        url: "https://user:password@shop.test/v1?key=1".parse().ok(),
         keys: None,
         headers: crate::traces::parse_headers(headers).unwrap(),
         ca: None,
@@ -240,7 +240,8 @@ fn the_configuration_limits_methods_and_overrides_headers() {
     assert!(request("a=1", r#"{"method":"DELETE"}"#).unwrap_err().contains("methods"));
     assert!(request("content-type=text/xml", r#"{"form":{}}"#).unwrap_err().contains("form"));
     let options = r#"{"method":"GET","query":{"a":["x y+"],"b":null},
-        "headers":{"X-Key":"theirs","x_key":"theirs","Idempotency-Key":"mine"}}"#;
+        "headers":{"X-Key":"theirs","x_key":"theirs","authorization":"theirs",
+            "Idempotency-Key":"mine"}}"#;
     let Request { url, headers, body, .. } = request("x-key=ours", options).unwrap();
     assert_eq!((url.query(), body), (Some("key=1&a%5B0%5D=x%20y%2B"), None));
     assert_eq!([&headers["x-key"], &headers["idempotency-key"]], ["ours", "mine"]);

@@ -55,7 +55,7 @@ impl HookOutcome {
         self.counter(hook).increment(1);
     }
 
-    /// Registers the counters of a hook at 0.
+    /// Registers the counters of a hook at 0. The empty name stands for unknown hooks.
     pub fn expect(hook: &str) {
         use HookOutcome::*;
         for outcome in [Accepted, Rejected, Duplicate, Failed, Unverified, Stale] {

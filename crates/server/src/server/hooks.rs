@@ -23,6 +23,7 @@ pub(super) fn activate(
     handlers: &HandlerSet,
 ) -> Result<(), ServeError> {
     let hooks = build(extended)?;
+    HookOutcome::expect("");
     for hook in &hooks {
         HookOutcome::expect(&hook.name);
         warnings(hook, handlers).iter().for_each(|warning| tracing::warn!("{warning}"));

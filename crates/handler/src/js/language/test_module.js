@@ -285,7 +285,7 @@ Object.assign(runner, {
       ask("settle");
     } catch (thrown) {
       // An error without a source position gets that of its test.
-      if (thrown instanceof Error && !/\.[jt]s:/.test(thrown.stack)) thrown.stack = stack;
+      if (thrown instanceof Error && !/\.(m?js|ts):/.test(thrown.stack)) thrown.stack = stack;
       throw thrown;
     }
   },

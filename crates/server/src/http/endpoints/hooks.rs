@@ -34,7 +34,8 @@ pub async fn receive(
         if let Err(limited) = shared.rates.take(&Access::Nobody, ClientAddress::of(parts), 1) {
             return limited;
         }
-        tracing::warn!(hook = name, reason, "a webhook was refused");
+        let throttled = tracing::field::Empty;
+        tracing::warn!(hook = name, reason, throttled, "a webhook was refused");
         problem
     };
     let (bytes_max, timeout) = (app.options.body_max, app.options.body_timeout);
