@@ -12,7 +12,9 @@ export const commands = {
     uses: ["payment.succeed"],
     /** @param {Context.Delivery} delivery */
     handle(state, delivery, context) {
-      const { body } = delivery;
+      const { body, undecodable } = delivery;
+      // It may report a payment, so it must not look like an event that can be ignored.
+      if (undecodable) throw reject("undecodable", "the event needs manual review");
       state.type = body.type;
       if (body.type !== "payment_intent.succeeded") return;
       const { amount_received: amount, currency, metadata } = body.data.object;

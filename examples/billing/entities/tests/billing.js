@@ -90,6 +90,14 @@ test("after downtime over two month ends, each month gets its own invoice", () =
   equal(charges.map((form) => form.amount), [240]);
 });
 
+test("a backlog of years is invoiced in several transactions", () => {
+  const ann = open("ann");
+  pause("1096days");
+  advance("1s");
+  ann.is({ month: "2029-01" });
+  invoice(36).is({ month: "2028-12" });
+});
+
 test("an invoice that cannot be issued uses no number", () => {
   const ann = open("ann");
   invoice(1).given({ customer: "bob", month: "2025-12", usage: {}, total: 0n, balance: 0n });
@@ -128,6 +136,7 @@ test("a declined card, a wrong amount and a foreign payment credit nothing", () 
   advance(0);
   refuses(() => succeeded("evt_1", payment, 499), "wrong_amount");
   succeeded("evt_2", "order #7", 500);
+  refuses(() => hook("stripe", `{"id":"evt_3","n":${2n ** 70n}}`), "undecodable");
   entity("payment", payment).is({ status: "declined" });
   ann.is({ balance: 0n });
 });
