@@ -31,7 +31,7 @@ run_examples() {
   local script example
   start_with_views "$1"
   for script in examples/*/try.sh; do
-    [[ $script = */catalog/* || -d ${script%/*}/views ]] || run_example "$script"
+    [[ $script =~ /(billing|catalog)/ || -d ${script%/*}/views ]] || run_example "$script"
   done
   $binary bench --url "$BASE" --duration 1s --entities 50 --connections 8
   $binary bench --url "$BASE" --duration 1s --entities 50 --connections 8 --bulk \

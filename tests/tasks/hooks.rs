@@ -79,6 +79,7 @@ async fn once(place: Place) {
     for (id, kind) in [("evt_5", "paid"), ("evt_6", "reject"), ("evt_7", "ignored")] {
         assert_eq!(deliver(base, id, kind).await.status, 200);
     }
+    nodes.server(0).has_logged("a webhook was rejected").await;
     let archived = archive(nodes.server(0), "run").await;
     assert_eq!(archived.status, 200, "{}", archived.body);
     let erased = send(client().delete(format!("{base}/v1/entities/notice/evt_2"))).await.unwrap();

@@ -164,7 +164,7 @@ fn scripts_can_be_run() {
     );
     scripts.extend(["tests/deploy", "tests/types", "deploy/debian/postinst"].map(PathBuf::from));
     scripts.extend(["tests/openapi", "tests/console/run", "tests/tutorial"].map(PathBuf::from));
-    scripts.push("tests/manifests".into());
+    scripts.extend(["tests/manifests", "tests/providers/run"].map(PathBuf::from));
     let is_executable = |path: &PathBuf| {
         std::fs::metadata(root().join(path)).unwrap().permissions().mode() & 0o111 != 0
     };

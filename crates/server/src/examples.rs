@@ -48,7 +48,9 @@ mod tests {
         for example in std::fs::read_dir(examples).unwrap() {
             let example = example.unwrap().path();
             if let Ok(entities) = std::fs::read_dir(example.join("entities"))
-                && !["billing", "catalog", "stock", "tickets"].iter().any(|name| example.ends_with(name))
+                && !["billing", "catalog", "stock", "tickets"]
+                    .iter()
+                    .any(|name| example.ends_with(name))
             {
                 files.extend(entities.map(|file| file.unwrap().file_name().into_string().unwrap()));
             }

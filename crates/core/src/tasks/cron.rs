@@ -9,6 +9,13 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use std::cmp::Ordering;
 
+const FIELDS: [&str; 5] = [
+    "minute (0-59)",
+    "hour (0-23)",
+    "day of the month (1-31 or L)",
+    "month (1-12 or JAN-DEC)",
+    "weekday (0-7 or SUN-SAT)",
+];
 const PATTERN_BYTES_MAX: usize = 256;
 pub(super) const FORM: &str =
     "five fields (minute, hour, day, month, weekday), as in \"0 3 1 * *\"";
@@ -30,8 +37,19 @@ impl Cron {
             return Err(format!("cron must be {FORM}"));
         }
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
-        let pattern = parser.build().parse(text);
-        let pattern = pattern.map_err(|error| format!("cron must be {FORM}: {error}"))?;
+        let parser = parser.build();
+        let pattern = parser.parse(text).map_err(|_| {
+            // The parser's error names no field, so each is tried alone.
+            let is_invalid = |at: &usize| {
+                let mut alone = ["*"; 5];
+                alone[*at] = fields[*at];
+                parser.parse(&alone.join(" ")).is_err()
+            };
+            match (0..5).find(is_invalid) {
+                Some(at) => format!("cron: {:?} is not valid as the {}", fields[at], FIELDS[at]),
+                None => format!("cron must be {FORM}"),
+            }
+        })?;
         let is_fixed = !fields[..2].iter().any(|field| field.contains(['*', '/']));
         Ok(Cron { pattern: Box::new(pattern), zone, is_fixed })
     }

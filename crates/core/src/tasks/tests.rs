@@ -261,8 +261,9 @@ fn invalid_cron_patterns_and_request_options_are_explained() {
     for (options, expected) in [
         (cron("0 0 0 1 * *", "UTC"), "five fields"),
         (cron("@daily", "UTC"), "five fields"),
-        (cron("60 0 * * *", "UTC"), "five fields"),
-        (cron("*/0 * * * *", "UTC"), "five fields"),
+        (cron("60 0 * * *", "UTC"), "\"60\" is not valid as the minute"),
+        (cron("0 */0 * * *", "UTC"), "is not valid as the hour"),
+        (cron("0 0 * * FRI-MON", "UTC"), "is not valid as the weekday"),
         (cron("0 0 30 2 *", "UTC"), "no time within ten years"),
         (cron("0 0 * * *", "Mars/Base"), "unknown time zone Mars/Base"),
         (r#"{"cron":"0 0 * * *"}"#.into(), "cron needs a zone"),

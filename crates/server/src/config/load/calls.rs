@@ -68,8 +68,10 @@ fn read(
     if secret.is_some() {
         return Err("the value is also set directly; set only one of them".into());
     }
-    let text = text_file::read(path)
-        .map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
+    let text = text_file::read(path).map_err(|error| match path.display().to_string() {
+        given if given.starts_with("whsec_") => "is a secret instead of the path of a file".into(),
+        given => format!("{given} cannot be read: {error}"),
+    })?;
     if !is_allowed(text.trim()) {
         return Err(format!("{} has invalid content; expected {allowed}", path.display()));
     }

@@ -209,7 +209,7 @@ pub(in crate::config) const SECTION_RULES: [(&str, Rules); 2] =
 const HOOK_RULES: Rules = &[
     ("verify", Word(&["standard", "stripe", "hmac"])),
     ("header", Text(is_header_name, "the name of a header, such as x-hub-signature-256")),
-    ("secret", Text(is_given, "a string")),
+    ("secret", Text(is_given, "a string that is not empty")),
     ("secret_file", Text(is_given, "the path of a readable file")),
     ("run", Text(is_command, "an entity type and a command, such as stripe_event.receive")),
     ("expose", Texts(is_header_name, "a list of header names, such as [\"x-github-event\"]")),

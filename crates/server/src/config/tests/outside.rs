@@ -91,6 +91,7 @@ fn errors_in_hooks_are_reported_without_secrets() {
         (format!("{stripe}\nsecret = 'sk_test_hush'"), "starts with whsec_"),
         (format!("{stripe}\nsecret = ['hush']"), "hooks.a.secret (from FILE): is not allowed"),
         (format!("{stripe}\nsecret = \"whsec_hush1234\\r\""), "contains a carriage return"),
+        (format!("{stripe}\nsecret_file = 'whsec_hush'"), "is a secret instead of the path"),
         (format!("{stripe}\nsecrets = 'hush'"), "unknown key; expected one of verify"),
         (format!("{stripe}\nsecret_file = 'Cargo.toml'"), "secret_file (from all layers together)"),
         (format!("{stripe}\n{secret}\nheader = 'x'"), "applies only to verify = \"hmac\""),

@@ -75,8 +75,12 @@ async fn deliver(
 ) -> Result<HookOutcome, Problem> {
     request::check_encoding(&parts.headers)?;
     let Hook { name, entity_type, command, .. } = hook;
-    let Delivery { entity_id, command_id, request } = (hook.delivery(&parts.headers, body))
-        .ok_or_else(|| Problem::invalid_request("the webhook has no id"))?;
+    let Some(Delivery { entity_id, command_id, request }) = hook.delivery(&parts.headers, body)
+    else {
+        let detail = "the delivery has no id: a Stripe event must be JSON with a string as its id";
+        tracing::warn!(hook = name, "a webhook failed: {detail}");
+        return Err(Problem::invalid_request(detail));
+    };
     let misconfigured = |reason: String| {
         let error = CommandError::Internal(format!("hooks.{name}.run: {reason}"));
         failed(error, entity_type, &entity_id, &command_id)
@@ -106,10 +110,13 @@ async fn deliver(
         }
         Ok((answer, Replay::First)) => {
             wait_for_sync_views(app, &answer).await;
-            Ok(match answer.outcome {
-                EventOutcome::Accepted => HookOutcome::Accepted,
-                EventOutcome::Rejected => HookOutcome::Rejected,
-            })
+            if answer.outcome == EventOutcome::Accepted {
+                return Ok(HookOutcome::Accepted);
+            }
+            // The sender never learns of it, and does not retry.
+            let entity = format!("{entity_type}/{entity_id}");
+            tracing::warn!(hook = name, entity, "a webhook was rejected: see the entity's events");
+            Ok(HookOutcome::Rejected)
         }
         // A retry may differ from the first attempt, in a counter or a header.
         Ok(_) | Err(CommandError::Reused(_) | CommandError::Failed(Failure::Erased)) => {
