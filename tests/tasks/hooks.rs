@@ -13,6 +13,8 @@ use futures_util::future::join_all;
 use ring::hmac;
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 
 const SECRET: &str = "whsec_hush_the_first";
 const NEW_SECRET: &str = "whsec_hush_the_second";
@@ -139,10 +141,8 @@ async fn only_a_genuine_delivery_is_recorded() {
     }
     assert!(details.iter().all(|detail| *detail == details[0]), "{details:?}");
     let large = json!({"id": "evt_1", "text": "x".repeat(1024)}).to_string();
-    for name in ["pay", "other"] {
-        let reply = raw(base, name, &large, &signature(SECRET, &large, 0)).await;
-        assert_eq!(reply.told(), "413 request-too-large");
-    }
+    let reply = raw(base, "pay", &large, &signature(SECRET, &large, 0)).await;
+    assert_eq!(reply.told(), "413 request-too-large");
     assert_eq!(raw(base, "pay", "{}", &signature(SECRET, "{}", 0)).await.status, 400);
     // A client can neither send the command nor take its id.
     for (id, expected) in
@@ -164,7 +164,7 @@ async fn only_a_genuine_delivery_is_recorded() {
         ("pay", "failed", 1),
         ("pay", "stale", 2),
         ("pay", "unverified", 5),
-        ("", "unverified", 2),
+        ("", "unverified", 1),
     ] {
         let line = format!(r#"quokka_hooks_total{{hook="{hook}",outcome="{outcome}"}} {count}"#);
         assert!(metrics.lines().any(|one| one == line), "{line}\n{metrics}");
@@ -173,6 +173,50 @@ async fn only_a_genuine_delivery_is_recorded() {
     let events = history(&client(), base, "notice/evt_1").await;
     let shown = format!("{}{events:?}{}", server.log(), setup.run(&["config"]).1);
     assert!(!shown.contains("hush") && !shown.contains(&genuine[16..]), "{shown}");
+}
+
+/// Sends all but the last byte of a body of 1 MiB, and returns the connection.
+async fn stall(port: u16, name: &str, signature: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    let request = format!(
+        "POST /v1/hooks/{name} HTTP/1.1\r\nhost: quokka\r\nstripe-signature: {signature}\r\n\
+         content-length: 1048576\r\n\r\n{}",
+        "x".repeat((1 << 20) - 1)
+    );
+    // The server may close the connection before it has read all of this.
+    let _ = stream.write_all(request.as_bytes()).await;
+    stream
+}
+
+#[tokio::test]
+async fn unverified_bodies_get_bounded_memory() {
+    let (Some(place), code) = (Place::sqlite(), code()) else { return };
+    let server = with_hook(code.on(&place)).set("limits.body_timeout", "1h").start();
+    let (base, forged) = (&server.base, signature(NEW_SECRET, "", 0));
+    let has_counted = async |status: u16, count: u32| {
+        let start = format!(r#"quokka_http_requests_total{{route="hook",status="{status}"}} "#);
+        let metrics = get(&client(), base, "/metrics").await.unwrap().body;
+        let found = metrics.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok());
+        found.unwrap_or(0) >= count
+    };
+    let mut open = Vec::new();
+    for (name, signature) in [("other", &*forged), ("pay", "none"), ("pay", "t=1,v1=00")] {
+        open.push(stall(server.port(), name, signature).await);
+    }
+    until("they are refused unread", async || has_counted(401, 3).await).await;
+    for _ in 0..70 {
+        open.push(stall(server.port(), "pay", &forged).await);
+    }
+    until("those beyond 64 MiB are refused", async || has_counted(503, 5).await).await;
+    assert_eq!(deliver(base, "evt_1", "paid").await.status, 200);
+    drop(open);
+    until("the memory is free again", async || {
+        let body = json!({"id": "evt_2", "text": "x".repeat(900_000)}).to_string();
+        let request = client().post(format!("{base}/v1/hooks/pay"));
+        let request = request.header("stripe-signature", signature(SECRET, &body, 0)).body(body);
+        send(request).await.is_ok_and(|reply| reply.status == 200)
+    })
+    .await;
 }
 
 #[tokio::test]

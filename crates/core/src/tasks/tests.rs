@@ -243,11 +243,13 @@ fn a_cron_timer_follows_the_calendar_and_the_wall_clock() {
 
 #[test]
 fn a_cron_timer_counts_missed_runs_and_keeps_its_spread() {
-    let (order, from) = (entity("o1"), time("2027-01-01T00:00:01Z"));
+    let (order, from) = (entity("o1"), time("2027-01-15T00:00Z"));
     let monthly = times(r#"{"cron":"0 0 1 * *","zone":"UTC","spread":"1h"}"#);
     let first = monthly.first(&order, from).planned(from);
     let offset = first - time("2027-02-01T00:00Z");
     assert!((1..HOUR).contains(&offset));
+    // A timer that is replaced between the match and its own time keeps that run.
+    assert_eq!(monthly.first(&order, first - 1).planned(first - 1), first);
     // A commit after the first match does not skip it.
     assert_eq!(monthly.first(&order, from).planned(first + HOUR), first);
     let next = monthly.next(&order, first, time("2027-04-15T00:00Z"));

@@ -71,7 +71,7 @@ impl Times {
             }
             // It counts from the handler's time: if the commit comes just after a month's end, the
             // run that the handler expected is still made.
-            Rule::Cron(cron) => First::NextOf([cron.after(about).unwrap_or(NEVER); 3]),
+            Rule::Cron(cron) => First::NextOf([cron.after(about - offset).unwrap_or(NEVER); 3]),
         };
         first.later_by(offset)
     }

@@ -151,7 +151,9 @@ impl Attempt {
         let (to, attempts) = (&self.row.address, self.row.attempts.saturating_add(1));
         let span = TaskSpan::of_call(&self.row, &self.http);
         let traceparent = span.traceparent();
-        if let Some(Ok(value)) = traceparent.as_deref().map(TryInto::try_into) {
+        if let Some(Ok(value)) = traceparent.as_deref().map(TryInto::try_into)
+            && !self.to.options().headers.contains_key("traceparent")
+        {
             request.headers.insert("traceparent", value);
         }
         let outcome = self.to.exchange(request).await;

@@ -32,4 +32,4 @@ pub use exposed::exposed;
 pub use hook::{Delivery, Hook, Hooks};
 pub use reply::{Reply, retry_after};
 pub use signature::Keys;
-pub use verify::{Scheme, Unverified, Verifier};
+pub use verify::{Claim, Scheme, Unverified, Verifier};

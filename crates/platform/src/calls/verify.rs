@@ -68,7 +68,7 @@ pub enum Unverified {
     Unsigned,
     /// No signature matches a secret.
     WrongSignature,
-    /// The signature is right, but its timestamp is outside the tolerance.
+    /// The timestamp is outside the tolerance.
     Stale,
 }
 
@@ -80,8 +80,8 @@ pub struct Verifier {
     tolerance: Duration,
 }
 
-/// What a request claims.
-struct Claim {
+/// What the headers of a request claim.
+pub struct Claim {
     /// The signed text before the body.
     prefix: String,
     /// Seconds since 1970.
@@ -110,15 +110,21 @@ impl Verifier {
         (!keys.is_empty()).then_some(Verifier { scheme, keys, tolerance })
     }
 
-    /// Checks that a request was signed with one of the secrets at about `now`.
-    pub fn verify(
-        &self,
-        headers: &HeaderMap,
-        body: &[u8],
-        now: SystemTime,
-    ) -> Result<(), Unverified> {
-        let claim = self.claim(headers).filter(|claim| !claim.signatures.is_empty());
-        let Claim { prefix, time, signatures } = claim.ok_or(Unverified::Unsigned)?;
+    /// Checks what can be checked before the body is read: that the headers have a signature, which
+    /// claims to be of about `now`.
+    pub fn claim(&self, headers: &HeaderMap, now: SystemTime) -> Result<Claim, Unverified> {
+        let claim = self.parse(headers).filter(|claim| !claim.signatures.is_empty());
+        let claim = claim.ok_or(Unverified::Unsigned)?;
+        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        match claim.time.is_some_and(|time| time.abs_diff(now) > self.tolerance.as_secs()) {
+            true => Err(Unverified::Stale),
+            false => Ok(claim),
+        }
+    }
+
+    /// Checks that one of the secrets has signed the claim and the body.
+    pub fn verify(&self, claim: &Claim, body: &[u8]) -> Result<(), Unverified> {
+        let Claim { prefix, signatures, .. } = claim;
         // The body is hashed once for each key, however many signatures the request has.
         let matches = |key| {
             let mut signer = hmac::Context::with_key(key);
@@ -127,22 +133,15 @@ impl Verifier {
             let expected = signer.sign();
             signatures.iter().any(|given| given.ct_eq(expected.as_ref()).into())
         };
-        if !self.keys.iter().any(matches) {
-            return Err(Unverified::WrongSignature);
-        }
-        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        match time.is_some_and(|time| time.abs_diff(now) > self.tolerance.as_secs()) {
-            true => Err(Unverified::Stale),
-            false => Ok(()),
-        }
+        if self.keys.iter().any(matches) { Ok(()) } else { Err(Unverified::WrongSignature) }
     }
 
-    fn claim(&self, headers: &HeaderMap) -> Option<Claim> {
+    fn parse(&self, headers: &HeaderMap) -> Option<Claim> {
         let base64 = |text: &str| BASE64.decode(text.as_bytes()).ok();
         let hex = |text: &str| HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok();
         Some(match &self.scheme {
             Scheme::Standard => {
-                let id = standard_header(headers, "id")?;
+                let id = standard_header(headers, "id").filter(|id| !contains_timestamp(id))?;
                 let time = standard_header(headers, "timestamp")?;
                 let signatures = standard_header(headers, "signature")?.split(' ');
                 let signatures = signatures.filter_map(|it| base64(it.strip_prefix("v1,")?));
@@ -169,6 +168,12 @@ impl Verifier {
             }
         })
     }
+}
+
+/// The signed text joins the id, the timestamp and the body with dots. Whoever has seen a request
+/// could move its timestamp into the id, and pass the end of its body off as a new delivery.
+fn contains_timestamp(id: &str) -> bool {
+    id.split('.').skip(1).any(|part| part.len() >= 10 && part.parse::<u64>().is_ok())
 }
 
 fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {

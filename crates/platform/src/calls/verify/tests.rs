@@ -44,7 +44,7 @@ fn verify(
     body: &[u8],
 ) -> Result<(), Unverified> {
     let verifier = Verifier::new(scheme.clone(), secrets, Duration::from_secs(300)).unwrap();
-    verifier.verify(headers, body, UNIX_EPOCH + Duration::from_secs(NOW))
+    verifier.verify(&verifier.claim(headers, UNIX_EPOCH + Duration::from_secs(NOW))?, body)
 }
 
 #[test]
@@ -91,6 +91,19 @@ fn a_timestamp_must_be_within_the_tolerance() {
         assert_eq!([NOW - 300, NOW + 300].map(at), [Ok(()); 2]);
         assert_eq!([NOW - 301, NOW + 301, 0, u64::MAX].map(at), [Err(Unverified::Stale); 4]);
     }
+}
+
+#[test]
+fn a_signed_text_cannot_be_split_differently() {
+    let body = format!("name=x.{NOW}.amount=999");
+    let signature = Keys::parse(SECRET).unwrap().sign("msg.1", NOW, body.as_bytes());
+    let sent_as = |id: &str, body: &str| {
+        let time = NOW.to_string();
+        let all = [("svix-id", id), ("svix-timestamp", &time), ("svix-signature", &signature)];
+        verify(&Scheme::Standard, SECRET, &headers(&all), body.as_bytes())
+    };
+    assert_eq!(sent_as("msg.1", &body), Ok(()));
+    assert_eq!(sent_as(&format!("msg.1.{NOW}.name=x"), "amount=999"), Err(Unverified::Unsigned));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::http::protocol::{
     Body, Code, HttpResult, Problem, RequestBody, RequestId, read_raw_body, request,
 };
 use crate::http::state::{App, Shared};
+use bytes::Bytes;
 use hyper::Response;
 use hyper::http::request::Parts;
 use quokka_core::{EventOutcome, Failure, Replay};
@@ -17,6 +18,42 @@ use quokka_platform::access::Access;
 use quokka_platform::calls::{Delivery, Hook, Unverified};
 use quokka_platform::metrics::HookOutcome;
 use std::time::SystemTime;
+use tokio::sync::SemaphorePermit;
+use tokio::time::timeout;
+
+/// How much of a body is not counted against the budget for unverified bodies, so that small
+/// deliveries arrive even while it is used up.
+const UNCOUNTED_BYTES: usize = 16 << 10;
+
+/// Why a request is not verified.
+struct Refusal {
+    outcome: HookOutcome,
+    /// For the log only.
+    reason: &'static str,
+    problem: Problem,
+}
+
+impl Refusal {
+    fn unauthenticated(outcome: HookOutcome, reason: &'static str) -> Refusal {
+        let detail = "the webhook could not be verified; the server's log has the reason";
+        Refusal { outcome, reason, problem: Problem::new(Code::Unauthenticated, detail) }
+    }
+}
+
+impl From<Unverified> for Refusal {
+    fn from(unverified: Unverified) -> Refusal {
+        let (outcome, reason) = match unverified {
+            Unverified::Unsigned => {
+                (HookOutcome::Unverified, "the signature headers are missing or malformed")
+            }
+            Unverified::WrongSignature => {
+                (HookOutcome::Unverified, "the signature matches no secret")
+            }
+            Unverified::Stale => (HookOutcome::Stale, "the timestamp is outside the tolerance"),
+        };
+        Refusal::unauthenticated(outcome, reason)
+    }
+}
 
 /// Handles one delivery. The query is ignored, because it is not signed.
 pub async fn receive(
@@ -26,44 +63,59 @@ pub async fn receive(
     body: impl RequestBody,
     request_id: &RequestId,
 ) -> HttpResult {
-    let (app, hook) = (&shared.app, shared.hooks.get(name));
-    // An unknown name comes from anybody, and must not become a label.
-    let name = hook.as_ref().map_or("", |hook| &hook.name);
-    let refuse = |outcome: HookOutcome, reason: &str, problem: Problem| {
+    let refuse = |name: &str, Refusal { outcome, reason, problem }| {
         outcome.count(name);
-        if let Err(limited) = shared.rates.take(&Access::Nobody, ClientAddress::of(parts), 1) {
-            return limited;
-        }
+        shared.rates.take(&Access::Nobody, ClientAddress::of(parts), 1)?;
         let throttled = tracing::field::Empty;
         tracing::warn!(hook = name, reason, throttled, "a webhook was refused");
-        problem
+        Err(problem)
     };
-    let (bytes_max, timeout) = (app.options.body_max, app.options.body_timeout);
-    let body =
-        read_raw_body(body, bytes_max, timeout, &shared.stop_reading).await.map_err(|it| {
-            refuse(HookOutcome::Unverified, "the body is incomplete or exceeds limits.body_max", it)
-        })?;
+    let Some(hook) = shared.hooks.get(name) else {
+        // The name comes from anybody, and must not become a label.
+        return refuse("", Refusal::unauthenticated(HookOutcome::Unverified, "no such hook"));
+    };
+    let body = match read_verified(shared, &hook, parts, body).await {
+        Ok(body) => body,
+        Err(refusal) => return refuse(name, refusal),
+    };
+    let outcome = deliver(&shared.app, &hook, parts, &body, request_id).await;
+    outcome.as_ref().map_or(HookOutcome::Failed, |outcome| *outcome).count(name);
+    outcome.map(|_| Response::new(Body::empty()))
+}
+
+/// Reads the body if the headers look genuine, and verifies it. Until then the sender is anybody,
+/// so the memory and the time that it gets are bounded.
+async fn read_verified(
+    shared: &Shared,
+    hook: &Hook,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> Result<Bytes, Refusal> {
     // Not the movable test clock: the sender signs the real time.
-    let verified = |hook: &Hook| hook.verifier.verify(&parts.headers, &body, SystemTime::now());
-    let (outcome, reason) = match hook.as_deref().map(|hook| (hook, verified(hook))) {
-        Some((hook, Ok(()))) => {
-            let outcome = deliver(app, hook, parts, &body, request_id).await;
-            outcome.as_ref().map_or(HookOutcome::Failed, |outcome| *outcome).count(name);
-            return outcome.map(|_| Response::new(Body::empty()));
+    let claim = hook.verifier.claim(&parts.headers, SystemTime::now())?;
+    let (bytes_max, limit) = (shared.app.options.body_max, shared.app.options.body_timeout);
+    let mut held: Option<SemaphorePermit<'_>> = None;
+    let admit = |length: usize| {
+        let counted = UNCOUNTED_BYTES + held.as_ref().map_or(0, SemaphorePermit::num_permits);
+        let more = u32::try_from(length.saturating_sub(counted)).unwrap_or(u32::MAX);
+        let permits = shared.unverified_bytes.try_acquire_many(more).map_err(|_| {
+            Problem::new(Code::Overloaded, "too many large webhooks are arriving; retry later")
+        })?;
+        match &mut held {
+            Some(held) => held.merge(permits),
+            None => held = Some(permits),
         }
-        None => (HookOutcome::Unverified, "there is no such hook"),
-        Some((_, Err(Unverified::Unsigned))) => {
-            (HookOutcome::Unverified, "the signature headers are missing or malformed")
-        }
-        Some((_, Err(Unverified::WrongSignature))) => {
-            (HookOutcome::Unverified, "the signature matches no secret")
-        }
-        Some((_, Err(Unverified::Stale))) => {
-            (HookOutcome::Stale, "the timestamp is outside the tolerance")
-        }
+        Ok(())
     };
-    let detail = "the webhook could not be verified; the server's log has the reason";
-    Err(refuse(outcome, reason, Problem::new(Code::Unauthenticated, detail)))
+    let read = timeout(limit, read_raw_body(body, bytes_max, limit, &shared.stop_reading, admit));
+    let late = |_| Err(Problem::new(Code::RequestTimeout, "the body did not arrive in time"));
+    let body = read.await.unwrap_or_else(late).map_err(|problem| Refusal {
+        outcome: HookOutcome::Unverified,
+        reason: "the body is too large, too slow or incomplete",
+        problem,
+    })?;
+    hook.verifier.verify(&claim, &body)?;
+    Ok(body)
 }
 
 async fn deliver(

@@ -35,19 +35,21 @@ pub async fn read_body(
     timeout: Duration,
     stop_reading: &CancellationToken,
 ) -> Result<Bytes, Problem> {
-    read_raw_body(body, bytes_max, timeout, stop_reading).await.map(without_mark)
+    read_raw_body(body, bytes_max, timeout, stop_reading, |_| Ok(())).await.map(without_mark)
 }
 
 /// Reads a whole body of at most `bytes_max` bytes. Each KiB must arrive within `timeout`. During
 /// shutdown, `stop_reading` ends the wait.
 ///
 /// If the declared length exceeds the limit, this fails before reading. Without a declared length,
-/// it fails as soon as the limit is exceeded.
+/// it fails as soon as the limit is exceeded. `admit` gets the length so far before each piece is
+/// kept.
 pub async fn read_raw_body(
     body: impl RequestBody,
     bytes_max: usize,
     timeout: Duration,
     stop_reading: &CancellationToken,
+    admit: impl FnMut(usize) -> Result<(), Problem>,
 ) -> Result<Bytes, Problem> {
     if body.is_end_stream() {
         return Ok(Bytes::new());
@@ -57,7 +59,7 @@ pub async fn read_raw_body(
     }
     tokio::select! {
         biased;
-        read = collect(body, bytes_max, timeout) => read,
+        read = collect(body, bytes_max, timeout, admit) => read,
         () = stop_reading.cancelled() => Err(Problem::shutting_down()),
     }
 }
@@ -78,6 +80,7 @@ async fn collect(
     mut body: impl RequestBody,
     bytes_max: usize,
     timeout: Duration,
+    mut admit: impl FnMut(usize) -> Result<(), Problem>,
 ) -> Result<Bytes, Problem> {
     let mut first = Bytes::new();
     let mut more = BytesMut::new();
@@ -89,9 +92,11 @@ async fn collect(
             Problem::new(Code::MalformedJson, format!("the body is incomplete: {error}"))
         })?;
         let Ok(data) = frame.into_data() else { continue };
-        if first.len() + more.len() + data.len() > bytes_max {
+        let length = first.len() + more.len() + data.len();
+        if length > bytes_max {
             return Err(too_large(bytes_max));
         }
+        admit(length)?;
         since += data.len();
         if since >= STEP {
             (deadline, since) = (Instant::now() + timeout, 0);

@@ -38,6 +38,9 @@ use tokio_util::sync::CancellationToken;
 const ERASURES_MAX: usize = 64;
 /// The maximum number of CSV downloads with several pages. Each keeps one page in memory.
 const DOWNLOADS_MAX: usize = 8;
+/// The maximum total bytes of the bodies of webhooks that are not verified yet. Anybody can send
+/// those.
+const UNVERIFIED_BYTES_MAX: usize = 64 << 20;
 
 /// The components that handle requests.
 pub struct App {
@@ -117,6 +120,8 @@ pub struct Shared {
     /// `None` if the server was assembled without one.
     pub deployment: Option<Arc<dyn Deployment>>,
     pub hooks: Arc<Hooks>,
+    /// Has a permit for each byte.
+    pub unverified_bytes: Semaphore,
     /// Held during a deploy, including its upload.
     pub deploys: Arc<tokio::sync::Mutex<()>>,
     /// Cancelled when shutdown begins.
@@ -153,6 +158,7 @@ impl Shared {
             reloads: Arc::default(),
             deployment,
             hooks,
+            unverified_bytes: Semaphore::new(UNVERIFIED_BYTES_MAX),
             deploys: Arc::default(),
             stop,
             stop_reading,
