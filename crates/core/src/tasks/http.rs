@@ -1,6 +1,6 @@
 //! The options of a call that shape its HTTP request and decide what its response means.
 
-use super::options::Fields;
+use super::fields::Fields;
 use crate::Json;
 use std::collections::BTreeMap;
 

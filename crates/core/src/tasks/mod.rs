@@ -9,6 +9,7 @@
 
 mod cron;
 mod effects;
+mod fields;
 mod firing;
 mod http;
 mod names;

@@ -1,6 +1,7 @@
 //! Parses and validates the options of tasks, as handlers pass them and events record them.
 
 use super::cron::{self, Cron};
+use super::fields::Fields;
 use super::http::HttpOptions;
 use super::names::task_name;
 use super::times::{First, Rule, Times};
@@ -8,7 +9,6 @@ use crate::ids::ENTITY_ID_LIMIT;
 use crate::{CommandName, EntityId, EntityKey, EntityType, Json, calendar};
 use humantime_serde::re::humantime::parse_duration;
 use jiff::Timestamp;
-use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
@@ -66,31 +66,7 @@ pub struct OutsideCall {
     pub then: Option<CommandName>,
 }
 
-pub(super) struct Fields<'o>(BTreeMap<String, &'o RawValue>);
-
 impl Fields<'_> {
-    pub fn parse(options: &str) -> Result<Fields<'_>, String> {
-        serde_json::from_str(options).map(Fields).map_err(|_| "options must be an object".into())
-    }
-
-    fn only(&self, known: &[&str]) -> Result<(), String> {
-        match self.0.keys().find(|name| !known.contains(&name.as_str())) {
-            Some(name) => {
-                Err(format!("unknown option {name}; expected one of {}", known.join(", ")))
-            }
-            None => Ok(()),
-        }
-    }
-
-    pub fn get<T: DeserializeOwned>(&self, name: &str, form: &str) -> Result<Option<T>, String> {
-        let read = self.0.get(name).map(|raw| serde_json::from_str(raw.get()));
-        read.transpose().map_err(|_| format!("{name} must be {form}"))
-    }
-
-    pub fn document(&self, name: &str) -> Json {
-        self.0.get(name).map_or_else(Json::null, |raw| Json::trusted(raw.get()))
-    }
-
     fn command(&self, name: &str) -> Result<Option<CommandName>, String> {
         let text: Option<String> = self.get(name, "the name of a command")?;
         let command = text.map(|text| CommandName::new(&text)).transpose();

@@ -4,9 +4,9 @@
 //! prevents DNS rebinding. No proxy is used, because it would resolve the host again. Each call has
 //! its own connection.
 
-use super::destination::Request;
 use super::public::is_public;
 use super::reply::{self, Reply, cause};
+use super::request::Request;
 use crate::tls::{Address, Connector};
 use async_trait::async_trait;
 use http_body_util::Full;

@@ -3,13 +3,13 @@
 use super::anywhere::{self, Network, System};
 use super::encode::{encode, form};
 use super::reply::{self, Reply, cause};
+use super::request::Request;
 use super::signature::Keys;
 use super::target;
 use crate::proxy;
 use crate::tls::{Connector, pem};
 use bytes::Bytes;
 use humantime_serde::re::humantime::format_duration;
-use hyper::Method;
 use hyper::header::{
     ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, USER_AGENT,
 };
@@ -60,20 +60,6 @@ pub struct Call<'a> {
     pub url: Option<&'a str>,
     /// JSON.
     pub body: &'a str,
-}
-
-/// One attempt of a call, as it is sent.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct Request {
-    /// The method.
-    pub method: Method,
-    /// The URL, with the query.
-    pub url: Url,
-    /// The headers, including secrets.
-    pub headers: HeaderMap,
-    /// The body, if the method has one.
-    pub body: Option<Bytes>,
 }
 
 /// Why an attempt got no response. Handlers receive and record the reason, so it must not change.

@@ -19,6 +19,7 @@ mod exposed;
 mod hook;
 mod public;
 mod reply;
+mod request;
 mod signature;
 mod target;
 #[cfg(test)]
@@ -27,9 +28,10 @@ mod verify;
 
 pub use decode::Body;
 pub use decode::{BODY_BYTES_MAX, decode};
-pub use destination::{Call, Destination, Failure, Options, Request, reserved_header};
+pub use destination::{Call, Destination, Failure, Options, reserved_header};
 pub use exposed::exposed;
 pub use hook::{Delivery, Hook, Hooks};
 pub use reply::{Reply, retry_after};
+pub use request::Request;
 pub use signature::Keys;
 pub use verify::{Claim, Scheme, Unverified, Verifier};

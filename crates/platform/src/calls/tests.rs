@@ -209,13 +209,13 @@ fn a_handler_url_is_accepted_only_with_any() {
     assert!(any.url_of(&Call { path: Some("/x"), ..with_url }).is_err());
 }
 
-/// The request for these options, to a destination with these headers that allows GET and POST.
-fn request(headers: &str, options: &str) -> Result<Request, &'static str> {
-    let options = Json::trusted(options);
+/// The request for these options, to a destination with this header that allows GET and POST.
+fn request(header: &str, options: &str) -> Result<Request, &'static str> {
+    let (options, (name, value)) = (Json::trusted(options), header.split_once('=').unwrap());
     let destination = Destination::new(Options {
         url: "https://user:password@shop.test/v1?key=1".parse().ok(),
         keys: None,
-        headers: crate::traces::parse_headers(headers).unwrap(),
+        headers: HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]),
         ca: None,
         timeout: Duration::ZERO,
         give_up: Duration::ZERO,
