@@ -9,7 +9,7 @@ use super::imports::Imports;
 use super::memory::Memory;
 use super::prelude::{Prelude, SavedPrelude};
 use super::scratch::Scratch;
-use super::sources::module_file;
+use super::sources::{module_file, reachable_texts};
 use super::{jobs, web};
 use crate::contract::name_unique;
 use crate::integers::Integers;
@@ -96,7 +96,9 @@ impl Module {
         let loaded: Result<_, Vec<Problem>> = context.with(|ctx| {
             web::install(&ctx, from.files(), &file, host.clone()).map_err(broken)?;
             let scratch = Scratch::new(&ctx).map_err(broken)?;
-            let prelude = Prelude::run(&ctx, &host, &scratch, from.is_dev).map_err(broken)?;
+            let sources = reachable_texts(from.files(), &file);
+            let prelude =
+                Prelude::run(&ctx, &host, &scratch, &sources, from.is_dev).map_err(broken)?;
             let evaluated = evaluate(&ctx, &file, &imports)?;
             let exports = exports::read(&evaluated.namespace, &file, from.files(), &prelude)?;
             let as_loaded = scratch.get().map_err(broken)?;

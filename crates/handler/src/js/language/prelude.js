@@ -2,7 +2,7 @@
 // commands share, disables code generation from strings, and makes time and randomness per-command.
 //
 // Handlers can catch errors from this file and store them. Do not change their text or position.
-(function (random, log, isDev, suspend, scratch) {
+(function (random, log, isDev, suspend, scratch, extendsDate) {
   "use strict";
   const { apply, construct, defineProperty, deleteProperty, getOwnPropertyDescriptor, getPrototypeOf, ownKeys } = Reflect;
   const { freeze } = Object;
@@ -403,7 +403,8 @@
 
   // Date libraries assign their own getters and setters to the prototype of a subclass.
   function namesToOverride(prototype) {
-    return prototype === EngineDate.prototype ? ownKeys(prototype) : ["constructor", "toString"];
+    const isExtended = extendsDate && prototype === EngineDate.prototype;
+    return isExtended ? ownKeys(prototype) : ["constructor", "toString"];
   }
 
   return { renew, invoke, reshape, unique, unbox };

@@ -39,6 +39,7 @@ impl<'js> Prelude<'js> {
         ctx: &Ctx<'js>,
         host: &Rc<Host>,
         scratch: &Scratch<'js>,
+        sources: &[&String],
         is_dev: bool,
     ) -> Result<Prelude<'js>, Error> {
         if is_dev {
@@ -66,7 +67,9 @@ impl<'js> Prelude<'js> {
         )?;
         let suspended = host.clone();
         let suspend = Function::new(ctx.clone(), move || suspended.suspend())?;
-        let made: Object<'js> = prelude.call((random, log, is_dev, suspend, scratch.0.clone()))?;
+        let extends_date = sources.iter().any(|text| may_extend_date(text));
+        let made: Object<'js> =
+            prelude.call((random, log, is_dev, suspend, scratch.0.clone(), extends_date))?;
         let plain = ctx.globals().get::<_, Object<'js>>("Object")?.get("prototype")?;
         Ok(Prelude {
             renew: made.get("renew")?,
@@ -77,6 +80,12 @@ impl<'js> Prelude<'js> {
             plain,
         })
     }
+}
+
+/// Only then are all methods of `Date` made overridable, which costs memory in each realm.
+fn may_extend_date(source: &str) -> bool {
+    let is_extended = |(at, _)| source[..at].trim_end().ends_with("extends");
+    source.contains("Date.prototype") || source.match_indices("Date").any(is_extended)
 }
 
 /// A [`Prelude`] saved between batches.

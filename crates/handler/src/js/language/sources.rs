@@ -169,7 +169,7 @@ impl Sources {
 }
 
 /// The files in `open`, and all that they may import, directly or indirectly.
-pub fn reachable(files: &BTreeMap<String, String>, mut open: Vec<String>) -> BTreeSet<String> {
+fn reachable(files: &BTreeMap<String, String>, mut open: Vec<String>) -> BTreeSet<String> {
     let mut reached = BTreeSet::new();
     while let Some(file) = open.pop() {
         if let Some(text) = files.get(&file).filter(|_| reached.insert(file.clone())) {
@@ -177,6 +177,14 @@ pub fn reachable(files: &BTreeMap<String, String>, mut open: Vec<String>) -> BTr
         }
     }
     reached
+}
+
+/// The sources that the realm of `file` may come to evaluate.
+pub fn reachable_texts<'f>(files: &'f BTreeMap<String, String>, file: &str) -> Vec<&'f String> {
+    let reached = reachable(files, vec![file.to_owned()]);
+    let texts: Vec<&String> = reached.iter().filter_map(|file| files.get(file)).collect();
+    // The argument of a dynamic import can be computed.
+    if texts.iter().any(|text| text.contains("import(")) { files.values().collect() } else { texts }
 }
 
 /// The strings of a source that could be the paths of imports, found without parsing it.

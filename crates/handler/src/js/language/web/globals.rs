@@ -2,7 +2,7 @@
 
 use super::{encoding, url};
 use crate::js::language::script;
-use crate::js::language::sources::reachable;
+use crate::js::language::sources::reachable_texts;
 use crate::random::{RandomBytes, uuid};
 use regex::Regex;
 use rquickjs::object::Property;
@@ -69,13 +69,8 @@ pub fn install<'js>(
 }
 
 fn named<'f>(files: &'f BTreeMap<String, String>, file: &str) -> BTreeSet<&'f str> {
-    let reached = reachable(files, vec![file.to_owned()]);
-    let mut texts: Vec<&String> = reached.iter().filter_map(|file| files.get(file)).collect();
-    // The argument of a dynamic import can be computed.
-    if texts.iter().any(|text| text.contains("import(")) {
-        texts = files.values().collect();
-    }
-    let found = texts.into_iter().flat_map(|text| NAMES.iter().flat_map(|it| it.find_iter(text)));
+    let texts = reachable_texts(files, file).into_iter();
+    let found = texts.flat_map(|text| NAMES.iter().flat_map(|it| it.find_iter(text)));
     found.map(|name| name.as_str()).collect()
 }
 
