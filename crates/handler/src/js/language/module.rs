@@ -95,8 +95,8 @@ impl Module {
         let context = Context::custom::<Intrinsics>(&runtime).map_err(broken)?;
         let loaded: Result<_, Vec<Problem>> = context.with(|ctx| {
             web::install(&ctx, from.files(), &file, host.clone()).map_err(broken)?;
-            let scratch = Scratch::new(&ctx).map_err(broken)?;
             let sources = reachable_texts(from.files(), &file);
+            let scratch = Scratch::new(&ctx, &sources).map_err(broken)?;
             let prelude =
                 Prelude::run(&ctx, &host, &scratch, &sources, from.is_dev).map_err(broken)?;
             let evaluated = evaluate(&ctx, &file, &imports)?;

@@ -4,7 +4,7 @@
 //! module, like the module's own variables, so nothing on it survives a command.
 
 use super::script;
-use rquickjs::{Ctx, Error, Object, Undefined, Value};
+use rquickjs::{Ctx, Error, Function, Object, Undefined, Value};
 
 /// The names of the scratch global.
 pub const NAMES: [&str; 3] = ["globalThis", "self", "global"];
@@ -13,8 +13,15 @@ pub const NAMES: [&str; 3] = ["globalThis", "self", "global"];
 pub struct Scratch<'js>(pub Object<'js>);
 
 impl<'js> Scratch<'js> {
-    /// Creates the holder. The prelude defines the names.
-    pub fn new(ctx: &Ctx<'js>) -> Result<Scratch<'js>, Error> {
+    /// Creates the holder. The prelude defines the names, unless no source contains one: script has
+    /// no other way to reach a global object, and the accessors cost memory in each realm.
+    pub fn new(ctx: &Ctx<'js>, sources: &[&String]) -> Result<Scratch<'js>, Error> {
+        if !sources.iter().any(|text| NAMES.iter().any(|name| text.contains(name))) {
+            let holder = Object::new(ctx.clone())?;
+            holder.set("current", Undefined)?;
+            holder.set("install", Function::new(ctx.clone(), |ctx: Ctx<'js>| ctx.globals())?)?;
+            return Ok(Scratch(holder));
+        }
         let script = script::compile(ctx, "quokka:global", include_str!("scratch.js"))?;
         script.call((NAMES.to_vec(),)).map(Scratch)
     }
