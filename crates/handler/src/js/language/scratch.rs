@@ -16,7 +16,9 @@ impl<'js> Scratch<'js> {
     /// Creates the holder. The prelude defines the names, unless no source contains one: script has
     /// no other way to reach a global object, and the accessors cost memory in each realm.
     pub fn new(ctx: &Ctx<'js>, sources: &[&String]) -> Result<Scratch<'js>, Error> {
-        if !sources.iter().any(|text| NAMES.iter().any(|name| text.contains(name))) {
+        // An identifier can be spelled with escapes.
+        let may_name = |text: &str| NAMES.iter().chain(&["\\u"]).any(|name| text.contains(name));
+        if !sources.iter().any(|text| may_name(text)) {
             let holder = Object::new(ctx.clone())?;
             holder.set("current", Undefined)?;
             holder.set("install", Function::new(ctx.clone(), |ctx: Ctx<'js>| ctx.globals())?)?;

@@ -418,7 +418,7 @@ fn the_scratch_global_is_state() {
 
 #[test]
 fn a_stateless_module_has_no_scratch_global_and_no_unnamed_web_globals() {
-    let (module, found) = load_source("const hit = () => btoa('a');");
+    let (module, found) = load_source("const hit = () => btoa('self');");
     assert_eq!(found, None);
     let check = "[Object.isFrozen(self), typeof btoa, typeof URL, typeof crypto].join()";
     let seen: String = module.context().with(|ctx| ctx.eval(check).unwrap());
