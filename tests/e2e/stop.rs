@@ -185,6 +185,7 @@ async fn durable_before_response_shutdown_finishes_slow_commands() {
 export const state = { type: "object" };
 export const commands = {
   think: { creates: "if-missing", handle(state) {
+    console.log("thinking");
     state.thoughts = (state.thoughts ?? 0) + 1;
     let sum = 0;
     for (let step = 0; step < 30_000_000; step++) sum = (sum + step) % 7;
@@ -198,9 +199,12 @@ export const commands = {
         .set("handlers.time_limit", "1m")
         .set("commands.timeout", "2m")
         .set("shutdown.grace", GRACE)
+        .set("log.level", "info,quokka::handler::console=debug")
         .start();
     let head = "POST /v1/entities/thinker/t/think HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\n\r\n";
     let whole = connect(&server, head).await;
+    // Otherwise both commands could enter one batch, and neither would wait in the queue.
+    server.has_logged("thinking").await;
     let bulk_line = "{\"entity_type\":\"thinker\",\"entity_id\":\"t\",\"command\":\"think\",\"command_id\":\"b\"}\n";
     let bulk =
         connect(&server, &format!("{BULK}content-length: {}\r\n\r\n{bulk_line}", bulk_line.len()))
