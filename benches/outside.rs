@@ -28,16 +28,19 @@ const ROUNDS: usize = 9;
 const MODULES: [(&str, &str); 4] = [
     (
         "notice",
-        "receive: { creates: true, internal: true, handle(state, { body }) { state.type = body.type; } }",
+        "receive: { creates: true, internal: true,
+            handle(state, { body }) { state.type = body.type; } }",
     ),
     ("created", "receive: { creates: true, handle(state, body) { state.type = body.type; } }"),
     (
         "plain",
-        "use: { creates: 'if-missing', handle(state, _, { now }) { state.day = `${now}`.slice(0, 10); state.count = (state.count ?? 0) + 1; } }",
+        "use: { creates: 'if-missing', handle(state, _, { now }) {
+            state.day = `${now}`.slice(0, 10); state.count = (state.count ?? 0) + 1; } }",
     ),
     (
         "zoned",
-        "use: { creates: 'if-missing', handle(state, _, { now }) { state.day = local(now, 'Europe/Berlin').date; state.count = (state.count ?? 0) + 1; } }",
+        "use: { creates: 'if-missing', handle(state, _, { now }) {
+            state.day = local(now, 'Europe/Berlin').date; state.count = (state.count ?? 0) + 1; } }",
     ),
 ];
 
@@ -116,7 +119,8 @@ async fn main() {
     for (name, command) in MODULES {
         let import = if name == "zoned" { "import { local } from 'quokka:time';" } else { "" };
         let source = format!(
-            "{import} export const id = {{ maxLength: 64 }}; export const commands = {{ {command} }};"
+            "{import} export const id = {{ maxLength: 64 }};
+            export const commands = {{ {command} }};"
         );
         std::fs::write(directory.path().join(format!("{name}.js")), source).unwrap();
     }

@@ -8,8 +8,8 @@ import { card, failure, fill, form, h, input, labelled, time } from "./dom.js";
  * @type {(offer: Offer, signal: AbortSignal) => Promise<Node | undefined>}
  */
 export async function clock(offer, signal) {
-  const path = (await request("/", {}, signal)).links.clock;
-  if (!path || !offer.has("/v1/admin/reshape")) return;
+  const path = "/v1/admin/clock";
+  if (!offer.has(path, "post")) return;
   const [shown, errorBox] = [h("span", { role: "status" }), h("div")];
   const field = input("Duration or time", { id: "clock", required: true, value: "1day" });
   async function move() {
@@ -28,5 +28,6 @@ export async function clock(offer, signal) {
   fill(shown, time((await request(path, {}, signal)).now));
   return card("Clock", shown, h("div.task", form("tools", move,
     labelled(field), h("button", "Move clock"),
-    h("span.dim", "Such as 10m, 30days or 2030-02-01T00:00:00Z. It cannot be moved back."))), errorBox);
+    h("span.dim", "Such as 10m, 30days, or a time after the newest event: 2030-02-01T00:00:00Z"),
+  )), errorBox);
 }

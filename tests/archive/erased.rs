@@ -1,6 +1,6 @@
 //! Erasure removes all data of an entity and does not affect other entities.
 
-use super::{archive, execute, feed, rows, run, with_archive};
+use super::{NOTES, add, archive, execute, feed, rows, run, with_archive};
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post, send};
 use crate::support::sinks::SinkServer;
@@ -250,3 +250,27 @@ async fn a_committed_bundle_is_never_reported_as_not_applied(place: Place) {
 }
 
 on_each_engine!(bundles, a_committed_bundle_is_never_reported_as_not_applied);
+
+/// The newest rows of an entity are in the table and in a file, and the table is emptied first.
+#[tokio::test]
+async fn the_feed_is_readable_while_only_the_table_is_emptied() {
+    let Some(place) = Place::sqlite() else { return };
+    let (entities, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    std::fs::write(entities.path().join("note.js"), NOTES).unwrap();
+    let setup = place.setup().entities(entities.path()).set("storage.shards", "1");
+    let setup = with_archive(setup, folder.path());
+    let server = setup.start();
+    for (number, text) in [&*"x".repeat(2000), "b", "c", "d"].into_iter().enumerate() {
+        assert_eq!(add(&server, "a", &format!("c{number}"), text).await.status, 200);
+    }
+    assert_eq!((run(&server).await, rows(&place, "note WHERE state_base > 0").await), (4, 3));
+    let start = get(&client(), &server.base, "/v1/feed?types=note&limit=2").await.unwrap().json();
+    let rest = format!("/v1/feed?types=note&since={}", start["next_batch"].as_str().unwrap());
+    server.stop();
+    let empty = "UPDATE note SET command_id = ' ' || version, command_name = 'ERASED', \
+        outcome = 'rejected', request = NULL, response = 'null', state = NULL, state_base = NULL";
+    assert_eq!(execute(&place, empty).await, 4);
+    let server = setup.start();
+    let reply = get(&client(), &server.base, &rest).await.unwrap();
+    assert_eq!(reply.status, 200, "{}", server.log());
+}

@@ -65,7 +65,7 @@ const FAILING: &[(&str, &str)] = &[
     ("hook('none', {})", "the configuration has no [hooks.none]"),
     ("hook('pay', {})", "needs an id in its body"),
     ("hook('pay', { id: 'a' }, { id: 'b' })", "comes from its body"),
-    ("hook('short', {})", "needs a type with id = { maxLength: 64 }"),
+    ("hook('short', {})", "needs id = { maxLength: 64 } in its type"),
     ("a.send({ to: 'm', headers: { host: 'x' } })", "host is reserved"),
     ("advance(-1)", "the clock moves forwards"),
     ("pause('soon')", "not by \"soon\""),

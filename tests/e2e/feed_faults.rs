@@ -151,13 +151,8 @@ async fn disturb(database: Database) {
         tokio::time::sleep(Duration::from_millis(random.random_range(5..60))).await;
         let mut admin = database.admin().await;
         if random.random_bool(0.5) {
-            let connections: Vec<u64> = admin
-                .query(format!(
-                    "SELECT id FROM information_schema.processlist WHERE user = '{}'",
-                    database.name()
-                ))
-                .await
-                .unwrap();
+            let connections =
+                crate::support::server::sessions(&mut admin, &[("User", database.name())]).await;
             if let Some(id) = connections.get(random.random_range(0..connections.len().max(1))) {
                 // The connection may have closed already.
                 kills += u32::from(admin.query_drop(format!("KILL {id}")).await.is_ok());

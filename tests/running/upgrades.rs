@@ -71,11 +71,13 @@ async fn an_upgrade_waits_for_a_dump_without_blocking_writes(database: Database)
     dump.query_drop("START TRANSACTION; SELECT * FROM account").await.unwrap();
     says(setup.run(&["verify"]), true, &["read 1 events"]);
     let starting = tokio::task::spawn_blocking(move || setup.start());
-    let waits = "SELECT ID FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND INFO LIKE 'ALTER%' \
-        AND STATE = 'Waiting for table metadata lock'";
+    let state = "Waiting for table metadata lock";
+    let waits = [("db", database.name()), ("Info", "ALTER"), ("State", state)];
     for _ in 0..2 {
-        until("ALTER waits", async || !running.query::<u64, _>(waits).await.unwrap().is_empty())
-            .await;
+        until("ALTER waits", async || {
+            !crate::support::server::sessions(&mut running, &waits).await.is_empty()
+        })
+        .await;
         running.query_drop("UPDATE account SET handled_at = handled_at + 1").await.unwrap();
     }
     assert!(!starting.is_finished());

@@ -70,10 +70,6 @@ pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 
 /// The sessions that wait inside an INSERT into the table `account` of the database.
 async fn waiting_inserts(database: &Database, admin: &mut mysql_async::Conn) -> Vec<u64> {
-    use mysql_async::prelude::Queryable;
-    let sql = format!(
-        "SELECT ID FROM information_schema.PROCESSLIST WHERE DB = '{}' AND INFO LIKE 'INSERT INTO `account`%'",
-        database.name()
-    );
-    admin.query(sql).await.unwrap()
+    let wanted = [("db", database.name()), ("Info", "INSERT INTO `account`")];
+    crate::support::server::sessions(admin, &wanted).await
 }

@@ -121,13 +121,7 @@ async fn set(admin: &mut Conn, statements: &[&str]) {
 
 /// The connection ids of quokka's database user.
 async fn sessions(admin: &mut Conn, database: &Database) -> Vec<u64> {
-    admin
-        .query(format!(
-            "SELECT ID FROM information_schema.PROCESSLIST WHERE USER = '{}'",
-            database.name()
-        ))
-        .await
-        .unwrap()
+    crate::support::server::sessions(admin, &[("User", database.name())]).await
 }
 
 async fn close_sessions(admin: &mut Conn, database: &Database) {

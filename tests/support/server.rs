@@ -480,3 +480,20 @@ fn unpacked_mysql() -> Option<Vec<String>> {
         format!("--plugin-dir={usr}/lib/mysql/plugin"),
     ])
 }
+
+/// The ids of the sessions whose columns of `SHOW PROCESSLIST` have these values, of which `Info` is a
+/// prefix. MySQL's table in `information_schema` fails while any statement has an emoji.
+pub async fn sessions(admin: &mut Conn, wanted: &[(&str, &str)]) -> Vec<u64> {
+    let rows: Vec<mysql_async::Row> = admin.query("SHOW PROCESSLIST").await.unwrap();
+    let matches = |row: &&mysql_async::Row| {
+        wanted.iter().all(|&(column, text)| {
+            let found = row.get::<Option<Vec<u8>>, _>(column).unwrap().unwrap_or_default();
+            if column == "Info" {
+                found.starts_with(text.as_bytes())
+            } else {
+                found == text.as_bytes()
+            }
+        })
+    };
+    rows.iter().filter(matches).map(|row| row.get("Id").unwrap()).collect()
+}

@@ -7,13 +7,14 @@ use crate::e2e::load::history;
 use crate::store::until;
 use crate::support::cluster::Nodes;
 use crate::support::place::{Place, on_each_engine};
+use crate::support::port;
 use crate::support::quokka::{Reply, Setup, client, get, post, send};
 use data_encoding::HEXLOWER;
 use futures_util::future::join_all;
 use ring::hmac;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 const SECRET: &str = "whsec_hush_the_first";
@@ -264,6 +265,53 @@ async fn a_command_that_cannot_receive_deliveries_is_reported() {
     let refused = deploy(json!([])).await;
     assert!(refused.status == 422 && refused.body.contains("hooks.pay runs"), "{}", refused.body);
     assert_eq!(deploy(json!(["callers"])).await.status, 200);
-    assert_eq!(deliver(&server.base, "evt_1", "paid").await.told(), "404 unknown-command");
-    server.has_logged("notice.receive does not exist").await;
+    assert_eq!(deliver(&server.base, "evt_1", "paid").await.told(), "500 internal");
+    server.has_logged("notice.receive, which does not exist").await;
+}
+
+#[tokio::test]
+async fn a_reload_checks_the_new_hooks_against_the_new_handlers() {
+    let (Some(place), code) = (Place::sqlite(), code()) else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("quokka.toml");
+    let configure = |run: &str| {
+        let hook = format!("[hooks.pay]\nverify = 'stripe'\nsecret = '{SECRET}'\nrun = '{run}'");
+        std::fs::write(&file, hook).unwrap();
+    };
+    configure("notice.receive");
+    let server = Setup { config: Some(file.clone()), ..code.on(&place) }.start();
+    configure("notice.renamed");
+    code.write("notice.js", &NOTICE.replace("receive:", "renamed:"));
+    server.signal(Signal::HUP);
+    server.has_logged("handlers reloaded").await;
+    assert_eq!(deliver(&server.base, "evt_1", "paid").await.status, 200);
+    assert!(!server.log().contains("hooks.pay runs"), "{}", server.log());
+
+    code.write("notice.js", NOTICE);
+    let reload = client().post(format!("{}/v1/admin/handlers/reload", server.base));
+    let reloaded = send(reload).await.unwrap().body;
+    assert!(reloaded.contains("notice.renamed, which does not exist"), "{reloaded}");
+
+    configure("notice.other");
+    code.write("notice.js", "not JavaScript");
+    server.signal(Signal::HUP);
+    server.has_logged("notice.other, which does not exist").await;
+}
+
+#[tokio::test]
+async fn slow_and_compressed_deliveries_and_those_at_the_admin_address_are_refused() {
+    let (Some(place), code) = (Place::sqlite(), code()) else { return };
+    let operators = format!("127.0.0.1:{}", port::free());
+    let setup = with_hook(code.on(&place)).set("admin.listen", &operators);
+    let server = setup.set("limits.body_timeout", "2s").start();
+    assert_eq!(deliver(&format!("http://{operators}"), "evt_1", "paid").await.status, 404);
+    let body = r#"{"id":"evt_1"}"#;
+    let request = client().post(format!("{}/v1/hooks/pay", server.base)).body(body);
+    let request = request.header("stripe-signature", signature(SECRET, body, 0));
+    assert_eq!(send(request.header("content-encoding", "gzip")).await.unwrap().status, 415);
+    let (mut slow, mut start) =
+        (stall(server.port(), "pay", &signature(SECRET, "", 0)).await, [0; 12]);
+    slow.read_exact(&mut start).await.unwrap();
+    assert_eq!(&start, b"HTTP/1.1 408");
+    assert_eq!(rows(&place, "notice").await, 0);
 }

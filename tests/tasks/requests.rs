@@ -122,3 +122,24 @@ async fn timers_and_calls_have_spans_and_calls_carry_their_context() {
     assert_eq!(sent[2], format!("00-{trace}-{parent}-00"));
     assert!(!format!("{spans:?}").contains("personal"), "{spans:?}");
 }
+
+#[tokio::test]
+async fn a_reload_applies_methods_and_a_configured_traceparent_wins() {
+    let (Some(place), code) = (Place::sqlite(), Code::new()) else { return };
+    let (mut provider, collector) = (Provider::start().await, Collector::start().await);
+    let (folder, parent) =
+        (tempfile::tempdir().unwrap(), format!("00-{0}{0}-{0}-01", "7".repeat(16)));
+    let file = folder.path().join("quokka.toml");
+    let section =
+        format!("[calls.bank]\nurl = '{}'\nheaders = 'traceparent={parent}'", provider.url);
+    std::fs::write(&file, &section).unwrap();
+    let setup = Setup { config: Some(file.clone()), ..code.on(&place) };
+    let server = setup.set("traces.url", &collector.url).set("traces.ratio", "1").start();
+    std::fs::write(&file, format!("{section}\nmethods = ['PUT']")).unwrap();
+    server.signal(Signal::HUP);
+    server.has_logged("handlers reloaded").await;
+    call(&Bells::at(&server.base), "a", json!({"method": "PUT"})).await;
+    let request = provider.next().await;
+    assert_eq!((request.method.as_str(), request.header("traceparent")), ("PUT", &*parent));
+    assert!(!server.log().contains("cannot be reloaded"), "{}", server.log());
+}

@@ -261,10 +261,8 @@ async def refuse_writes(storm):
 
 
 async def sessions(storm):
-    rows = await administer(
-        storm, "SELECT id FROM information_schema.processlist WHERE user = 'torture'"
-    )
-    return [number for [number] in rows or []]
+    rows = await administer(storm, "SHOW PROCESSLIST")
+    return [number for number, user, *_ in rows or [] if user == "torture"]
 
 
 async def kill_connections(storm):

@@ -125,6 +125,6 @@ def read_row(row, columns):
     values, at = [], 4
     for _ in range(columns):
         length, at = take_number(row, at)
-        values.append(None if length is None else row[at : at + length].decode())
+        values.append(None if length is None else row[at : at + length].decode(errors="replace"))
         at += length or 0
     return values

@@ -5,9 +5,11 @@
 //! - [`tasks`] fires timers and makes outgoing calls.
 //! - [`rules`] activates migrations and unique constraints.
 //! - [`feed`] pages and streams committed events.
+//! - [`hooks`] checks the commands of incoming webhooks.
 
 pub mod cluster;
 pub mod feed;
+pub mod hooks;
 pub mod partition;
 pub mod rules;
 pub mod tasks;

@@ -1,6 +1,7 @@
 //! The examples that are compiled into the binary. A server without `entities.path` serves their
 //! entity types, except those of `billing`, `catalog`, `stock` and `tickets`, which are served
-//! separately. Every example but `billing`, which needs its mock, is also a template for `quokka new`.
+//! separately. Every example but `billing`, which needs its mock, is also a template for
+//! `quokka new`.
 
 /// The modules of the built-in entity types, as (file name, source). Messages show the file name.
 pub const ENTITIES: &[(&str, &str)] = &[

@@ -36,7 +36,8 @@ export const commands = {
   apply: {
     handle(state, { nonce }, context) {
       const call = { to: "provider", body: body(context, "apply", nonce), then: "admitted" };
-      context.call("apply", call);
+      const options = { method: "PUT", query: { nonce }, headers: { "x-nonce": `${nonce}` } };
+      context.call("apply", { ...call, ...options });
     },
   },
   admitted: {

@@ -18,7 +18,8 @@ async def configure(cluster):
     server = await asyncio.start_server(provider.serve, "127.0.0.1", 0)
     cluster.spawn(server.serve_forever())
     url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-    return {"CALLS__PROVIDER__URL": url, "CALLS__PROVIDER__TIMEOUT": "1s"}
+    settings = {"URL": url, "TIMEOUT": "1s", "METHODS": "POST,PUT"}
+    return {f"CALLS__PROVIDER__{name}": value for name, value in settings.items()}
 
 
 class Provider:
@@ -41,12 +42,13 @@ class Provider:
 
     async def serve(self, reader, writer):
         try:
-            _, headers = client.parse_head(await reader.readuntil(b"\r\n\r\n"))
+            line, headers = client.parse_head(await reader.readuntil(b"\r\n\r\n"))
             body = json.loads(await reader.readexactly(int(headers["content-length"])))
             call_id, version = headers["webhook-id"], int(headers["quokka-version"])
             status = self.decide(call_id)
+            head = [*line.split()[:2], headers.get("x-nonce")]
             self.cluster.history.calls.append(
-                Record(id=call_id, version=version, body=body, status=status)
+                Record(id=call_id, version=version, body=body, status=status, head=head)
             )
             if status == "silent":
                 await reader.read()  # until the node gives up
@@ -95,13 +97,18 @@ def check(history, events, report):
         for some in (events.last, events.lost)
     )
     repeated = {
-        options.request.nonce for _, options in tasks_of(events.last + events.lost, "every")
+        options.request.nonce
+        for option in ("every", "cron")
+        for _, options in tasks_of(events.last + events.lost, option)
     }
     ids, origins, runs = (collections.defaultdict(set) for _ in range(3))
     for call in history.calls:
         body, made = call.body, identity(call.version, call.body)
         if made not in final and made not in lost:
             report("call-without-event", str(call))
+        with_options = ["PUT", f"/?nonce={body.nonce}", str(body.nonce)]
+        if call.head != (with_options if body.name == "apply" else ["POST", "/", None]):
+            report("call-options", str(call))
         origin = (body.entity, body.name, body.nonce)
         ids[(*origin, body.planned if body.nonce in repeated else None)].add(call.id)
         origins[call.id].add(origin)
@@ -116,6 +123,11 @@ def check(history, events, report):
 @plants("call-without-event")
 def invented_call(history):
     history.calls[0].version += 1
+
+
+@plants("call-options")
+def other_method(history):
+    history.calls[0].head[0] = "GET"
 
 
 @plants("call-two-ids")

@@ -18,6 +18,7 @@ STATEMENTS = [
 ]
 AIMS = ["aim_a", "aim_b"]
 FAR_MS = 3_600_000  # such timers are still pending when the run ends
+CRON = {"cron": "* * * * *", "zone": "UTC", "spread": "1m"}
 FIRING = re.compile(r"(\S+) (\S+) (\d+) (\d+)(?: next (\d+) missed \d+)?(?: (early|cancelled))? #")
 
 
@@ -29,7 +30,7 @@ async def begin(me):
 
 def requests(draw):
     pick, owner = draw.pick, draw.pick([draw.payer, draw.member])
-    times = pick([{"in": draw.ms}] * 3 + [{"in": FAR_MS}, {"every": pick([700, 2000])}])
+    times = pick([{"in": draw.ms}] * 3 + [{"in": FAR_MS}, {"every": pick([700, 2000])}, CRON])
     target = pick([model.id_of(draw.payee)] * 2 + [None])
     aim = {"name": pick(AIMS), "to": target, "times": times, "nonce": draw.nonce}
     # Always the same options, so that it is set again while it is overdue or running.
@@ -76,11 +77,15 @@ async def pending(me):
     )
     for entity_type, entity_id, name, options, reason in left:
         path = f"/v1/entities/{entity_type}/{entity_id}/tasks/{name}"
-        if '"every"' in options:
+        if repeats(json.loads(options)):
             await me.request(me.any_node(), "DELETE", path)
         elif reason:
             await me.request(me.any_node(), "POST", f"{path}/run")
     return f"{len(left)} tasks are not done, such as {left[:2]}" if left else None
+
+
+def repeats(options):
+    return "every" in options or "cron" in options
 
 
 def firing(event):
@@ -167,10 +172,12 @@ class Tasks:
                 )
             return
         target = "/".join(options.on) if options.on else fired.task[0]
-        expected = (target, options.run, options.request, "every" in options)
+        expected = (target, options.run, options.request, repeats(options))
         if (event.entity, event.command, event.request, bool(fired.next)) != expected:
             self.report("task-other", f"{event.id} ran {event.command} instead of {options}")
-        due = max(fired.planned, task.event.micros / 1000 + options.get("in", options.every))
+        if options.cron and (fired.next - fired.planned) % 60_000:
+            self.report("task-other", f"{event.id} has left the minutes of {options}")
+        due = max(fired.planned, task.event.micros / 1000 + options.get("in", options.every or 0))
         if not fired.cause and event.micros / 1000 + 1 < due:
             self.report("task-early", f"{event.id} ran {due - event.micros / 1000:.0f} ms early")
 
@@ -183,7 +190,7 @@ class Tasks:
             before = self.pending.pop((event.entity, name), None)
             if options is not None:
                 identical = None
-                if before and before.options == options and "every" in options:
+                if before and before.options == options and repeats(options):
                     identical = before.identical if before.event.commit == event.commit else before
                 self.pending[event.entity, name] = Task(event, options, identical=identical)
         if event.state is None:

@@ -9,24 +9,27 @@ pub const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 const HEADERS_MAX: usize = 32;
 const EXPOSED_MAX: usize = 16;
 
-/// Headers that quokka sets, that frame the message, or with which a server can be made to use
-/// another method, path or client address than the configuration allows.
-const RESERVED: [&str; 20] = [
-    "connection",
+/// Headers that identify a call or frame its message. Only quokka sets them.
+pub const OWN_HEADERS: [&str; 9] = [
+    "webhook-id",
+    "webhook-timestamp",
+    "webhook-signature",
+    "quokka-version",
+    "host",
     "content-length",
+    "transfer-encoding",
+    "connection",
+    "upgrade",
+];
+/// Headers that only the configuration may set. They change how the request is transferred, or can
+/// make a server use another method, path or client address.
+const RESERVED: [&str; 11] = [
     "expect",
     "forwarded",
-    "host",
     "keep-alive",
-    "quokka-version",
     "te",
     "trailer",
-    "transfer-encoding",
-    "upgrade",
     "via",
-    "webhook-id",
-    "webhook-signature",
-    "webhook-timestamp",
     "x-http-method",
     "x-http-method-override",
     "x-method-override",
@@ -78,7 +81,8 @@ impl HttpOptions {
             retried: statuses(fields, "retry")?,
             finals: statuses(fields, "final")?,
         };
-        let (has_body, has_form) = (!fields.document("body").is_null(), options.form.is_some());
+        let has_body = fields.0.get("body").is_some_and(|body| body.get() != "null");
+        let has_form = options.form.is_some();
         if has_body && has_form {
             return Err("specify body or form, not both".into());
         }
@@ -136,7 +140,7 @@ fn headers(fields: &Fields<'_>) -> Result<BTreeMap<String, String>, String> {
         let (name, Some(value)) = (header_name("headers", &name)?, value) else { continue };
         // Servers with a CGI interface do not tell `_` from `-`.
         let seen_as = name.replace('_', "-");
-        if RESERVED.contains(&seen_as.as_str())
+        if OWN_HEADERS.iter().chain(&RESERVED).any(|reserved| *reserved == seen_as)
             || RESERVED_PREFIXES.iter().any(|prefix| seen_as.starts_with(prefix))
         {
             return Err(format!("headers: {name} is reserved"));

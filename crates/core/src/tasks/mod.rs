@@ -22,7 +22,7 @@ mod times;
 pub use effects::{CHAIN_PAUSE, Effects, NewTask, Pending, PendingTasks, first_overtaken};
 pub use effects::{EndedTasks, IfIdentical, remove_from};
 pub use firing::{CANCELLED, Cause, Firing, TaskKey, cancellation};
-pub use http::{HttpOptions, METHODS, is_form, is_header_name};
+pub use http::{HttpOptions, METHODS, OWN_HEADERS, is_form, is_header_name};
 pub use names::{TASK_NAME_MAX, task_name};
 pub use options::{OutsideCall, Timer, Wanted, changes, check};
 pub use requested::Requested;

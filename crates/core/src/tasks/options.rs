@@ -163,7 +163,10 @@ impl Fields<'_> {
 impl Wanted {
     /// Parses the options of the task with this name. The error is a message for the developer.
     pub fn parse(name: &CommandName, options: &str) -> Result<Wanted, String> {
-        let fields = Fields::parse(options)?;
+        Wanted::of(name, &Fields::parse(options)?)
+    }
+
+    fn of(name: &CommandName, fields: &Fields<'_>) -> Result<Wanted, String> {
         if let Some(to) = fields.get::<String>("to", "the name of a destination")? {
             fields.only(&CALL_OPTIONS)?;
             CommandName::new(&to).map_err(|_| "to must be the name of a section [calls.NAME]")?;
@@ -171,7 +174,6 @@ impl Wanted {
             if path.is_some() && url.is_some() {
                 return Err("specify path or url, not both".into());
             }
-            HttpOptions::of(&fields)?;
             let (body, then) = (fields.document("body"), fields.command("then")?);
             return Ok(Wanted::Call(OutsideCall { to, path, url, body, then }));
         }
@@ -225,8 +227,9 @@ pub fn check(
         if options.len() > BYTES_MAX {
             return Err(format!("its options are larger than {BYTES_MAX} bytes"));
         }
-        let command = match Wanted::parse(name, options)? {
-            Wanted::Call(call) => call.then,
+        let fields = Fields::parse(options)?;
+        let command = match Wanted::of(name, &fields)? {
+            Wanted::Call(call) => HttpOptions::of(&fields).and(Ok(call.then))?,
             Wanted::Timer(Timer { times, run, on, .. }) => {
                 match times.rule {
                     Rule::Once(First::At(time)) | Rule::Every(First::At(time), _)

@@ -220,7 +220,7 @@ fn cron(pattern: &str, zone: &str) -> String {
     format!(r#"{{"cron":"{pattern}","zone":"{zone}"}}"#)
 }
 
-/// `tests/providers` compares whole years with Python's `zoneinfo`.
+/// `tests/tasks/cron.rs` compares whole years with Python's `zoneinfo`.
 #[test]
 fn a_cron_timer_follows_the_calendar_and_the_wall_clock() {
     let berlin = "Europe/Berlin";
@@ -250,16 +250,23 @@ fn a_cron_timer_counts_missed_runs_and_keeps_its_spread() {
     assert!((1..HOUR).contains(&offset));
     // A timer that is replaced between the match and its own time keeps that run.
     assert_eq!(monthly.first(&order, first - 1).planned(first - 1), first);
-    // A commit after the first match does not skip it.
-    assert_eq!(monthly.first(&order, from).planned(first + HOUR), first);
+    // A commit after the run does not repeat it, even if the handler's clock was behind.
+    let second = time("2027-03-01T00:00Z") + offset;
+    assert_eq!(monthly.first(&order, first - 1).planned(first), second);
     let next = monthly.next(&order, first, time("2027-04-15T00:00Z"));
     assert_eq!(next, Some((time("2027-05-01T00:00Z") + offset, 2)));
+    let late = time("2227-01-15T00:00Z");
+    let next = times(&cron("* * * * *", "UTC")).next(&order, from, late);
+    assert_eq!(next, Some((late + 60_000, super::times::MISSED_MAX)));
 }
 
 #[test]
 fn invalid_cron_patterns_and_request_options_are_explained() {
     let call = |more: &str| format!(r#"{{"to":"bank",{more}}}"#);
     let header = |name: &str, value: &str| call(&format!(r#""headers":{{"{name}":"{value}"}}"#));
+    let many = |count, value: &str| {
+        Vec::from_iter((0..count).map(|number| format!(r#""h{number}"{value}"#))).join(",")
+    };
     for (options, expected) in [
         (cron("0 0 0 1 * *", "UTC"), "five fields"),
         (cron("@daily", "UTC"), "five fields"),
@@ -284,6 +291,8 @@ fn invalid_cron_patterns_and_request_options_are_explained() {
         (header("a", "1\\nb: 2"), "printable ASCII"),
         (header("a", "\\u0000"), "printable ASCII"),
         (header("a: 1\\r\\nb", "2"), "not a valid header name"),
+        (call(&format!(r#""headers":{{{}}}"#, many(33, r#":"1""#))), "at most 32 headers"),
+        (call(&format!(r#""expose":[{}]"#, many(17, ""))), "at most 16 headers"),
         (header("Host", "other"), "host is reserved"),
         (header("Webhook-Signature", "v1,"), "is reserved"),
         (header("X_HTTP_Method_Override", "DELETE"), "is reserved"),

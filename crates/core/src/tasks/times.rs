@@ -10,6 +10,8 @@ use sha2::{Digest, Sha256};
 const DAY: i64 = 86_400_000;
 /// The start of the year 5000, where the search for a match of a cron pattern ends.
 const NEVER: i64 = 95_617_584_000_000;
+/// How many missed runs of a calendar are counted. Each takes a search.
+pub(super) const MISSED_MAX: u64 = 100_000;
 
 /// The schedule of a timer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,9 +71,13 @@ impl Times {
                 let next = daily_after(before, *time, zone);
                 First::NextOf([before, next, daily_after(next, *time, zone)])
             }
-            // It counts from the handler's time: if the commit comes just after a month's end, the
-            // run that the handler expected is still made.
-            Rule::Cron(cron) => First::NextOf([cron.after(about - offset).unwrap_or(NEVER); 3]),
+            Rule::Cron(cron) => {
+                let mut time = about - offset;
+                First::NextOf([(); 3].map(|()| {
+                    time = cron.after(time).unwrap_or(NEVER);
+                    time
+                }))
+            }
         };
         first.later_by(offset)
     }
@@ -79,11 +85,12 @@ impl Times {
     /// For a run at `now` that was scheduled for `planned`: the time of the next run, and how many
     /// runs were missed in between. `None` if the timer does not repeat.
     pub fn next(&self, entity: &EntityKey, planned: i64, now: i64) -> Option<(i64, u64)> {
-        let offset = self.offset(entity);
         let by_calendar = |after: &dyn Fn(i64) -> Option<i64>| {
+            let offset = self.offset(entity);
             let (mut next, mut missed) = (after(planned - offset)?, 0);
             while next + offset <= now {
-                (next, missed) = (after(next)?, missed + 1);
+                missed += 1;
+                next = after(if missed < MISSED_MAX { next } else { now - offset })?;
             }
             Some((next + offset, missed))
         };

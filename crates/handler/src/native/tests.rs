@@ -299,3 +299,21 @@ async fn calls_need_no_name_and_deleting_can_cancel_all_tasks() {
     assert!(tasks.contains_key("*"));
     assert_eq!(tasks.into_values().collect::<Vec<_>>(), [json!(null), call(1), call(2)]);
 }
+
+#[tokio::test]
+async fn cron_timers_and_http_options_are_recorded_as_in_javascript() {
+    fn start(_: (), _: &mut Balance, context: &Context<'_>) -> Result<(), Rejection> {
+        context.schedule("start", Timer::cron("0 0 1 * *", "UTC"));
+        let call = Call::to("bank").method("PUT").query(json!({"a": 1})).form(json!({"b": 2}));
+        let call = call.headers([("x-a", "1")]).expose(["location"]);
+        context.call("pay", call.retry([409]).final_statuses([303]));
+        Ok(())
+    }
+    let entity = account().command("start", start);
+    let outcomes = run(entity, Some(r#"{"balance":1}"#), &[("start", "null")]).await;
+    let tasks = outcomes[0].strip_prefix("tasks ").unwrap();
+    let pay = json!({"to": "bank", "method": "PUT", "query": {"a": 1}, "form": {"b": 2},
+        "headers": {"x-a": "1"}, "expose": ["location"], "retry": [409], "final": [303]});
+    let expected = json!({"start": {"cron": "0 0 1 * *", "zone": "UTC"}, "pay": pay});
+    assert_eq!(tasks.parse::<serde_json::Value>().unwrap(), expected);
+}

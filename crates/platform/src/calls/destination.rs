@@ -13,7 +13,7 @@ use humantime_serde::re::humantime::format_duration;
 use hyper::header::{
     ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, USER_AGENT,
 };
-use quokka_core::tasks::{HttpOptions, is_form};
+use quokka_core::tasks::{HttpOptions, OWN_HEADERS, is_form};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -85,17 +85,9 @@ enum Client {
     Anywhere(Connector),
 }
 
-/// Finds a header that only quokka may set.
+/// Finds a header that the configuration must not set.
 pub fn reserved_header(headers: &HeaderMap) -> Option<&'static str> {
-    let of_calls = [
-        "webhook-id",
-        "webhook-timestamp",
-        "webhook-signature",
-        "quokka-version",
-        "idempotency-key",
-    ];
-    let of_http = ["host", "content-length", "transfer-encoding", "connection", "upgrade"];
-    of_calls.into_iter().chain(of_http).find(|name| headers.contains_key(*name))
+    OWN_HEADERS.into_iter().chain(["idempotency-key"]).find(|name| headers.contains_key(*name))
 }
 
 impl Destination {
@@ -199,7 +191,8 @@ impl Destination {
         let has_login = self.options.url.as_ref().is_some_and(|url| url.authority().contains('@'));
         // Servers with a CGI interface do not tell `_` from `-`.
         let is_configured = |name: &str| {
-            self.options.headers.contains_key(name.replace('_', "-"))
+            let seen_as = name.replace('_', "-");
+            self.options.headers.keys().any(|own| own.as_str().replace('_', "-") == seen_as)
                 || has_login && name == "authorization"
         };
         for (name, value) in options.headers.iter().filter(|(name, _)| !is_configured(name)) {

@@ -246,6 +246,19 @@ fn the_configuration_limits_methods_and_overrides_headers() {
     assert_eq!((url.query(), body), (Some("key=1&a%5B0%5D=x%20y%2B"), None));
     assert_eq!([&headers["x-key"], &headers["idempotency-key"]], ["ours", "mine"]);
     assert!(!headers.values().any(|value| value == "theirs" || value == "application/json"));
+    let Request { headers, .. } = request("x_key=ours", options).unwrap();
+    assert!(!headers.values().any(|value| value == "theirs"));
+}
+
+#[test]
+fn long_queries_are_refused_and_long_headers_are_not_exposed() {
+    let query = |bytes| format!(r#"{{"query":{{"a":"{}"}}}}"#, "x".repeat(bytes));
+    assert!(request("a=1", &query(59 << 10)).is_ok());
+    assert_eq!(request("a=1", &query(60 << 10)).unwrap_err(), "the query is too long");
+    let header = |name: &str, bytes| (name.parse().unwrap(), "x".repeat(bytes).parse().unwrap());
+    let headers = HeaderMap::from_iter([header("a", 8192), header("b", 8193)]);
+    let shown = super::exposed(&headers, &["a".into(), "b".into()]);
+    assert_eq!(shown.as_str(), format!(r#"{{"a":"{}"}}"#, "x".repeat(8192)));
 }
 
 #[tokio::test]

@@ -29,7 +29,7 @@ pub enum HookOutcome {
     Rejected,
     /// It was recorded before.
     Duplicate,
-    /// It is genuine, but has no event, or may have none.
+    /// It has no event, or may have none, although the sender is not at fault.
     Failed,
     /// Its signature is missing or wrong, or there is no such hook.
     Unverified,

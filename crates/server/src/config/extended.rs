@@ -17,7 +17,7 @@ pub struct Extended {
     pub deploy: bool,
     /// `[hooks.NAME]`: the senders of incoming webhooks.
     pub hooks: BTreeMap<String, Hook>,
-    /// `calls.NAME.methods`: the HTTP methods of each destination that allows others than POST.
+    /// `calls.NAME.methods`: the allowed HTTP methods of each destination that sets them.
     pub methods: BTreeMap<String, Vec<String>>,
 }
 

@@ -25,6 +25,7 @@ mod state;
 mod test_support;
 mod transport;
 
+pub(crate) use admin::clock::catch_up as catch_up_clock;
 pub use endpoints::{explain, page_of};
 pub use options::Options;
 pub use routes::{ARCHIVE_QUESTION, CODE_QUESTION, VIEW_QUESTION};

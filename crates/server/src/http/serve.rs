@@ -41,7 +41,6 @@ pub async fn serve_with(
     hooks: Arc<Hooks>,
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
-    super::admin::clock::catch_up(&app).await;
     let options = &app.options;
     let connections_max =
         connections_within(options.connections_max, raise_open_files(), options.files_reserved);

@@ -109,7 +109,11 @@ fn describe_outside(
     for hook in hooks::build(extended)? {
         let (name, entity_type, command) = (&hook.name, &hook.entity_type, &hook.command);
         found.push_str(&format!("\n  POST /v1/hooks/{name} runs {entity_type}.{command}"));
-        found.extend(hooks::warnings(&hook, handlers).iter().map(|it| format!("\nwarning: {it}")));
+        found.extend(
+            quokka_engine::hooks::warnings(&hook, handlers)
+                .iter()
+                .map(|it| format!("\nwarning: {it}")),
+        );
     }
     Ok(found)
 }

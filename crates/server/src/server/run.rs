@@ -293,7 +293,8 @@ async fn run(
     let tasks = Tasks::new(task_options, store.clone(), cluster.clone());
     tasks.set_destinations(destinations(&config, &extended)?);
     let hooks = Arc::new(Hooks::default());
-    hooks::activate(&hooks, &extended, &partitions.handlers())?;
+    hooks::activate(&hooks, &extended)?;
+    hooks::report(&hooks, &partitions.handlers());
     tasks.start(background.clone()).await;
     tokio::spawn(background.clone().run_until_cancelled_owned(tasks.clone().keep_gauges()));
     let reshaper = Reshaper { store: store.clone(), cluster: cluster.clone() };
@@ -346,6 +347,7 @@ async fn run(
         identity: store.identity().clone(),
         operators,
     };
+    http::catch_up_clock(&app).await;
     let (stopping, stopped) = oneshot::channel();
     let _renewal = AbortOnDropHandle::new(tokio::spawn(certificates.clone().follow()));
     let reloader = Reloader {

@@ -49,7 +49,8 @@ impl Reloader {
         let url = url.filter(|_| self.has_login());
         let (store, rest) =
             (self.store.clone(), reload(self.certificates.clone(), self.code.clone()));
-        let views = self.views.clone();
+        let (views, active_hooks) = (self.views.clone(), self.hooks.clone());
+        let partitions = self.partitions.clone();
         // Spawned, so that a slow reload does not block shutdown.
         tokio::spawn(async move {
             if let Some(url) = url {
@@ -66,7 +67,10 @@ impl Reloader {
                     }
                 }
             }
-            rest.await;
+            // A reload of the handlers checks the hooks itself.
+            if !rest.await {
+                hooks::report(&active_hooks, &partitions.handlers());
+            }
         });
     }
 
@@ -74,7 +78,7 @@ impl Reloader {
         self.config.storage.url.expose().starts_with("mysql:")
     }
 
-    /// Reloads the configuration, and activates `[auth]`, `[calls]`, `[hooks]` and the replica's URL.
+    /// Reads the configuration, and activates `[auth]`, `[calls]`, `[hooks]` and the replica's URL.
     fn read_config(&self) -> Option<Config> {
         let (config, mut extended) = callers::reload_auth(&self.callers, self.reread.as_ref())?;
         let mut rest = Config { auth: self.config.auth.clone(), ..config.clone() };
@@ -90,7 +94,7 @@ impl Reloader {
             rest.calls = self.config.calls.clone();
             extended.methods = self.extended.methods.clone();
         }
-        if hooks::activate(&self.hooks, &extended, &self.partitions.handlers()).is_ok() {
+        if hooks::activate(&self.hooks, &extended).is_ok() {
             extended.hooks = self.extended.hooks.clone();
         }
         if rest != self.config || extended != self.extended {
@@ -102,16 +106,18 @@ impl Reloader {
     }
 }
 
-async fn reload(certificates: Arc<Certificates>, code: Option<Arc<Serving>>) {
+/// Returns whether the handlers were reloaded.
+async fn reload(certificates: Arc<Certificates>, code: Option<Arc<Serving>>) -> bool {
     // This fails only on a panic, which is already logged.
     let _ = tokio::task::spawn_blocking(move || certificates.reload()).await;
-    let Some(code) = code else { return };
+    let Some(code) = code else { return false };
     if let Some(release) = code.release() {
         tracing::info!(release, "handlers not reloaded, because a release is active");
-        return code.compare_files().await;
+        code.compare_files().await;
+        return false;
     }
     match code.reload().await.map_err(ReloadError::from) {
-        Ok(_) => {}
+        Ok(_) => return true,
         Err(ReloadError::Unavailable(reason)) => {
             tracing::error!(reason, "cannot reload handlers; keeping the previous ones")
         }
@@ -126,6 +132,7 @@ async fn reload(certificates: Arc<Certificates>, code: Option<Arc<Serving>>) {
             }
         }
     }
+    false
 }
 
 /// Waits for a shutdown signal, or for the cluster to reject the node, and then leaves the cluster.

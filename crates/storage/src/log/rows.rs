@@ -172,6 +172,10 @@ impl Rows {
         let Some(archive) = &self.archive else { return Ok(found) };
         let mut known: Option<Arc<Catalog>> = None;
         for ((id, versions), kept) in wanted.iter().zip(&mut found) {
+            // An erasure empties the table before the files, and a patch from a file needs its base.
+            if kept.iter().any(|row| row.state.is_none() && row.patch.is_none()) {
+                kept.clear();
+            }
             let end = kept.first().map_or(*versions.end(), |first| first.version - 1);
             let mut archived: Vec<KeptState> = Vec::new();
             loop {

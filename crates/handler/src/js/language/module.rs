@@ -94,8 +94,8 @@ impl Module {
         runtime.set_loader(imports.clone(), imports.clone());
         let context = Context::custom::<Intrinsics>(&runtime).map_err(broken)?;
         let loaded: Result<_, Vec<Problem>> = context.with(|ctx| {
-            web::install(&ctx, from.files(), &file, host.clone()).map_err(broken)?;
             let sources = reachable_texts(from.files(), &file);
+            web::install(&ctx, &sources, host.clone()).map_err(broken)?;
             let scratch = Scratch::new(&ctx, &sources).map_err(broken)?;
             let prelude =
                 Prelude::run(&ctx, &host, &scratch, &sources, from.is_dev).map_err(broken)?;

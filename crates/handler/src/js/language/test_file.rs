@@ -4,7 +4,7 @@
 use super::evaluate::evaluate;
 use super::fault::{explain, place_in};
 use super::imports::{Imports, Scripts};
-use super::sources::Sources;
+use super::sources::{Sources, reachable_texts};
 use super::{locale, scratch, web};
 use crate::integers::Integers;
 use crate::js::process::protocol::Problem;
@@ -147,7 +147,7 @@ fn install_globals(
     file: &str,
 ) -> Result<(), Error> {
     let random = RandomBytes::new(Sha256::digest(file).into());
-    web::install(ctx, files, file, Rc::new(RefCell::new(random)))?;
+    web::install(ctx, &reachable_texts(files, file), Rc::new(RefCell::new(random)))?;
     // The global object of a test is not frozen, so it needs no scratch global.
     let global = || Property::from(ctx.globals()).writable().configurable();
     scratch::NAMES.iter().try_for_each(|name| ctx.globals().prop(*name, global()))

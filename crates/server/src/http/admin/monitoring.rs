@@ -37,7 +37,7 @@ struct StoppedView {
 }
 
 /// The links that `GET /` returns.
-const LINKS: &str = r#""entities":"/v1/entities/{type}","commands":"/v1/commands","bundles":"/v1/bundles","feed":"/v1/feed","views":"/v1/views","cluster":"/v1/cluster","ready":"/health/ready","metrics":"/metrics","openapi":"/v1/openapi.json""#;
+const LINKS: &str = r#"{"entities":"/v1/entities/{type}","commands":"/v1/commands","bundles":"/v1/bundles","feed":"/v1/feed","views":"/v1/views","cluster":"/v1/cluster","ready":"/health/ready","metrics":"/metrics","openapi":"/v1/openapi.json"}"#;
 
 /// `GET /`.
 pub fn index(access: &Access) -> Response<Body> {
@@ -49,9 +49,7 @@ pub fn index(access: &Access) -> Response<Body> {
             format!(r#""version":{version:?},"commit":{commit:?},"schema":{schema},"#)
         }
     };
-    let is_movable = quokka_platform::clock::is_movable();
-    let clock = if is_movable { r#","clock":"/v1/admin/clock""# } else { "" };
-    body::response(format!(r#"{{"name":"quokka",{version}"links":{{{LINKS}{clock}}}}}"#))
+    body::response(format!(r#"{{"name":"quokka",{version}"links":{LINKS}}}"#))
 }
 
 /// `GET /health/live`.

@@ -13,6 +13,7 @@ use hyper::Response;
 use hyper::http::request::Parts;
 use quokka_core::{EventOutcome, Failure, Replay};
 use quokka_engine::cluster::Asker;
+use quokka_engine::hooks;
 use quokka_engine::partition::{Command, CommandError, WhenFull};
 use quokka_platform::access::Access;
 use quokka_platform::calls::{Delivery, Hook, Unverified};
@@ -65,9 +66,11 @@ pub async fn receive(
 ) -> HttpResult {
     let refuse = |name: &str, Refusal { outcome, reason, problem }| {
         outcome.count(name);
-        shared.rates.take(&Access::Nobody, ClientAddress::of(parts), 1)?;
         let throttled = tracing::field::Empty;
         tracing::warn!(hook = name, reason, throttled, "a webhook was refused");
+        if outcome != HookOutcome::Failed {
+            shared.rates.take(&Access::Nobody, ClientAddress::of(parts), 1)?;
+        }
         Err(problem)
     };
     let Some(hook) = shared.hooks.get(name) else {
@@ -109,10 +112,13 @@ async fn read_verified(
     };
     let read = timeout(limit, read_raw_body(body, bytes_max, limit, &shared.stop_reading, admit));
     let late = |_| Err(Problem::new(Code::RequestTimeout, "the body did not arrive in time"));
-    let body = read.await.unwrap_or_else(late).map_err(|problem| Refusal {
-        outcome: HookOutcome::Unverified,
-        reason: "the body is too large, too slow or incomplete",
-        problem,
+    let body = read.await.unwrap_or_else(late).map_err(|problem| {
+        let (outcome, reason) = match problem.code() {
+            // The sender is not at fault.
+            Code::Overloaded => (HookOutcome::Failed, "too many large bodies are arriving"),
+            _ => (HookOutcome::Unverified, "the body is too large, too slow or incomplete"),
+        };
+        Refusal { outcome, reason, problem }
     })?;
     hook.verifier.verify(&claim, &body)?;
     Ok(body)
@@ -134,12 +140,10 @@ async fn deliver(
         return Err(Problem::invalid_request(detail));
     };
     let misconfigured = |reason: String| {
-        let error = CommandError::Internal(format!("hooks.{name}.run: {reason}"));
-        failed(error, entity_type, &entity_id, &command_id)
+        failed(CommandError::Internal(reason), entity_type, &entity_id, &command_id)
     };
-    let id_max = app.partitions.handlers().get(entity_type).map(|code| code.entity_id_max());
-    if id_max.is_some_and(|id_max| entity_id.as_str().len() > id_max) {
-        return Err(misconfigured(format!("{entity_type} needs id = {{ maxLength: 64 }}")));
+    if let Some(fault) = hooks::fault(hook, &app.partitions.handlers()) {
+        return Err(misconfigured(fault));
     }
     let sent = Command {
         entity_id: entity_id.clone(),
@@ -158,7 +162,7 @@ async fn deliver(
     };
     match result {
         Ok((answer, _)) if !answer.is_recorded() => {
-            Err(misconfigured(format!("{entity_type}.{command} only reads")))
+            Err(misconfigured(format!("hooks.{name} runs a command that only reads")))
         }
         Ok((answer, Replay::First)) => {
             wait_for_sync_views(app, &answer).await;
@@ -178,10 +182,6 @@ async fn deliver(
             // These are client errors for other commands, and not logged. Here the client is not
             // the one who can fix them.
             let fault = match &error {
-                CommandError::UnknownEntityType | CommandError::Failed(Failure::UnknownCommand) => {
-                    Some("does not exist")
-                }
-                CommandError::Failed(Failure::EntityNotFound) => Some("does not create its entity"),
                 CommandError::Failed(Failure::EntityExists { .. }) => {
                     Some("finds its entity taken")
                 }

@@ -74,7 +74,6 @@ impl Problem {
     }
 
     /// The error code.
-    #[cfg(test)]
     pub fn code(&self) -> Code {
         self.0.code
     }

@@ -6,6 +6,7 @@ use super::manifest::Manifest;
 use super::peers::Peers;
 use crate::config::Config;
 use crate::http::deployment::{OwnFiles, ServedCode};
+use crate::server::hooks;
 use parking_lot::Mutex;
 use quokka_core::{EntityType, HandlerVersion};
 use quokka_engine::cluster::Cluster;
@@ -257,6 +258,7 @@ impl Serving {
         }
         let mut warnings = served?;
         warnings.extend(self.pending_warnings().await);
+        warnings.extend(hooks::report(&self.parts.hooks, &self.partitions().handlers()));
         self.parts.tasks.retry_stuck().await;
         let handlers = self.partitions().handlers();
         let with_code = handlers.iter().filter(|(_, code)| !code.is_retired());

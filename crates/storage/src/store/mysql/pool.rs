@@ -408,13 +408,16 @@ impl Pool {
             Abort::Time(time) => return tokio::time::sleep(time).await,
             Abort::Locks(every) => every,
         };
-        let works = format!(
-            "SELECT 1 FROM information_schema.PROCESSLIST WHERE ID = {id} \
-             AND COALESCE(STATE, '') NOT LIKE 'Waiting for%lock'"
-        );
+        let works = |row: &Row| {
+            let state: Option<Vec<u8>> = row.get_opt("State").and_then(Result::ok);
+            let waits =
+                |state: Vec<u8>| state.starts_with(b"Waiting for") && state.ends_with(b"lock");
+            row.get_opt("Id") == Some(Ok(id)) && !state.is_some_and(waits)
+        };
         loop {
             tokio::time::sleep(every).await;
-            if !self.query(works.as_bytes()).await.is_ok_and(|rows| !rows.is_empty()) {
+            // MySQL's information_schema.PROCESSLIST fails while any statement has an emoji.
+            if !self.query(b"SHOW PROCESSLIST").await.is_ok_and(|rows| rows.iter().any(works)) {
                 return;
             }
         }

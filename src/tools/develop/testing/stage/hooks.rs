@@ -1,10 +1,10 @@
 //! Delivers the webhooks of a test as a server would after it has verified them.
 
 use super::{World, plain, refusal};
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use hyper::header::{HeaderMap, HeaderName};
 use quokka_core::Invocation;
-use quokka_core::ids::ENTITY_ID_LIMIT;
+use quokka_engine::hooks;
 use quokka_handler::js::test_file::Reply;
 use quokka_platform::calls::{Delivery, Scheme};
 use serde::Deserialize;
@@ -57,11 +57,9 @@ impl World {
         let Delivery { entity_id, command_id, request } = (hook
             .delivery(&headers, body.as_bytes()))
         .with_context(|| format!("a delivery to {name} needs an id in its body"))?;
-        let id_max = self.handlers.get(&hook.entity_type).map(|code| code.entity_id_max());
-        ensure!(
-            id_max.is_none_or(|id_max| id_max >= ENTITY_ID_LIMIT),
-            "hooks.{name}.run needs a type with id = {{ maxLength: 64 }}"
-        );
+        if let Some(fault) = hooks::fault(&hook, &self.handlers) {
+            bail!(fault);
+        }
         let key = self.known(hook.entity_type.as_str(), entity_id.as_str())?;
         if self.test.entities.recorded(&key, &command_id).is_none() {
             self.commands += 1;

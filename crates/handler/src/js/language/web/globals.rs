@@ -2,13 +2,12 @@
 
 use super::{encoding, url};
 use crate::js::language::script;
-use crate::js::language::sources::reachable_texts;
 use crate::random::{RandomBytes, uuid};
 use regex::Regex;
 use rquickjs::object::Property;
 use rquickjs::{Ctx, Error, Exception, Function, Object, TypedArray};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::LazyLock;
 
@@ -40,14 +39,13 @@ impl Random for RefCell<RandomBytes> {
     }
 }
 
-/// Installs the globals that `file` or its imports name. Must run before the realm is frozen.
+/// Installs the globals that the sources name. Must run before the realm is frozen.
 pub fn install<'js>(
     ctx: &Ctx<'js>,
-    files: &BTreeMap<String, String>,
-    file: &str,
+    sources: &[&String],
     random: Rc<dyn Random>,
 ) -> Result<(), Error> {
-    let named = named(files, file);
+    let named = named(sources);
     if named.is_empty() {
         return Ok(());
     }
@@ -68,9 +66,8 @@ pub fn install<'js>(
     Ok(())
 }
 
-fn named<'f>(files: &'f BTreeMap<String, String>, file: &str) -> BTreeSet<&'f str> {
-    let texts = reachable_texts(files, file).into_iter();
-    let found = texts.flat_map(|text| NAMES.iter().flat_map(|it| it.find_iter(text)));
+fn named<'s>(sources: &[&'s String]) -> BTreeSet<&'s str> {
+    let found = sources.iter().flat_map(|text| NAMES.iter().flat_map(|it| it.find_iter(text)));
     found.map(|name| name.as_str()).collect()
 }
 
@@ -94,6 +91,7 @@ fn offer_random<'js>(host: &Object<'js>, random: Rc<dyn Random>) -> Result<(), E
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::js::language::sources::reachable_texts;
 
     #[test]
     fn only_the_module_and_its_imports_are_searched() {
@@ -105,7 +103,7 @@ mod tests {
             ("e.js", ""),
         ];
         let files = files.map(|(file, text)| (file.to_owned(), text.to_owned())).into();
-        let found = |file| Vec::from_iter(named(&files, file)).join(" ");
+        let found = |file| Vec::from_iter(named(&reachable_texts(&files, file))).join(" ");
         assert_eq!(found("a.js"), "URLSearchParams atob");
         assert_eq!(found("d.js"), "TextEncoder URLSearchParams atob");
         assert_eq!(found("e.js"), "");
