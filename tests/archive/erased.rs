@@ -273,4 +273,5 @@ async fn the_feed_is_readable_while_only_the_table_is_emptied() {
     let server = setup.start();
     let reply = get(&client(), &server.base, &rest).await.unwrap();
     assert_eq!(reply.status, 200, "{}", server.log());
+    assert_eq!(reply.json()["events"][0]["version"], 3, "{}", reply.body);
 }

@@ -15,7 +15,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         ],
     ),
     ("storage", &[&["store"], &["log"]]),
-    ("engine", &[&["partition"], &["cluster", "feed"], &["rules", "tasks"]]),
+    ("engine", &[&["partition"], &["cluster", "feed"], &["hooks", "rules", "tasks"]]),
     ("maintenance", &[&["archive"], &["erasure"], &["verify"]]),
     ("server", &[&["config", "examples", "http"], &["server"]]),
 ];

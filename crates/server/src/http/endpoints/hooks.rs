@@ -142,7 +142,9 @@ async fn deliver(
     let misconfigured = |reason: String| {
         failed(CommandError::Internal(reason), entity_type, &entity_id, &command_id)
     };
-    if let Some(fault) = hooks::fault(hook, &app.partitions.handlers()) {
+    if let Some(fault) =
+        hooks::fault_for_id(hook, &app.partitions.handlers(), entity_id.as_str().len())
+    {
         return Err(misconfigured(fault));
     }
     let sent = Command {
