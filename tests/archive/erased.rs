@@ -258,19 +258,16 @@ async fn the_feed_is_readable_while_only_the_table_is_emptied() {
     let (entities, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     std::fs::write(entities.path().join("note.js"), NOTES).unwrap();
     let setup = place.setup().entities(entities.path()).set("storage.shards", "1");
-    let setup = with_archive(setup, folder.path());
-    let server = setup.start();
+    let server = with_archive(setup, folder.path()).set("feed.memory_max", "0 B").start();
     for (number, text) in [&*"x".repeat(2000), "b", "c", "d"].into_iter().enumerate() {
         assert_eq!(add(&server, "a", &format!("c{number}"), text).await.status, 200);
     }
     assert_eq!((run(&server).await, rows(&place, "note WHERE state_base > 0").await), (4, 3));
     let start = get(&client(), &server.base, "/v1/feed?types=note&limit=2").await.unwrap().json();
     let rest = format!("/v1/feed?types=note&since={}", start["next_batch"].as_str().unwrap());
-    server.stop();
     let empty = "UPDATE note SET command_id = ' ' || version, command_name = 'ERASED', \
         outcome = 'rejected', request = NULL, response = 'null', state = NULL, state_base = NULL";
     assert_eq!(execute(&place, empty).await, 4);
-    let server = setup.start();
     let reply = get(&client(), &server.base, &rest).await.unwrap();
     assert_eq!(reply.status, 200, "{}", server.log());
     assert_eq!(reply.json()["events"][0]["version"], 3, "{}", reply.body);
