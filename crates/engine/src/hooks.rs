@@ -1,0 +1,39 @@
+//! Checks that the command of a hook can receive deliveries.
+
+use quokka_core::Creates;
+use quokka_core::ids::ENTITY_ID_LIMIT;
+use quokka_handler::HandlerSet;
+use quokka_platform::calls::Hook;
+
+/// Why deliveries would fail under this code, if any would.
+pub fn fault(hook: &Hook, handlers: &HandlerSet) -> Option<String> {
+    fault_for_id(hook, handlers, ENTITY_ID_LIMIT)
+}
+
+/// Why a delivery with an id of this length would fail.
+pub fn fault_for_id(hook: &Hook, handlers: &HandlerSet, length: usize) -> Option<String> {
+    let Hook { name, entity_type, command, .. } = hook;
+    let code = handlers.get(entity_type);
+    let reason = match code.and_then(|code| Some((code, code.commands().get(command)?))) {
+        None => "does not exist",
+        Some((_, Creates::Never)) => "does not create its entity",
+        Some((code, _)) if code.entity_id_max() < length => {
+            "needs id = { maxLength: 64 } in its type"
+        }
+        Some(_) => return None,
+    };
+    Some(format!("hooks.{name} runs {entity_type}.{command}, which {reason}"))
+}
+
+/// The fault, if there is one, and what is unsafe.
+pub fn warnings(hook: &Hook, handlers: &HandlerSet) -> Vec<String> {
+    let Hook { name, entity_type, command, .. } = hook;
+    let code = handlers.get(entity_type).filter(|code| code.commands().contains_key(command));
+    let public = code.filter(|code| !code.is_internal(command)).map(|_| {
+        format!(
+            "hooks.{name} runs {entity_type}.{command}, which is not internal, so clients can send \
+             it without a signature"
+        )
+    });
+    fault(hook, handlers).into_iter().chain(public).collect()
+}
