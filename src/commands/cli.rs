@@ -2,8 +2,8 @@
 
 use super::releases::{self, ReleaseCommand};
 use super::{
-    archive, bench, cert, check, client, cluster, config, dev, explain, export, import, new,
-    replay, reshape, send, serve, tasks, test, token, types, verify, view,
+    archive, bench, cert, check, client, cluster, config, delivery, dev, erase, explain, export,
+    import, new, replay, reshape, send, serve, tasks, test, token, types, verify, view,
 };
 use crate::tools::settings::Settings;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -117,6 +117,19 @@ pub enum Command {
     Cert(cert::CertArgs),
 }
 
+/// The subcommands that [`Command`] cannot gain a variant for.
+#[derive(Debug, Subcommand)]
+enum Added {
+    #[command(flatten)]
+    Release(ReleaseCommand),
+    /// List the deliveries of the feed, or reset one
+    #[command(subcommand, after_help = delivery::EXAMPLES)]
+    Delivery(delivery::DeliveryAction),
+    /// Permanently erase entities, or the name of a caller
+    #[command(after_help = erase::EXAMPLES)]
+    Erase(erase::EraseArgs),
+}
+
 /// Runs the subcommand on the command line. Call it before starting any thread, because `serve`
 /// sets environment variables.
 pub fn main() -> ExitCode {
@@ -134,7 +147,7 @@ pub(super) fn definition() -> clap::Command {
     };
     let cli = Cli::command().mut_subcommands(drop_view);
     let about = cli.get_about().cloned().unwrap_or_default();
-    ReleaseCommand::augment_subcommands(cli).about(about)
+    Added::augment_subcommands(cli).about(about)
 }
 
 fn run(matches: &ArgMatches) -> anyhow::Result<ExitCode> {
@@ -142,9 +155,13 @@ fn run(matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     if let Some(flags) = of_view.and_then(|flags| flags.subcommand_matches("drop")) {
         return block_on(view::run_drop(flags)).map(|()| ExitCode::SUCCESS);
     }
-    if matches.subcommand_name().is_some_and(ReleaseCommand::has_subcommand) {
-        let command = ReleaseCommand::from_arg_matches(matches)?;
-        return block_on(releases::run(command)).map(|()| ExitCode::SUCCESS);
+    if matches.subcommand_name().is_some_and(Added::has_subcommand) {
+        match Added::from_arg_matches(matches)? {
+            Added::Release(command) => block_on(releases::run(command)),
+            Added::Delivery(action) => block_on(delivery::run(action)),
+            Added::Erase(args) => block_on(erase::run(args)),
+        }?;
+        return Ok(ExitCode::SUCCESS);
     }
     match Command::from_arg_matches(matches).unwrap_or_else(|error| error.exit()) {
         Command::Serve(settings) => serve::run(settings),

@@ -146,6 +146,6 @@ async fn list(client: &Client, filter: &TaskFilter) -> anyhow::Result<TaskList> 
 }
 
 /// Escapes a path segment or a query value.
-fn escaped(text: &str) -> String {
+pub(super) fn escaped(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }

@@ -13,7 +13,7 @@ pub async fn erase(server: &Server, entity: &str) -> Reply {
 }
 
 /// Whether any file under a directory contains `text`. Compressed files are decompressed first.
-fn holds(folder: &Path, text: &str) -> bool {
+pub fn holds(folder: &Path, text: &str) -> bool {
     std::fs::read_dir(folder).unwrap().flatten().any(|entry| {
         let path = entry.path();
         if path.is_dir() {

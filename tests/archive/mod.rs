@@ -4,6 +4,7 @@ mod beside;
 pub mod erased;
 mod faults;
 mod left;
+mod person;
 mod restored;
 
 use crate::support::place::{Place, on_each_engine};

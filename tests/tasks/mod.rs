@@ -4,6 +4,7 @@ mod appends;
 mod calls;
 mod changes;
 mod cron;
+mod deliveries;
 mod faults;
 mod hooks;
 mod internal;

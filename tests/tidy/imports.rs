@@ -15,7 +15,10 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         ],
     ),
     ("storage", &[&["store"], &["log"]]),
-    ("engine", &[&["partition"], &["cluster", "feed"], &["hooks", "rules", "tasks"]]),
+    (
+        "engine",
+        &[&["partition"], &["cluster", "feed"], &["hooks", "rules", "tasks"], &["delivery"]],
+    ),
     ("maintenance", &[&["archive"], &["erasure"], &["verify"]]),
     ("server", &[&["config", "examples", "http"], &["server"]]),
 ];

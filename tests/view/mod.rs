@@ -5,6 +5,8 @@ mod imports;
 mod refusing;
 pub mod served;
 mod sinks;
+mod totals;
+mod watch;
 
 use crate::support::front::Front;
 use crate::support::server::{Database, Engine};

@@ -6,6 +6,7 @@
 pub mod answer;
 pub mod batch;
 pub mod calendar;
+pub mod caller;
 pub mod difference;
 pub mod event;
 pub mod event_json;

@@ -5,9 +5,11 @@
 //! - [`tasks`] fires timers and makes outgoing calls.
 //! - [`rules`] activates migrations and unique constraints.
 //! - [`feed`] pages and streams committed events.
+//! - [`delivery`] posts the feed to HTTP endpoints.
 //! - [`hooks`] checks the commands of incoming webhooks.
 
 pub mod cluster;
+pub mod delivery;
 pub mod feed;
 pub mod hooks;
 pub mod partition;

@@ -7,6 +7,7 @@
 
 mod calls;
 mod commands;
+mod followers;
 mod names;
 pub mod node;
 mod replica;
@@ -16,6 +17,7 @@ mod tasks;
 
 pub use calls::{HookOutcome, count_call, expect_calls};
 pub use commands::{CommandCounters, CommandOutcome};
+pub use followers::{DeliveryMetrics, count_live_query_run};
 pub use replica::{Answered, ReplicaMetrics};
 pub use requests::RequestMetrics;
 pub(crate) use spans::SpanMetrics;
@@ -53,6 +55,7 @@ fn describe() {
     describe_all();
     node::describe();
     tasks::start_at_zero();
+    followers::start_at_zero();
 }
 
 /// Renders the metrics, sorted by name and labels so that two scrapes can be compared line by line.

@@ -16,12 +16,14 @@
 //! `config/quokka.toml` documents every key. A test checks it against the defaults and ranges.
 
 mod calls;
+mod deliveries;
 mod extended;
 mod hooks;
 mod load;
 mod units;
 
 pub use calls::{Call, Tasks};
+pub use deliveries::{Delivery, Start};
 pub use extended::Extended;
 pub use hooks::{Hook, Verify};
 pub(crate) use load::misleading::in_sqlite_url;
@@ -594,6 +596,10 @@ impl Config {
         if !extended.hooks.is_empty() {
             let hooks = toml::to_string(&BTreeMap::from([("hooks", &extended.hooks)]))?;
             text = format!("{text}\n{hooks}");
+        }
+        if !extended.deliveries.is_empty() {
+            let all = toml::to_string(&BTreeMap::from([("deliveries", &extended.deliveries)]))?;
+            text = format!("{text}\n{all}");
         }
         Ok(text)
     }

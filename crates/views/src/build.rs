@@ -6,6 +6,7 @@
 
 use super::catalog::{Generation, GenerationStatus};
 use super::error::Stopped;
+use super::journal::Journal;
 use super::progress::{PauseGuard, Progress, UpdateTask};
 use super::sink::Sink;
 use super::updater::{self, Updater};
@@ -64,7 +65,9 @@ pub fn start(views: Views, view: EntityType, generation: Generation) -> UpdateTa
     let (reason, stored_reason) = watch::channel(generation.reason.clone());
     let (reported, progress) = watch::channel(Progress::default());
     let (pause, stop) = (Arc::new(watch::Sender::new(false)), views.0.stop.child_token());
+    let journal = Arc::new(Journal::new());
     let builder = Builder {
+        journal: journal.clone(),
         views: views.clone(),
         metrics: ViewMetrics::new(&view),
         view,
@@ -75,7 +78,7 @@ pub fn start(views: Views, view: EntityType, generation: Generation) -> UpdateTa
         pause: pause.subscribe(),
     };
     views.0.tasks.spawn(ServerPin::current().scope(builder.run(stop.clone())));
-    UpdateTask { status, reason, progress, pause, _stop: stop.drop_guard() }
+    UpdateTask { status, reason, progress, pause, journal, _stop: stop.drop_guard() }
 }
 
 /// Updates one generation, makes it the current one, and removes it once it has been replaced.
@@ -89,6 +92,7 @@ struct Builder {
     progress: watch::Sender<Progress>,
     pause: watch::Receiver<bool>,
     metrics: ViewMetrics,
+    journal: Arc<Journal>,
 }
 
 impl Builder {
@@ -111,6 +115,7 @@ impl Builder {
             }
             self.set_reason(&mut reason, Some(one_line(&stopped.to_string()))).await;
             self.progress.send_modify(|progress| progress.is_paused = true);
+            self.journal.trim();
             if *self.status.borrow() == GenerationStatus::Current {
                 // The lag keeps growing while the view is stopped.
                 let _ = timeout(RETRY_MAX, self.measure_lag()).await;
@@ -239,12 +244,15 @@ impl Builder {
             module,
             generation: self.generation.number,
             sink: sink.clone(),
+            journal: self.journal.clone(),
             store: self.views.0.parts.store.clone(),
             catalog: self.views.0.catalog.clone(),
             tail,
             partitions: self.views.0.parts.partitions.clone(),
         };
         let mut updater = Updater::new(parts).await?;
+        // The sink may have lost rows, or a write that timed out may have arrived.
+        self.journal.add_gap();
         let mut switch = Switch { point: None, next_try: Instant::now() };
         let mut publication = Publication::Due;
         while !stop.is_cancelled() && *self.status.borrow() != GenerationStatus::Old {
@@ -270,6 +278,7 @@ impl Builder {
                 continue;
             }
             if count == 0 {
+                self.journal.trim();
                 tokio::select! {
                     () = interest.changed(), if !is_paused => {}
                     () = sleep(IDLE) => {}

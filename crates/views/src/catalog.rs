@@ -4,6 +4,9 @@
 use super::definition::Definition;
 use super::document::CROWDED;
 use super::fence;
+use super::module::Module;
+use super::options::Total;
+use super::stored_totals::KnownTotals;
 use quokka_core::{EntityId, EntityKey, EntityType, Version};
 use quokka_storage::store::table::{IfExists, create, insert, name, number, text};
 use quokka_storage::store::{SqlStore, StoreError};
@@ -80,7 +83,7 @@ const SKIPPED: &str = "";
 
 /// Reads and writes these tables.
 #[derive(Clone)]
-pub struct Catalog(Arc<dyn SqlStore>);
+pub struct Catalog(Arc<dyn SqlStore>, Arc<KnownTotals>);
 
 fn unreadable() -> StoreError {
     StoreError::Corrupt("the view catalog contains an unreadable row".into())
@@ -125,7 +128,17 @@ fn read_letter([entity_type, id, version, reason]: [Option<String>; 4]) -> Optio
 impl Catalog {
     /// The catalog in this database.
     pub fn new(store: Arc<dyn SqlStore>) -> Catalog {
-        Catalog(store)
+        Catalog(store, Arc::default())
+    }
+
+    /// The totals of a generation that this catalog has returned.
+    pub fn totals(&self, view: &EntityType, generation: &Generation) -> Vec<Total> {
+        self.1.of(view, &generation.version)
+    }
+
+    /// Makes the totals of a module known, before its first generation is inserted.
+    pub(super) fn declare(&self, module: &Module) {
+        self.1.add(&module.name, &module.version, &module.map.options().totals);
     }
 
     /// Creates the tables if they are missing.
@@ -158,10 +171,11 @@ impl Catalog {
                 [GenerationStatus::Building, GenerationStatus::Current, GenerationStatus::Old]
                     .into_iter()
                     .find(|known| Some(known.as_str()) == status.as_deref())?;
-            let definition = Arc::new(Definition::stored(&definition?).ok()?);
-            let (number, version) = (number?.parse().ok()?, version?);
+            let (view, number, version) =
+                (EntityType::trusted(&view?), number?.parse().ok()?, version?);
+            let definition = Arc::new(self.1.decode(&view, &version, &definition?).ok()?);
             let generation = Generation { number, version, status, definition, reason };
-            Some((EntityType::trusted(&view?), generation))
+            Some((view, generation))
         };
         let mut found: BTreeMap<EntityType, Vec<Generation>> = BTreeMap::new();
         for (view, generation) in self.select(&select, read).await? {
@@ -180,7 +194,7 @@ impl Catalog {
         let json = |value: Result<String, serde_json::Error>| {
             value.map_err(|error| StoreError::Corrupt(error.to_string()))
         };
-        let definition = json(serde_json::to_string(&generation.definition))?;
+        let definition = json(self.1.encode(view, generation))?;
         let code = code.map(|code| json(serde_json::to_string(code))).transpose()?;
         let row = vec![
             text(view.as_str()),

@@ -4,6 +4,7 @@
 //! entity's events since it was recreated. This is idempotent, and may run after later events.
 
 use super::document::Document;
+use super::journal::Recording;
 use super::mapper::{Mapper, Since};
 use super::sink::{Read, Sink};
 use futures_util::future::try_join_all;
@@ -25,6 +26,7 @@ pub(super) async fn take_out(
     mapper: Mapper<'_>,
     sink: &dyn Sink,
     deletions: &[Deletion],
+    mut recording: Recording<'_>,
 ) -> Result<HashMap<Deletion, String>, StoreError> {
     let failed = |error: &dyn std::fmt::Display| StoreError::Unavailable(error.to_string());
     if !deletions.is_empty() {
@@ -48,7 +50,15 @@ pub(super) async fn take_out(
         let mut changed = Vec::new();
         for document in &documents {
             let deletions = by_key.get(&document.key).map_or(&[][..], Vec::as_slice);
-            changed.push(without(mapper, document, deletions).await?);
+            let applied =
+                |of: &EntityKey| document.origin.sources.get(&of.to_string()).map_or(0, |it| it.0);
+            if deletions.iter().any(|(entity, version)| *version <= applied(entity)) {
+                recording.add_gap();
+            }
+            let rebuilt = without(mapper, document, deletions).await?;
+            recording.add(document);
+            recording.add(&rebuilt);
+            changed.push(rebuilt);
         }
         changed.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         if !changed.is_empty() {

@@ -8,6 +8,7 @@ use super::change::{Change, INDEXED_MAX};
 use super::definition::{COLUMN_MAX, DATABASE, Definition, KEY};
 use super::documents::{self, COMMITTED_AT, ID, METADATA, SHAPE, STATE, VERSION};
 use super::module::{Map, Mapped, Module, version_of};
+use super::options::{Options, Total};
 use super::state_schema::{Allowed, StateSchema};
 use super::value::{Kind, Value};
 use async_trait::async_trait;
@@ -35,6 +36,7 @@ struct Declaration {
     search: Vec<String>,
     loose: bool,
     sync: bool,
+    totals: Vec<Total>,
 }
 
 /// The views of all queryable types, or all errors in their `query` exports. The file of a Rust
@@ -44,7 +46,9 @@ pub fn modules(handlers: &HandlerSet) -> Result<Vec<Module>, Vec<Problem>> {
     for (name, code) in handlers {
         match code.query().map(|query| define(&**code, query)) {
             None => {}
-            Some(Ok(definition)) => modules.push(module(name.as_str(), Arc::new(definition))),
+            Some(Ok((definition, options))) => {
+                modules.push(with_options(name.as_str(), Arc::new(definition), options))
+            }
             Some(Err(errors)) => problems.extend(errors.into_iter().map(|it| problem(&**code, it))),
         }
     }
@@ -53,14 +57,19 @@ pub fn modules(handlers: &HandlerSet) -> Result<Vec<Module>, Vec<Problem>> {
 
 /// The generated view of a type, with this definition.
 pub fn module(entity_type: &str, definition: Arc<Definition>) -> Module {
-    let name = documents::view_of(entity_type);
-    let map = Arc::new(Extractor { view: name.clone(), definition: definition.clone() });
-    Module { name, version: version_of(MAPPER_VERSION, &definition), definition, code: None, map }
+    with_options(entity_type, definition, Options::default())
+}
+
+fn with_options(entity_type: &str, definition: Arc<Definition>, options: Options) -> Module {
+    let (name, version) =
+        (documents::view_of(entity_type), version_of(MAPPER_VERSION, &definition, &options));
+    let map = Arc::new(Extractor { view: name.clone(), definition: definition.clone(), options });
+    Module { name, version, definition, code: None, map }
 }
 
 /// A warning for each column whose values, according to the state schema, may not fit.
 pub fn warnings(code: &dyn Handlers) -> Vec<String> {
-    let Some(Ok(definition)) = code.query().map(|query| define(code, query)) else {
+    let Some(Ok((definition, _))) = code.query().map(|query| define(code, query)) else {
         return Vec::new();
     };
     let schema = StateSchema::new(code.description().schemas.state.as_ref());
@@ -101,7 +110,7 @@ fn problem(code: &dyn Handlers, message: String) -> Problem {
     Problem { file, place, message }
 }
 
-fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> {
+fn define(code: &dyn Handlers, query: &Json) -> Result<(Definition, Options), Vec<String>> {
     let mut reader = serde_json::Deserializer::from_str(query.as_str());
     let declared: Declaration = serde_path_to_error::deserialize(&mut reader).map_err(|error| {
         let text = error.to_string();
@@ -126,7 +135,10 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
     let typed =
         declared.columns.iter().map(|(name, kind)| (documents::canonical(name), Some(*kind)));
     let mut named: BTreeMap<&str, Option<Kind>> = typed.collect();
-    for name in definition.indexes.iter().flatten().chain(&definition.search) {
+    let total = |it: &Total| Total { by: canonical(&it.by), sum: canonical(&it.sum) };
+    let options = Options { totals: declared.totals.iter().map(total).collect(), retain: false };
+    let of_totals = options.totals.iter().flat_map(|total| total.by.iter().chain(&total.sum));
+    for name in definition.indexes.iter().flatten().chain(&definition.search).chain(of_totals) {
         named.entry(name).or_default();
     }
     let mut errors = Vec::new();
@@ -137,14 +149,16 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
         }
     }
     if errors.is_empty() {
-        errors.extend(definition.layout_faults().into_iter().map(|(_, message)| message));
+        options.add_indexes(&mut definition);
+        let faults = [definition.layout_faults(), options.faults(&definition)].concat();
+        errors.extend(faults.into_iter().map(|(_, message)| message));
         errors.extend(name_errors(&definition));
     }
     if code.entity_type().as_str().len() >= NAME_MAX {
         let max = NAME_MAX - 1;
         errors.push(format!("the name of a queryable type can have at most {max} characters"));
     }
-    if errors.is_empty() { Ok(definition) } else { Err(errors) }
+    if errors.is_empty() { Ok((definition, options)) } else { Err(errors) }
 }
 
 /// The type of a column: as declared, or else from the schema.
@@ -202,6 +216,7 @@ fn name_errors(definition: &Definition) -> Vec<String> {
 struct Extractor {
     view: EntityType,
     definition: Arc<Definition>,
+    options: Options,
 }
 
 impl Extractor {
@@ -236,6 +251,10 @@ impl Extractor {
 
 #[async_trait]
 impl Map for Extractor {
+    fn options(&self) -> &Options {
+        &self.options
+    }
+
     async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable> {
         Ok(entries.iter().map(|entry| Ok(vec![self.change(&entry.stored)])).collect())
     }

@@ -1,6 +1,6 @@
 //! Maps events to row changes. The view's function sees every state in the newest schema version of
-//! its type. A hand-written one never sees a deletion, which instead removes all contributions of
-//! the entity.
+//! its type. A hand-written one sees a deletion only with `retain`. Otherwise that removes all
+//! contributions of the entity.
 
 use super::change::Change;
 use super::document::{Document, Sourced};
@@ -60,7 +60,8 @@ impl History<'_> {
                 && self.mapper.skipped.is_none_or(|skipped| !skipped.contains(&place))
         });
         if self.since == Since::LastDeletion
-            && let Some(at) = entries.iter().position(|entry| entry.event().is_deletion())
+            && let Some(at) =
+                entries.iter().position(|it| self.mapper.module.is_undone_by(it.event()))
         {
             entries.truncate(at);
             self.next = 0;
@@ -87,8 +88,9 @@ impl Mapper<'_> {
         shape_max: u32,
     ) -> Result<Mapped, StoreError> {
         let shaped = self.in_shape(entries, shape_max).await?;
-        let is_mapped =
-            |entry: &&Arc<Entry>| self.module.is_generated() || !entry.event().is_deletion();
+        let is_mapped = |entry: &&Arc<Entry>| {
+            self.module.is_generated() || !self.module.is_undone_by(entry.event())
+        };
         let given: Vec<Arc<Entry>> = shaped.iter().flatten().filter(is_mapped).cloned().collect();
         let mut mapped = self.module.map.map_prefix(&given).await.map_err(unavailable)?.into_iter();
         let changes = shaped.into_iter().map_while(|entry| match entry {

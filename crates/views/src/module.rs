@@ -9,6 +9,7 @@
 use super::catalog::Code;
 use super::change::{self, Change};
 use super::definition::{Definition, KnownNames};
+use super::options::Options as ViewOptions;
 use super::{documents, imports, members};
 use async_trait::async_trait;
 use futures_util::future::join_all;
@@ -60,6 +61,11 @@ pub trait Map: Send + Sync + 'static {
     fn warnings(&self) -> &[String] {
         &[]
     }
+
+    /// What the view declares in addition to its definition.
+    fn options(&self) -> &ViewOptions {
+        ViewOptions::NONE
+    }
 }
 
 /// A loaded view module.
@@ -86,6 +92,11 @@ impl Module {
     /// Whether an event changes the view. A rejection changes only the version of a document.
     pub fn applies(&self, event: &Event) -> bool {
         event.outcome == EventOutcome::Accepted || (self.is_generated() && event.state.is_some())
+    }
+
+    /// Whether an event removes what its entity has contributed, instead of being mapped.
+    pub fn is_undone_by(&self, event: &Event) -> bool {
+        event.is_deletion() && !self.map.options().retain
     }
 
     /// The event to map, given the result of migrating its state. If that failed, a generated view
@@ -116,9 +127,12 @@ impl Module {
 
 /// The version of a view without source files. Column positions depend on the definition, so a
 /// changed definition is a new version even if the function is the same.
-pub(super) fn version_of(function: &str, definition: &Definition) -> String {
-    // Serializing a definition cannot fail.
-    let text = serde_json::to_string(definition).unwrap_or_default();
+pub(super) fn version_of(function: &str, definition: &Definition, options: &ViewOptions) -> String {
+    // Serializing these cannot fail.
+    let mut text = serde_json::to_string(definition).unwrap_or_default();
+    if options != ViewOptions::NONE {
+        text += &serde_json::to_string(options).unwrap_or_default();
+    }
     data_encoding::HEXLOWER.encode(&Sha256::digest(format!("{function}\n{text}"))[..8])
 }
 
@@ -206,8 +220,8 @@ pub async fn load_sources(
         let defined = define(&*handlers, known)
             .await
             .map_err(|error| LoadError::Process(error.to_string()))?;
-        let definition = match defined {
-            Ok(definition) => Arc::new(definition),
+        let (definition, options) = match defined {
+            Ok((definition, options)) => (Arc::new(definition), options),
             Err(faults) => {
                 let source = own.files.get(&file).map(String::as_str).unwrap_or_default();
                 problems.extend(faults.into_iter().map(|(words, message)| {
@@ -224,6 +238,7 @@ pub async fn load_sources(
         let map = Arc::new(JsMap {
             handlers,
             definition: definition.clone(),
+            options,
             warnings,
             chunk_events_max: EVENTS_MAX.into(),
         });
@@ -263,42 +278,50 @@ type Fault = (Vec<String>, String);
 async fn define(
     handlers: &dyn Handlers,
     known: Option<&KnownNames>,
-) -> Result<Result<Definition, Vec<Fault>>, HandlersUnavailable> {
+) -> Result<Result<(Definition, ViewOptions), Vec<Fault>>, HandlersUnavailable> {
     let defined = match run(handlers, "define", Json::null()).await? {
-        Ok(returned) => read_definition(&returned),
+        Ok(returned) => read_declaration(returned.parse().unwrap_or_default()),
         Err(message) => {
             // Drop the location: it refers to the wrapper, which users never see.
             let text = message.split_once("TypeError: ").map_or(&*message, |(_, text)| text);
             Err((vec!["default".to_owned()], text.to_owned()))
         }
     };
-    let definition = match defined {
-        Ok(definition) => definition,
+    let (definition, options) = match defined {
+        Ok(declared) => declared,
         Err(fault) => return Ok(Err(vec![fault])),
     };
     let owned = |(words, message): (Vec<&str>, String)| {
         (words.into_iter().map(str::to_owned).collect(), message)
     };
-    let faults: Vec<Fault> =
-        known.iter().flat_map(|known| definition.faults(known)).map(owned).collect();
-    Ok(if faults.is_empty() { Ok(definition) } else { Err(faults) })
+    let all = |known| [definition.faults(known), options.faults(&definition)].concat();
+    let faults: Vec<Fault> = known.into_iter().flat_map(all).map(owned).collect();
+    Ok(if faults.is_empty() { Ok((definition, options)) } else { Err(faults) })
 }
 
-fn read_definition(returned: &Json) -> Result<Definition, Fault> {
+/// Parses what a view declares.
+pub(super) fn read_declaration(
+    mut declared: serde_json::Value,
+) -> Result<(Definition, ViewOptions), Fault> {
+    let options: ViewOptions = read(ViewOptions::split_off(&mut declared))?;
+    let mut definition = read(declared)?;
+    options.add_indexes(&mut definition);
+    Ok((definition, options))
+}
+
+fn read<T: serde::de::DeserializeOwned>(declared: serde_json::Value) -> Result<T, Fault> {
     use serde_path_to_error::Segment;
-    serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(returned.as_str()))
-        .map_err(|error| {
-            let word = |segment: &Segment| {
-                if let Segment::Map { key } = segment { Some(key.clone()) } else { None }
-            };
-            let words: Vec<String> = error.path().iter().filter_map(word).collect();
-            let text = error.inner().to_string();
-            let message = text.split(" at line ").next().unwrap_or_default().to_owned();
-            (
-                words.clone(),
-                if words.is_empty() { message } else { format!("{}: {message}", words.join(".")) },
-            )
-        })
+    serde_path_to_error::deserialize(declared).map_err(|error| {
+        let word = |segment: &Segment| {
+            if let Segment::Map { key } = segment { Some(key.clone()) } else { None }
+        };
+        let words: Vec<String> = error.path().iter().filter_map(word).collect();
+        let message = error.inner().to_string();
+        (
+            words.clone(),
+            if words.is_empty() { message } else { format!("{}: {message}", words.join(".")) },
+        )
+    })
 }
 
 fn in_folder(own: &Sources, problem: Problem) -> Problem {
@@ -313,6 +336,7 @@ fn in_folder(own: &Sources, problem: Problem) -> Problem {
 struct JsMap {
     handlers: Arc<dyn Handlers>,
     definition: Arc<Definition>,
+    options: ViewOptions,
     warnings: Vec<String>,
     /// Lowered while changes are large, so that little mapping work is discarded.
     chunk_events_max: AtomicUsize,
@@ -360,6 +384,10 @@ impl Map for JsMap {
 
     fn warnings(&self) -> &[String] {
         &self.warnings
+    }
+
+    fn options(&self) -> &ViewOptions {
+        &self.options
     }
 }
 

@@ -3,7 +3,8 @@
 
 use super::change::{self, Change};
 use super::definition::{Definition, KnownNames};
-use super::module::{Map, Mapped, Module, version_of};
+use super::module::{Map, Mapped, Module, read_declaration, version_of};
+use super::options::Options;
 use async_trait::async_trait;
 use quokka_core::{CommandName, EntityId, EntityType, Json, Version};
 use quokka_handler::HandlersUnavailable;
@@ -136,21 +137,21 @@ impl View {
         let View { name: view, version, definition, function } = self;
         let failed = |errors| ViewError { view: view.clone(), errors };
         let name = EntityType::new(&view).map_err(|error| failed(vec![error.to_string()]))?;
-        let definition: Definition =
-            serde_json::from_value(definition).map_err(|error| failed(vec![error.to_string()]))?;
-        let errors: Vec<String> =
-            definition.faults(known).into_iter().map(|(_, message)| message).collect();
+        let (definition, options) =
+            read_declaration(definition).map_err(|(_, message)| failed(vec![message]))?;
+        let faults = [definition.faults(known), options.faults(&definition)].concat();
+        let errors: Vec<String> = faults.into_iter().map(|(_, message)| message).collect();
         if !errors.is_empty() {
             return Err(failed(errors));
         }
-        let version = version_of(&version, &definition);
+        let version = version_of(&version, &definition, &options);
         let definition = Arc::new(definition);
         Ok(Module {
             name,
             definition: definition.clone(),
             version,
             code: None,
-            map: Arc::new(NativeMap { function, definition }),
+            map: Arc::new(NativeMap { function, definition, options }),
         })
     }
 }
@@ -158,10 +159,15 @@ impl View {
 struct NativeMap {
     function: Arc<Function>,
     definition: Arc<Definition>,
+    options: Options,
 }
 
 #[async_trait]
 impl Map for NativeMap {
+    fn options(&self) -> &Options {
+        &self.options
+    }
+
     async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable> {
         let (function, definition, entries) =
             (self.function.clone(), self.definition.clone(), entries.to_vec());

@@ -1,11 +1,18 @@
-//! Notifies live queries that the rows of a view may have changed, whichever node updates it.
+//! Notifies the live queries whose results may have changed, whichever node updates their view.
+//!
+//! One task for each view waits until the view has applied new events, and then fetches the changed
+//! rows from the updater's [journal](super::journal). Without them, it notifies every query.
 
+use super::journal::{Changes, ChangesQuestion, Row};
+use super::query::{Field, Test};
+use super::relevance::{ChangedRows, Relevance};
 use super::updater::types_of;
 use super::views::{LiveView, Views};
 use quokka_core::{EntityType, Partition, ShardId};
+use std::collections::hash_map::Entry;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The minimum interval between notifications.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -16,43 +23,124 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The pause after refreshing a search server, as a multiple of the refresh's duration.
 const REST_FACTOR: u32 = 4;
 
+/// A live query.
+pub(super) type Watcher = (Relevance, watch::Sender<()>);
+
 impl Views {
+    /// Returns a receiver that is notified after each change of a row that passes these tests, or
+    /// passed them before.
+    pub fn watch(&self, view: &LiveView, tests: &[(Field, Test)]) -> watch::Receiver<()> {
+        self.add_watcher(&view.name, Relevance::new(view.generation, &view.definition, tests))
+    }
+
     /// Notifies `news` whenever query results may have changed, until it has no receivers.
     pub async fn tell_news(&self, name: &EntityType, news: &watch::Sender<()>) {
-        while !news.is_closed() {
-            match self.live().get(name).cloned() {
-                Some(view) => self.notify_for_generation(&view, news).await,
-                None => {
-                    news.send_replace(());
-                    sleep(CHECK_EVERY).await;
-                }
+        let mut changes = self.add_watcher(name, Relevance::default());
+        loop {
+            news.send_replace(());
+            tokio::select! {
+                Ok(()) = changes.changed() => {}
+                () = news.closed() => return,
             }
         }
     }
 
-    async fn notify_for_generation(&self, view: &LiveView, news: &watch::Sender<()>) {
-        let (tail, types) = (&self.0.parts.tail, types_of(&view.definition));
-        let (mut interest, erased) = (tail.follow_types(&types), tail.log().erased());
-        let is_shown =
-            || self.live().get(&view.name).is_some_and(|live| live.generation == view.generation);
+    /// Responds to a question about a view that this node updates.
+    pub fn changes(&self, question: &ChangesQuestion) -> Option<Changes> {
+        let key = (question.view.clone(), question.generation);
+        let journal = self.update_tasks().get(&key).filter(|it| !it.has_ended())?.journal.clone();
+        Some(journal.since(question.since))
+    }
+
+    fn add_watcher(&self, name: &EntityType, relevance: Relevance) -> watch::Receiver<()> {
+        let (sender, receiver) = watch::channel(());
+        match self.0.watchers.lock().entry(name.clone()) {
+            Entry::Occupied(known) => known.into_mut().push((relevance, sender)),
+            Entry::Vacant(first) => {
+                first.insert(vec![(relevance, sender)]);
+                tokio::spawn(self.clone().notify_while_watched(name.clone()));
+            }
+        }
+        receiver
+    }
+
+    /// Drops the watchers that have left, and returns whether any remain. If not, the caller must
+    /// end, because the next watcher starts a new task.
+    fn is_watched(&self, name: &EntityType) -> bool {
+        let mut all = self.0.watchers.lock();
+        let Some(watchers) = all.get_mut(name) else { return false };
+        watchers.retain(|(_, sender)| !sender.is_closed());
+        !watchers.is_empty() || all.remove(name).is_none()
+    }
+
+    /// Without rows, notifies all watchers.
+    fn notify(&self, name: &EntityType, rows: Option<(u32, &[Row])>) {
+        let mut rows = rows.map(|(generation, rows)| ChangedRows::new(generation, rows));
+        for (relevance, sender) in self.0.watchers.lock().get(name).into_iter().flatten() {
+            if rows.as_mut().is_none_or(|rows| rows.may_affect(relevance)) {
+                sender.send_replace(());
+            }
+        }
+    }
+
+    async fn notify_while_watched(self, name: EntityType) {
+        loop {
+            let is_watched = match self.live().get(&name).cloned() {
+                Some(view) => self.notify_for_generation(&view).await,
+                None => {
+                    self.notify(&name, None);
+                    sleep(CHECK_EVERY).await;
+                    self.is_watched(&name)
+                }
+            };
+            if !is_watched {
+                return;
+            }
+        }
+    }
+
+    /// Runs until the generation is replaced, and returns whether the view still has watchers.
+    async fn notify_for_generation(&self, view: &LiveView) -> bool {
+        let LiveView { name, generation, definition, sink, .. } = view;
+        let (tail, types) = (&self.0.parts.tail, types_of(definition));
+        let (mut interest, mut erased) = (tail.follow_types(&types), tail.log().erased());
+        let mut question =
+            ChangesQuestion { view: name.clone(), generation: *generation, since: None };
         let (mut notified, mut notified_at) = (None, Instant::now());
-        while is_shown() && !news.is_closed() {
-            let log = (self.heads(&types), *erased.borrow());
-            if notified.as_ref() == Some(&log) && notified_at.elapsed() < PAUSE_MAX {
+        while self.live().get(name).is_some_and(|live| live.generation == *generation) {
+            if !self.is_watched(name) {
+                return false;
+            }
+            // Any node may erase, so that is not in the journal.
+            let (heads, has_erased) = (self.heads(&types), erased.has_changed().unwrap_or(false));
+            if notified.as_ref() == Some(&heads) && !has_erased && notified_at.elapsed() < PAUSE_MAX
+            {
                 tokio::select! {
                     () = interest.changed() => {}
                     () = sleep(CHECK_EVERY) => {}
                 }
                 continue;
             }
-            let has_all = self.wait(&view.name, &log.0, Instant::now() + CHECK_EVERY).await.is_ok();
+            erased.mark_unchanged();
+            let has_all = self.wait(name, &heads, Instant::now() + CHECK_EVERY).await.is_ok();
             notified_at = Instant::now();
-            let finds_all = view.sink.refresh().await.is_ok();
-            notified = (has_all && finds_all).then_some(log);
-            news.send_replace(());
+            let changes = match self.changes(&question) {
+                None => timeout(CHECK_EVERY, self.0.parts.owners.changes(&question))
+                    .await
+                    .ok()
+                    .flatten(),
+                own => own,
+            };
+            let finds_all = sink.refresh().await.is_ok();
+            notified = (has_all && finds_all).then_some(heads);
+            question.since = changes.as_ref().filter(|_| finds_all).map(|changes| changes.cursor);
+            let rows =
+                changes.and_then(|it| it.rows).filter(|_| !has_erased && definition.ttl.is_none());
+            self.notify(name, rows.as_deref().map(|rows| (*generation, rows)));
             let pause_min = if finds_all { PAUSE_MIN } else { CHECK_EVERY };
             sleep((notified_at.elapsed() * REST_FACTOR).clamp(pause_min, PAUSE_MAX)).await;
         }
+        true
     }
 
     /// The newest event id of each non-empty partition.

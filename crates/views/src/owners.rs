@@ -1,5 +1,6 @@
 //! Which node updates a view. As with shards, ownership is only a hint.
 
+use super::journal::{Changes, ChangesQuestion};
 use async_trait::async_trait;
 use quokka_core::EntityType;
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,11 @@ pub trait Owners: Send + Sync + 'static {
 
     /// Queries the owner. Returns `None` if it does not respond.
     async fn ask(&self, question: &Question) -> Option<bool>;
+
+    /// Asks the owner which rows it has changed. Returns `None` if it does not say.
+    async fn changes(&self, _question: &ChangesQuestion) -> Option<Changes> {
+        None
+    }
 }
 
 /// Asks whether a generation has applied events up to these positions, or does so within a timeout.

@@ -1,6 +1,7 @@
 //! Handles to the tasks that update generations, for observing their progress and pausing them.
 
 use super::catalog::GenerationStatus;
+use super::journal::Journal;
 use quokka_core::Partition;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ pub struct UpdateTask {
     pub(super) progress: watch::Receiver<Progress>,
     /// Whether another generation wants it to pause.
     pub(super) pause: Arc<watch::Sender<bool>>,
+    pub(super) journal: Arc<Journal>,
     pub(super) _stop: DropGuard,
 }
 

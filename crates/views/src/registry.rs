@@ -61,6 +61,7 @@ impl Views {
             poll: Mutex::new(Duration::MAX),
             filled: Mutex::default(),
             own_generations: Mutex::default(),
+            watchers: Mutex::default(),
             restarts: AtomicBool::new(false),
             refresh_now: Notify::new(),
             refreshes: watch::Sender::new(0),

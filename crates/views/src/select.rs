@@ -38,7 +38,8 @@ pub struct Select {
 
 enum Method {
     Sink(Filter, Plan),
-    Scan(Scan),
+    /// With its tests of the key.
+    Scan(Scan, Vec<(Field, Test)>),
 }
 
 impl Select {
@@ -49,6 +50,16 @@ impl Select {
         selection: Selection,
     ) -> Result<Select, String> {
         let Selection { mut filter, excluded, visible, order, groups } = selection;
+        if let Some(groups) = groups.as_ref().filter(|_| fields.paths().is_empty()) {
+            let mut query = GroupQuery { filter: filter.clone(), ..groups.clone() };
+            query.filter.tests.extend_from_slice(&visible);
+            let sink = without(sink.clone(), excluded.clone());
+            if let Some(sink) = sink.ok().filter(|sink| sink.has_total_for(&query)) {
+                let method = Method::Sink(query.filter, Plan { order: Vec::new(), index: None });
+                let reads = if query.by.is_empty() { Reads::Page } else { Reads::Many };
+                return Ok(Select { fields, sink, groups: Some(groups.clone()), method, reads });
+            }
+        }
         let ascending = |by: &usize| Ordering { field: Field::Column(*by), is_descending: false };
         let order = groups.as_ref().map_or(order, |it| it.by.iter().map(ascending).collect());
         let plan = check_aggregates(&fields, groups.as_ref())
@@ -62,9 +73,11 @@ impl Select {
                 (without(sink, excluded)?, Method::Sink(filter, plan), is_small)
             }
             Err(_) if fields.is_type() || fields.definition.scans => {
+                let tests = filter.tests.iter().chain(&visible);
+                let of_key = tests.filter(|(field, _)| *field == Field::Key).cloned().collect();
                 let scan = Scan::new(&fields, filter, excluded, visible, &order, groups.as_ref());
                 let is_small = scan.is_by_keys();
-                (sink, Method::Scan(scan), is_small)
+                (sink, Method::Scan(scan, of_key), is_small)
             }
             Err(reason) => return Err(reason),
         };
@@ -86,7 +99,14 @@ impl Select {
     pub fn order(&self) -> &[Ordering] {
         match &self.method {
             Method::Sink(_, plan) => &plan.order,
-            Method::Scan(scan) => scan.order(),
+            Method::Scan(scan, _) => scan.order(),
+        }
+    }
+
+    /// Tests that every row passes on which the result depends.
+    pub fn tests(&self) -> &[(Field, Test)] {
+        match &self.method {
+            Method::Sink(Filter { tests, .. }, _) | Method::Scan(_, tests) => tests,
         }
     }
 
@@ -98,8 +118,8 @@ impl Select {
     /// If it scans more than a list of keys, says how to avoid that.
     pub fn scan_advice(&self) -> Option<&str> {
         match &self.method {
-            Method::Scan(scan) if !scan.is_by_keys() => Some(scan.advice()),
-            Method::Sink(..) | Method::Scan(_) => None,
+            Method::Scan(scan, _) if !scan.is_by_keys() => Some(scan.advice()),
+            Method::Sink(..) | Method::Scan(..) => None,
         }
     }
 
@@ -112,7 +132,7 @@ impl Select {
     ) -> Result<Found<Document>, SinkError> {
         let (filter, plan) = match &self.method {
             Method::Sink(filter, plan) => (filter.clone(), plan.clone()),
-            Method::Scan(scan) => {
+            Method::Scan(scan, _) => {
                 return scan.rows(&self.fields, &*self.sink, after, limit, budget).await;
             }
         };
@@ -135,7 +155,7 @@ impl Select {
         let mut query = GroupQuery { after, limit, ..groups };
         (query.filter, query.index) = match &self.method {
             Method::Sink(filter, plan) => (filter.clone(), plan.index),
-            Method::Scan(scan) => {
+            Method::Scan(scan, _) => {
                 return scan.groups(&self.fields, &*self.sink, &query, budget).await;
             }
         };

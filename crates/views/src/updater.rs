@@ -16,6 +16,7 @@ use super::deleted;
 use super::document::{CROWDED, Sourced};
 use super::error::{STUCK_MAX, Stopped};
 use super::fence::Fence;
+use super::journal::Journal;
 use super::mapper::{Mapper, sourced};
 use super::module::Module;
 use super::sink::{self, Offset, Sink};
@@ -49,6 +50,7 @@ pub struct Parts {
     pub module: Arc<Module>,
     pub generation: u32,
     pub sink: Arc<dyn Sink>,
+    pub journal: Arc<Journal>,
     /// The current generation, if its definition is different.
     pub previous: Option<Arc<LiveView>>,
     pub store: Arc<dyn Store>,
@@ -437,7 +439,7 @@ impl Updater {
         for (at, entry) in entries.iter().enumerate() {
             if failures[at].is_some() {
                 failed.insert(entity_of(entry));
-            } else if entry.event().is_deletion() {
+            } else if self.parts.module.is_undone_by(entry.event()) {
                 let deletion = (entity_of(entry), entry.event().version);
                 if !failed.contains(&deletion.0) && !self.skipped.contains(&deletion) {
                     deletions.push(deletion);
@@ -445,7 +447,9 @@ impl Updater {
                 }
             }
         }
-        let mut refused = deleted::take_out(self.mapper(), self.sink(), &deletions).await?;
+        let mut refused =
+            deleted::take_out(self.mapper(), self.sink(), &deletions, self.parts.journal.record())
+                .await?;
         for (deletion, at) in deletions.iter().zip(places) {
             failures[at] = refused.remove(deletion);
         }
@@ -455,6 +459,17 @@ impl Updater {
     /// The sink to write rows to.
     fn sink(&self) -> &dyn Sink {
         &**self.fenced.as_ref().unwrap_or(&self.parts.sink)
+    }
+
+    async fn write(&self, changes: &[Sourced]) -> Result<sink::Refused, sink::SinkError> {
+        let Parts { module, journal, .. } = &self.parts;
+        sink::apply_recording(
+            self.sink(),
+            module.definition.columns.len(),
+            changes,
+            journal.record(),
+        )
+        .await
     }
 
     fn mapper(&self) -> Mapper<'_> {
@@ -467,7 +482,6 @@ impl Updater {
         let mapped = self.mapper().map(entries).await?;
         let (entries, mut failures) = (&entries[..mapped.len()], vec![None; mapped.len()]);
         let (mut changes, mut causes, mut failed) = (Vec::new(), Vec::new(), HashSet::new());
-        let definition = &self.parts.module.definition;
         for (at, (entry, made)) in entries.iter().zip(mapped).enumerate() {
             let entity = entity_of(entry);
             match made {
@@ -485,7 +499,7 @@ impl Updater {
                 }
             }
         }
-        let refused = sink::apply(self.sink(), definition.columns.len(), &changes).await;
+        let refused = self.write(&changes).await;
         // Check even after an error, because some rows may have been written.
         self.check_fence(entries, &changes, &causes).await?;
         let refused = refused?;
@@ -518,7 +532,7 @@ impl Updater {
             {
                 continue;
             }
-            let refused = sink::apply(self.sink(), definition.columns.len(), &own).await?;
+            let refused = self.write(&own).await?;
             let is_crowded = !refused.crowded.is_empty();
             let reason = refused.documents.into_values().next();
             if let Some(reason) = reason.or(is_crowded.then(|| CROWDED.to_owned())) {

@@ -3,6 +3,7 @@
 use super::catalog::{Catalog, Generation};
 use super::definition::{DATABASE, Definition};
 use super::module::Module;
+use super::news::Watcher;
 use super::owners::{Owners, Question};
 use super::places::{QueryPlace, QueryPlaces, Reads};
 use super::progress::UpdateTask;
@@ -78,6 +79,8 @@ pub(super) struct Inner {
     pub filled: Mutex<HashMap<EntityType, Weak<dyn Sink>>>,
     /// The generation of this node's code, for the views in which that is the newest one.
     pub own_generations: Mutex<HashMap<EntityType, u32>>,
+    /// The live queries of each view that has any.
+    pub watchers: Mutex<HashMap<EntityType, Vec<Watcher>>>,
     /// Whether all update tasks are to be restarted.
     pub restarts: AtomicBool,
     /// Triggers an immediate reload of the generations.
@@ -145,12 +148,11 @@ impl Views {
         let Generation { number, definition, .. } = generation;
         match self.0.parts.sinks.get(&definition.sink) {
             Some(factory) => Ok(factory.sink(view, *number, definition.clone())),
-            None if definition.sink == DATABASE => Ok(Arc::new(Database::new(
-                self.0.parts.store.clone(),
-                view,
-                *number,
-                definition.clone(),
-            ))),
+            None if definition.sink == DATABASE => {
+                let sink =
+                    Database::new(self.0.parts.store.clone(), view, *number, definition.clone());
+                Ok(Arc::new(sink.with_totals(&self.0.catalog.totals(view, generation))))
+            }
             None => Err(SinkError::new(format!(
                 "the configuration of this node has no sink {:?}",
                 definition.sink

@@ -8,7 +8,7 @@ use super::format::{Header, Holds, RulesInForce, Tally, TypeLine};
 use anyhow::{Context, bail, ensure};
 use quokka_core::{
     EntityId, EntityKey, EntityType, Event, HandlerVersion, LogIdentity, Partition, StoredEvent,
-    Version,
+    Version, caller,
 };
 use quokka_storage::log::archive::Archive;
 use quokka_storage::store::prune::{self, Versions};
@@ -243,11 +243,21 @@ impl Target {
     }
 }
 
-/// Between two exports, an entity may have been erased, or the archive may have replaced a patch
+/// Between two exports, an entity or a caller may have been erased, or the archive may have replaced a patch
 /// with a full state.
 fn is_same(own: &StoredEvent, row: &StoredEvent) -> bool {
     let (one, other) = (&own.event, &row.event);
-    let stateless = |event: &Event| Event { state: None, patch: None, ..event.clone() };
+    let is_anonymous =
+        [one, other].iter().any(|it| it.caller.as_ref().is_some_and(caller::is_anonymous));
+    let stateless = |event: &Event| {
+        let anonymous = event.caller.as_ref().filter(|_| is_anonymous).map(caller::anonymous);
+        Event {
+            state: None,
+            patch: None,
+            caller: anonymous.or(event.caller.clone()),
+            ..event.clone()
+        }
+    };
     let has_same_state =
         one.patch.is_some() != other.patch.is_some() || one.state_column() == other.state_column();
     own.committed_at == row.committed_at

@@ -3,5 +3,6 @@ export default {
   from: ["payer"],
   columns: { balance: "integer" },
   indexes: [["balance"]],
+  totals: [{ sum: ["balance"] }],
   map: ({ entity_id, state }) => ({ key: entity_id, set: { balance: state.balance } }),
 };

@@ -2,5 +2,6 @@
 export default {
   from: ["payer", "member"],
   columns: { command: "string" },
+  totals: [{ by: ["command"] }],
   map: ({ entity_id, version, command }) => ({ key: `${entity_id}:${version}`, set: { command } }),
 };

@@ -248,6 +248,8 @@ export interface $Query<Field extends string> {
   loose?: boolean;
   /** A command's response waits until queries see it. */
   sync?: boolean;
+  /** Up to 4 stored counts and sums, each for the groups of up to 3 fields. */
+  totals?: readonly { by?: readonly Field[]; sum?: readonly Field[] }[];
 }
 
 /** An accepted command, as passed to the `map` function of a view. */
@@ -290,5 +292,8 @@ export interface View<From> {
   ttl?: number;
   sync?: boolean;
   scans?: boolean;
+  totals?: { by?: string[]; sum?: string[] }[];
+  /** Rows outlive `context.delete()`, whose event `map` gets with `null` as its state. */
+  retain?: boolean;
   map: (event: From) => Change | Change[] | null | undefined;
 }

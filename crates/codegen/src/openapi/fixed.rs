@@ -12,8 +12,13 @@ pub fn add(draft: &mut Draft<'_>) {
     add_public(draft);
     add_for_views(draft);
     add_for_tasks(draft);
+    add_for_deliveries(draft);
     add_for_releases(draft);
     add_for_operators(draft);
+}
+
+fn name_in_path() -> serde_json::Value {
+    json!({"name": "name", "in": "path", "required": true, "schema": {"type": "string"}})
 }
 
 fn add_for_callers(draft: &mut Draft<'_>) {
@@ -43,10 +48,29 @@ fn add_for_callers(draft: &mut Draft<'_>) {
     draft.add("GET /v1/feed", "read_feed", |it, _| {
         it.about("feed", "Read, long-poll or stream the change feed")
             .parameters(&["Types", "Entity", "Since", "Limit", "Timeout", "Rejected", "Order"])
-            .parameters(&["LastEventId"])
+            .parameters(&["Erased", "LastEventId"])
             .answers(named("FeedPage"))
             .streams()
             .problems(&[404, 410])
+    });
+    draft.add("POST /v1/watch", "watch", |it, _| {
+        let paths =
+            json!({"type": "array", "items": {"type": "string"}, "minItems": 1, "maxItems": 100});
+        let events = "The `id` of an event is the index of its path. The event `result` has the \
+            current result, and `problem` ends that query.";
+        it.about("feed", "Follow documents, rows and queries in one stream of events")
+            .with("description", events)
+            .takes(
+                JSON,
+                json!({"type": "object", "properties": {"paths": paths}, "required": ["paths"]}),
+            )
+            .answers_as("text/event-stream", json!({"type": "string"}))
+            .problems(&[406])
+    });
+    draft.add("DELETE /v1/callers/{name}", "erase_caller", |it, _| {
+        it.about("many", "Permanently remove the name and the claims of a caller from all events")
+            .parameter(name_in_path())
+            .answers(named("ErasedCaller"))
     });
     draft.add("GET /v1/openapi.json", "get_openapi", |it, _| {
         it.about("server", "Read this document, limited to what the caller may access")
@@ -83,9 +107,8 @@ fn add_public(draft: &mut Draft<'_>) {
             .problems(&[404])
     });
     draft.add("POST /v1/hooks/{name}", "receive_webhook", |it, _| {
-        let name = json!({"name": "name", "in": "path", "required": true, "schema": text()});
         open(it, "Receive a webhook, which its signature authenticates")
-            .parameter(name)
+            .parameter(name_in_path())
             .takes("*/*", text())
             .response("200", json!({"description": "The delivery is recorded"}))
             .problems(&[401, 404, 409, 504])
@@ -148,6 +171,22 @@ fn add_for_tasks(draft: &mut Draft<'_>) {
     draft.add("POST /v1/admin/tasks/release", "release_calls", |it, _| {
         it.about("admin", "Release the calls that were held after a backup was restored")
             .answers(named("CallsReleased"))
+    });
+}
+
+fn add_for_deliveries(draft: &mut Draft<'_>) {
+    draft.add("GET /v1/admin/deliveries", "list_deliveries", |it, _| {
+        it.about("admin", "Get the status and lag of the deliveries of the feed")
+            .answers(named("DeliveriesStatus"))
+    });
+    draft.add("POST /v1/admin/deliveries/{name}/reset", "reset_delivery", |it, _| {
+        let since = json!({"name": "since", "in": "query", "required": true,
+            "description": "`beginning`, `now` or a feed token", "schema": {"type": "string"}});
+        it.about("admin", "Make a delivery continue at another position")
+            .parameter(name_in_path())
+            .parameter(since)
+            .answers(named("DeliveryReset"))
+            .problems(&[404])
     });
 }
 

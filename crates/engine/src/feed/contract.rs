@@ -1,6 +1,6 @@
 //! The request, page and error types of the change feed.
 
-use quokka_core::{EntityId, EntityKey, EntityType, EventOutcome};
+use quokka_core::{EntityId, EntityKey, EntityType};
 use quokka_storage::log::{Entry, TailOptions};
 use quokka_storage::store::StoreError;
 use std::sync::Arc;
@@ -87,14 +87,6 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Returns whether an event is delivered. Erased events never are.
-    pub(super) fn shows(&self, entry: &Entry) -> bool {
-        let event = entry.event();
-        !event.is_erased()
-            && (self.rejected == Rejected::Shown || event.outcome == EventOutcome::Accepted)
-            && self.may_reveal_entity(entry)
-    }
-
     /// Returns whether the reader may know that the event's entity exists.
     pub(super) fn may_reveal_entity(&self, entry: &Entry) -> bool {
         let entity_id = &entry.event().entity_id;

@@ -3,7 +3,8 @@
 //! Events are located by entity version, so a quiet entity in a busy partition costs one small
 //! read, or none while its position is within the cached end of the log.
 
-use super::{Delivered, FeedError, PAGE_BYTES, Page, SCAN_MAX, Selection, Tokens};
+use super::filter::Filter;
+use super::{Delivered, FeedError, PAGE_BYTES, Page, SCAN_MAX, Tokens};
 use quokka_core::feed_token::{Cut, EntityCut, Mark};
 use quokka_core::{EntityKey, LogIdentity, Partition};
 use quokka_storage::log::{Entry, Sequence, Tail, fitting};
@@ -109,7 +110,7 @@ impl EntityReader {
     pub async fn next(
         &mut self,
         tail: &Tail,
-        selection: &Selection,
+        filter: &mut Filter,
         (limit, bytes_max): (usize, usize),
         tokens: Tokens,
     ) -> Result<Page, FeedError> {
@@ -131,8 +132,9 @@ impl EntityReader {
             };
             scanned += entries.len();
             for entry in entries {
+                let is_shown = filter.shows(tail.log(), &entry).await?;
                 self.pass(&entry)?;
-                if selection.shows(&entry) {
+                if is_shown {
                     bytes += entry.weight();
                     let token = (tokens == Tokens::Each).then(|| self.token());
                     page.events.push(Delivered { entry, token });
@@ -204,7 +206,7 @@ impl EntityReader {
     pub async fn back(
         &mut self,
         tail: &Tail,
-        selection: &Selection,
+        filter: &mut Filter,
         limit: usize,
     ) -> Result<Vec<Arc<Entry>>, StoreError> {
         let (mut found, mut bytes, mut scanned) = (Vec::new(), 0, 0);
@@ -227,7 +229,7 @@ impl EntityReader {
                 (self.cut.version, self.cut.event_id) =
                     (entry.event().version - 1, entry.event().event_id - 1);
                 self.cut.mark = None;
-                if selection.shows(&entry) {
+                if filter.shows(tail.log(), &entry).await? {
                     bytes += entry.weight();
                     found.push(entry);
                 }

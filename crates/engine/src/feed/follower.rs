@@ -4,6 +4,7 @@ use super::contract::{
     Delivered, FeedError, Freshness, Options, Page, PageBack, Scope, Selection, Since, Tokens,
 };
 use super::entity::EntityReader;
+use super::filter::Filter;
 use super::types::TypesReader;
 use quokka_core::feed_token::Cut;
 use quokka_platform::metrics::FeedMetrics;
@@ -41,7 +42,7 @@ pub struct Follower {
     tail: Arc<Tail>,
     reader: Reader,
     interest: Interest,
-    selection: Selection,
+    filter: Filter,
     counted: Counted,
     /// Taken before the token was parsed, to detect later rollbacks.
     read_start: ReadStart,
@@ -121,7 +122,8 @@ impl Feed {
                 Reader::Entity(EntityReader::new(&tail, entity, cut, is_now).await?)
             }
         };
-        let follower = Follower { tail, reader, interest, selection, counted, read_start };
+        let filter = Filter { selection, erased: None };
+        let follower = Follower { tail, reader, interest, filter, counted, read_start };
         if follower.is_ahead() {
             // Another node may have issued the token a moment ago.
             follower.tail.refresh().await?;
@@ -146,27 +148,42 @@ impl Feed {
     ) -> Result<PageBack, FeedError> {
         // Without a token it starts at the end.
         let since = if *since == Since::Start { &Since::Now } else { since };
-        let mut follower = self.follow(scope, since, selection, Freshness::Now).await?;
-        let start = follower.token();
-        let entries = match &mut follower.reader {
-            Reader::Types(reader) => {
-                reader.back(&follower.tail, &follower.selection, limit).await?
-            }
-            Reader::Entity(reader) => {
-                reader.back(&follower.tail, &follower.selection, limit).await?
-            }
-        };
-        let is_end = match &follower.reader {
-            Reader::Types(reader) => reader.is_at_start(),
-            Reader::Entity(reader) => reader.is_at_start(),
-        };
-        follower.counted.metrics.events.increment(entries.len() as u64);
-        let events = entries.into_iter().map(|entry| Delivered { entry, token: None }).collect();
-        Ok(PageBack { events, next: (!is_end).then(|| follower.token()), start })
+        self.follow(scope, since, selection, Freshness::Now).await?.back(limit).await
     }
 }
 
 impl Follower {
+    /// Sets whether it gets one event for each erased entity: the one that closed the entity.
+    #[must_use]
+    pub fn with_erasures(mut self, are_shown: bool) -> Follower {
+        self.filter.erased = are_shown.then(Default::default);
+        self
+    }
+
+    /// Reads a page backwards from its position.
+    pub async fn back(mut self, limit: usize) -> Result<PageBack, FeedError> {
+        let (start, tail, filter) = (self.token(), &self.tail, &mut self.filter);
+        let (entries, is_end) = match &mut self.reader {
+            Reader::Types(reader) => {
+                (reader.back(tail, filter, limit).await?, reader.is_at_start())
+            }
+            Reader::Entity(reader) => {
+                (reader.back(tail, filter, limit).await?, reader.is_at_start())
+            }
+        };
+        self.counted.metrics.events.increment(entries.len() as u64);
+        let events = entries.into_iter().map(|entry| Delivered { entry, token: None }).collect();
+        Ok(PageBack { events, next: (!is_end).then(|| self.token()), start })
+    }
+
+    /// The number of known events that a follower of types has not passed yet.
+    pub(crate) fn lag(&self) -> u64 {
+        match &self.reader {
+            Reader::Types(reader) => reader.lag(&self.tail),
+            Reader::Entity(_) => 0,
+        }
+    }
+
     /// Returns the next known events: at most `limit`, ending with the one that reaches `bytes_max`
     /// (at most [`PAGE_BYTES`]). Advances the position past them and past filtered events.
     pub async fn next(
@@ -180,10 +197,10 @@ impl Follower {
         }
         let page = match &mut self.reader {
             Reader::Types(reader) => {
-                reader.next(&self.tail, &self.selection, (limit, bytes_max), tokens).await?
+                reader.next(&self.tail, &mut self.filter, (limit, bytes_max), tokens).await?
             }
             Reader::Entity(reader) => {
-                reader.next(&self.tail, &self.selection, (limit, bytes_max), tokens).await?
+                reader.next(&self.tail, &mut self.filter, (limit, bytes_max), tokens).await?
             }
         };
         // A rollback may have replaced the cached events in the meantime.

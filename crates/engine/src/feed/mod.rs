@@ -12,11 +12,14 @@
 //!
 //! If a read fails, the follower's position is unchanged.
 
+mod changes;
 mod contract;
 mod entity;
+mod filter;
 mod follower;
 mod types;
 
+pub use changes::EntityChanges;
 pub use contract::{
     Delivered, EntityFilter, FeedError, Freshness, Options, PAGE_BYTES, Page, PageBack, Rejected,
     Scope, Selection, Since, Tokens,

@@ -1,6 +1,7 @@
 //! Reading the events of entity types. The cut holds one position per partition.
 
-use super::{Delivered, FeedError, PAGE_BYTES, Page, SCAN_MAX, Selection, Tokens};
+use super::filter::Filter;
+use super::{Delivered, FeedError, PAGE_BYTES, Page, SCAN_MAX, Tokens};
 use futures_util::future::join_all;
 use quokka_core::feed_token::{Cut, Passed, TypesCut};
 use quokka_core::{EntityType, LogIdentity, Partition, ShardId};
@@ -91,6 +92,12 @@ impl TypesReader {
         self.asked.iter().flat_map(|entity_type| recent.heads(entity_type, self.shards)).collect()
     }
 
+    /// The number of known events after the cut.
+    pub fn lag(&self, tail: &Tail) -> u64 {
+        let heads = self.heads(tail).into_iter().enumerate();
+        heads.map(|(place, head)| head.saturating_sub(self.position(place))).sum()
+    }
+
     pub fn is_ahead(&self, tail: &Tail) -> bool {
         self.heads(tail).into_iter().enumerate().any(|(place, head)| self.position(place) > head)
     }
@@ -121,7 +128,7 @@ impl TypesReader {
     pub async fn next(
         &mut self,
         tail: &Tail,
-        selection: &Selection,
+        filter: &mut Filter,
         (limit, bytes_max): (usize, usize),
         tokens: Tokens,
     ) -> Result<Page, FeedError> {
@@ -167,15 +174,19 @@ impl TypesReader {
                 read.iter().max_by_key(|taken| taken.entry.stored.committed_at)
             {
                 let passed = Passed::new(&entry.partition, &entry.stored);
-                let passed =
-                    if selection.may_reveal_entity(entry) { passed } else { passed.unnamed() };
+                let passed = if filter.selection.may_reveal_entity(entry) {
+                    passed
+                } else {
+                    passed.unnamed()
+                };
                 self.cut.newest = Some(passed.newer(self.cut.newest.take()));
             }
             for Taken { place, entry } in read {
                 Self::set_position(&mut self.cut, &self.asked, place, entry.event().event_id);
                 self.cut.turn = (place + 1) as u32;
                 scanned += 1;
-                if selection.shows(&entry) {
+                let shows = filter.shows(tail.log(), &entry).await;
+                if shows.inspect_err(|_| self.cut = before.clone())? {
                     bytes += entry.weight();
                     taken.push(Taken { place, entry });
                 }
@@ -264,7 +275,7 @@ impl TypesReader {
     pub async fn back(
         &mut self,
         tail: &Tail,
-        selection: &Selection,
+        filter: &mut Filter,
         limit: usize,
     ) -> Result<Vec<Arc<Entry>>, StoreError> {
         let mut ends: Vec<End> = (0..self.asked.len() * self.shards)
@@ -309,7 +320,7 @@ impl TypesReader {
             let Some(entry) = end.take() else { break };
             Self::set_position(&mut self.cut, &self.asked, end.place, entry.event().event_id - 1);
             scanned += 1;
-            if selection.shows(&entry) {
+            if filter.shows(tail.log(), &entry).await? {
                 bytes += entry.weight();
                 found.push(entry);
             }
@@ -378,7 +389,9 @@ impl End {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::feed::{EntityFilter, Feed, Follower, Freshness, Options, Rejected, Scope, Since};
+    use crate::feed::{
+        EntityFilter, Feed, Follower, Freshness, Options, Rejected, Scope, Selection, Since,
+    };
     use quokka_core::{EntityId, Event, EventOutcome, StoredEvent};
     use quokka_storage::log::{Log, TailOptions};
     use quokka_storage::store::conformance::{account, event};

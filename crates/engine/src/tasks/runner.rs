@@ -78,7 +78,7 @@ impl Tasks {
         all.filter(|shard| self.0.cluster.handles(*shard)).collect()
     }
 
-    pub(super) fn destination(&self, address: &str) -> Option<Arc<Destination>> {
+    pub(crate) fn destination(&self, address: &str) -> Option<Arc<Destination>> {
         self.0.destinations.borrow().get(address).cloned()
     }
 

@@ -11,10 +11,11 @@ use super::files::folder_of;
 use super::prune::ENTITIES_MAX;
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
-use quokka_core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version};
+use quokka_core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version, caller};
 use quokka_storage::log::archive::file::Key;
 use quokka_storage::log::archive::folder::FolderError;
 use quokka_storage::log::archive::list::File;
+use quokka_storage::store::erased_callers::Callers;
 use quokka_storage::store::erasures::{self, Step};
 use quokka_storage::store::{StoreError, prune};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -41,12 +42,27 @@ impl Archiver {
     /// Erases an entity's events in all files, and returns whether there were any. The files keep
     /// their names, so that database backups still refer to them.
     pub async fn erase(&self, partition: &Partition, id: &EntityId) -> Result<bool, Stopped> {
-        let (mut has_changed, ids) = (false, HashSet::from([id.clone()]));
+        self.erase_in_partition(partition, Some(id)).await
+    }
+
+    /// Erases the stored erased callers in all files of a partition. Returns whether any had one.
+    pub(crate) async fn erase_callers(&self, partition: &Partition) -> Result<bool, Stopped> {
+        self.erase_in_partition(partition, None).await
+    }
+
+    /// Rewrites the files that may hold an entity, or else all files that need it.
+    async fn erase_in_partition(
+        &self,
+        partition: &Partition,
+        id: Option<&EntityId>,
+    ) -> Result<bool, Stopped> {
+        let (mut has_changed, ids) = (false, HashSet::from_iter(id.cloned()));
         let known = self.archive.refresh_all().await?;
-        let (mut names, key) = (HashSet::new(), Key::of_entity(id));
+        let mut names = HashSet::new();
         for file in known.files(partition) {
             names.insert(file.name.as_str());
-            if self.archive.filter(file).await?.may_hold(key) {
+            let filter = self.archive.filter(file).await?;
+            if id.is_none_or(|id| filter.may_hold(Key::of_entity(id))) {
                 has_changed |= self.erase_in_file(file, &ids).await?;
             }
         }
@@ -78,16 +94,18 @@ impl Archiver {
         Ok(has_changed)
     }
 
-    async fn erase_in_unlisted(&self, file: &File, id: &EntityId) -> Result<bool, Stopped> {
+    async fn erase_in_unlisted(&self, file: &File, id: Option<&EntityId>) -> Result<bool, Stopped> {
         // Its writer may have replaced it since it was cached.
         self.archive.forget(file);
-        if self.archive.index(file).await?.versions(id).is_none() {
+        let index = self.archive.index(file).await?;
+        if id.is_some_and(|id| index.versions(id).is_none()) {
             return Ok(false);
         }
-        self.erase_in_file(file, &HashSet::from([id.clone()])).await
+        self.erase_in_file(file, &HashSet::from_iter(id.cloned())).await
     }
 
-    /// Erases the events of these entities in one file, and returns whether there were any.
+    /// Erases the events of these entities in one file, and all erased callers. Returns whether
+    /// there were any.
     pub(super) async fn erase_in_file(
         &self,
         file: &File,
@@ -118,7 +136,12 @@ impl Archiver {
                 *event = event.erased();
                 emptied.insert(event.entity_id.clone());
             }
-            if emptied.is_empty() {
+            let named = Callers::of(&events).erased(&*self.store).await?;
+            for at in &named {
+                let event = &mut events[*at].event;
+                event.caller = event.caller.as_ref().map(caller::anonymous);
+            }
+            if emptied.is_empty() && named.is_empty() {
                 return Ok(has_changed);
             }
             if attempts == ATTEMPTS_MAX {

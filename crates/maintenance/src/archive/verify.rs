@@ -5,6 +5,7 @@ use super::status::{Job, Task};
 use quokka_core::{EntityId, StoredEvent};
 use quokka_storage::log::Catalog;
 use quokka_storage::log::archive::list::File;
+use quokka_storage::store::erased_callers::Callers;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -57,6 +58,12 @@ impl Archiver {
         for id in emptied.iter().filter(|id| !closed.contains_key(*id)) {
             lines.push(format!(
                 "{id} was erased in {}, but a database backup has restored it: erase it again",
+                file.name
+            ));
+        }
+        if !Callers::of(events).erased(&*self.store).await?.is_empty() {
+            lines.push(format!(
+                "{} still names an erased caller: erase the caller again",
                 file.name
             ));
         }

@@ -8,6 +8,7 @@ use quokka_platform::clock::micros;
 use quokka_storage::log::Catalog;
 use quokka_storage::log::archive::list::{File, TableRows};
 use quokka_storage::store::StoreError;
+use quokka_storage::store::erased_callers::Callers;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -308,11 +309,16 @@ impl Archiver {
         self.find_earlier_files(Some(partition)).await?;
         let name =
             format!("{}/{first:012}-{last:012}-{}.jsonl.zst", folder_of(partition), xid::new());
+        let callers = Callers::of(&events);
         let (bytes, filter) = self.write_events(partition, &name, events).await?;
         let file = File::new(partition, (first, last), name, bytes);
         if !self.archive.list.enter(&file, &filter).await? {
             self.folder()?.remove(&file.name).await?;
             return Ok(None);
+        }
+        // The rows may have been read before a caller was erased in them.
+        if !callers.erased(&*self.store).await?.is_empty() {
+            self.erase_in_file(&file, &HashSet::new()).await?;
         }
         self.archive.metrics.events.increment(file.events());
         self.archive.metrics.bytes.increment(file.bytes);

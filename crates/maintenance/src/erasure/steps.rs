@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The time within which every node that can reach the database notices an erasure.
-const NOTICED_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const NOTICED_WITHIN: Duration = Duration::from_secs(2);
 /// How long to wait for views to process the last event.
 const VIEWS_MAX: Duration = Duration::from_secs(30);
 /// How long to wait for a view that is not expected to make progress.
@@ -24,7 +24,7 @@ const VIEWS_PAUSE: Duration = Duration::from_millis(100);
 /// How many events one statement empties.
 const VERSIONS_MAX: u64 = 1000;
 /// The heartbeat interval of a running erasure.
-const HEARTBEAT_EVERY: Duration = Duration::from_millis(1500);
+pub(super) const HEARTBEAT_EVERY: Duration = Duration::from_millis(1500);
 
 /// Why an entity is not completely erased yet. The call can be repeated.
 #[derive(Debug, thiserror::Error)]

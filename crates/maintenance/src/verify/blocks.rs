@@ -13,7 +13,7 @@
 
 use data_encoding::HEXLOWER;
 use quokka_core::json::write_string;
-use quokka_core::{Event, EventOutcome, Json, LogIdentity, Partition, StoredEvent};
+use quokka_core::{Event, EventOutcome, Json, LogIdentity, Partition, StoredEvent, caller};
 use sha2::{Digest, Sha256};
 use std::collections::VecDeque;
 use std::fmt::Write;
@@ -32,6 +32,8 @@ pub struct Block {
     pub places: String,
     /// The number of erased events.
     pub erased: u64,
+    /// The number of events whose caller is erased.
+    pub anonymous: u64,
 }
 
 impl Block {
@@ -49,6 +51,7 @@ pub struct Blocks {
     leaves: Vec<Hash>,
     places: Sha256,
     erased: u64,
+    anonymous: u64,
     last: u64,
     /// The saved blocks that have not been reached yet.
     pub earlier: VecDeque<Block>,
@@ -60,7 +63,18 @@ pub struct Blocks {
 impl Blocks {
     pub fn new(partition: Partition, log: LogIdentity, earlier: VecDeque<Block>) -> Blocks {
         let (leaves, places, changed, made) = Default::default();
-        Blocks { partition, log, leaves, places, erased: 0, last: 0, earlier, changed, made }
+        Blocks {
+            partition,
+            log,
+            leaves,
+            places,
+            erased: 0,
+            anonymous: 0,
+            last: 0,
+            earlier,
+            changed,
+            made,
+        }
     }
 
     /// Adds the next event, with its full state.
@@ -82,6 +96,7 @@ impl Blocks {
         self.leaves.push(hash(&[b"\0quokka 1", place.as_bytes(), &seal]));
         self.places.update(salt);
         self.erased += u64::from(event.is_erased());
+        self.anonymous += u64::from(event.caller.as_ref().is_some_and(caller::is_anonymous));
         self.last = *event_id;
     }
 
@@ -103,7 +118,7 @@ impl Blocks {
         if !self.leaves.is_empty() {
             self.made.push(self.so_far());
         }
-        (self.leaves, self.places, self.erased) = Default::default();
+        (self.leaves, self.places, self.erased, self.anonymous) = Default::default();
     }
 
     fn so_far(&self) -> Block {
@@ -113,6 +128,7 @@ impl Blocks {
             root: HEXLOWER.encode(&root(&self.leaves)),
             places,
             erased: self.erased,
+            anonymous: self.anonymous,
         }
     }
 }

@@ -236,8 +236,12 @@ impl Report {
         let partition = &walk.partition;
         for (earlier, now) in &blocks.changed {
             let place = format!("{partition} {}", numbered("event", &earlier.ids()));
-            if earlier.places == now.places && earlier.erased < now.erased {
-                let count = now.erased - earlier.erased;
+            let counts = |block: &Block| (block.erased, block.anonymous);
+            if earlier.places == now.places && counts(earlier) < counts(now) {
+                let count = match now.erased - earlier.erased {
+                    0 => format!("the callers of {}", now.anonymous - earlier.anonymous),
+                    count => count.to_string(),
+                };
                 self.not_comparable.push(format!(
                     "{place}: not comparable, {count} erased since the save; all positions match"
                 ));

@@ -85,6 +85,18 @@ names! {
         "1 while calls are held after a restore from a backup, otherwise 0.";
     counter CALLS_TOTAL = "quokka_calls_total",
         "Attempts of outgoing calls by this node, by destination and status.";
+    counter LIVE_QUERY_RUNS_TOTAL = "quokka_live_query_runs_total",
+        "How often this node has run a live query.";
+    counter DELIVERY_EVENTS_TOTAL = "quokka_delivery_events_total",
+        "Events that the receiver of a delivery has acknowledged to this node.";
+    counter DELIVERY_FAILURES_TOTAL = "quokka_delivery_failures_total",
+        "Failed attempts of a delivery on this node.";
+    gauge DELIVERY_LAG_EVENTS = "quokka_delivery_lag_events",
+        "Events that a delivery has not passed yet; 0 on nodes that do not run it.";
+    gauge DELIVERY_LAG_SECONDS = "quokka_delivery_lag_seconds",
+        "The age of the first event of the batch that a delivery is sending.";
+    gauge DELIVERY_STOPPED = "quokka_delivery_stopped",
+        "1 while a delivery waits for an operator.";
     counter HOOKS_TOTAL = "quokka_hooks_total",
         "Incoming webhooks that this node received, by hook and outcome.";
     gauge REPLICA_IN_USE = "quokka_replica_in_use", "1 while reads may go to the replica.";

@@ -1,7 +1,7 @@
 //! The settings that [`Config`](super::Config) has no field for. Programs construct its structs,
 //! and would no longer compile if one gained a field.
 
-use super::Hook;
+use super::{Delivery, Hook};
 use figment::Figment;
 use figment::value::{Dict, Value};
 use quokka_views::scan::ROWS_DEFAULT_MAX;
@@ -17,14 +17,16 @@ pub struct Extended {
     pub deploy: bool,
     /// `[hooks.NAME]`: the senders of incoming webhooks.
     pub hooks: BTreeMap<String, Hook>,
+    /// `[deliveries.NAME]`: the parts of the feed that are posted to HTTP endpoints.
+    pub deliveries: BTreeMap<String, Delivery>,
     /// `calls.NAME.methods`: the allowed HTTP methods of each destination that sets them.
     pub methods: BTreeMap<String, Vec<String>>,
 }
 
 impl Default for Extended {
     fn default() -> Extended {
-        let (hooks, methods) = Default::default();
-        Extended { scan_max: ROWS_DEFAULT_MAX, deploy: false, hooks, methods }
+        let (hooks, deliveries, methods) = Default::default();
+        Extended { scan_max: ROWS_DEFAULT_MAX, deploy: false, hooks, deliveries, methods }
     }
 }
 
@@ -40,6 +42,7 @@ impl Extended {
         (entries.filter(|(entry, default)| entry != default))
             .map(|((section, name, _), _)| format!("{section}.{name}"))
             .chain(self.hooks.keys().map(|name| format!("hooks.{name}")))
+            .chain(self.deliveries.keys().map(|name| format!("deliveries.{name}")))
             .chain(self.methods.keys().map(|name| format!("calls.{name}.methods")))
             .collect()
     }
@@ -50,10 +53,12 @@ impl Extended {
             scan_max: figment.extract_inner("views.scan_max")?,
             deploy: figment.extract_inner("handlers.deploy")?,
             hooks: figment.extract_inner("hooks")?,
+            deliveries: figment.extract_inner("deliveries")?,
             methods: BTreeMap::new(),
         };
         let mut rest: Dict = figment.extract()?;
         rest.remove("hooks");
+        rest.remove("deliveries");
         for (section, name, _) in extended.entries() {
             if let Some(Value::Dict(_, section)) = rest.get_mut(section) {
                 section.remove(name);

@@ -35,8 +35,16 @@ const ENVIRONMENT_PREFIX: &str = "QUOKKA_";
 /// Variables that the CLI's client commands read. They are not server settings.
 const CLIENT_VARIABLES: [&str; 3] = ["QUOKKA_TOKEN", "QUOKKA_CA", "QUOKKA_URL"];
 /// The sections whose contents are not listed in the defaults.
-const NAMED_SECTIONS: [&str; 7] =
-    ["sinks", "calls", "hooks", "auth.tokens", "auth.certificates", "auth.jwt", "auth.roles"];
+const NAMED_SECTIONS: [&str; 8] = [
+    "sinks",
+    "calls",
+    "hooks",
+    "deliveries",
+    "auth.tokens",
+    "auth.certificates",
+    "auth.jwt",
+    "auth.roles",
+];
 const DEFAULTS: &str = "the defaults";
 const COMMAND_LINE: &str = "the command line";
 
@@ -220,7 +228,7 @@ fn extract(figment: &Figment) -> Result<(Config, Extended), Box<figment::Error>>
 pub(super) fn known_keys() -> Dict {
     let defaults = Value::serialize(Config::default()).ok();
     let mut known = defaults.and_then(Value::into_dict).unwrap_or_default();
-    known.insert("hooks".into(), Dict::new().into());
+    known.extend(["hooks", "deliveries"].map(|name| (name.into(), Dict::new().into())));
     for (section, name, value) in Extended::default().entries() {
         if let Some(Value::Dict(_, section)) = known.get_mut(section) {
             section.insert(name.into(), value);
@@ -492,6 +500,11 @@ fn finish(
     for (name, hook) in &mut extended.hooks {
         if let Err((key, message)) = finish_hook(name, hook) {
             refuse(&format!("hooks.{name}.{key}"), "all layers together", message);
+        }
+    }
+    for (name, delivery) in &extended.deliveries {
+        if let Err((key, message)) = delivery.build(&config.calls) {
+            refuse(&format!("deliveries.{name}.{key}"), "all layers together", message);
         }
     }
     for (name, sink) in &mut config.sinks {

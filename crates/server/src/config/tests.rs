@@ -76,7 +76,9 @@ fn every_setting_has_a_rule() {
         match value.into_dict() {
             None => keys.push(name),
             // The user chooses the names of these sections.
-            Some(_) if ["sinks", "calls", "hooks"].contains(&name.as_str()) => keys.push(name),
+            Some(_) if ["sinks", "calls", "hooks", "deliveries"].contains(&name.as_str()) => {
+                keys.push(name)
+            }
             Some(section) => keys.extend(section.keys().map(|key| format!("{name}.{key}"))),
         }
     }

@@ -6,10 +6,12 @@ mod access_tests;
 
 use super::request_span::RequestSpan;
 use super::routes::{self, Endpoint, Flag, Match};
-use crate::http::admin::{archive, clock, cluster, handlers, monitoring, releases, tasks, views};
+use crate::http::admin::{
+    archive, clock, cluster, deliveries, handlers, monitoring, releases, tasks, views,
+};
 use crate::http::endpoints::{
     Target, bulk, bundle_events, bundles, commands, console, documents, erase, feed, hooks,
-    openapi, problem_pages, read_type, read_view, reads,
+    openapi, problem_pages, read_type, read_view, reads, watch,
 };
 use crate::http::policy::{ClientAddress, ListenAddress, authorize};
 use crate::http::protocol::{
@@ -175,6 +177,7 @@ async fn call(
         (EraseEntity, _) => {
             erase::run(shared, access, entity(Right::Erase)?, query, request_id).boxed()
         }
+        (EraseCaller, [name, ..]) => erase::caller(shared, access, name, query, request_id).boxed(),
         (EntityEvents, _) => reads::events(shared, entity(Right::History)?, parts).boxed(),
         (BundleEvents, [.., version]) => {
             bundle_events::list(shared, access, entity(Right::History)?, version, query).boxed()
@@ -189,6 +192,7 @@ async fn call(
         (Hook, [name, ..]) => hooks::receive(shared, name, parts, body, request_id).boxed(),
         (ReadEntities, _) => documents::many(shared, access, parts, body).boxed(),
         (Feed, _) => feed::run(shared, access, parts, request_id).boxed(),
+        (Watch, _) => watch(shared, access, parts, body, request_id).boxed(),
         (QueryView, [view, ..]) => read_view(shared, access, view, None, parts).boxed(),
         (ViewRow, [view, key, _]) => read_view(shared, access, view, Some(key), parts).boxed(),
         (ListViews, _) => views::list(app, query).boxed(),
@@ -205,6 +209,8 @@ async fn call(
         (CancelTask, task) => tasks::cancel(app, access, task, query, request_id).boxed(),
         (RunTask, task) => tasks::run(app, access, task, query).boxed(),
         (ReleaseCalls, _) => tasks::release(app, query).boxed(),
+        (ListDeliveries, _) => deliveries::list(shared, query).boxed(),
+        (ResetDelivery, [name, ..]) => deliveries::reset(shared, name, query).boxed(),
         (ClusterStatus, _) => cluster::status(shared, query).boxed(),
         (ArchiveStatus, _) => archive::status(app, query).boxed(),
         (ArchiveFiles, _) => archive::files(app, query).boxed(),
@@ -229,6 +235,7 @@ async fn call(
         (Metrics, _) => monitoring::metrics(shared).map(Ok).boxed(),
         (Heartbeat, _) => cluster::heartbeat(shared, parts, body).boxed(),
         (ViewQuestion, _) => cluster::answer_view_question(shared, parts, body).boxed(),
+        (ChangesQuestion, _) => cluster::answer_changes_question(shared, parts, body).boxed(),
         (ArchiveQuestion, _) => cluster::answer_archive_question(shared, parts, body).boxed(),
         (CodeQuestion, _) => cluster::answer_code_question(shared, parts, body).boxed(),
         (Link, _) => cluster::link(app, parts, body).boxed(),

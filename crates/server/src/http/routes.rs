@@ -14,10 +14,14 @@ use std::collections::BTreeSet;
 
 /// The path at which nodes query each other about views.
 pub const VIEW_QUESTION: &str = "/v1/cluster/view";
+/// The path at which nodes ask the owner of a view for its changed rows.
+pub const CHANGES_QUESTION: &str = "/v1/cluster/changes";
 /// The path at which nodes check that they share the archive.
 pub const ARCHIVE_QUESTION: &str = "/v1/cluster/archive";
 /// The path at which nodes query each other about their code.
 pub const CODE_QUESTION: &str = "/v1/cluster/code";
+/// An invalid name of a type, which only wildcard access rules match.
+pub const ALL_TYPES: &str = "*";
 /// The metric label of requests that match no route.
 pub const UNKNOWN: &str = "unknown";
 
@@ -101,11 +105,14 @@ routes! {
     CreateEntity: [POST] "/v1/entities/{type}/{command}", "command", [Json],
         |[entity_type, name, _]| Needs::Right(Right::Command { entity_type, name });
 
+    EraseCaller: [DELETE] "/v1/callers/{name}", "erase", [Rest NotEmpty],
+        |_| Needs::Right(Right::Erase(ALL_TYPES));
     BulkCommands: [POST] "/v1/commands", "commands", [], |_| Needs::Caller;
     Bundle: [POST] "/v1/bundles", "bundle", [Json], |_| Needs::Caller;
     Hook: [POST] "/v1/hooks/{name}", "hook", [NotEmpty], |_| Needs::Signature;
     ReadEntities: [POST] "/v1/reads", "list", [Json], |_| Needs::Caller;
     Feed: [GET HEAD] "/v1/feed", "feed", [], |_| Needs::Caller;
+    Watch: [POST] "/v1/watch", "view", [], |_| Needs::Caller;
 
     ListViews: [GET HEAD] "/v1/views", "admin", [Json], |_| admin(Area::Views);
     QueryView: [GET HEAD] "/v1/views/{view}", "view", [], view;
@@ -121,6 +128,9 @@ routes! {
 
     ListTasks: [GET HEAD] "/v1/tasks", "admin", [Json], |_| admin(Area::Tasks);
     ReleaseCalls: [POST] "/v1/admin/tasks/release", "admin", [Json], |_| admin(Area::Tasks);
+    ListDeliveries: [GET HEAD] "/v1/admin/deliveries", "admin", [Json], |_| admin(Area::Tasks);
+    ResetDelivery: [POST] "/v1/admin/deliveries/{name}/reset", "admin", [Json],
+        |_| admin(Area::Tasks);
     ClusterStatus: [GET HEAD] "/v1/cluster", "cluster", [Json], |_| admin(Area::Cluster);
     ArchiveStatus: [GET HEAD] "/v1/admin/archive", "admin", [Json], |_| admin(Area::Archive);
     ArchiveFiles: [GET HEAD] "/v1/admin/archive/files", "admin", [Json], |_| admin(Area::Archive);
@@ -150,6 +160,7 @@ routes! {
 
     Heartbeat: [POST] heartbeat::PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     ViewQuestion: [POST] VIEW_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
+    ChangesQuestion: [POST] CHANGES_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
     ArchiveQuestion: [POST] ARCHIVE_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
     CodeQuestion: [POST] CODE_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
     Link: [POST] link::PATH, "link", [Unlisted Untraced], |_| Needs::Node;

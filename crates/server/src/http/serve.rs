@@ -6,10 +6,8 @@ pub(super) mod tests;
 use super::options::Options;
 use super::{dispatch, routes};
 use crate::http::policy::{Audience, ListenAddress};
-use crate::http::state::deployment::Deployment;
-use crate::http::state::{App, Shared};
+use crate::http::state::{App, Components, Shared};
 use crate::http::transport::{connections_within, listener, raise_open_files, stop_linger};
-use quokka_platform::calls::Hooks;
 use quokka_platform::metrics;
 use std::io;
 use std::sync::Arc;
@@ -30,15 +28,14 @@ pub async fn serve(
     app: App,
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
-    serve_with(listener, app, None, Arc::default(), shutdown).await
+    serve_with(listener, app, Components::default(), shutdown).await
 }
 
-/// Like [`serve`], with the endpoints for releases, and with incoming webhooks.
+/// Like [`serve`], with further components.
 pub async fn serve_with(
     listener: TcpListener,
     mut app: App,
-    deployment: Option<Arc<dyn Deployment>>,
-    hooks: Arc<Hooks>,
+    components: Components,
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
     let options = &app.options;
@@ -57,8 +54,7 @@ pub async fn serve_with(
     let audience = if operators.is_some() { Audience::Clients } else { Audience::All };
     let address = Arc::new(ListenAddress::new(&listener, &options, audience)?);
     let requests = metrics::RequestMetrics::new(&routes::labels());
-    let shared =
-        Arc::new(Shared::new(app, deployment, hooks, requests, stop.clone(), stop_reading)?);
+    let shared = Arc::new(Shared::new(app, components, requests, stop.clone(), stop_reading)?);
     let rates = shared.rates.clone();
     let _forgetting = AbortOnDropHandle::new(tokio::spawn(async move { rates.forget().await }));
     let service = |address: Arc<ListenAddress>| {

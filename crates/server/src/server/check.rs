@@ -91,7 +91,7 @@ pub async fn check_extended(config: Config, extended: &Extended) -> Result<Strin
     Ok(format!("{found}\n{}", check_database(&config, &handlers, &inspection).await?))
 }
 
-/// One line for each destination of calls, each hook and each warning about a hook.
+/// One line for each destination of calls, each delivery, each hook and each warning about them.
 fn describe_outside(
     config: &Config,
     extended: &Extended,
@@ -105,6 +105,15 @@ fn describe_outside(
         let place = place.unwrap_or_else(|| "any public address".into());
         let signed = if options.keys.is_some() { "signed" } else { "not signed" };
         found.push_str(&format!("\n  calls to {name}: {place}, {signed}"));
+    }
+    for (name, delivery) in super::deliveries::build(config, extended)? {
+        let types = Vec::from_iter(delivery.types.iter().map(|it| it.as_str())).join(", ");
+        found.push_str(&format!("\n  the delivery {name} sends {types} to {}", delivery.to));
+        for unknown in delivery.types.iter().filter(|it| !handlers.contains_key(*it)) {
+            found.push_str(&format!(
+                "\nwarning: deliveries.{name}: there is no entity type {unknown}"
+            ));
+        }
     }
     for hook in hooks::build(extended)? {
         let (name, entity_type, command) = (&hook.name, &hook.entity_type, &hook.command);

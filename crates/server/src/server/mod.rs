@@ -8,6 +8,7 @@
 mod callers;
 mod check;
 pub mod code;
+mod deliveries;
 mod deployment;
 mod error;
 mod hooks;

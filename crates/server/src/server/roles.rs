@@ -14,7 +14,7 @@ use quokka_handler::js;
 use quokka_maintenance::archive;
 use quokka_platform::tls::Connector;
 use quokka_storage::store::Store;
-use quokka_views::{Arrival, Sinks, Views};
+use quokka_views::{Arrival, Changes, ChangesQuestion, Sinks, Views};
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -79,6 +79,10 @@ impl quokka_views::Owners for ViewOwners {
 
     async fn ask(&self, question: &quokka_views::Question) -> Option<bool> {
         self.cluster.ask_owner(self.shard(&question.view), http::VIEW_QUESTION, question).await
+    }
+
+    async fn changes(&self, question: &ChangesQuestion) -> Option<Changes> {
+        self.cluster.ask_owner(self.shard(&question.view), http::CHANGES_QUESTION, question).await?
     }
 }
 

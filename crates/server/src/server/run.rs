@@ -19,6 +19,7 @@ use crate::config::{Config, Extended, Topology};
 use crate::http::{self, App, Health, Reload};
 use metrics_exporter_prometheus::PrometheusHandle;
 use quokka_engine::cluster::Cluster;
+use quokka_engine::delivery::Deliveries;
 use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
 use quokka_engine::rules::{Keeper, Occasion, Reshaper, RulesError};
@@ -28,7 +29,7 @@ use quokka_handler::native::{Entity, EntityError};
 use quokka_handler::uses;
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_maintenance::archive::{self, Archiver};
-use quokka_maintenance::erasure::Eraser;
+use quokka_maintenance::erasure::{CallerEraser, Eraser};
 use quokka_platform::access::Callers;
 use quokka_platform::calls::Hooks;
 use quokka_platform::metrics;
@@ -95,7 +96,7 @@ impl Builder {
         self
     }
 
-    /// Like [`Builder::reread`], but also updates `[hooks]` and the methods of `[calls]`.
+    /// Like [`Builder::reread`], but also updates `[hooks]`, `[deliveries]` and the methods of `[calls]`.
     #[must_use]
     pub fn reread_extended(mut self, reread: RereadExtended) -> Builder {
         self.reread_extended = Some(reread);
@@ -297,6 +298,12 @@ async fn run(
     hooks::report(&hooks, &partitions.handlers());
     tasks.start(background.clone()).await;
     tokio::spawn(background.clone().run_until_cancelled_owned(tasks.clone().keep_gauges()));
+    let deliveries =
+        Arc::new(Deliveries::new(store.clone(), feed.clone(), cluster.clone(), tasks.clone()));
+    deliveries.configure(super::deliveries::build(&config, &extended)?);
+    deliveries.prepare().await;
+    let running = deliveries.clone();
+    tokio::spawn(background.clone().run_until_cancelled_owned(async move { running.run().await }));
     let reshaper = Reshaper { store: store.clone(), cluster: cluster.clone() };
     let parts = deployment::Parts {
         loader,
@@ -354,6 +361,7 @@ async fn run(
         config: config.clone(),
         extended,
         hooks: hooks.clone(),
+        deliveries: deliveries.clone(),
         partitions: partitions.clone(),
         callers: callers.clone(),
         reread,
@@ -365,9 +373,10 @@ async fn run(
         views: views.clone(),
     };
     let shutdown = wait_for_shutdown(cluster.clone(), app.health.clone(), reloader, stopping)?;
+    let more = http::Components { deployment: Some(serving), hooks, deliveries: Some(deliveries) };
     // Serve immediately: the node must be reachable at its own URL before it is ready.
     let (served, ()) = tokio::join!(
-        http::serve_with(listener, app, Some(serving), hooks, shutdown),
+        http::serve_with(listener, app, more, shutdown),
         announce(&config, &cluster, &partitions, store.engine(), address, ready)
     );
     served?;
@@ -471,7 +480,8 @@ fn start_eraser(
         views: views.clone(),
     });
     let follower = eraser.clone();
-    tokio::spawn(async move { follower.follow().await });
+    let callers = CallerEraser::new(store.clone(), &eraser);
+    tokio::spawn(async move { tokio::join!(follower.follow(), callers.follow()) });
     eraser
 }
 

@@ -9,6 +9,7 @@ use super::systemd::{extending_timeout, notify};
 use crate::config::{Config, Extended};
 use crate::http::{HandlerError, Health, ReloadError};
 use quokka_engine::cluster::{Cluster, JoinError};
+use quokka_engine::delivery::Deliveries;
 use quokka_engine::partition::Partitions;
 use quokka_engine::tasks::Tasks;
 use quokka_platform::access::Callers;
@@ -38,6 +39,7 @@ pub(super) struct Reloader {
     pub replica: Option<Watched>,
     pub tasks: Tasks,
     pub hooks: Arc<Hooks>,
+    pub deliveries: Arc<Deliveries>,
     pub partitions: Partitions,
     pub views: Views,
 }
@@ -78,7 +80,7 @@ impl Reloader {
         self.config.storage.url.expose().starts_with("mysql:")
     }
 
-    /// Reads the configuration, and activates `[auth]`, `[calls]`, `[hooks]` and the replica's URL.
+    /// Reads the configuration, and activates the settings that can be reloaded.
     fn read_config(&self) -> Option<Config> {
         let (config, mut extended) = callers::reload_auth(&self.callers, self.reread.as_ref())?;
         let mut rest = Config { auth: self.config.auth.clone(), ..config.clone() };
@@ -93,6 +95,10 @@ impl Reloader {
             self.tasks.set_destinations(destinations);
             rest.calls = self.config.calls.clone();
             extended.methods = self.extended.methods.clone();
+        }
+        if let Ok(deliveries) = super::deliveries::build(&config, &extended) {
+            self.deliveries.configure(deliveries);
+            extended.deliveries = self.extended.deliveries.clone();
         }
         if hooks::activate(&self.hooks, &extended).is_ok() {
             extended.hooks = self.extended.hooks.clone();

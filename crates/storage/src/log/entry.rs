@@ -2,7 +2,7 @@
 
 use quokka_core::event_json;
 use quokka_core::json::write_string;
-use quokka_core::{Event, Json, Partition, StoredEvent};
+use quokka_core::{Event, EventOutcome, Json, Partition, StoredEvent};
 use std::sync::{Arc, OnceLock};
 
 /// An event of a partition, read once for all followers.
@@ -44,7 +44,15 @@ impl Entry {
             json.push_str(",\"shard\":");
             json.push_str(itoa::Buffer::new().format(self.partition.shard.0));
             json.push(',');
-            event_json::write_members(&mut json, &self.stored);
+            if event.is_erased() {
+                // It is stored as a rejection, which a follower might skip.
+                let mut shown = self.stored.clone();
+                (shown.event.outcome, shown.event.bundle) = (EventOutcome::Accepted, None);
+                event_json::write_members(&mut json, &shown);
+                json.push_str(",\"erased\":true");
+            } else {
+                event_json::write_members(&mut json, &self.stored);
+            }
             json.push_str(",\"state\":");
             json
         });

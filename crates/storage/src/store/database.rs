@@ -7,6 +7,7 @@ use super::pin::ServerPin;
 use super::sql::{Cells, Dialect, Sql};
 use async_trait::async_trait;
 use quokka_core::{EntityId, EntityType, ShardCount, ShardId};
+use std::ops::Range;
 use std::time::Duration;
 
 /// How to open a store.
@@ -97,6 +98,16 @@ pub trait SqlStore: Send + Sync + 'static {
     /// ones may have been applied. Fails if the database server has changed since
     /// [`ServerPin::current`].
     async fn execute(&self, statements: Vec<Sql>) -> Result<u64, StoreError>;
+
+    /// Like [`SqlStore::execute`], but runs the statements in one transaction and one round trip.
+    /// Returns the number of rows that those at the indexes `counted` have affected.
+    async fn execute_atomically(
+        &self,
+        _statements: Vec<Sql>,
+        _counted: Range<usize>,
+    ) -> Result<u64, StoreError> {
+        Err(StoreError::Unavailable("this store does not support transactions".into()))
+    }
 
     /// Whether this node has seen a failover or a restart of the database server since the pin. If
     /// so, whatever was read or written before may be lost.

@@ -17,6 +17,8 @@
 
 pub mod conformance;
 mod database;
+pub mod deliveries;
+pub mod erased_callers;
 pub mod erasures;
 mod error;
 mod events;

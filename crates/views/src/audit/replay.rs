@@ -67,7 +67,7 @@ impl Replay<'_> {
                     self.log.entries_after(&sequence, after, *end, EVENTS_MAX, BYTES_MAX).await?;
                 after += page.len() as u64;
                 page.retain(|entry| {
-                    self.module.applies(entry.event()) && !entry.event().is_deletion()
+                    self.module.applies(entry.event()) && !self.module.is_undone_by(entry.event())
                 });
                 let mapped = self.map(partition, &page, &mut expected).await?;
                 for (entry, changes) in page.iter().zip(mapped) {
@@ -86,7 +86,9 @@ impl Replay<'_> {
                 return Err(Stopped::Unavailable(format!("{partition} ends before event {end}")));
             }
             after += rows.len() as u64;
-            for row in rows.into_iter().filter(|it| it.event.is_erased() || it.event.is_deletion())
+            for row in rows
+                .into_iter()
+                .filter(|it| it.event.is_erased() || self.module.is_undone_by(&it.event))
             {
                 let (version, entry) = (row.event.version, Entry::new(partition.clone(), row));
                 let source = source_of(&entry);
@@ -140,7 +142,7 @@ impl Replay<'_> {
         if let Some(handlers) = self.reshapers.get(&partition.entity_type) {
             let events = entries.iter().map(|entry| entry.event()).enumerate();
             let (places, behind): (Vec<usize>, Vec<&Event>) =
-                events.filter(|(_, event)| event.shape < shape).unzip();
+                events.filter(|(_, event)| event.shape < shape && event.state.is_some()).unzip();
             let made =
                 system_commands::run(&**handlers, SystemCommand::Show, shape, &behind).await?;
             for (at, made) in places.into_iter().zip(made) {

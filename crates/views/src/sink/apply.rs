@@ -2,6 +2,7 @@
 
 use super::contract::{Read, Sink, SinkError, Written};
 use crate::document::{Document, Origin, Sourced};
+use crate::journal::Recording;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The most rows that are written at once.
@@ -59,6 +60,16 @@ pub async fn apply(
     columns: usize,
     changes: &[Sourced],
 ) -> Result<Refused, SinkError> {
+    apply_recording(sink, columns, changes, Recording::default()).await
+}
+
+/// Like [`apply`], and records the rows before and after.
+pub(crate) async fn apply_recording(
+    sink: &dyn Sink,
+    columns: usize,
+    changes: &[Sourced],
+    mut recording: Recording<'_>,
+) -> Result<Refused, SinkError> {
     let mut by_key: BTreeMap<&str, Vec<&Sourced>> = BTreeMap::new();
     for change in changes {
         by_key.entry(&change.change.key).or_default().push(change);
@@ -75,7 +86,14 @@ pub async fn apply(
         for key in keys {
             let mut document = known.remove(*key).unwrap_or_else(|| Document::new(key, columns));
             let changes = fitting(&document, &by_key[key], &mut refused);
+            let applied =
+                |it: &Sourced| document.origin.sources.get(&it.source).map_or(0, |it| it.0);
+            if changes.iter().any(|change| change.version <= applied(change)) {
+                recording.add_gap();
+            }
+            recording.add(&document);
             if document.apply(&changes) {
+                recording.add(&document);
                 changed.push(document);
             }
         }

@@ -152,6 +152,12 @@ pub trait Sink: Send + Sync + 'static {
     /// Aggregates the rows that match a query.
     async fn group(&self, query: &GroupQuery) -> Result<Groups, SinkError>;
 
+    /// Whether [`Sink::group`] reads the result of this query from stored totals. It then needs no
+    /// index.
+    fn has_total_for(&self, _query: &GroupQuery) -> bool {
+        false
+    }
+
     /// Publishes this generation to external readers under the view's name.
     async fn show(&self) -> Result<(), SinkError>;
 

@@ -16,3 +16,5 @@ pub use apply::{Refused, apply};
 pub use contract::{
     Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written,
 };
+
+pub(crate) use apply::apply_recording;

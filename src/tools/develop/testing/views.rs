@@ -73,12 +73,12 @@ impl Views {
                 .iter()
                 .filter(|entry| module.definition.is_from(&entry.partition.entity_type))
                 .filter(|entry| module.applies(entry.event()));
-            let given = own.clone().filter(|entry| !entry.event().is_deletion()).cloned();
+            let given = own.clone().filter(|entry| !module.is_undone_by(entry.event())).cloned();
             let mut mapped = module.map.map(&given.collect::<Vec<_>>()).await?.into_iter();
             for entry in own {
                 let Event { entity_id, command, version, .. } = entry.event();
                 let source = format!("{}/{entity_id}", entry.partition.entity_type);
-                if entry.event().is_deletion() {
+                if module.is_undone_by(entry.event()) {
                     changes.retain(|change| change.source != source);
                     *applied = None;
                     continue;
@@ -155,7 +155,8 @@ impl Views {
 impl View {
     async fn in_table(&mut self, store: &Arc<dyn Store>) -> anyhow::Result<Arc<LiveView>> {
         let (name, definition) = (self.module.name.clone(), self.module.definition.clone());
-        let sink = Arc::new(Database::new(store.clone(), &name, 1, definition.clone()));
+        let sink = Database::new(store.clone(), &name, 1, definition.clone());
+        let sink = Arc::new(sink.with_totals(&self.module.map.options().totals));
         if self.applied.is_none() {
             sink.remove().await?;
             sink.prepare().await?;

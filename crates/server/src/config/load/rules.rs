@@ -72,6 +72,10 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
         "hooks",
         Named("sections such as [hooks.stripe], named by a-z, 0-9 and _, each with verify and run"),
     ),
+    (
+        "deliveries",
+        Named("sections such as [deliveries.crm], named by a-z, 0-9 and _, each with types and to"),
+    ),
     ("http.origins", Texts(is_origin, "a list such as [\"https://app.example.com\"], or [\"*\"]")),
     ("http.hosts", Texts(is_host, "a list such as [\"api.example.com\"], or [\"*\"]")),
     ("console.enabled", Switch),
@@ -202,9 +206,15 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
 
 pub(in crate::config) type Rules = &'static [(&'static str, Rule)];
 
-/// The keys of each `[calls.NAME]` and `[hooks.NAME]`.
-pub(in crate::config) const SECTION_RULES: [(&str, Rules); 2] =
-    [("calls", CALL_RULES), ("hooks", HOOK_RULES)];
+/// The keys of each `[calls.NAME]`, `[hooks.NAME]` and `[deliveries.NAME]`.
+pub(in crate::config) const SECTION_RULES: [(&str, Rules); 3] =
+    [("calls", CALL_RULES), ("hooks", HOOK_RULES), ("deliveries", DELIVERY_RULES)];
+
+const DELIVERY_RULES: Rules = &[
+    ("types", Texts(is_section_name, "a list of entity types, such as [\"account\"]")),
+    ("since", Word(&["beginning", "now"])),
+    ("to", Text(is_section_name, "the name of a section [calls.NAME]")),
+];
 
 const HOOK_RULES: Rules = &[
     ("verify", Word(&["standard", "stripe", "hmac"])),

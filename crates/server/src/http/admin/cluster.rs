@@ -87,6 +87,15 @@ pub async fn answer_view_question(
     json::respond(&shared.app.views.answer(&question).await)
 }
 
+/// `POST /v1/cluster/changes`: the rows that this node has changed in a view, if it updates it.
+pub async fn answer_changes_question(
+    shared: &Shared,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> HttpResult {
+    json::respond(&shared.app.views.changes(&question(shared, parts, body).await?))
+}
+
 /// `POST /v1/cluster/archive`: whether this node can see a file that another node wrote.
 pub async fn answer_archive_question(
     shared: &Shared,

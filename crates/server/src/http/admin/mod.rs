@@ -3,6 +3,7 @@
 pub mod archive;
 pub mod clock;
 pub mod cluster;
+pub mod deliveries;
 pub mod handlers;
 pub mod monitoring;
 pub mod releases;

@@ -140,6 +140,15 @@ pub async fn many(
     Ok(turn.with(body::response(out)))
 }
 
+/// A document as `POST /v1/reads` lists it.
+pub(super) async fn current(app: &App, entity: &EntityKey) -> Result<String, Problem> {
+    let ids = std::slice::from_ref(&entity.entity_id);
+    let found = app.reshaper.read(&entity.entity_type, ids, usize::MAX).await;
+    let mut out = String::new();
+    write_found(&mut out, entity, found.map_err(Problem::store)?.pop().flatten().as_ref());
+    Ok(out)
+}
+
 fn write_found(out: &mut String, entity: &EntityKey, newest: Option<&StoredEvent>) {
     let code = match newest {
         Some(stored) if stored.event.state.is_some() => {

@@ -1,11 +1,13 @@
-//! Erases an entity permanently.
+//! Erases an entity or a caller permanently.
 
 use super::reads;
 use crate::http::protocol::{Code, HttpResult, Problem, RequestId, json, request};
+use crate::http::routes::ALL_TYPES;
 use crate::http::state::Shared;
 use quokka_core::EntityKey;
-use quokka_maintenance::erasure::EraseError;
-use quokka_platform::access::Access;
+use quokka_maintenance::erasure::{CallerEraser, EraseError};
+use quokka_platform::access::caller::KNOWN_MAX;
+use quokka_platform::access::{Access, Reach, Right};
 
 /// `DELETE /v1/entities/{type}/{id}`: continues if the client disconnects.
 pub async fn run(
@@ -38,11 +40,48 @@ pub async fn run(
             )
         }
         Ok(None) => Err(reads::entity_not_found(&entity)),
-        Err(EraseError::Store(error)) => Err(Problem::store(error)),
-        Err(error) => Err(Problem::new(
-            Code::StorageUnavailable,
-            "the erasure is incomplete; retry the request, and check the server log for the cause",
-        )
-        .with_cause(error.to_string())),
+        Err(error) => Err(incomplete(error)),
+    }
+}
+
+/// `DELETE /v1/callers/{name}`: continues if the client disconnects.
+pub async fn caller(
+    shared: &Shared,
+    access: &Access,
+    name: &str,
+    query: Option<&str>,
+    request_id: &RequestId,
+) -> HttpResult {
+    if access.reach(Right::Erase(ALL_TYPES)) != Reach::Everything {
+        return Err(Problem::forbidden());
+    }
+    request::parameters(query, [])?;
+    if name.len() > KNOWN_MAX {
+        return Err(Problem::invalid_request(format!(
+            "no caller's name has over {KNOWN_MAX} bytes"
+        )));
+    }
+    let eraser = CallerEraser::new(shared.app.reshaper.store.clone(), &shared.app.eraser);
+    let place = shared.erasures.clone().acquire_owned().await;
+    let (subject, access, request_id) = (name.to_owned(), access.clone(), request_id.clone());
+    let erased = tokio::spawn(async move {
+        let _place = place;
+        eraser.erase(&subject).await?;
+        let (caller, request_id) = (access.name(), request_id.as_str());
+        tracing::info!(target: "quokka::audit", subject, caller, request_id, "a caller was erased");
+        Ok(())
+    });
+    erased.await.map_err(|error| Problem::internal(error.to_string()))?.map_err(incomplete)?;
+    json::respond(&serde_json::json!({"caller": name, "erased": true}))
+}
+
+fn incomplete(error: EraseError) -> Problem {
+    let detail =
+        "the erasure is incomplete; retry the request, and check the server log for the cause";
+    match error {
+        EraseError::Store(error) => Problem::store(error),
+        EraseError::Blocked(cause) => {
+            Problem::new(Code::StorageUnavailable, detail).with_cause(cause)
+        }
     }
 }

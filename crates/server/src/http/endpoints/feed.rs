@@ -53,6 +53,7 @@ struct Query {
     limit: usize,
     timeout: Duration,
     rejected: Rejected,
+    erased: bool,
     order: Order,
 }
 
@@ -84,7 +85,8 @@ pub async fn run(
         let follower = feed
             .follow(query.scope, &query.since, selection, Freshness::Cached)
             .await
-            .map_err(Problem::feed)?;
+            .map_err(Problem::feed)?
+            .with_erasures(query.erased);
         let stream = Stream { shared: shared.clone(), access: access.clone(), watch };
         return Ok(stream.begin(follower, request_id.clone()));
     }
@@ -128,8 +130,9 @@ fn entities(access: &Access, scope: &Scope) -> Option<Arc<EntityFilter>> {
 }
 
 fn query(types: &Types<'_>, access: &Access, text: Option<&str>) -> Result<Query, Problem> {
-    let known = ["types", "since", "limit", "timeout", "entity", "rejected", "order"];
-    let [names, since, limit, timeout, entity, rejected, order] = request::parameters(text, known)?;
+    let known = ["types", "since", "limit", "timeout", "entity", "rejected", "erased", "order"];
+    let [names, since, limit, timeout, entity, rejected, erased, order] =
+        request::parameters(text, known)?;
     let scope = match (names.as_deref(), entity.as_deref()) {
         (Some(_), Some(_)) => {
             return Err(Problem::invalid_query(
@@ -153,13 +156,14 @@ fn query(types: &Types<'_>, access: &Access, text: Option<&str>) -> Result<Query
         Some("now") => Since::Now,
         Some(token) => Since::Token(token.to_owned()),
     };
-    let rejected = match rejected.as_deref() {
-        None | Some("false") => Rejected::LeftOut,
-        Some("true") => Rejected::Shown,
-        Some(_) => {
-            return Err(Problem::invalid_query("rejected", "rejected must be true or false"));
-        }
+    let flag = |name: &str, value: Option<&str>| match value {
+        None | Some("false") => Ok(false),
+        Some("true") => Ok(true),
+        Some(_) => Err(Problem::invalid_query(name, format!("{name} must be true or false"))),
     };
+    let rejected =
+        if flag("rejected", rejected.as_deref())? { Rejected::Shown } else { Rejected::LeftOut };
+    let erased = flag("erased", erased.as_deref())?;
     let order = reads::parse_order(order.as_deref())?;
     if order == Order::Descending && timeout.is_some() {
         let detail = "timeout cannot be used with order=desc";
@@ -175,7 +179,15 @@ fn query(types: &Types<'_>, access: &Access, text: Option<&str>) -> Result<Query
             ));
         }
     };
-    Ok(Query { scope, since, limit: request::limit(limit.as_deref())?, timeout, rejected, order })
+    Ok(Query {
+        scope,
+        since,
+        limit: request::limit(limit.as_deref())?,
+        timeout,
+        rejected,
+        erased,
+        order,
+    })
 }
 
 /// Resolves and deduplicates a comma-separated list of entity types.
@@ -206,8 +218,11 @@ async fn page(
     let deadline = Instant::now() + query.timeout;
     let fresh = if query.timeout.is_zero() { Freshness::Now } else { Freshness::Cached };
     let feed = &shared.app.feed;
-    let mut follower =
-        feed.follow(query.scope, &query.since, selection, fresh).await.map_err(Problem::feed)?;
+    let mut follower = feed
+        .follow(query.scope, &query.since, selection, fresh)
+        .await
+        .map_err(Problem::feed)?
+        .with_erasures(query.erased);
     let reads_until = deadline.max(Instant::now() + READ_MAX);
     let (mut events, mut bytes) = (Vec::new(), 0);
     let mut turn;
@@ -261,10 +276,11 @@ async fn page(
 
 /// Returns a page in descending order.
 async fn page_back(feed: &Feed, query: Query, selection: Selection) -> HttpResult {
-    let page = feed
-        .back(query.scope, &query.since, selection, query.limit)
-        .await
-        .map_err(Problem::feed)?;
+    // Without a token it starts at the end.
+    let since = if query.since == Since::Start { Since::Now } else { query.since };
+    let follower = feed.follow(query.scope, &since, selection, Freshness::Now).await;
+    let follower = follower.map_err(Problem::feed)?.with_erasures(query.erased);
+    let page = follower.back(query.limit).await.map_err(Problem::feed)?;
     let mut out = events_json(&page.events);
     out.push_str(",\"next_batch\":");
     match &page.next {
@@ -403,6 +419,7 @@ mod tests {
             since: Since::Start,
             limit: 100,
             timeout: Duration::ZERO,
+            erased: false,
             rejected: Rejected::LeftOut,
             order: Order::Ascending,
         };

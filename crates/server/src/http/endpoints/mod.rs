@@ -22,4 +22,4 @@ mod views;
 
 pub use commands::Target;
 pub use problem_pages::explain;
-pub use views::{find_view, page_of, read_type, read_view};
+pub use views::{find_view, page_of, read_type, read_view, watch};

@@ -35,13 +35,25 @@ impl Needs<'_> {
         !matches!(self, Needs::Nothing | Needs::Node | Needs::Signature)
     }
 
+    /// Whether an authenticated caller has the permission.
+    pub fn is_met_by(&self, access: &Access) -> bool {
+        match *self {
+            Needs::Nothing | Needs::Node | Needs::Signature | Needs::Caller | Needs::Reader => true,
+            Needs::Right(right) => access.allows(right),
+            Needs::On(right, id) => access.allows_on(right, id),
+            Needs::Releases => access.allows_releases(),
+        }
+    }
+
     /// Whether the request goes to the audit log: erasures and administrative changes do.
     pub fn is_audited(&self, method: &Method) -> bool {
         let changes = !matches!(*method, Method::GET | Method::HEAD);
         changes
             && matches!(
                 self,
-                Needs::Right(Right::Admin(_)) | Needs::On(Right::Erase(_), _) | Needs::Releases
+                Needs::Right(Right::Admin(_) | Right::Erase(_))
+                    | Needs::On(Right::Erase(_), _)
+                    | Needs::Releases
             )
     }
 }
@@ -73,11 +85,5 @@ pub async fn authorize(
         return Ok(callers.recognise(shown).unwrap_or_default());
     }
     let access = callers.authenticate(shown).await.map_err(Problem::unauthenticated)?;
-    let is_allowed = match needs {
-        Needs::Nothing | Needs::Node | Needs::Signature | Needs::Caller | Needs::Reader => true,
-        Needs::Right(right) => access.allows(right),
-        Needs::On(right, id) => access.allows_on(right, id),
-        Needs::Releases => access.allows_releases(),
-    };
-    if is_allowed { Ok(access) } else { Err(Problem::forbidden()) }
+    if needs.is_met_by(&access) { Ok(access) } else { Err(Problem::forbidden()) }
 }

@@ -16,6 +16,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use quokka_core::LogIdentity;
 use quokka_engine::cluster::peer::FORWARDED;
 use quokka_engine::cluster::{Asker, Cluster};
+use quokka_engine::delivery::Deliveries;
 use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
 use quokka_engine::rules::Reshaper;
@@ -97,6 +98,18 @@ impl App {
     }
 }
 
+/// The components that [`App`] has no field for. A server can be assembled without them.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Components {
+    /// Deploys releases.
+    pub deployment: Option<Arc<dyn Deployment>>,
+    /// The incoming webhooks.
+    pub hooks: Arc<Hooks>,
+    /// The deliveries of the feed.
+    pub deliveries: Option<Arc<Deliveries>>,
+}
+
 /// The state that all requests share: the app, and the state that only HTTP needs.
 pub struct Shared {
     pub app: App,
@@ -120,6 +133,7 @@ pub struct Shared {
     /// `None` if the server was assembled without one.
     pub deployment: Option<Arc<dyn Deployment>>,
     pub hooks: Arc<Hooks>,
+    pub deliveries: Option<Arc<Deliveries>>,
     /// Has a permit for each byte.
     pub unverified_bytes: Semaphore,
     /// Held during a deploy, including its upload.
@@ -134,8 +148,7 @@ impl Shared {
     /// Fails if the node's name is not a valid header value.
     pub fn new(
         app: App,
-        deployment: Option<Arc<dyn Deployment>>,
-        hooks: Arc<Hooks>,
+        Components { deployment, hooks, deliveries }: Components,
         requests: RequestMetrics,
         stop: CancellationToken,
         stop_reading: CancellationToken,
@@ -158,6 +171,7 @@ impl Shared {
             reloads: Arc::default(),
             deployment,
             hooks,
+            deliveries,
             unverified_bytes: Semaphore::new(UNVERIFIED_BYTES_MAX),
             deploys: Arc::default(),
             stop,

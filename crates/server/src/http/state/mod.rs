@@ -11,8 +11,8 @@ mod health;
 mod reload;
 mod subscriptions;
 
-pub use app::{App, Shared};
+pub use app::{App, Components, Shared};
 pub use disk_budget::DiskBudget;
 pub use health::Health;
 pub use reload::{HandlerError, Reload, ReloadError};
-pub use subscriptions::{Answer, Task, Turn};
+pub use subscriptions::{Answer, Turn};

@@ -1,4 +1,4 @@
-//! The state that subscribers to views share: one task per view and per distinct query, and their
+//! The state that subscribers to views share: one task for each distinct query, and their
 //! limits on database load and memory.
 
 use bytes::Bytes;
@@ -14,8 +14,6 @@ const COUNTED_MIN: usize = 64 * 1024;
 
 /// The view subscriptions of a node.
 pub struct Subscriptions {
-    /// Notifications that a view may have changed, by view name.
-    pub views: Tasks<()>,
     /// The latest result of each query.
     pub questions: Tasks<Option<Answer>>,
     turns: Mutex<HashMap<(String, Reads), Turn>>,
@@ -50,7 +48,6 @@ impl Subscriptions {
     /// Limits the total size of large results to `bytes_max`.
     pub fn new(bytes_max: usize) -> Subscriptions {
         Subscriptions {
-            views: Tasks::default(),
             questions: Tasks::default(),
             turns: Mutex::default(),
             memory: Arc::new(Semaphore::new(bytes_max.min(Semaphore::MAX_PERMITS))),

@@ -134,8 +134,8 @@ struct QueryOutput {
     rows: Vec<Row>,
     /// Whether `rows` is complete.
     is_all: bool,
-    /// The number of affected rows, as reported by the server.
-    touched: u64,
+    /// The number of rows that each statement affected. Only `run_steps` records them.
+    counts: Vec<u64>,
 }
 
 /// Runs a statement and returns its rows, stopping at the one that reaches `bytes_max`.
@@ -159,7 +159,7 @@ async fn run_up_to(
     };
     let (rows, _, is_all) =
         conn.query_iter(statement).await?.reduce_and_drop((Vec::new(), 0, true), take).await?;
-    Ok(QueryOutput { rows, is_all, touched: conn.affected_rows() })
+    Ok(QueryOutput { rows, is_all, counts: Vec::new() })
 }
 
 /// A bounded connection pool. Clones share the connections.

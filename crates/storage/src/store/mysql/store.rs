@@ -590,6 +590,18 @@ impl SqlStore for MysqlStore {
         Ok(touched)
     }
 
+    async fn execute_atomically(
+        &self,
+        statements: Vec<Sql>,
+        counted: std::ops::Range<usize>,
+    ) -> Result<u64, StoreError> {
+        let texts = statements.iter().map(statement::with_values).collect::<Result<Vec<_>, _>>()?;
+        let text = Vec::from_iter(texts.iter().map(Statement::as_bytes)).join(&b"; "[..]);
+        let counts = self.pool.transact(&text).await.map_err(read_error)?;
+        let counts = counts.get(counted).filter(|_| counts.len() == texts.len());
+        Ok(counts.ok_or_else(|| StoreError::unreadable("affected rows"))?.iter().sum())
+    }
+
     fn has_server_changed(&self, pin: ServerPin) -> bool {
         self.pool.has_server_changed(pin)
     }

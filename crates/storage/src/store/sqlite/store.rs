@@ -557,6 +557,15 @@ impl SqlStore for SqliteStore {
         executed.map_err(|error| StoreError::Unavailable(error.to_string()))
     }
 
+    async fn execute_atomically(
+        &self,
+        statements: Vec<Sql>,
+        counted: std::ops::Range<usize>,
+    ) -> Result<u64, StoreError> {
+        let executed = self.writer.execute_counting((statements, counted), self.statement_timeout);
+        executed.await.map_err(|error| StoreError::Unavailable(error.to_string()))
+    }
+
     async fn select(&self, sql: Sql, bytes_max: usize) -> Result<Vec<Cells>, StoreError> {
         let weight = |cells: &Cells| cells.iter().flatten().map(String::len).sum::<usize>();
         let values = rusqlite::params_from_iter(writer::parameters(&sql)?);

@@ -20,6 +20,7 @@ use quokka_core::{Event, EventOutcome, Guards, Head, Json, ShardId, Unchanged};
 use quokka_platform::clock::now_micros;
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, params};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -44,10 +45,12 @@ struct Append {
     effects: Effects,
     /// Further statements, for auxiliary tables.
     statements: Vec<Sql>,
+    /// The statements whose affected rows are counted.
+    counted: Range<usize>,
     reply: oneshot::Sender<Written>,
 }
 
-/// The number of rows that `statements` affected, or the error.
+/// The number of rows that the counted statements affected, or the error.
 type Written = Result<u64, AppendError>;
 
 /// Events of one partition.
@@ -76,22 +79,31 @@ impl Writer {
         effects: Effects,
         time_limit: Duration,
     ) -> Result<(), AppendError> {
-        self.write((parts, effects), Vec::new(), time_limit).await.map(|_| ())
+        self.write((parts, effects), (Vec::new(), 0..0), time_limit).await.map(|_| ())
     }
 
     /// Runs the statements atomically.
     pub(super) async fn execute(&self, statements: Vec<Sql>, time_limit: Duration) -> Written {
+        let all = 0..statements.len();
+        self.execute_counting((statements, all), time_limit).await
+    }
+
+    pub(super) async fn execute_counting(
+        &self,
+        statements: (Vec<Sql>, Range<usize>),
+        time_limit: Duration,
+    ) -> Written {
         self.write(Default::default(), statements, time_limit).await
     }
 
     async fn write(
         &self,
         (parts, effects): (Vec<Part>, Effects),
-        statements: Vec<Sql>,
+        (statements, counted): (Vec<Sql>, Range<usize>),
         time_limit: Duration,
     ) -> Written {
         let (reply, outcome_receiver) = oneshot::channel();
-        let append = Append { parts, effects, statements, reply };
+        let append = Append { parts, effects, statements, counted, reply };
         match timeout(time_limit, self.queue.send(append)).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(AppendError::Unavailable("the writer has stopped".into())),
@@ -195,11 +207,11 @@ fn append_one(connection: &Connection, append: &Append) -> Written {
         Append { parts, statements, .. } if parts.is_empty() && statements.is_empty() => {
             touch(connection).map(|()| 0)
         }
-        Append { parts, effects, statements, .. } => parts
+        Append { parts, effects, statements, counted, .. } => parts
             .iter()
             .try_for_each(|part| insert(connection, part, committed_at))
             .and_then(|()| tasks::write(connection, effects, committed_at / 1000))
-            .and_then(|()| execute(connection, statements)),
+            .and_then(|()| execute(connection, statements, counted)),
     };
     let inserted = written.map_err(failed);
     if !connection.is_autocommit() {
@@ -267,15 +279,21 @@ fn touch(connection: &Connection) -> Result<(), rusqlite::Error> {
     connection.pragma_update(None, "user_version", version)
 }
 
-/// Runs statements, and returns the number of affected rows.
-fn execute(connection: &Connection, statements: &[Sql]) -> Result<u64, rusqlite::Error> {
-    let mut touched = 0;
+/// Runs statements, and returns the number of rows that the counted ones affected.
+fn execute(
+    connection: &Connection,
+    statements: &[Sql],
+    counted: &Range<usize>,
+) -> Result<u64, rusqlite::Error> {
+    let (mut touched, mut index) = (0, 0);
     for same in statements.chunk_by(|one, next| one.text == next.text) {
         let mut statement = connection.prepare(&same[0].text)?;
         for sql in same {
             let values = parameters(sql)
                 .map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))?;
-            touched += statement.execute(rusqlite::params_from_iter(values))? as u64;
+            let count = statement.execute(rusqlite::params_from_iter(values))? as u64;
+            touched += if counted.contains(&index) { count } else { 0 };
+            index += 1;
         }
     }
     Ok(touched)
@@ -401,6 +419,7 @@ mod tests {
         };
         let part = Part { table: "\"account\"".into(), shard: ShardId(shard), events: vec![event] };
         Append {
+            counted: 0..0,
             parts: vec![part],
             effects: Effects::default(),
             statements: Vec::new(),

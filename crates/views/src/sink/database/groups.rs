@@ -1,19 +1,22 @@
-//! Groups and aggregates, computed by the database.
+//! Groups and aggregates, computed by the database from the rows or from a stored total.
 
 use super::place::{self, CursorKey, beyond};
+use super::totals::{COUNT, TotalTable, sum_column, values_column};
 use super::{Database, read_cell};
 use crate::query::{Field, Figure, Group, GroupField, GroupOrdering, GroupQuery};
 use crate::sink::{Groups, SinkError};
 use crate::value::{Kind, Value};
 use quokka_storage::store::table::name;
 use quokka_storage::store::{Cells, Dialect};
-use sea_query::{Expr, ExprTrait, Func, Order, Query as Statement, SelectStatement};
+use sea_query::{Expr, Order, Query as Statement, SelectStatement};
 
 impl Database {
     pub(super) async fn find_groups(&self, query: &GroupQuery) -> Result<Groups, SinkError> {
         let unreadable = || SinkError::new(format!("aggregates of {} cannot be read", self.table));
         // Without a filter, a table scan may be faster than the index.
-        let index = query.index.filter(|_| !query.filter.tests.is_empty());
+        let index = query
+            .index
+            .filter(|_| !query.filter.tests.is_empty() && self.total_for(query).is_none());
         let (rows, is_cut) = self.select(self.forced(self.select_groups(query)?, index)).await?;
         let mut groups: Vec<Group> = rows
             .into_iter()
@@ -27,8 +30,12 @@ impl Database {
     /// Selects one row for each group: its grouping columns, its count and its aggregates.
     fn select_groups(&self, query: &GroupQuery) -> Result<SelectStatement, SinkError> {
         let mut select = Statement::select();
-        select.from(name(&self.table)).limit(query.limit as u64 + 1);
-        let mut condition = self.condition(&query.filter);
+        let total = self.total_for(query);
+        let (table, mut condition) = match total {
+            Some(total) => (&total.name, self.matches(&query.filter)),
+            None => (&self.table, self.condition(&query.filter)),
+        };
+        select.from(name(table)).limit(query.limit as u64 + 1);
         let place =
             query.after.as_deref().map(|place| self.cursor_keys(query, place)).transpose()?;
         if let Some(after) = place.map(|cursor_keys| beyond(&cursor_keys)) {
@@ -46,9 +53,9 @@ impl Database {
             let column = self.column(Field::Column(*column));
             select.expr(column.clone()).add_group_by([column]);
         }
-        select.expr(Func::count(Expr::cust("*")));
+        select.expr(Expr::cust(self.count(total, None)));
         for (figure, column) in &query.figures {
-            self.select_figure(&mut select, *figure, *column);
+            select.exprs(self.figure(total, *figure, *column).into_iter().map(Expr::cust));
         }
         for GroupOrdering { field, is_descending } in &query.order {
             let direction = if *is_descending { Order::Desc } else { Order::Asc };
@@ -61,24 +68,24 @@ impl Database {
 
     /// The expressions that a sort key of groups consists of. Most have only one.
     fn compared(&self, query: &GroupQuery, field: GroupField) -> Vec<Expr> {
+        let total = self.total_for(query);
         let (figure, column) = match field {
             GroupField::Common(place) => return vec![self.column(Field::Column(query.by[place]))],
-            GroupField::Count => return vec![Expr::cust("COUNT(*)")],
+            GroupField::Count => return vec![Expr::cust(self.count(total, None))],
             GroupField::Figure(place) => query.figures[place],
         };
-        let values = self.quoted(&self.columns[column]);
-        let high = format!("SUM({values} >> 32) + (SUM({values} & 4294967295) >> 32)");
-        let low = format!("SUM({values} & 4294967295) & 4294967295");
-        let expressions = match (figure, self.has_halves(column)) {
-            (Figure::Smallest, _) => vec![format!("MIN({values})")],
-            (Figure::Largest, _) => vec![format!("MAX({values})")],
-            (Figure::Sum, false) => vec![format!("SUM({values})")],
-            (Figure::Sum, true) => vec![high, low],
+        let carried = |high: &str, low: &str| {
+            [format!("{high} + ({low} >> 32)"), format!("{low} & 4294967295")]
+        };
+        let expressions = match (figure, self.figure(total, figure, column).as_slice()) {
+            (Figure::Sum, [high, low]) => carried(high, low).to_vec(),
             // Bit for bit the number that `read_figure` computes from the sum and the count.
-            (Figure::Average, false) => vec![format!("SUM({values}) * 1e0 / COUNT({values})")],
-            (Figure::Average, true) => {
-                vec![format!("(({high}) * 4294967296.0 + ({low})) / COUNT({values})")]
+            (Figure::Average, [sum, count]) => vec![format!("{sum} * 1e0 / {count}")],
+            (Figure::Average, [high, low, count]) => {
+                let [high, low] = carried(high, low);
+                vec![format!("(({high}) * 4294967296.0 + ({low})) / {count}")]
             }
+            (_, selected) => selected.to_vec(),
         };
         expressions.into_iter().map(|text| Expr::cust(format!("({text})"))).collect()
     }
@@ -106,28 +113,43 @@ impl Database {
         Ok(cursor_keys)
     }
 
-    fn select_figure(&self, select: &mut SelectStatement, figure: Figure, column: usize) {
-        let values = self.column(Field::Column(column));
-        match figure {
-            Figure::Sum => self.select_sum(select, column),
-            // Databases round averages differently, so compute it from the sum and the count.
-            Figure::Average => {
-                self.select_sum(select, column);
-                select.expr(Func::count(values));
+    /// The expressions that `read_figure` computes an aggregate from.
+    fn figure(&self, total: Option<&TotalTable>, figure: Figure, column: usize) -> Vec<String> {
+        let values = self.quoted(&self.columns[column]);
+        let sum = |(at, term): (usize, String)| match total {
+            None => format!("SUM({term})"),
+            Some(_) => {
+                let (count, sum) = (values_column(column), sum_column(column, at));
+                format!("SUM(CASE WHEN {count} > 0 THEN {sum} END)")
             }
-            Figure::Smallest => _ = select.expr(Func::min(values)),
-            Figure::Largest => _ = select.expr(Func::max(values)),
+        };
+        let sums = self.terms(column).into_iter().enumerate().map(sum);
+        match figure {
+            Figure::Sum => sums.collect(),
+            // Databases round averages differently, so compute it from the sum and the count.
+            Figure::Average => sums.chain([self.count(total, Some(column))]).collect(),
+            Figure::Smallest => vec![format!("MIN({values})")],
+            Figure::Largest => vec![format!("MAX({values})")],
         }
     }
 
-    fn select_sum(&self, select: &mut SelectStatement, column: usize) {
-        let values = self.column(Field::Column(column));
-        if self.has_halves(column) {
-            select
-                .expr(Func::sum(values.clone().right_shift(32)))
-                .expr(Func::sum(values.bit_and(0xffff_ffff_i64)));
-        } else {
-            select.expr(Func::sum(values));
+    /// The number of rows, or of a column's values that are not null.
+    fn count(&self, total: Option<&TotalTable>, column: Option<usize>) -> String {
+        match (total, column) {
+            (None, None) => "COUNT(*)".into(),
+            (None, Some(column)) => format!("COUNT({})", self.quoted(&self.columns[column])),
+            (Some(_), _) => {
+                format!("COALESCE(SUM({}), 0)", column.map_or(COUNT.into(), values_column))
+            }
+        }
+    }
+
+    /// What is summed of each value of a column.
+    pub(super) fn terms(&self, column: usize) -> Vec<String> {
+        let value = self.quoted(&self.columns[column]);
+        match self.has_halves(column) {
+            true => vec![format!("{value} >> 32"), format!("{value} & 4294967295")],
+            false => vec![value],
         }
     }
 
@@ -137,7 +159,7 @@ impl Database {
         self.store.dialect() == Dialect::Sqlite && self.kind(column) == Some(Kind::Integer)
     }
 
-    fn kind(&self, column: usize) -> Option<Kind> {
+    pub(super) fn kind(&self, column: usize) -> Option<Kind> {
         self.definition.columns.values().nth(column).copied()
     }
 

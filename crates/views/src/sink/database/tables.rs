@@ -4,6 +4,7 @@ use super::{DELETED, Database, ORIGIN, REVISION, ROW, WORDS};
 use crate::change::{INDEXED_MAX, KEY_MAX};
 use crate::definition::KEY;
 use crate::documents;
+use crate::query::Field;
 use crate::value::Kind;
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_storage::store::table::name;
@@ -72,18 +73,8 @@ impl Database {
             table.extra("ENGINE=InnoDB ROW_FORMAT=DYNAMIC");
         }
         table.col(&mut key);
-        for ((column, kind), sql_name) in self.definition.columns.iter().zip(&self.columns) {
-            let indexed_max = self.definition.is_indexed(column).then_some(INDEXED_MAX);
-            let mut of_column = ColumnDef::new(name(sql_name));
-            match kind {
-                Kind::String => of_column.custom(text_type(dialect, indexed_max)),
-                Kind::Time if dialect != Dialect::Sqlite => of_column.custom(name("DATETIME(6)")),
-                Kind::Json | Kind::Time => of_column.custom(text_type(dialect, None)),
-                Kind::Integer => of_column.big_integer(),
-                Kind::Number => of_column.double(),
-                Kind::Boolean => of_column.boolean(),
-            };
-            table.col(of_column.null());
+        for column in 0..self.columns.len() {
+            table.col(self.column_definition(column));
         }
         table.col(ColumnDef::new(name(DELETED)).boolean().not_null());
         table.col(ColumnDef::new(name(REVISION)).big_integer().not_null());
@@ -96,6 +87,22 @@ impl Database {
             table.col(ColumnDef::new(name(WORDS)).custom(name(words)).not_null());
         }
         table
+    }
+
+    /// The definition of the column of the view at this position.
+    pub(super) fn column_definition(&self, column: usize) -> ColumnDef {
+        let (dialect, mut defined) =
+            (self.store.dialect(), ColumnDef::new(name(&self.columns[column])));
+        let is_indexed = self.definition.is_indexed(Field::Column(column).name(&self.definition));
+        match self.kind(column).unwrap_or(Kind::Json) {
+            Kind::String => defined.custom(text_type(dialect, is_indexed.then_some(INDEXED_MAX))),
+            Kind::Time if dialect != Dialect::Sqlite => defined.custom(name("DATETIME(6)")),
+            Kind::Json | Kind::Time => defined.custom(text_type(dialect, None)),
+            Kind::Integer => defined.big_integer(),
+            Kind::Number => defined.double(),
+            Kind::Boolean => defined.boolean(),
+        };
+        defined.null().take()
     }
 
     /// Names are unique in each table, and in SQLite in the whole database.

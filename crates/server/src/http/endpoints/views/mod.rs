@@ -3,6 +3,7 @@
 mod csv;
 mod cursor;
 mod document;
+mod live_query;
 mod page;
 mod parameters;
 mod read;
@@ -10,7 +11,9 @@ mod render;
 mod row_filter;
 mod subscribe;
 mod wait;
+mod watch;
 
 pub use page::page_of;
 pub use read::{read_type, read_view};
 pub use wait::find_view;
+pub use watch::watch;

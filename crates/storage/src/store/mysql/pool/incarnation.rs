@@ -47,6 +47,10 @@ fn fail_if(condition: &str) -> String {
     )
 }
 
+fn most(counts: Vec<u64>) -> u64 {
+    counts.into_iter().max().unwrap_or(0)
+}
+
 impl Pool {
     /// Whether another server has been seen since the pin.
     pub(in crate::store::mysql) fn has_server_changed(&self, pin: ServerPin) -> bool {
@@ -62,15 +66,27 @@ impl Pool {
     /// changed. Waits only briefly for locks, because others may be waiting behind it.
     pub(in crate::store::mysql) async fn execute(&self, statement: &[u8]) -> Result<u64, Failure> {
         // On Vitess, a transaction also keeps both statements on one tablet.
-        self.run_pinned(statement, self.shard().is_some()).await
+        self.run_pinned(statement, self.shard().is_some()).await.map(most)
+    }
+
+    /// Like `execute`, for several statements in one transaction. Returns the count of each.
+    pub(in crate::store::mysql) async fn transact(&self, text: &[u8]) -> Result<Vec<u64>, Failure> {
+        let mut counts = self.run_pinned(text, true).await?;
+        // Those of COMMIT, BEGIN and the check.
+        counts.pop();
+        Ok(counts.into_iter().skip(2).collect())
     }
 
     /// Like `execute`, for a statement that creates or drops a table or view.
     pub(in crate::store::mysql) async fn alter(&self, statement: &[u8]) -> Result<u64, Failure> {
-        self.run_pinned(statement, false).await
+        self.run_pinned(statement, false).await.map(most)
     }
 
-    async fn run_pinned(&self, statement: &[u8], in_transaction: bool) -> Result<u64, Failure> {
+    async fn run_pinned(
+        &self,
+        statement: &[u8],
+        in_transaction: bool,
+    ) -> Result<Vec<u64>, Failure> {
         let changed = || Failure::NotSent(NotConnected::Other(CHANGED.into()));
         let pin = ServerPin::current();
         let known = self.0.tracker.0.lock().id;
@@ -85,7 +101,7 @@ impl Pool {
         let (begin, commit) = if in_transaction { ("BEGIN; ", "; COMMIT") } else { ("", "") };
         let text = [begin.as_bytes(), check.as_bytes(), b"; ", statement, commit.as_bytes()];
         match self.run_steps(&text.concat(), LockWait::Short).await {
-            Ok(output) => Ok(output.touched),
+            Ok(output) => Ok(output.counts),
             Err((_, Failure::Sent(error))) if mysql_is_null(&error) => {
                 let is_same = self.identify().await? == id;
                 Err(if is_same { Failure::Sent(error) } else { changed() })

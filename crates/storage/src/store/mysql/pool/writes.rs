@@ -44,8 +44,7 @@ impl Pool {
     }
 
     /// Runs several statements in one packet, stopping at the first failure. An error includes the
-    /// number of statements that succeeded, or one fewer. On success, returns the largest count of
-    /// affected rows.
+    /// number of statements that succeeded, or one fewer.
     pub(super) async fn run_steps(
         &self,
         text: &[u8],
@@ -58,10 +57,10 @@ impl Pool {
         };
         let mut done = 0;
         let steps = async {
-            let mut output = QueryOutput { rows: Vec::new(), is_all: true, touched: 0 };
+            let mut output = QueryOutput { rows: Vec::new(), is_all: true, counts: Vec::new() };
             let mut results = conn.query_iter(text).await?;
             loop {
-                output.touched = output.touched.max(results.affected_rows());
+                output.counts.push(results.affected_rows());
                 if results.is_empty() {
                     return results.drop_result().await.map(|()| output);
                 }

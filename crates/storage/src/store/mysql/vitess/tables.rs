@@ -86,6 +86,15 @@ impl SqlStore for VitessStore {
         Ok(touched)
     }
 
+    async fn execute_atomically(
+        &self,
+        statements: Vec<Sql>,
+        counted: std::ops::Range<usize>,
+    ) -> Result<u64, StoreError> {
+        let (layout, statements) = (self.shards.now(), statements.into_iter().map(with_limit));
+        self.once(&layout, layout.first().execute_atomically(statements.collect(), counted)).await
+    }
+
     fn has_server_changed(&self, pin: ServerPin) -> bool {
         self.shards.now().stores.iter().any(|store| store.has_server_changed(pin))
     }

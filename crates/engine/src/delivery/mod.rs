@@ -1,0 +1,9 @@
+//! Deliveries: followers of the feed that post it to an HTTP endpoint, in signed batches.
+//!
+//! A position is stored only after the receiver has acknowledged everything before it, and by
+//! compare-and-set. So no event is skipped, and two owners or a crash cause only duplicates.
+
+mod deliveries;
+mod sender;
+
+pub use deliveries::{Deliveries, Delivery, DeliveryError, State, Status, Statuses};

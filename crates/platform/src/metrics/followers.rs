@@ -1,0 +1,55 @@
+//! The metrics of deliveries and live queries.
+
+use super::names::{
+    DELIVERY_EVENTS_TOTAL, DELIVERY_FAILURES_TOTAL, DELIVERY_LAG_EVENTS, DELIVERY_LAG_SECONDS,
+    DELIVERY_STOPPED, LIVE_QUERY_RUNS_TOTAL,
+};
+use metrics::{Counter, Gauge, counter, gauge};
+
+/// Counts one run of a live query.
+pub fn count_live_query_run() {
+    counter!(LIVE_QUERY_RUNS_TOTAL).increment(1);
+}
+
+pub(super) fn start_at_zero() {
+    counter!(LIVE_QUERY_RUNS_TOTAL).increment(0);
+}
+
+/// The metrics of one delivery. Its gauges return to 0 when this is dropped.
+pub struct DeliveryMetrics {
+    /// Acknowledged events.
+    pub events: Counter,
+    /// Failed attempts.
+    pub failures: Counter,
+    /// The events that are left.
+    pub lag_events: Gauge,
+    /// The age of the batch that is being sent.
+    pub lag_seconds: Gauge,
+    /// Whether it waits for an operator.
+    pub stopped: Gauge,
+}
+
+impl DeliveryMetrics {
+    /// Registers them at 0.
+    pub fn new(name: &str) -> DeliveryMetrics {
+        let labels = [("delivery", name.to_owned())];
+        DeliveryMetrics {
+            events: counter!(DELIVERY_EVENTS_TOTAL, &labels),
+            failures: counter!(DELIVERY_FAILURES_TOTAL, &labels),
+            lag_events: gauge!(DELIVERY_LAG_EVENTS, &labels),
+            lag_seconds: gauge!(DELIVERY_LAG_SECONDS, &labels),
+            stopped: gauge!(DELIVERY_STOPPED, &labels),
+        }
+    }
+
+    /// Sets the gauges to 0, because another node reports them.
+    pub fn clear(&self) {
+        [&self.lag_events, &self.lag_seconds, &self.stopped].iter().for_each(|it| it.set(0.0));
+    }
+}
+
+impl Drop for DeliveryMetrics {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}

@@ -1,0 +1,53 @@
+//! `[deliveries.NAME]`.
+
+use super::Call;
+use quokka_core::EntityType;
+use quokka_engine::delivery;
+use quokka_engine::feed::Since;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// `[deliveries.NAME]`: a part of the feed that is posted to an HTTP endpoint.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct Delivery {
+    /// The entity types whose events are delivered.
+    pub types: Vec<String>,
+    /// Where it starts the first time.
+    pub since: Start,
+    /// The name of the `[calls.NAME]` section with the URL.
+    pub to: String,
+}
+
+/// Where a new delivery starts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Start {
+    /// At the oldest event.
+    #[default]
+    Beginning,
+    /// After the newest event.
+    Now,
+}
+
+impl Delivery {
+    /// Validates the section. An error has the key and what is wrong.
+    pub fn build(
+        &self,
+        calls: &BTreeMap<String, Call>,
+    ) -> Result<delivery::Delivery, (&'static str, String)> {
+        let types: Result<BTreeSet<_>, _> =
+            self.types.iter().map(|name| EntityType::new(name)).collect();
+        let types = Vec::from_iter(types.map_err(|error| ("types", error.to_string()))?);
+        if types.is_empty() {
+            return Err(("types", "is missing; list the entity types to deliver".into()));
+        }
+        if calls.get(&self.to).is_none_or(|call| call.url.is_none()) {
+            return Err(("to", "must name a section [calls.NAME] that has a url".into()));
+        }
+        let since = if self.since == Start::Now { Since::Now } else { Since::Start };
+        Ok(delivery::Delivery { types, since, to: self.to.clone() })
+    }
+}

@@ -1,0 +1,43 @@
+//! The status of the deliveries of the feed, and resetting one.
+
+use crate::http::protocol::{Code, HttpResult, Problem, json, request, uncached};
+use crate::http::state::Shared;
+use quokka_engine::delivery::{DeliveryError, Statuses};
+use quokka_engine::feed::Since;
+
+fn problem(error: DeliveryError) -> Problem {
+    match error {
+        DeliveryError::Unknown => Problem::new(Code::NotFound, error.to_string()),
+        DeliveryError::UnknownType(_) => Problem::new(Code::UnknownEntityType, error.to_string()),
+        DeliveryError::Feed(error) => Problem::feed(error),
+    }
+}
+
+/// `GET /v1/admin/deliveries`.
+pub async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
+    request::parameters(query, [])?;
+    let all = match &shared.deliveries {
+        Some(deliveries) => deliveries.status().await.map_err(problem)?,
+        None => Statuses::default(),
+    };
+    json::respond(&all).map(uncached)
+}
+
+/// `POST /v1/admin/deliveries/{name}/reset`.
+pub async fn reset(shared: &Shared, name: &str, query: Option<&str>) -> HttpResult {
+    let [since] = request::parameters(query, ["since"])?;
+    let since = match since.as_deref() {
+        None => {
+            return Err(Problem::invalid_query(
+                "since",
+                "since must be beginning, now or a feed token",
+            ));
+        }
+        Some("beginning") => Since::Start,
+        Some("now") => Since::Now,
+        Some(token) => Since::Token(token.to_owned()),
+    };
+    let deliveries = shared.deliveries.as_ref().ok_or(DeliveryError::Unknown).map_err(problem)?;
+    let lag = deliveries.reset(name, &since).await.map_err(problem)?;
+    json::respond(&serde_json::json!({"delivery": name, "lag_events": lag})).map(uncached)
+}

@@ -1,0 +1,161 @@
+//! `POST /v1/watch`: many live queries in one stream of server-sent events.
+//!
+//! The server keeps nothing between requests. To change the queries, a client sends a new request.
+
+use super::live_query::LiveQuery;
+use super::read::queryable;
+use super::subscribe::{Subscriber, results};
+use super::wait::unknown_view;
+use crate::http::policy::ClientAddress;
+use crate::http::protocol::{
+    Code, EventStream, HttpResult, Media, Problem, RequestBody, RequestId, request,
+};
+use crate::http::routes::{Endpoint, Match};
+use crate::http::state::Shared;
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt, StreamExt};
+use hyper::Method;
+use hyper::http::request::Parts;
+use quokka_core::Json;
+use quokka_platform::access::{Access, Right};
+use quokka_views::documents::type_of;
+use serde::Deserialize;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// The most queries in one request.
+const PATHS_MAX: usize = 100;
+/// How many of them get their first result at once.
+const STARTING_MAX: usize = 4;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Wanted {
+    paths: Vec<String>,
+}
+
+/// What the queries of a request share.
+struct Request {
+    shared: Arc<Shared>,
+    access: Access,
+    id: RequestId,
+    starting: Semaphore,
+}
+
+/// Each event has the index of its query as its id. A query that fails ends with a problem, and
+/// does not affect the others.
+pub async fn watch(
+    shared: &Arc<Shared>,
+    access: &Access,
+    parts: &Parts,
+    body: impl RequestBody,
+    request_id: &RequestId,
+) -> HttpResult {
+    request::parameters(parts.uri.query(), [])?;
+    request::check_content(&parts.headers, Media::Json)?;
+    request::check_accept(&parts.headers, Media::Events)?;
+    let paths = parse(&shared.read_body(body, shared.app.options.body_max).await?)?;
+    // The request itself has already been counted as one.
+    shared.rates.take_content(access, ClientAddress::of(parts), paths.len() - 1)?;
+    let request = Arc::new(Request {
+        shared: shared.clone(),
+        access: access.clone(),
+        id: request_id.clone(),
+        starting: Semaphore::new(STARTING_MAX),
+    });
+    let each = paths
+        .into_iter()
+        .enumerate()
+        .map(|(index, path)| request.clone().events(index, path).flatten_stream().boxed());
+    let connected = [Bytes::new(), Bytes::from_static(b": connected\n\n")];
+    let events = stream::iter([connected]).chain(stream::select_all(each));
+    let subscriber = Subscriber::new(shared, access, parts);
+    let (stop, idle_timeout) = (shared.stop.clone(), shared.app.options.idle_timeout);
+    Ok(EventStream::respond(stop, idle_timeout, |client| async move {
+        if subscriber.send_all(&client, events).await.is_ok() {
+            client.end().await;
+        }
+    }))
+}
+
+fn parse(body: &[u8]) -> Result<Vec<String>, Problem> {
+    let text = Json::canonical(body).map_err(|error| Problem::malformed_json(&error))?;
+    let wanted: Option<Wanted> = text.parse().ok().filter(|_| text.as_str().starts_with('{'));
+    let paths = wanted.map(|it| it.paths).filter(|it| (1..=PATHS_MAX).contains(&it.len()));
+    paths.ok_or_else(|| {
+        let form = r#"{"paths":["/v1/entities/account/alice", …]}"#;
+        Problem::invalid_request(format!("the body must be {form}, with 1 to {PATHS_MAX} paths"))
+    })
+}
+
+impl Request {
+    async fn events(
+        self: Arc<Request>,
+        index: usize,
+        path: String,
+    ) -> BoxStream<'static, [Bytes; 2]> {
+        let head = move |name| Bytes::from(format!("id: {index}\nevent: {name}\n"));
+        // In a task of its own, because it holds slots that a slow client must not block.
+        let (request, result) = (self.clone(), head("result"));
+        let starting = tokio::spawn(async move { request.start(&path).await });
+        let started = tokio_util::task::AbortOnDropHandle::new(starting).await;
+        let (results, problem) =
+            match started.unwrap_or_else(|it| Err(Problem::internal(it.to_string()))) {
+                Ok(results) => {
+                    (results, Problem::unavailable("the query keeps failing; watch it again"))
+                }
+                Err(problem) => (stream::empty().boxed(), problem),
+            };
+        let last = stream::once(async move {
+            let mut data = String::from("data: ");
+            problem.write_line(&mut data, &self.id);
+            [head("problem"), Bytes::from(data + "}\n\n")]
+        });
+        results.map(move |event| [result.clone(), event]).chain(last).boxed()
+    }
+
+    async fn start(&self, path: &str) -> Result<BoxStream<'static, Bytes>, Problem> {
+        let place = self.shared.app.feed.place().map_err(Problem::feed)?;
+        let query = self.query(path).await?;
+        let _turn = self.starting.acquire().await;
+        results(&self.shared, query, place).await
+    }
+
+    /// Authorizes and validates a path as a `GET` of it would.
+    async fn query(&self, path: &str) -> Result<LiveQuery, Problem> {
+        use Endpoint::{ListEntities, QueryView, ReadEntity, ViewRow};
+        let (Request { shared, access, .. }, app) = (self, &self.shared.app);
+        let (path, query) =
+            path.split_once('?').map_or((path, None), |(path, it)| (path, Some(it)));
+        let found = Match::find(&Method::GET, path)
+            .filter(|it| [ListEntities, ReadEntity, QueryView, ViewRow].contains(&it.endpoint));
+        let found = found.ok_or_else(|| {
+            Problem::new(
+                Code::NotFound,
+                "only documents, types, views and their rows can be watched",
+            )
+        })?;
+        if !found.needs().is_met_by(access) {
+            return Err(Problem::forbidden());
+        }
+        let [name, id, _] = found.parameters();
+        match found.endpoint {
+            ReadEntity => {
+                // It is read from the primary, which has every event.
+                request::parameters(query, ["min"])?;
+                let entity = app.types(access).entity(name, id, Right::Read(name))?;
+                Ok(LiveQuery::of_document(shared, access, entity))
+            }
+            ListEntities => {
+                let view = queryable(app, access, name)?;
+                LiveQuery::of_view(shared, access, (view.as_str(), None), query).await
+            }
+            _ if type_of(name).is_some() => Err(unknown_view(app, access, name)),
+            endpoint => {
+                let key = (endpoint == ViewRow).then_some(id);
+                LiveQuery::of_view(shared, access, (name, key), query).await
+            }
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The positions of the deliveries of the feed: `quokka_deliveries`.
+
+use super::scan::Reader;
+use super::table::{self, IfExists, number, text};
+use super::{Sql, SqlStore, StoreError};
+use sea_query::Value;
+
+const TABLE: &str = "quokka_deliveries";
+const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_deliveries.sql");
+const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_deliveries.sql");
+
+/// The row of a delivery.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Position {
+    /// The feed token after the last acknowledged batch.
+    pub token: String,
+    /// Changes with the token.
+    pub revision: u64,
+    /// How often an operator has set the token.
+    pub resets: u64,
+    /// Why the last attempt failed, if it did.
+    pub reason: Option<String>,
+}
+
+/// Creates the table if it is missing. The other functions need it.
+pub async fn prepare(store: &dyn SqlStore) -> Result<(), StoreError> {
+    table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await
+}
+
+/// The position of a delivery that has started.
+pub async fn of(store: &dyn SqlStore, name: &str) -> Result<Option<Position>, StoreError> {
+    let select = format!("SELECT token, revision, resets, reason FROM {TABLE} WHERE name = ?");
+    let mut rows = store.select(Sql { text: select, values: vec![text(name)] }, usize::MAX).await?;
+    let Some(mut cells) = rows.pop().map(|cells| Reader(cells.into_iter())) else {
+        return Ok(None);
+    };
+    Ok(Some(Position {
+        token: cells.text("token")?,
+        revision: cells.number("revision")?,
+        resets: cells.number("resets")?,
+        reason: cells.optional("reason")?,
+    }))
+}
+
+/// Stores the first position, unless the delivery has one.
+pub async fn start(store: &dyn SqlStore, name: &str, token: &str) -> Result<(), StoreError> {
+    let row = vec![text(name), text(token), number(0), number(0)];
+    let others = ["token", "revision", "resets"];
+    table::insert(store, TABLE, &["name"], &others, vec![row], IfExists::Keep).await
+}
+
+/// Stores the token and the reason if the row is still at `revision`. Returns whether it was.
+pub async fn advance(
+    store: &dyn SqlStore,
+    name: &str,
+    revision: u64,
+    (token, reason): (&str, Option<&str>),
+) -> Result<bool, StoreError> {
+    let values =
+        vec![text(token), Value::String(reason.map(str::to_owned)), text(name), number(revision)];
+    let text = format!(
+        "UPDATE {TABLE} SET token = ?, reason = ?, revision = revision + 1 \
+         WHERE name = ? AND revision = ?"
+    );
+    Ok(store.execute(vec![Sql { text, values }]).await? > 0)
+}
+
+/// Sets the position, whatever it was.
+pub async fn reset(store: &dyn SqlStore, name: &str, token: &str) -> Result<(), StoreError> {
+    start(store, name, token).await?;
+    let values = vec![text(token), text(name)];
+    let text = format!(
+        "UPDATE {TABLE} SET token = ?, reason = NULL, revision = revision + 1, resets = resets + 1 \
+         WHERE name = ?"
+    );
+    store.execute(vec![Sql { text, values }]).await.map(drop)
+}

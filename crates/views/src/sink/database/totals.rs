@@ -1,0 +1,227 @@
+//! Stored totals: a table for each, with one row for each group of the view's rows.
+//!
+//! They equal `GROUP BY` over the rows at every commit. Each transaction that changes rows first
+//! subtracts those rows as they are stored, and afterwards adds them as they are stored then. So it
+//! does not matter which rows pass their revision check, or how often the transaction is repeated.
+
+use super::{DELETED, Database};
+use crate::definition::KEY;
+use crate::options::Total;
+use crate::query::{Field, Figure, GroupQuery};
+use quokka_storage::store::table::name;
+use quokka_storage::store::{Dialect, Sql, StoreError};
+use sea_query::{ColumnDef, Index, Table, Value as SqlValue};
+
+/// Identifies a group. The grouping columns cannot be the key, because they may be null.
+const GROUP: &str = "_group";
+pub(super) const COUNT: &str = "_count";
+
+/// The table of one total. Columns of the view are given by their positions.
+#[derive(Clone)]
+pub(super) struct TotalTable {
+    pub name: String,
+    by: Vec<usize>,
+    sum: Vec<usize>,
+}
+
+/// The column with the number of values in a summed column that are not null.
+pub(super) fn values_column(column: usize) -> String {
+    format!("_values{column}")
+}
+
+/// The column with the sum of one of [`Database::terms`].
+pub(super) fn sum_column(column: usize, term: usize) -> String {
+    format!("_sum{column}_{term}")
+}
+
+impl Database {
+    /// Maintains these totals, and uses them for queries. All writers must have the same ones.
+    #[must_use]
+    pub fn with_totals(self, totals: &[Total]) -> Database {
+        let places = |names: &[String]| {
+            names.iter().filter_map(|name| Some(self.definition.column(name)?.0)).collect()
+        };
+        let table = |(number, Total { by, sum }): (usize, &Total)| TotalTable {
+            name: format!("quokka_t{number}_{}_{}", self.generation, self.view),
+            by: places(by),
+            sum: places(sum),
+        };
+        Database { totals: totals.iter().enumerate().map(table).collect(), ..self }
+    }
+
+    /// Writers take turns by locking its one row, which exists once the totals are computed.
+    fn lock_table(&self) -> String {
+        format!("quokka_l{}_{}", self.generation, self.view)
+    }
+
+    /// In the order in which they are dropped, so that an interrupted removal is detected.
+    pub(super) fn tables_of_totals(&self) -> Vec<String> {
+        let lock = self.totals.first().map(|_| self.lock_table());
+        lock.into_iter().chain(self.totals.iter().map(|total| total.name.clone())).collect()
+    }
+
+    /// The total with the fewest grouping columns that has all that a query needs.
+    pub(super) fn total_for(&self, query: &GroupQuery) -> Option<&TotalTable> {
+        let serves = |total: &&TotalTable| {
+            let tests =
+                query.filter.tests.iter().chain(self.restrictions.iter().flatten().flatten());
+            let mut fields =
+                tests.map(|it| it.0).chain(query.by.iter().copied().map(Field::Column));
+            fields.all(|field| matches!(field, Field::Column(it) if total.by.contains(&it)))
+                && query.figures.iter().all(|(figure, column)| {
+                    matches!(figure, Figure::Sum | Figure::Average) && total.sum.contains(column)
+                })
+        };
+        let usable = self.totals.iter().filter(serves);
+        usable.min_by_key(|total| total.by.len()).filter(|_| query.filter.words.is_none())
+    }
+
+    /// Creates the tables, and computes their contents unless that was done.
+    pub(super) async fn prepare_totals(&self) -> Result<(), StoreError> {
+        if self.totals.is_empty() {
+            return Ok(());
+        }
+        let (lock, dialect) = (self.lock_table(), self.store.dialect());
+        let (engine, if_exists) = match dialect {
+            Dialect::Sqlite => ("", "ON CONFLICT DO NOTHING"),
+            Dialect::MySql | Dialect::MariaDb => {
+                (" ENGINE=InnoDB", "ON DUPLICATE KEY UPDATE id = id")
+            }
+        };
+        let mut tables = Vec::from_iter(self.totals.iter().flat_map(|it| self.create_total(it)));
+        tables.push(Sql::plain(format!(
+            "CREATE TABLE IF NOT EXISTS {lock} (id INTEGER NOT NULL PRIMARY KEY){engine}"
+        )));
+        self.store.execute(tables).await?;
+        if self.store.select(Sql::plain(format!("SELECT id FROM {lock}")), 1).await?.is_empty() {
+            let mut all =
+                vec![Sql::plain(format!("INSERT INTO {lock} (id) VALUES (1) {if_exists}"))];
+            for total in &self.totals {
+                all.push(Sql::plain(format!("DELETE FROM {}", self.quoted(&total.name))));
+                all.extend([self.add(total, "", None), self.delete_empty(total)]);
+            }
+            self.store.execute_atomically(all, 0..0).await?;
+        }
+        Ok(())
+    }
+
+    fn create_total(&self, total: &TotalTable) -> Vec<Sql> {
+        let dialect = self.store.dialect();
+        let (key, figure) = if dialect == Dialect::Sqlite {
+            ("TEXT", "INTEGER")
+        } else {
+            ("BINARY(32)", "DECIMAL(40)")
+        };
+        let mut table = Table::create();
+        table.table(name(&total.name)).if_not_exists();
+        table.col(ColumnDef::new(name(GROUP)).custom(name(key)).not_null().primary_key());
+        total.by.iter().for_each(|column| _ = table.col(self.column_definition(*column)));
+        for (column, _) in self.figures(total) {
+            table.col(ColumnDef::new(name(&column)).custom(name(figure)).not_null());
+        }
+        let by = Vec::from_iter(total.by.iter().map(|column| self.columns[*column].as_str()));
+        let mut further = Vec::new();
+        for (prefix, columns) in [("quokka_e", vec![COUNT]), ("quokka_g", by)] {
+            let mut index = Index::create();
+            index.name(total.name.replacen("quokka_t", prefix, 1));
+            columns.iter().for_each(|column| _ = index.col(name(column)));
+            match dialect {
+                _ if columns.is_empty() => {}
+                Dialect::Sqlite => {
+                    further.push(dialect.schema(index.table(name(&total.name)).if_not_exists()));
+                }
+                Dialect::MySql | Dialect::MariaDb => _ = table.index(&mut index),
+            }
+        }
+        if dialect != Dialect::Sqlite {
+            table.extra("ENGINE=InnoDB ROW_FORMAT=DYNAMIC");
+        }
+        [vec![dialect.schema(&table)], further].concat()
+    }
+
+    /// Runs statements that change only the rows with these keys, and returns the number of rows
+    /// that they affected.
+    pub(super) async fn change_rows(
+        &self,
+        keys: &[SqlValue],
+        changes: Vec<Sql>,
+    ) -> Result<u64, StoreError> {
+        if self.totals.is_empty() {
+            return self.store.execute(changes).await;
+        }
+        let lock = self.quoted(&self.lock_table());
+        let mut all = vec![Sql::plain(format!("UPDATE {lock} SET id = 1 WHERE id = 1"))];
+        all.extend(self.totals.iter().map(|total| self.add(total, "-", Some(keys))));
+        let counted = all.len()..all.len() + changes.len();
+        all.extend(changes);
+        for total in &self.totals {
+            all.extend([self.add(total, "", Some(keys)), self.delete_empty(total)]);
+        }
+        self.store.execute_atomically(all, counted).await
+    }
+
+    /// The values of an empty group must not remain, because they may be personal data.
+    fn delete_empty(&self, total: &TotalTable) -> Sql {
+        Sql::plain(format!("DELETE FROM {} WHERE {COUNT} = 0", self.quoted(&total.name)))
+    }
+
+    /// The columns that accumulate, each with its aggregate over rows.
+    fn figures(&self, total: &TotalTable) -> Vec<(String, String)> {
+        let mut figures = vec![(COUNT.to_owned(), "COUNT(*)".to_owned())];
+        for &column in &total.sum {
+            let values = self.quoted(&self.columns[column]);
+            figures.push((values_column(column), format!("COUNT({values})")));
+            let sum = |(at, term)| (sum_column(column, at), format!("COALESCE(SUM({term}), 0)"));
+            figures.extend(self.terms(column).into_iter().enumerate().map(sum));
+        }
+        figures
+    }
+
+    /// The statement that adds the rows with these keys, or all rows, to their groups. With the
+    /// sign `-`, it subtracts them.
+    fn add(&self, total: &TotalTable, sign: &str, keys: Option<&[SqlValue]>) -> Sql {
+        let (is_sqlite, TotalTable { name, .. }) = (self.store.dialect() == Dialect::Sqlite, total);
+        let by = Vec::from_iter(total.by.iter().map(|column| self.quoted(&self.columns[*column])));
+        let (mut columns, mut values) = (vec![GROUP.to_owned()], vec![self.group_id(&by)]);
+        columns.extend_from_slice(&by);
+        values.extend_from_slice(&by);
+        let mut updates = Vec::new();
+        for (column, figure) in self.figures(total) {
+            let new =
+                if is_sqlite { format!("excluded.{column}") } else { format!("VALUES({column})") };
+            updates.push(format!("{column} = {name}.{column} + {new}"));
+            values.push(format!("{sign}{figure}"));
+            columns.push(column);
+        }
+        let mut rows = format!("{} WHERE {DELETED} = 0", self.table);
+        if let Some(keys) = keys {
+            let index = match is_sqlite {
+                true => format!("INDEXED BY sqlite_autoindex_{}_1", self.table),
+                false => "FORCE INDEX (PRIMARY)".to_owned(),
+            };
+            let (key, marks) = (self.quoted(KEY), vec!["?"; keys.len()].join(", "));
+            rows = format!("{} {index} WHERE {key} IN ({marks}) AND {DELETED} = 0", self.table);
+        }
+        if !by.is_empty() {
+            rows = format!("{rows} GROUP BY {}", by.join(", "));
+        }
+        let if_exists =
+            if is_sqlite { "ON CONFLICT DO UPDATE SET" } else { "ON DUPLICATE KEY UPDATE" };
+        let [columns, values, updates] = [columns, values, updates].map(|it| it.join(", "));
+        let text = format!(
+            "INSERT INTO {name} ({columns}) SELECT {values} FROM {rows} {if_exists} {updates}"
+        );
+        Sql { text, values: keys.unwrap_or_default().to_vec() }
+    }
+
+    /// An expression that differs for any two groups.
+    fn group_id(&self, by: &[String]) -> String {
+        if self.store.dialect() == Dialect::Sqlite {
+            let parts = by.iter().map(|column| format!(" || ',' || quote(CAST({column} AS BLOB))"));
+            return format!("''{}", String::from_iter(parts));
+        }
+        let parts =
+            by.iter().map(|column| format!(", COALESCE(HEX(CAST({column} AS BINARY)), '-')"));
+        format!("UNHEX(SHA2(CONCAT_WS(',', ''{}), 256))", String::from_iter(parts))
+    }
+}
