@@ -212,8 +212,10 @@ fn write_project(directory: &Path, receiver: &str) {
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let (received, mut batches) = mpsc::unbounded_channel();
-    let receive =
-        move |body: Bytes| std::future::ready(received.send(read_events(&body).0).unwrap());
+    let receive = move |body: Bytes| {
+        received.send(read_events(&body).0).unwrap();
+        async {}
+    };
     let router = axum::Router::new().fallback(receive);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let directory = tempfile::tempdir().unwrap();

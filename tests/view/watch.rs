@@ -32,7 +32,7 @@ impl Watch {
     async fn until(&mut self, index: usize, holds: impl Fn(&Value) -> bool) {
         while !self.newest.get(&index).is_some_and(&holds) {
             let block = self.stream.block().await.unwrap_or_else(|| panic!("{:?}", self.newest));
-            if let [id, event, data] = Vec::from_iter(block.lines())[..] {
+            if let [id, event, data] = Vec::from_iter(block.trim_end().lines())[..] {
                 let data: Value = serde_json::from_str(&data["data: ".len()..]).unwrap();
                 assert_eq!(event == "event: problem", data["status"].is_u64(), "{block}");
                 self.newest.insert(id["id: ".len()..].parse().unwrap(), data);
