@@ -113,8 +113,9 @@ func isPrintable(text string) bool {
 type request struct {
 	path   string
 	header http.Header
-	// A request with a body is a POST; otherwise it is a GET.
-	body []byte
+	// The default is POST if there is a body, and otherwise GET.
+	method string
+	body   []byte
 	// The long-poll timeout requested from the server.
 	poll time.Duration
 }
@@ -156,10 +157,7 @@ func (c *Client) repeat(ctx context.Context, req *request, take func(reply) (isD
 		if errors.Is(ctx.Err(), context.Canceled) {
 			return
 		}
-		// Calls with time for only one attempt must not all spend it on a hung node.
-		next := (at + 1) % int32(len(c.addresses))
-		c.preferred.CompareAndSwap(at, next)
-		at = next
+		at = c.moveOn(at)
 		wait := randomBelow(bound)
 		if hasDeadline {
 			left := time.Until(lastTry)
@@ -175,6 +173,14 @@ func (c *Client) repeat(ctx context.Context, req *request, take func(reply) (isD
 			return
 		}
 	}
+}
+
+// moveOn returns the index of the address to try after this one has failed.
+func (c *Client) moveOn(at int32) int32 {
+	next := (at + 1) % int32(len(c.addresses))
+	// Calls with time for only one attempt must not all spend it on a hung node.
+	c.preferred.CompareAndSwap(at, next)
+	return next
 }
 
 // try sends a request once. It bypasses http.Client, which would follow redirects.
@@ -194,6 +200,10 @@ func (c *Client) try(ctx context.Context, address string, req *request) reply {
 		return reply{broken: fmt.Errorf("%s: %w", address, err), wasConnected: isConnected.Load()}
 	}
 	defer response.Body.Close()
+	return replyOf(address, response)
+}
+
+func replyOf(address string, response *http.Response) reply {
 	got := reply{
 		status:       response.StatusCode,
 		isReplayed:   response.Header.Get("Idempotency-Replayed") == "true",
@@ -203,6 +213,7 @@ func (c *Client) try(ctx context.Context, address string, req *request) reply {
 	if seconds, err := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 32); err == nil {
 		got.retryAfter = time.Duration(seconds) * time.Second
 	}
+	var err error
 	if got.body, err = io.ReadAll(response.Body); err != nil {
 		got.broken = fmt.Errorf("%s: %w", address, err)
 	}
@@ -211,7 +222,9 @@ func (c *Client) try(ctx context.Context, address string, req *request) reply {
 
 func (c *Client) build(ctx context.Context, address string, req *request) (*http.Request, error) {
 	method := http.MethodGet
-	if req.body != nil {
+	if req.method != "" {
+		method = req.method
+	} else if req.body != nil {
 		method = http.MethodPost
 	}
 	outgoing, err := http.NewRequestWithContext(

@@ -178,8 +178,11 @@ func (v view[Document]) Document(
 		parsed.Document["key"] = key
 		return As[Document](parsed.Document)
 	}
-	path := "/v1/views/" + v.name + "/" + url.PathEscape(key) + queryOf(parameters)
-	return find(ctx, v.client, path, "not-in-view", read)
+	return find(ctx, v.client, v.pathOf(key)+queryOf(parameters), "not-in-view", read)
+}
+
+func (v view[Document]) pathOf(key string) string {
+	return "/v1/views/" + v.name + "/" + url.PathEscape(key)
 }
 
 // A Query finds rows, entities or groups. It paginates automatically, and each page has its own
@@ -197,15 +200,24 @@ func (v view[Document]) Query(parameters ...Parameter) Query[Document] {
 	return Query[Document]{v.client, "/v1/views/" + v.name, "documents", parameters}
 }
 
-// Each calls take for each item. If take returns an error, Each stops and returns it.
-func (q Query[Item]) Each(ctx context.Context, take func(Item) error) error {
+// check reports whether the parameters are valid and any row can match them.
+func (q Query[Item]) check() (canMatch bool, err error) {
 	for _, parameter := range q.parameters {
 		if parameter.isForGroups && q.list != "groups" {
-			return fmt.Errorf("quokka: %s=%s requires Groups", parameter.name, parameter.value)
+			name, value := parameter.name, parameter.value
+			return false, fmt.Errorf("quokka: %s=%s requires Groups", name, value)
 		}
 		if parameter.excludesAll {
-			return nil
+			return false, nil
 		}
+	}
+	return true, nil
+}
+
+// Each calls take for each item. If take returns an error, Each stops and returns it.
+func (q Query[Item]) Each(ctx context.Context, take func(Item) error) error {
+	if canMatch, err := q.check(); !canMatch {
+		return err
 	}
 	for cursor := (Parameter{}); ; {
 		var items []json.RawMessage
@@ -272,6 +284,8 @@ type Feed struct {
 	PageSize int
 	// Rejected includes rejected commands.
 	Rejected bool
+	// Erased adds an event for each erased entity, so that you can delete your copies of its data.
+	Erased bool
 }
 
 // A FeedPage is a page of the change feed. Store Next together with the results of processing the
@@ -304,6 +318,8 @@ type FeedEvent struct {
 		Size  int    `json:"size"`
 		Index int    `json:"index"`
 	} `json:"bundle,omitempty"`
+	// Erased reports that the entity was erased. State, Request and Response are then null.
+	Erased bool `json:"erased,omitempty"`
 }
 
 // Follow calls take for each page of the change feed and waits for more, retrying through outages.
@@ -359,6 +375,9 @@ func (f Feed) request() *request {
 	}
 	if f.Rejected {
 		values.Set("rejected", "true")
+	}
+	if f.Erased {
+		values.Set("erased", "true")
 	}
 	req.path = "/v1/feed?" + values.Encode()
 	return req

@@ -1,6 +1,5 @@
 """The parts of the client that do not depend on your entity types and views."""
 
-import json
 import math
 import os
 import ssl
@@ -9,9 +8,10 @@ import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, Generic, NotRequired, Self, TypedDict, TypeVar, cast, overload
-from urllib.parse import quote, urlencode
 
-from .errors import QuokkaError, Refused
+from .errors import QuokkaError, Refused, Unavailable, Unknown
+from .live import NOTHING, Subscription, Watch
+from .paths import PARAMETERS, checked, comparisons, encode, entity_path, query_of, segment
 from .tries import FIRST_WAIT, Cluster, Object, Question, Tries, header_text
 from .wire import Node, Request, trusting
 
@@ -26,16 +26,12 @@ Filter = TypeVar("Filter", bound=Mapping[str, object])
 POLL_SECONDS = 25
 JSON_CONTENT = "Content-Type: application/json\r\n"
 MEMBERS = {"entity_type", "entity_id", "command", "command_id", "request", "if_version", "from"}
-# Reserved parameter names. A column with such a name needs `[eq]`.
-PARAMETERS = {"limit", "cursor", "wait", "q", "order", "by", "count", "sum", "avg", "min", "max"}
 
 # The default for `id` and `if_version`. None may be a value lost by mistake, so it is an error.
 LEFT_OUT: Any = object()
 
 #: Maps a pointer in the request to an earlier command's index and a pointer in its response.
 Taking = Mapping[str, tuple[int, str]]
-
-encode = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
 
 
 class Command(dict[str, Any], Generic[T_co]):
@@ -101,6 +97,8 @@ class FeedEvent(TypedDict, Generic[Name, T]):
     caller: NotRequired[dict[str, Any]]
     #: The options of each timer and call that the command scheduled; None for each it cancelled.
     tasks: NotRequired[dict[str, Any]]
+    #: True if the event reports that the entity was erased. Its state is then None.
+    erased: NotRequired[bool]
 
 
 @dataclass(slots=True)
@@ -229,11 +227,13 @@ class BaseClient(Generic[T]):
         entity: str | None = None,
         since: str | None = None,
         limit: int | None = None,
+        erased: bool = False,
     ) -> Iterator[FeedPage[T]]:
         """Follows the change feed indefinitely, for some types, one entity, or everything.
 
         `entity` looks like `account/alice`. The feed starts after the token `since`, at `"now"`, or
-        by default at the oldest event. A page is empty if only its token has advanced.
+        by default at the oldest event. A page is empty if only its token has advanced. `erased`
+        adds an event for each erased entity.
         """
         if types is not None and not isinstance(types, str):
             types = ",".join(types)
@@ -244,10 +244,11 @@ class BaseClient(Generic[T]):
             has_token = isinstance(body.get("next_batch"), str)
             return has_token and is_list_of_objects(body.get("events"))
 
+        fixed = {"types": types, "entity": entity, "erased": "true" if erased else None}
         while True:
             # Resolve "now" to a token immediately: retrying a failed long poll would skip events.
             timeout = None if since == "now" else f"{POLL_SECONDS}s"
-            query = query_of(types=types, entity=entity, since=since, limit=limit, timeout=timeout)
+            query = query_of(**fixed, since=since, limit=limit, timeout=timeout)
             tries = Tries(self._cluster, math.inf, POLL_SECONDS + self._cluster.try_timeout)
             body = tries.ask(Request("GET", f"/v1/feed{query}"), Question([], is_page))
             if body["events"] or body["next_batch"] != since:
@@ -285,6 +286,23 @@ class BaseClient(Generic[T]):
 
     def _read(self, path: str, is_answer: Callable[[Object], bool]) -> Object:
         return self._tries().ask(Request("GET", path), Question([], is_answer))
+
+    def _erase(self, path: str, deadline: float) -> None:
+        """Repeats an erasure until the server confirms that it is complete."""
+        # An attempt may use the whole deadline, because the server responds only when it is done.
+        tries = Tries(self._cluster, deadline, deadline)
+        try:
+            tries.ask(Request("DELETE", path), Question([], lambda it: it.get("erased") is True))
+        except Unavailable as error:
+            # Even after a 503, the erasure may have started.
+            reason = error.message.removeprefix("not applied; ")
+            message = f"the erasure may be incomplete, so repeat it; {reason}"
+            raise Unknown(message, []) from error.__cause__
+
+    def _erase_caller(self, name: str, deadline: float) -> None:
+        if not 0 < deadline < math.inf:
+            raise ValueError("deadline must be a positive, finite number of seconds")
+        self._erase(f"/v1/callers/{segment(name)}", deadline)
 
     def _find(self, path: str, is_answer: Callable[[Object], bool], absent: str) -> Object | None:
         try:
@@ -336,6 +354,18 @@ class BaseEntity(Generic[T]):
 
         body = self._client._find(entity_path(self._type, self._id), is_answer, "entity-not-found")
         return None if body is None else Snapshot(body["version"], body["state"])
+
+    def _watch(self) -> Watch[Snapshot[T] | None]:
+        """The generated class gives this a public name that none of its commands has."""
+
+        def pick(body: Object) -> Any:
+            if "version" in body and "state" in body:
+                return [body["version"], body["state"]]
+            return None if "code" in body else NOTHING
+
+        path = entity_path(self._type, self._id)
+        subscription = Subscription(self._client._cluster, path, None, pick)
+        return Watch(subscription, lambda found: None if found is None else Snapshot(*found))
 
     def _run(self, command: Command[Response]) -> Response:
         return self._client.send(command).response
@@ -393,39 +423,92 @@ class BaseQueries(BaseSource, Generic[T, Filter, Row]):
         Without `by`, all items form one group. `order` also accepts an aggregate, such as
         `-sum.price`.
         """
-        aggregates = {"sum": sum, "avg": avg, "min": min_of, "max": max_of}
-        parameters: Object = {"count": "true", "q": q, "order": order, "limit": limit}
-        requested = {
-            name: columns.split(",") if isinstance(columns, str) else columns
-            for name, columns in {"by": by, **aggregates}.items()
-        }
-        for name, columns in requested.items():
-            parameters[name] = ",".join(map(self._spell, columns)) or None
+        requested = columns_of(by=by, sum=sum, avg=avg, min=min_of, max=max_of)
+        parameters: Object = {"q": q, "order": order, "limit": limit, **self._aggregates(requested)}
         # `min` carries both columns and a token. The server distinguishes them.
         parameters["min"] = [one for one in (parameters["min"], min) if one is not None] or None
         for group in self._all("groups", where, parameters):
-            parts = {name: group.pop(name, {}) for name in aggregates}
-            count, parts["by"] = group.pop("count"), group
-            # The server keeps the prefix `$.` only where it is necessary.
-            for name, part in parts.items():
-                for column in requested[name]:
-                    for key in (self._spell(column), column.removeprefix("$.")):
-                        if column not in part and key in part:
-                            part[column] = part.pop(key)
-            yield ViewGroup(count=count, **parts)
+            yield self._group(group, requested)
+
+    def watch(
+        self,
+        where: Filter | None = None,
+        *,
+        q: str | None = None,
+        order: str | None = None,
+        limit: int | None = None,
+        min: str | None = None,
+    ) -> Watch[list[T]]:
+        """Watches the first page of `query`, which has at most `limit` items."""
+        parameters: Object = {"q": q, "order": order, "limit": limit}
+        return self._watch(self._LIST, where, parameters, min, self._item)
+
+    def watch_groups(
+        self,
+        where: Filter | None = None,
+        *,
+        by: str | Sequence[str] = (),
+        sum: str | Sequence[str] = (),
+        avg: str | Sequence[str] = (),
+        min_of: str | Sequence[str] = (),
+        max_of: str | Sequence[str] = (),
+        q: str | None = None,
+        order: str | None = None,
+        limit: int | None = None,
+        min: str | None = None,
+    ) -> Watch[list[ViewGroup[Row]]]:
+        """Watches the first page of `groups`, which has at most `limit` groups."""
+        requested = columns_of(by=by, sum=sum, avg=avg, min=min_of, max=max_of)
+        parameters: Object = {"q": q, "order": order, "limit": limit, **self._aggregates(requested)}
+        return self._watch("groups", where, parameters, min, lambda it: self._group(it, requested))
+
+    def _aggregates(self, requested: Mapping[str, Sequence[str]]) -> Object:
+        spelled = {name: ",".join(map(self._spell, columns)) for name, columns in requested.items()}
+        return {"count": "true", **{name: text or None for name, text in spelled.items()}}
+
+    def _group(self, group: Object, requested: Mapping[str, Sequence[str]]) -> ViewGroup[Row]:
+        parts = {name: group.pop(name, {}) for name in ("sum", "avg", "min", "max")}
+        count, parts["by"] = group.pop("count"), group
+        # The server keeps the prefix `$.` only where it is necessary.
+        for name, part in parts.items():
+            for column in requested[name]:
+                for key in (self._spell(column), column.removeprefix("$.")):
+                    if column not in part and key in part:
+                        part[column] = part.pop(key)
+        return ViewGroup(count=count, **parts)
+
+    def _query(self, list_name: str, where: Filter | None, parameters: Object) -> Object | None:
+        """Returns all parameters of a request, or None if no row can match."""
+        spelled = {self._spell(name): wanted for name, wanted in (where or {}).items()}
+        tests = dict(comparisons(spelled))
+        if list_name == "entities" and not tests and parameters["q"] is None:
+            # Without a filter or an order, the server would list the ids of a type instead.
+            parameters["order"] = parameters["order"] or "entity_id"
+        return None if None in tests.values() else {**tests, **parameters}
+
+    def _watch(
+        self,
+        list_name: str,
+        where: Filter | None,
+        parameters: Object,
+        min: str | None,
+        item: Callable[[Object], Response],
+    ) -> Watch[list[Response]]:
+        def pick(body: Object) -> Any:
+            return body[list_name] if is_list_of_objects(body.get(list_name)) else NOTHING
+
+        query = self._query(list_name, where, parameters)
+        path = None if query is None else self._path + query_of(**query)
+        subscription = Subscription(self._client._cluster, path, min, pick)
+        return Watch(subscription, lambda items: [item(one) for one in items])
 
     def _all(self, list_name: str, where: Filter | None, parameters: Object) -> Iterator[Any]:
         def is_page(body: Object) -> bool:
             return is_list_of_objects(body.get(list_name))
 
-        spelled = {self._spell(name): wanted for name, wanted in (where or {}).items()}
-        tests, cursor = dict(comparisons(spelled)), None
-        if list_name == "entities" and not tests and parameters["q"] is None:
-            # Without a filter or an order, the server would list the ids of a type instead.
-            parameters["order"] = parameters["order"] or "entity_id"
-        while None not in tests.values():
-            query = query_of(**tests, **parameters, cursor=cursor)
-            body = self._client._read(self._path + query, is_page)
+        query, cursor = self._query(list_name, where, parameters), None
+        while query is not None:
+            body = self._client._read(self._path + query_of(**query, cursor=cursor), is_page)
             yield from body[list_name]
             cursor = body.get("next")
             if cursor is None:
@@ -455,6 +538,17 @@ class BaseView(BaseQueries[T, Filter, T]):
         body = self._client._find(path, is_answer, "not-in-view")
         return None if body is None else cast(T, {"key": key, **body["document"]})
 
+    def watch_document(self, key: str, *, min: str | None = None) -> Watch[T | None]:
+        """Watches the row with this key. The result is None while there is none."""
+
+        def pick(body: Object) -> Any:
+            columns = body.get("document", NOTHING)
+            return columns if columns is None or isinstance(columns, dict) else NOTHING
+
+        path = f"{self._path}/{segment(key)}"
+        subscription = Subscription(self._client._cluster, path, min, pick)
+        return Watch(subscription, lambda it: None if it is None else cast(T, {"key": key, **it}))
+
 
 class BaseLookup(BaseSource, Generic[T]):
     """Finds the entities of a type whose state is `T`."""
@@ -471,6 +565,21 @@ class BaseLookup(BaseSource, Generic[T]):
         found = self._client._read(self._path + query, is_answer)["entities"]
         # The holder of the string "7" comes before that of the number 7.
         return entity_of(found[0 if isinstance(value, str) else -1]) if found else None
+
+    def erase(self, entity_id: str) -> bool:
+        """Permanently erases an entity and its history. Returns False if it never existed.
+
+        After `Unknown`, call it again.
+        """
+        try:
+            self._client._erase(
+                f"{self._path}/{segment(entity_id)}", self._client._cluster.deadline
+            )
+        except Refused as error:
+            if (error.status, error.code) == (404, "entity-not-found"):
+                return False
+            raise
+        return True
 
 
 class BaseQueryable(BaseQueries[Entity[T], Filter, Row], BaseLookup[T]):
@@ -492,6 +601,10 @@ class BaseQueryable(BaseQueries[Entity[T], Filter, Row], BaseLookup[T]):
         return entity_of(body)
 
 
+def columns_of(**given: str | Sequence[str]) -> dict[str, Sequence[str]]:
+    return {name: it.split(",") if isinstance(it, str) else it for name, it in given.items()}
+
+
 def entity_of(body: Object) -> Entity[Any]:
     return Entity(body["entity_id"], body["version"], body["state"], body["committed_at"])
 
@@ -507,58 +620,3 @@ def is_list_of_objects(value: object) -> bool:
 def answer_of(body: Object) -> Answer[Any]:
     replayed = body.get("replayed", False)
     return Answer(body.get("response"), body.get("version"), body.get("token"), replayed)
-
-
-def checked(value: object, kind: type[T], what: str) -> T:
-    if not isinstance(value, kind):
-        raise TypeError(f"{what} must be of type {kind.__name__}, got {value!r}")
-    return value
-
-
-def segment(name: str) -> str:
-    # An empty segment would address a different resource.
-    if not checked(name, str, "a name, id or key"):
-        raise ValueError("a name, id or key must not be empty")
-    return quote(name, safe="")
-
-
-def entity_path(entity_type: str, entity_id: str) -> str:
-    return f"/v1/entities/{segment(entity_type)}/{segment(entity_id)}"
-
-
-def query_of(**parameters: object) -> str:
-    given = [(name, value) for name, value in parameters.items() if value is not None]
-    return f"?{urlencode(given, doseq=True, quote_via=quote)}" if given else ""
-
-
-def comparisons(where: Mapping[str, object]) -> Iterator[tuple[str, str | list[str] | None]]:
-    """Converts a filter to query parameters. The value is None if no row can match."""
-    for column, wanted in where.items():
-        if wanted is None:
-            yield f"{column}[is]", "null"
-        elif not (isinstance(wanted, Mapping) and wanted):
-            yield f"{column}[eq]" if column in PARAMETERS else column, text_of(column, wanted)
-        else:
-            for test, value in wanted.items():
-                if test == "ne":
-                    is_list = isinstance(value, Sequence) and not isinstance(value, (str, bytes))
-                    excluded = value if is_list else [value]
-                    if None in excluded:
-                        yield f"{column}[not]", "null"
-                    if others := [text_of(column, one) for one in excluded if one is not None]:
-                        yield f"{column}[ne]", others
-                elif test != "one_of":
-                    yield f"{column}[{test}]", text_of(column, value)
-                elif isinstance(value, str) or not isinstance(value, Iterable):
-                    raise TypeError(f"{column}: one_of requires a list, not {value!r}")
-                else:
-                    texts = (text_of(column, one).replace('"', '""') for one in value)
-                    yield f"{column}[in]", ",".join(f'"{text}"' for text in texts) or None
-
-
-def text_of(column: str, value: object) -> str:
-    """Accepts a string, number or bool. Anything else would be compared as JSON and never match."""
-    if isinstance(value, (str, int, float)):
-        return value if isinstance(value, str) else encode(value)
-    hint = ': write {"one_of": [...]}' if isinstance(value, (list, tuple, set)) else ""
-    raise TypeError(f"{column} cannot be compared with {value!r}{hint}")

@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from email.message import Message
 from http.client import HTTPException, HTTPResponse
-from typing import Any, cast
+from typing import Any, Protocol, cast
 from urllib.parse import quote, urlsplit
 
 KEPT_CONNECTIONS_MAX = 100
@@ -24,6 +24,19 @@ KEPT_CONNECTIONS_MAX = 100
 IDLE_TIME_MAX = 30.0
 # With TLS 1.3, a client learns that its certificate was rejected only after sending its request.
 HANDSHAKE_ALERTS = ("ALERT_UNKNOWN_CA", "ALERT_BAD_CERTIFICATE", "ALERT_CERTIFICATE_")
+
+
+class Listener(Protocol):
+    """Takes the body of a 200 as it arrives."""
+
+    #: How many seconds to wait for each part.
+    silence: float
+
+    def attach(self, stream: socket.socket | None) -> None:
+        """Is given the socket while the attempt uses it. May raise `OSError` to end the attempt."""
+
+    def receive(self, part: bytes) -> bool:
+        """Returns whether to continue."""
 
 
 @dataclass(slots=True)
@@ -36,6 +49,7 @@ class Request:
     #: Complete header lines.
     headers: str = ""
     body: bytes = b""
+    listener: Listener | None = None
 
 
 @dataclass(slots=True)
@@ -115,7 +129,7 @@ class Connection:
             return isinstance(error, (BlockingIOError, ssl.SSLWantReadError))
         return False
 
-    def exchange(self, message: bytes, reply: Reply) -> bool:
+    def exchange(self, message: bytes, reply: Reply, listener: Listener | None) -> bool:
         """Sends the request and fills in the reply. Returns whether the connection is reusable."""
         unsent = memoryview(message)
         # A server may respond and close before it has read the whole request. Use that response.
@@ -131,6 +145,10 @@ class Connection:
             if self.has_ended or response.status < 200:
                 raise HTTPException("incomplete response")
             reply.status, reply.headers = response.status, response.headers
+            if listener and response.status == 200:
+                while (part := response.read1(65536)) and listener.receive(part):
+                    self.end = time.monotonic() + listener.silence
+                return False
             try:
                 while part := response.read1(65536):
                     parts.append(part)
@@ -187,12 +205,16 @@ class Node:
         try:
             connection = self.take_idle() or self.connect(end)
             connection.end = end
-            can_be_kept = connection.exchange(head.encode() + request.body, reply)
+            if request.listener:
+                request.listener.attach(connection.stream)
+            can_be_kept = connection.exchange(head.encode() + request.body, reply, request.listener)
         except (OSError, HTTPException, ValueError) as error:
             reply.failure = error
             if isinstance(error, ssl.SSLError) and not reply.status:
                 reply.was_sent &= not any(alert in str(error) for alert in HANDSHAKE_ALERTS)
         finally:
+            if request.listener:
+                request.listener.attach(None)
             if connection and can_be_kept and len(self.idle) < KEPT_CONNECTIONS_MAX:
                 connection.idle_since = time.monotonic()
                 self.idle.append(connection)

@@ -5,6 +5,7 @@ use super::error::{Error, typed};
 use super::finite::is_finite;
 use super::options::Pending;
 use super::transport::{invalid, random};
+use super::watch::{Subject, Watch};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
@@ -206,6 +207,17 @@ impl Target {
             Err(error) if error.is_refused_as(404, "entity-not-found") => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    pub(super) fn watch<State: DeserializeOwned + 'static>(
+        &self,
+    ) -> Watch<Option<Versioned<State>>> {
+        let pick = |json: Value| match json.get("state") {
+            Some(_) => Some(json),
+            None => json.get("code").map(|_| Value::Null),
+        };
+        let parts = &["entities", self.entity_type, &self.entity_id];
+        Watch::new(&self.client, Subject { parts, parameters: &[], tokens: 0, pick }, typed)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Entity types as a whole: queries, and lookups by a unique value.
+//! Entity types as a whole: queries, lookups by a unique value, and erasure.
 //!
 //! These names are not re-exported, so that they cannot collide with generated ones.
 
@@ -88,6 +88,12 @@ impl<State: DeserializeOwned, Fields: DeserializeOwned> EntityReader<State, Fiel
         // The holder of the string "7" comes before that of the number 7.
         let holder = if is_text { entities.first() } else { entities.last() };
         holder.map(typed).transpose()
+    }
+
+    /// Permanently erases an entity and its history. Returns false if it never existed. After
+    /// [`Error::Unknown`], call it again.
+    pub async fn erase(&self, id: &str) -> Result<bool, Error> {
+        super::erase::entity(&self.source.client, self.source.path[1], id).await
     }
 }
 

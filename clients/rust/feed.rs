@@ -53,6 +53,11 @@ impl FeedEvent {
     pub fn state<State: DeserializeOwned>(&self) -> Result<Option<State>, Error> {
         typed(&self.state)
     }
+
+    /// Whether the event reports that the entity was erased. See [`Follower::with_erased`].
+    pub fn is_erased(&self) -> bool {
+        self.command == "ERASED"
+    }
 }
 
 /// The position of an event in its bundle.
@@ -119,6 +124,11 @@ impl Follower {
     /// Includes rejected commands.
     pub fn with_rejected(self) -> Follower {
         self.with("rejected", "true".to_owned())
+    }
+
+    /// Adds an event for each erased entity, so that you can delete your copies of its data.
+    pub fn with_erased(self) -> Follower {
+        self.with("erased", "true".to_owned())
     }
 
     /// Waits for the next page, retrying through outages. This method is cancel safe, so it can be

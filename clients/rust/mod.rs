@@ -1,11 +1,12 @@
 //! A quokka client. It requires the crates `reqwest` (0.12 or 0.13), `http-body`, `serde` with
-//! `derive`, `serde_json`, and `tokio` with `time`.
+//! `derive`, `serde_json`, and `tokio` with `rt`, `sync` and `time`.
 
 #![allow(dead_code, unused_imports, reason = "an application uses only part of the client")]
 
 mod client;
 mod command;
 pub mod entities;
+mod erase;
 mod error;
 mod feed;
 mod finite;
@@ -13,6 +14,7 @@ mod options;
 mod transport;
 mod types;
 mod view;
+pub mod watch;
 
 pub use client::{Client, connect, connect_with};
 pub use command::{Answer, BundleAnswer, Call, Command, Versioned};

@@ -4,9 +4,10 @@ use super::command::Command;
 use super::error::{Doubt, Error, Failure};
 use super::options::{Options, TokenSource};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER};
-use reqwest::{Body, Url};
+use reqwest::{Body, Method, Response, Url};
 use serde_json::Value;
 use std::hash::{BuildHasher, RandomState};
+use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -24,12 +25,14 @@ pub(super) struct Transport {
     addresses: Vec<String>,
     /// The index of the address that calls start with.
     preferred: AtomicUsize,
-    deadline: Duration,
+    pub(super) deadline: Duration,
     try_timeout: Duration,
 }
 
 #[derive(Default)]
 pub(super) struct Request {
+    /// The method of a request without a body.
+    pub(super) method: Method,
     /// The path, including the query string.
     pub(super) path: String,
     pub(super) headers: HeaderMap,
@@ -52,6 +55,11 @@ pub(super) struct Reply {
 impl Reply {
     fn says(&self, header: &str) -> bool {
         self.headers.get(header).is_some_and(|value| value == "true")
+    }
+
+    fn retry_after(&self) -> Duration {
+        let seconds = self.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        Duration::from_secs(seconds.and_then(|seconds| seconds.parse().ok()).unwrap_or(0))
     }
 
     /// Returns the JSON of a 200, with a `replayed` field as in a line of a bulk response.
@@ -122,8 +130,23 @@ impl Transport {
         is_held: &Arc<AtomicBool>,
         reply: &mut Reply,
     ) -> Result<(), Error> {
+        let mut response = self.open(url, request, is_held, reply).await?;
+        while let Some(chunk) = response.chunk().await.map_err(broken)? {
+            reply.body.extend_from_slice(&chunk);
+        }
+        Ok(())
+    }
+
+    /// Sends a request, and puts the status and headers of its response in `reply`.
+    async fn open(
+        &self,
+        url: String,
+        request: &Request,
+        is_held: &Arc<AtomicBool>,
+        reply: &mut Reply,
+    ) -> Result<Response, Error> {
         let mut builder = match &request.body {
-            None => self.http.get(url),
+            None => self.http.request(request.method.clone(), url),
             Some((media_type, text)) => {
                 let body = HeldBody { body: text.clone().into(), is_held: Some(is_held.clone()) };
                 self.http.post(url).header(CONTENT_TYPE, *media_type).body(Body::wrap(body))
@@ -135,14 +158,10 @@ impl Transport {
         }
         let built = builder.headers(request.headers.clone()).build();
         let built = built.map_err(|error| invalid(causes(&error)))?;
-        let broken = |error: reqwest::Error| Error::Unknown(Failure::new(causes(&error)));
         let mut response = self.http.execute(built).await.map_err(broken)?;
         reply.status = response.status().as_u16();
         reply.headers = std::mem::take(response.headers_mut());
-        while let Some(chunk) = response.chunk().await.map_err(broken)? {
-            reply.body.extend_from_slice(&chunk);
-        }
-        Ok(())
+        Ok(response)
     }
 }
 
@@ -158,7 +177,15 @@ pub(super) struct Attempts<'t> {
 
 impl Attempts<'_> {
     pub(super) fn without_deadline(self) -> Self {
-        Attempts { deadline: Duration::MAX, ..self }
+        self.with_deadline(Duration::MAX)
+    }
+
+    pub(super) fn with_deadline(self, deadline: Duration) -> Self {
+        Attempts { deadline, ..self }
+    }
+
+    pub(super) fn reset_backoff(&mut self) {
+        self.wait_max = WAIT_FIRST;
     }
 
     fn time_left(&self) -> Duration {
@@ -200,16 +227,41 @@ impl Attempts<'_> {
         let limit = self.transport.try_timeout.saturating_add(request.poll).min(self.time_left());
         let (mut reply, is_held) = (Reply::default(), Arc::new(AtomicBool::new(true)));
         let ended = timeout(limit, self.transport.exchange(url, request, &is_held, &mut reply));
-        let late = || Error::Unknown(Failure::new(format!("no response within {limit:.1?}")));
-        reply.broken = match ended.await.unwrap_or_else(|_| Err(late())) {
+        reply.broken = match ended.await.unwrap_or_else(|_| Err(late(limit))) {
             Err(Error::Unknown(failure)) if is_held.swap(false, Ordering::SeqCst) => {
                 Some(Error::Unavailable(failure))
             }
             ended => ended.err(),
         };
-        let seconds = reply.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok());
-        let seconds = seconds.and_then(|seconds| seconds.parse().ok());
-        self.retry_after = Duration::from_secs(seconds.unwrap_or(0));
+        self.retry_after = reply.retry_after();
+        reply
+    }
+
+    /// Makes one attempt, and passes the body of a 200 to `receive` as it arrives. The timeout
+    /// applies to each part.
+    pub(super) async fn stream(
+        &mut self,
+        request: &Request,
+        mut receive: impl FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> Reply {
+        let url = format!("{}{}", self.transport.addresses[self.address], request.path);
+        let limit = self.transport.try_timeout.saturating_add(request.poll);
+        let (mut reply, is_held) = (Reply::default(), Arc::new(AtomicBool::new(true)));
+        let read = async {
+            let opened = timeout(limit, self.transport.open(url, request, &is_held, &mut reply));
+            let mut response = opened.await.map_err(|_| late(limit))??;
+            loop {
+                let chunk = timeout(limit, response.chunk()).await.map_err(|_| late(limit))?;
+                let Some(chunk) = chunk.map_err(broken)? else { return Ok(()) };
+                if reply.status != 200 {
+                    reply.body.extend_from_slice(&chunk);
+                } else if receive(&chunk).is_break() {
+                    return Ok(());
+                }
+            }
+        };
+        reply.broken = read.await.err();
+        self.retry_after = reply.retry_after();
         reply
     }
 
@@ -275,6 +327,14 @@ impl http_body::Body for HeldBody {
 
 pub(super) fn invalid(cause: impl std::fmt::Display) -> Error {
     Error::Invalid(Failure::new(cause))
+}
+
+fn broken(error: reqwest::Error) -> Error {
+    Error::Unknown(Failure::new(causes(&error)))
+}
+
+fn late(limit: Duration) -> Error {
+    Error::Unknown(Failure::new(format!("no response within {limit:.1?}")))
 }
 
 fn causes(error: &dyn std::error::Error) -> String {

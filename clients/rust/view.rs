@@ -3,6 +3,7 @@
 use super::client::Client;
 use super::entities::Scalar;
 use super::error::{Error, typed};
+use super::watch::{Subject, Watch};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -124,7 +125,7 @@ struct Found {
     document: Map<String, Value>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Deserialize)]
 struct Page {
     #[serde(alias = "groups", alias = "entities")]
     documents: VecDeque<Value>,
@@ -149,13 +150,21 @@ impl<Document: DeserializeOwned> ViewReader<Document> {
     /// Returns the row with this key, if there is one.
     pub async fn document(&self, key: &str) -> Result<Option<Document>, Error> {
         match self.client.read(&[self.path[0], self.path[1], key], &self.parameters).await {
-            Ok(Found { mut document }) => {
-                document.insert("key".to_owned(), key.into());
-                typed(&Value::Object(document)).map(Some)
-            }
+            Ok(Found { document }) => row(key, document).map(Some),
             Err(error) if error.is_refused_as(404, "not-in-view") => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Watches the row with this key. The result is `None` while there is none.
+    pub fn watch_document(&self, key: &str) -> Watch<Option<Document>> {
+        let (parts, parameters) = (&[self.path[0], self.path[1], key], &self.parameters);
+        let pick = |mut json: Value| json.get_mut("document").map(Value::take);
+        let subject = Subject { parts, parameters, tokens: parameters.len(), pick };
+        let key = key.to_owned();
+        Watch::new(&self.client, subject, move |json| {
+            typed::<Option<_>>(json)?.map(|columns| row(&key, columns)).transpose()
+        })
     }
 
     /// Starts a query for rows. Without filters, it returns all rows.
@@ -164,7 +173,7 @@ impl<Document: DeserializeOwned> ViewReader<Document> {
     }
 
     pub(super) fn query_as<Item: DeserializeOwned>(self) -> ViewQuery<Document, Item> {
-        ViewQuery { view: self, order: Vec::new(), page: None, read: typed }
+        ViewQuery::new(self, typed)
     }
 
     /// Starts a query for aggregates. Without `by` and filters, all rows form one group.
@@ -172,8 +181,13 @@ impl<Document: DeserializeOwned> ViewReader<Document> {
     where
         Document: Default + Serialize,
     {
-        ViewQuery { view: self, order: Vec::new(), page: None, read: group }.with("count", "true")
+        ViewQuery::new(self, group).with("count", "true")
     }
+}
+
+fn row<Row: DeserializeOwned>(key: &str, mut columns: Map<String, Value>) -> Result<Row, Error> {
+    columns.insert("key".to_owned(), key.into());
+    typed(&Value::Object(columns))
 }
 
 /// The aggregates of a group of rows. Its parts have only the requested columns.
@@ -217,7 +231,11 @@ where
 #[must_use]
 pub struct ViewQuery<Document, Item = Document> {
     view: ViewReader<Document>,
+    /// How many of the view's first parameters are tokens. A later `min` names a column.
+    tokens: usize,
     order: Vec<String>,
+    /// Whether a filter excludes every row.
+    is_empty: bool,
     /// The rest of the current page.
     page: Option<Page>,
     read: fn(&Value) -> Result<Item, Error>,
@@ -256,6 +274,24 @@ impl<Document> ViewQuery<Document, ViewGroup<Document>> {
 }
 
 impl<Document, Item> ViewQuery<Document, Item> {
+    fn new(view: ViewReader<Document>, read: fn(&Value) -> Result<Item, Error>) -> Self {
+        let tokens = view.parameters.len();
+        ViewQuery { view, tokens, order: Vec::new(), is_empty: false, page: None, read }
+    }
+
+    fn parameters(&self) -> Vec<(String, String)> {
+        let mut parameters = self.view.parameters.clone();
+        if !self.order.is_empty() {
+            parameters.push(("order".to_owned(), self.order.join(",")));
+        }
+        // Without a filter or an order, the server would list the ids of a type instead.
+        let is_listing = parameters.iter().all(|(name, _)| name == "limit" || name == "min");
+        if is_listing && self.view.path[0] == "entities" {
+            parameters.push(("order".to_owned(), "entity_id".to_owned()));
+        }
+        parameters
+    }
+
     fn with(mut self, name: &str, value: impl Into<String>) -> Self {
         self.view.parameters.push((name.to_owned(), value.into()));
         self
@@ -264,9 +300,7 @@ impl<Document, Item> ViewQuery<Document, Item> {
     /// Adds a filter. Rows must match all filters.
     pub fn filter(mut self, ViewFilter((name, value), _): ViewFilter<Document>) -> Self {
         // An empty list matches nothing, but the server would read it as one empty string.
-        if name.ends_with("[in]") && value.is_empty() {
-            self.page = Some(Page::default());
-        }
+        self.is_empty |= name.ends_with("[in]") && value.is_empty();
         self.with(&name, value)
     }
 
@@ -288,7 +322,7 @@ impl<Document, Item> ViewQuery<Document, Item> {
 
     /// Returns the next item, or `None` after the last. Each page has its own deadline.
     pub async fn next(&mut self) -> Result<Option<Item>, Error> {
-        loop {
+        while !self.is_empty {
             let mut cursor = None;
             if let Some(page) = &mut self.page {
                 if let Some(document) = page.documents.pop_front() {
@@ -297,18 +331,26 @@ impl<Document, Item> ViewQuery<Document, Item> {
                 let Some(next) = &page.next else { return Ok(None) };
                 cursor = Some(("cursor".to_owned(), next.clone()));
             }
-            let mut parameters = self.view.parameters.clone();
-            if !self.order.is_empty() {
-                parameters.push(("order".to_owned(), self.order.join(",")));
-            }
-            // Without a filter or an order, the server would list the ids of a type instead.
-            let is_listing = parameters.iter().all(|(name, _)| name == "limit" || name == "min");
-            if is_listing && self.view.path[0] == "entities" {
-                parameters.push(("order".to_owned(), "entity_id".to_owned()));
-            }
+            let mut parameters = self.parameters();
             parameters.extend(cursor);
             self.page = Some(self.view.client.read(&self.view.path, &parameters).await?);
         }
+        Ok(None)
+    }
+
+    /// Watches the first page, whose size [`ViewQuery::page_size`] sets.
+    pub fn watch(self) -> Watch<Vec<Item>>
+    where
+        Item: 'static,
+    {
+        let pick =
+            |json| Some(serde_json::from_value::<Page>(json).ok()?.documents.into_iter().collect());
+        let (parts, parameters, read) = (&self.view.path, &self.parameters(), self.read);
+        let subject = Subject { parts, parameters, tokens: self.tokens, pick };
+        let watch = Watch::new(&self.view.client, subject, move |items| {
+            items.as_array().into_iter().flatten().map(read).collect()
+        });
+        if self.is_empty { watch.without_rows() } else { watch }
     }
 
     /// Returns the items of all pages.

@@ -1,11 +1,13 @@
 // Base classes of the generated client and entity types.
 
 import { segment, type Answer, type BundleAnswer, type Sender } from "./commands.js";
+import { callerErasureTime, eraseAt } from "./erase.js";
 import type { Command, QuokkaError } from "./errors.js";
 import { lookUp, membersOf, widen, type Table } from "./json.js";
 import { ask, type Heard } from "./outcome.js";
 import { Tries, type CallOptions } from "./transport.js";
 import { unlessMissing, withQuery } from "./views.js";
+import type { $Watch, $WatchOptions } from "./watch.js";
 
 /** The current state and version of an entity. */
 export interface EntitySnapshot<Value> {
@@ -35,6 +37,8 @@ export interface FeedEvent<Name extends string, Value> {
   readonly caller?: Table<unknown>;
   /** The options of each timer and call that the command scheduled; null for each it cancelled. */
   readonly tasks?: Table<Table<unknown> | null>;
+  /** Set if the event reports that the entity was erased. Its state is then null. */
+  readonly erased?: boolean;
 }
 
 /** A page of the feed. Store `next` together with the results of processing the events. */
@@ -51,6 +55,8 @@ export interface FollowOptions<Name> {
   readonly since?: string | undefined;
   /** The maximum number of events per page. */
   readonly limit?: number | undefined;
+  /** Adds an event for each erased entity, so that you can delete your copies of its data. */
+  readonly erased?: boolean | undefined;
   /** Ends the loop by throwing the signal's reason. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -97,12 +103,13 @@ export class BaseClient<EventsByType> {
     options: FollowOptions<Name> = {},
   ): AsyncGenerator<FeedPage<EventsByType[Name]>, void> {
     const { types, limit, signal } = options;
+    const erased = options.erased || undefined;
     if (types?.length === 0) throw new TypeError("types is empty: omit it to follow all types");
     const inquiry = { writes: false, read: (heard: Heard) => this.#page(heard) };
     for (let { since } = options; ;) {
       // Resolve "now" to a token immediately: retrying it after a failure would skip events.
       const seconds = since === "now" ? 0 : POLL_SECONDS;
-      const path = withQuery("/v1/feed", { types, since, limit, timeout: `${seconds}s` });
+      const path = withQuery("/v1/feed", { types, since, limit, erased, timeout: `${seconds}s` });
       const tries = new Tries(this.ownSender.servers, Infinity, signal);
       const asked = ask(tries, { path, silence: seconds * 1000 }, inquiry);
       const page = await asked.finally(() => signal?.throwIfAborted());
@@ -110,6 +117,15 @@ export class BaseClient<EventsByType> {
       since = page.next;
       if (isNews) yield page as FeedPage<EventsByType[Name]>;
     }
+  }
+
+  /**
+   * Permanently removes a caller's name and claims from all events. The deadline defaults to 30
+   * minutes. After `Unknown`, call it again.
+   */
+  async eraseCaller(name: string, options: CallOptions = {}): Promise<void> {
+    const { deadline = callerErasureTime, signal } = options;
+    await eraseAt(this.ownSender.servers, `/v1/callers/${segment(name)}`, { deadline, signal });
   }
 
   #page({ body: { events, next_batch } }: Heard): FeedPage<unknown> | undefined {
@@ -123,6 +139,10 @@ export class BaseClient<EventsByType> {
     }
     return { events, next: next_batch };
   }
+}
+
+function isSnapshot(body: Table<unknown>): boolean {
+  return body["version"] !== undefined && body["state"] !== undefined;
 }
 
 /** The part of an entity that does not depend on its commands. */
@@ -139,15 +159,28 @@ export class BaseEntity<Value> {
 
   /** Returns the entity's state and version, or null if it does not exist. */
   async get(options: CallOptions = {}): Promise<EntitySnapshot<Value> | null> {
-    const { servers, schemas } = this.#sender;
-    const path = `/v1/entities/${this.#type}/${segment(this.#id)}`;
-    const shape = [{ members: { state: lookUp(schemas.states, this.#type) ?? [] } }];
-    const read = ({ body }: Heard) =>
-      body["version"] === undefined || body["state"] === undefined
-        ? undefined
-        : (widen(body, shape, schemas.records) as EntitySnapshot<Value>);
-    const found = ask(servers.begin(options), { path }, { writes: false, read });
+    const path = this.#path();
+    const read = ({ body }: Heard) => (isSnapshot(body) ? this.#snapshot(body) : undefined);
+    const found = ask(this.#sender.servers.begin(options), { path }, { writes: false, read });
     return unlessMissing("entity-not-found", found);
+  }
+
+  /** The generated class gives this a public name that none of its commands has. */
+  protected watchSnapshots(options: $WatchOptions = {}): $Watch<EntitySnapshot<Value> | null> {
+    const pick = (body: Table<unknown>) =>
+      isSnapshot(body) ? body : typeof body["code"] === "string" ? null : undefined;
+    const read = (result: unknown) => (result === null ? null : this.#snapshot(result));
+    return this.#sender.watches.watch({ path: this.#path(), pick, read }, options);
+  }
+
+  #path(): string {
+    return `/v1/entities/${this.#type}/${segment(this.#id)}`;
+  }
+
+  #snapshot(body: unknown): EntitySnapshot<Value> {
+    const { states, records } = this.#sender.schemas;
+    const shape = [{ members: { state: lookUp(states, this.#type) ?? [] } }];
+    return widen(body, shape, records) as EntitySnapshot<Value>;
   }
 
   /** Non-public names contain a capital letter, so they cannot collide with command names. */

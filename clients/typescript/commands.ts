@@ -5,6 +5,7 @@ import { lookUp, membersOf, parse, stringify, widen } from "./json.js";
 import type { Contents, Shape, Table } from "./json.js";
 import { ask, bodyOf, Outcome, type Heard, type Inquiry } from "./outcome.js";
 import { forHeader, type CallOptions, type Incoming, type Servers } from "./transport.js";
+import { $Watches } from "./watch.js";
 
 /** The schema information that the client needs at run time. */
 export interface Schemas {
@@ -90,6 +91,15 @@ export function segment(text: string): string {
   throw new TypeError(`${JSON.stringify(text)} is not a valid id or key`);
 }
 
+/** Returns a UUID. Browsers have `randomUUID` only on pages from HTTPS or from localhost. */
+function randomId(): string {
+  if (typeof crypto.randomUUID === "function") return crypto.randomUUID();
+  const digit = (mask: number) => (crypto.getRandomValues(new Uint8Array(1))[0] ?? 0) & mask;
+  return "xxxxxxxx-xxxx-4xxx-yxxx-xxxxxxxxxxxx".replace(/[xy]/g, (mark) =>
+    (mark === "x" ? digit(15) : 8 + digit(3)).toString(16),
+  );
+}
+
 function tokenIn(body: Table<unknown>): string | undefined {
   return typeof body["token"] === "string" ? body["token"] : undefined;
 }
@@ -98,10 +108,12 @@ function tokenIn(body: Table<unknown>): string | undefined {
 export class Sender {
   readonly servers: Servers;
   readonly schemas: Schemas;
+  readonly watches: $Watches;
 
   constructor(servers: Servers, schemas: Schemas) {
     this.servers = servers;
     this.schemas = schemas;
+    this.watches = new $Watches(servers);
   }
 
   async send(given: Command, options: CallOptions): Promise<Answer> {
@@ -174,7 +186,7 @@ export class Sender {
   #complete(given: Command): Command {
     const { entity_type, entity_id, command, request } = given;
     const reads = this.schemasOf(given)?.reads;
-    const command_id = given.command_id ?? (reads ? undefined : crypto.randomUUID());
+    const command_id = given.command_id ?? (reads ? undefined : randomId());
     // Databases often return null for omitted fields.
     const [if_version, from] = [given.if_version ?? undefined, given.from ?? undefined];
     return { entity_type, entity_id, command, command_id, request, if_version, from };
@@ -263,7 +275,7 @@ export class CommandMaker {
     request: unknown,
     options: CommandOptions & BundleOptions<never> = {},
   ): Command<Result> {
-    const command_id = unlessLost(options, "id") ?? crypto.randomUUID();
+    const command_id = unlessLost(options, "id") ?? randomId();
     return { ...this.makeReading<Result>(command, request, options), command_id };
   }
 }

@@ -1,11 +1,12 @@
-// Entity types as a whole: queries, and lookups by a unique value. Names have a `$`, so that they
-// cannot collide with those of your types.
+// Entity types as a whole: queries, lookups by a unique value, and erasure. Names have a `$`, so
+// that they cannot collide with those of your types.
 
-import type { Sender } from "./commands.js";
+import { segment, type Sender } from "./commands.js";
+import { eraseAt } from "./erase.js";
 import { lookUp, stringify, widen, type Shape } from "./json.js";
 import { ask, type Heard } from "./outcome.js";
 import type { CallOptions } from "./transport.js";
-import { $QueryReader, withQuery, type Comparison } from "./views.js";
+import { $QueryReader, unlessMissing, withQuery, type Comparison } from "./views.js";
 
 /** An entity that a query or a lookup found. */
 export interface $Entity<Value> {
@@ -62,6 +63,16 @@ export class $Lookup<Value> {
     const shape = entityShape(this.#sender, this.#type);
     return widen(entity, shape, this.#sender.schemas.records) as $Entity<Value> | null;
   }
+
+  /**
+   * Permanently erases an entity and its history. Returns false if it never existed. After
+   * `Unknown`, call it again.
+   */
+  async erase(id: string, options: CallOptions = {}): Promise<boolean> {
+    const path = `/v1/entities/${this.#type}/${segment(id)}`;
+    const erased = eraseAt(this.#sender.servers, path, options);
+    return (await unlessMissing("entity-not-found", erased)) ?? false;
+  }
 }
 
 /** Finds the entities of a queryable type. */
@@ -85,5 +96,13 @@ export class $EntityReader<Value, Found> extends $QueryReader<
     options?: CallOptions,
   ): Promise<$Entity<Value> | null> {
     return this.#unique.lookup(name, value, options);
+  }
+
+  /**
+   * Permanently erases an entity and its history. Returns false if it never existed. After
+   * `Unknown`, call it again.
+   */
+  erase(id: string, options?: CallOptions): Promise<boolean> {
+    return this.#unique.erase(id, options);
   }
 }

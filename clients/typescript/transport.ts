@@ -41,13 +41,17 @@ export interface CallOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** A request. It is a POST if it has a body. */
+/** A request. */
 export interface Outgoing {
+  /** Defaults to POST if there is a body, and otherwise to GET. */
+  readonly method?: string;
   readonly path: string;
   readonly headers?: Table<string>;
   readonly body?: string;
   /** How long the server may hold the request before it responds, for long polling. */
   readonly silence?: number;
+  /** Takes the body of a 200 in parts, as they arrive. It may throw to end the attempt. */
+  readonly receive?: (text: string) => void;
 }
 
 /** The result of an attempt. */
@@ -161,8 +165,7 @@ export class Tries {
       }
       signal.throwIfAborted();
       incoming.wasSent = true;
-      const { path, body = null } = outgoing;
-      const method = body === null ? "GET" : "POST";
+      const { path, body = null, method = body === null ? "GET" : "POST", receive } = outgoing;
       const init = { method, headers, body, redirect: "manual" as const, signal };
       const response = await (options.fetch ?? fetch)(addresses[this.#place] + path, init);
       incoming.status = response.status;
@@ -170,7 +173,9 @@ export class Tries {
       const reader = response.body?.getReader();
       const decoder = new TextDecoder();
       for (let part = await reader?.read(); part?.done === false; part = await reader?.read()) {
-        incoming.text += decoder.decode(part.value as Uint8Array, { stream: true });
+        const text = decoder.decode(part.value as Uint8Array, { stream: true });
+        if (receive !== undefined && response.status === 200) receive(text);
+        else incoming.text += text;
         // A large bulk response may outlast the attempt timeout, as long as data keeps arriving.
         clearTimeout(timer);
         timer = startTimer();
@@ -181,6 +186,8 @@ export class Tries {
       if (incoming.status === 0 && !signal.aborted && isBeforeSending(cause)) {
         incoming.wasSent = false;
       }
+      // The response is still open if `receive` threw.
+      controller.abort();
     } finally {
       clearTimeout(timer);
       this.#signal?.removeEventListener("abort", cancel);
@@ -191,6 +198,11 @@ export class Tries {
   /** Records that the last attempt got a response. */
   succeed(): void {
     this.#servers.first = this.#place;
+  }
+
+  /** Makes the next pause as short as the first. */
+  resetBackoff(): void {
+    this.#failures = 0;
   }
 
   /** Records that the last attempt failed, and backs off. Returns false if no retry follows. */

@@ -5,6 +5,7 @@ import { Refused } from "./errors.js";
 import { entriesOf, membersOf, widen, type Shape, type Table } from "./json.js";
 import { ask } from "./outcome.js";
 import type { CallOptions } from "./transport.js";
+import type { $Watch, $WatchOptions } from "./watch.js";
 
 /** A filter on a column. A plain value means `eq`. */
 export type Comparison<Value> =
@@ -59,6 +60,7 @@ export interface GroupFigures<Sums, Averaged extends PropertyKey, Least, Most> {
   readonly max: Most;
 }
 
+type $Grouping = GroupOptions<unknown, unknown, unknown, unknown, unknown>;
 type NumberColumn<Found> = keyof Found &
   { [Name in keyof Found]: Found[Name] extends number | bigint | null ? Name : never }[keyof Found];
 type FigureOrder<Columns> =
@@ -161,7 +163,7 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
   /** Yields all matching rows or entities, fetching pages as needed. */
   async *query(options: QueryOptions<Columns, Sorting> = {}): AsyncGenerator<Result, void> {
     for await (const one of this.#all(this.#entity ? "entities" : "documents", options, [])) {
-      yield widen(one, this.#entity ?? this.#shape, this.#sender.schemas.records) as Result;
+      yield this.#item(one);
     }
   }
 
@@ -180,40 +182,96 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
       GroupFigures<Pick<Found, Summed>, Averaged, Pick<Found, Least>, Pick<Found, Most>>,
     void
   > {
-    const { by, sum, avg, minOf, maxOf } = options;
+    for await (const group of this.#all("groups", options, this.#aggregates(options))) {
+      yield this.#group(group, options) as never;
+    }
+  }
+
+  /** Watches the first page of `query`, which has at most `limit` items. */
+  watch(options: QueryOptions<Columns, Sorting> & $WatchOptions = {}): $Watch<Result[]> {
+    const list = this.#entity ? "entities" : "documents";
+    return this.#watch(list, options, [], (one) => this.#item(one));
+  }
+
+  /** Watches the first page of `groups`, which has at most `limit` groups. */
+  watchGroups<
+    By extends keyof Found & keyof Columns = never,
+    Summed extends NumberColumn<Found> = never,
+    Averaged extends NumberColumn<Found> = never,
+    Least extends keyof Found & keyof Columns = never,
+    Most extends keyof Found & keyof Columns = never,
+  >(
+    options: QueryOptions<Columns, Sorting | FigureOrder<Columns>> &
+      GroupOptions<By, Summed, Averaged, Least, Most> &
+      $WatchOptions = {},
+  ): $Watch<
+    (Pick<Found, By> &
+      GroupFigures<Pick<Found, Summed>, Averaged, Pick<Found, Least>, Pick<Found, Most>>)[]
+  > {
+    const read = (group: unknown) => this.#group(group, options) as never;
+    return this.#watch("groups", options, this.#aggregates(options), read);
+  }
+
+  #item(one: unknown): Result {
+    return widen(one, this.#entity ?? this.#shape, this.#sender.schemas.records) as Result;
+  }
+
+  #aggregates({ by, sum, avg, minOf, maxOf }: $Grouping): string[][] {
     const aggregates = [["count", "true"]];
     const min = minOf?.map((name) => this.#spell(String(name)));
     for (const [name, columns] of Object.entries({ by, sum, avg, min, max: maxOf })) {
       if (columns?.length) aggregates.push([name, String(columns)]);
     }
-    const exact = (part: unknown, names: readonly unknown[] | undefined) =>
-      asRequested(widen(part, this.#shape, this.#sender.schemas.records), names);
-    for await (const group of this.#all("groups", options, aggregates)) {
-      const { count, sum: sums, avg: means, min: least, max: most, ...common } = membersOf(group);
-      yield {
-        ...exact(common, by),
-        count,
-        sum: exact(sums, sum),
-        avg: asRequested(means, avg),
-        min: exact(least, minOf),
-        max: exact(most, maxOf),
-      } as never;
-    }
+    return aggregates;
   }
 
-  async *#all(list: string, options: QueryOptions<Columns, string>, aggregates: string[][]) {
-    const { q, order = [], limit, min } = options;
+  #group(group: unknown, { by, sum, avg, minOf, maxOf }: $Grouping): unknown {
+    const exact = (part: unknown, names: readonly unknown[] | undefined) =>
+      asRequested(widen(part, this.#shape, this.#sender.schemas.records), names);
+    const { count, sum: sums, avg: means, min: least, max: most, ...common } = membersOf(group);
+    return {
+      ...exact(common, by),
+      count,
+      sum: exact(sums, sum),
+      avg: asRequested(means, avg),
+      min: exact(least, minOf),
+      max: exact(most, maxOf),
+    };
+  }
+
+  /** Returns a function that builds the path with more parameters, unless no row can match. */
+  #paths(list: string, options: QueryOptions<Columns, string>, aggregates: string[][]) {
+    const { q, order = [], limit } = options;
     const tests = comparisons(options.where, this.#spell);
-    if (tests === undefined) return;
+    if (tests === undefined) return undefined;
     // Without a filter or an order, the server would list the ids of a type instead.
     const isListing = list === "entities" && tests.length === 0 && q === undefined;
     const sorting = String(order) || (isListing ? "entity_id" : undefined);
-    const [parameters, more] = [{ q, order: sorting, limit, min }, [...tests, ...aggregates]];
+    return (more: Table<unknown>) =>
+      withQuery(this.#path, { q, order: sorting, limit, ...more }, [...tests, ...aggregates]);
+  }
+
+  #watch<Value>(
+    list: string,
+    options: QueryOptions<Columns, string> & $WatchOptions,
+    aggregates: string[][],
+    item: (one: unknown) => Value,
+  ): $Watch<Value[]> {
+    const path = this.#paths(list, options, aggregates)?.({});
+    const pick = ({ [list]: items }: Table<unknown>) => (Array.isArray(items) ? items : undefined);
+    const read = (items: unknown) => (items as unknown[]).map(item);
+    return this.#sender.watches.watch({ path, min: options.min, pick, read }, options);
+  }
+
+  async *#all(list: string, options: QueryOptions<Columns, string>, aggregates: string[][]) {
+    const { min } = options;
+    const pathWith = this.#paths(list, options, aggregates);
+    if (pathWith === undefined) return;
     let cursor: unknown;
     do {
       const page = await ask(
         this.#sender.servers.begin(options),
-        { path: withQuery(this.#path, { ...parameters, cursor }, more) },
+        { path: pathWith({ min, cursor }) },
         {
           writes: false,
           read: ({ body: { [list]: items, next } }) =>
@@ -253,11 +311,22 @@ export class ViewReader<Found, Columns, Sorting extends string> extends $QueryRe
       {
         writes: false,
         read: ({ body: { document } }) =>
-          document instanceof Object
-            ? (widen({ key, ...document }, this.#shape, this.#sender.schemas.records) as Found)
-            : undefined,
+          document instanceof Object ? this.#row(key, document) : undefined,
       },
     );
     return unlessMissing("not-in-view", found);
+  }
+
+  /** Watches the row with this key. The result is null while there is none. */
+  watchDocument(key: string, options: ViewOptions & $WatchOptions = {}): $Watch<Found | null> {
+    const path = `${this.#path}/${segment(key)}`;
+    const pick = ({ document }: Table<unknown>) =>
+      typeof document === "object" ? document : undefined;
+    const read = (columns: unknown) => (columns instanceof Object ? this.#row(key, columns) : null);
+    return this.#sender.watches.watch({ path, min: options.min, pick, read }, options);
+  }
+
+  #row(key: string, columns: object): Found {
+    return widen({ key, ...columns }, this.#shape, this.#sender.schemas.records) as Found;
   }
 }

@@ -20,6 +20,7 @@ import (
 )
 
 type object = map[string]any
+type row = quokka.AccountByOwnerDocument
 
 type step struct {
 	Do, Token, Key, Min, Order, Since, Address string
@@ -28,7 +29,8 @@ type step struct {
 	Command                                    quokka.Command
 	Commands                                   []quokka.Command
 	Owner, City                                *string
-	Name, Words                                string
+	Erased                                     bool
+	Of, Name, Words                            string
 	Value                                      any
 
 	OwnerNotIn    []string       `json:"owner_not_in"`
@@ -47,6 +49,10 @@ type step struct {
 }
 
 var client *quokka.Client
+
+// The last watch.
+var nextResult func() (any, error)
+var closeWatch func()
 
 func main() {
 	steps, lines := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
@@ -140,6 +146,17 @@ func do(s step) (any, error) {
 		return products(ctx, s)
 	case "lookup":
 		return client.ProductEntities().Lookup(ctx, s.Name, s.Value)
+	case "watch":
+		return watch(context.Background(), s)
+	case "next":
+		return nextResult()
+	case "close":
+		closeWatch()
+		return nil, nil
+	case "erase":
+		return client.AccountEntities().Erase(ctx, s.EntityID)
+	case "erase_caller":
+		return nil, client.EraseCaller(ctx, s.Name)
 	case "follow":
 		return follow(ctx, s)
 	case "many":
@@ -244,12 +261,21 @@ func query(ctx context.Context, s step) (any, error) {
 	if s.Limit != 0 {
 		parameters = append(parameters, quokka.PageSize(s.Limit))
 	}
-	if s.Do == "query" {
+	if s.Of == "query" {
+		return start[[]row](accounts.Query(parameters...).Watch(ctx), nil)
+	} else if s.Do == "query" {
 		return accounts.Query(parameters...).All(ctx)
 	}
 	of := accounts.Balance
 	parameters = append(parameters, accounts.Owner.By(), of.Sum(), of.Avg(), of.Min(), of.Max())
+	if s.Of == "groups" {
+		return start[[]quokka.ViewGroup[row]](accounts.Groups(parameters...).Watch(ctx), shownGroups)
+	}
 	groups, err := accounts.Groups(parameters...).All(ctx)
+	return shownGroups(groups), err
+}
+
+func shownGroups(groups []quokka.ViewGroup[row]) any {
 	lines := []object{}
 	for _, group := range groups {
 		lines = append(lines, object{
@@ -257,7 +283,42 @@ func query(ctx context.Context, s step) (any, error) {
 			"sum": group.Sum.Balance, "min": group.Min.Balance, "max": group.Max.Balance,
 		})
 	}
-	return lines, err
+	return lines
+}
+
+func watch(ctx context.Context, s step) (any, error) {
+	switch s.Of {
+	case "get":
+		return start[*quokka.Snapshot[quokka.AccountState]](client.Account(s.EntityID).Watch(ctx), nil)
+	case "document":
+		view := client.AccountByOwnerView()
+		return start[*row](view.WatchDocument(ctx, s.Key, quokka.Min(s.Min)), nil)
+	case "products":
+		all := client.ProductEntities().Query(quokka.Min(s.Min))
+		return start[[]quokka.ProductEntity](all.Watch(ctx), nil)
+	}
+	return query(ctx, s)
+}
+
+type watcher[Result any] interface {
+	Next() bool
+	Value() Result
+	Err() error
+	Close()
+}
+
+// start makes this the last watch, and returns its first result.
+func start[Result any](results watcher[Result], show func(Result) any) (any, error) {
+	closeWatch = results.Close
+	nextResult = func() (any, error) {
+		if !results.Next() {
+			return "the watch ended", results.Err()
+		} else if show != nil {
+			return show(results.Value()), nil
+		}
+		return results.Value(), nil
+	}
+	return nextResult()
 }
 
 func products(ctx context.Context, s step) (any, error) {
@@ -305,7 +366,7 @@ func products(ctx context.Context, s step) (any, error) {
 
 func follow(ctx context.Context, s step) (any, error) {
 	events, next, enough := []object{}, "", errors.New("enough")
-	feed := quokka.Feed{Types: s.Types, Since: s.Since}
+	feed := quokka.Feed{Types: s.Types, Since: s.Since, Erased: s.Erased}
 	err := client.Follow(ctx, feed, func(page quokka.FeedPage) error {
 		for _, event := range page.Events {
 			state, err := quokka.As[*quokka.AccountState](event.State)
@@ -313,6 +374,7 @@ func follow(ctx context.Context, s step) (any, error) {
 				return err
 			}
 			line := object{"entity_id": event.EntityID, "version": event.Version, "state": state}
+			line["erased"] = event.Erased
 			events = append(events, line)
 		}
 		if next = page.Next; len(events) >= s.Count {

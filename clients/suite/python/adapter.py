@@ -18,10 +18,14 @@ from clients.suite import (
     Command,
     ProductFilter,
     QuokkaError,
+    ViewGroup,
     connect,
 )
+from clients.suite.live import Watch
 
 Object = dict[str, Any]
+
+watches: list[Watch[object]] = []
 
 
 def connected(step: Object) -> Client:
@@ -50,7 +54,7 @@ def typed(quokka: Client, command: Object) -> Command[object]:
     return made
 
 
-def query(quokka: Client, step: Object) -> object:
+def query_of(step: Object) -> tuple[AccountByOwnerFilter, Object]:
     where: AccountByOwnerFilter = {}
     if "owner" in step:
         where["owner"] = step["owner"]
@@ -61,14 +65,43 @@ def query(quokka: Client, step: Object) -> object:
     if "balance_gte" in step:
         where["balance"] = {"gte": step["balance_gte"]}
     options: Object = {name: step.get(name) for name in ("order", "limit", "min")}
+    if step.get("of", step["do"]) == "groups":
+        options |= {"by": ["owner"], **dict.fromkeys(("sum", "avg", "min_of", "max_of"), "balance")}
+    return where, options
+
+
+def shown(item: object) -> object:
+    if not isinstance(item, ViewGroup):
+        return item
+    aggregates = {name: getattr(item, name)["balance"] for name in ("sum", "avg", "min", "max")}
+    return {"owner": item.by["owner"], "count": item.count, **aggregates}
+
+
+def query(quokka: Client, step: Object) -> object:
+    view, (where, options) = quokka.views.account_by_owner, query_of(step)
     if step["do"] == "query":
-        return list(quokka.views.account_by_owner.query(where, **options))
-    options |= dict.fromkeys(("sum", "avg", "min_of", "max_of"), "balance")
-    return [
-        {"owner": group.by["owner"], "count": group.count}
-        | {name: getattr(group, name)["balance"] for name in ("sum", "avg", "min", "max")}
-        for group in quokka.views.account_by_owner.groups(where, by=["owner"], **options)
-    ]
+        return list(view.query(where, **options))
+    return [shown(group) for group in view.groups(where, **options)]
+
+
+def watch_of(quokka: Client, step: Object) -> Watch[object]:
+    view, (where, options) = quokka.views.account_by_owner, query_of(step)
+    match step["of"]:
+        case "get":
+            return quokka.account(step["entity_id"]).watch()
+        case "document":
+            return view.watch_document(step["key"], min=step.get("min"))
+        case "query":
+            return view.watch(where, **options)
+        case "groups":
+            return view.watch_groups(where, **options)
+        case _:
+            return quokka.entities.product.watch(min=step.get("min"))
+
+
+def next_result() -> object:
+    result = next(watches[-1])
+    return [shown(item) for item in result] if isinstance(result, list) else result
 
 
 def products(quokka: Client, step: Object) -> object:
@@ -99,8 +132,10 @@ def products(quokka: Client, step: Object) -> object:
 
 def follow(quokka: Client, step: Object) -> object:
     events = []
-    for page in quokka.follow(types=step["types"], since=step.get("since")):
-        events += page.events
+    for page in quokka.follow(
+        types=step["types"], since=step.get("since"), erased="erased" in step
+    ):
+        events += [{"erased": False, **event} for event in page.events]
         if len(events) >= step["count"]:
             return {"events": events, "next": page.next}
     raise RuntimeError("the feed ended")
@@ -155,6 +190,19 @@ def do(quokka: Client, step: Object) -> object:
             return products(quokka, step)
         case "lookup":
             return quokka.entities.product.lookup(step["name"], step["value"])
+        case "watch":
+            watches.append(watch_of(quokka, step))
+            return next_result()
+        case "next":
+            return next_result()
+        case "close":
+            watches[-1].close()
+            return None
+        case "erase":
+            return quokka.entities.account.erase(step["entity_id"])
+        case "erase_caller":
+            quokka.erase_caller(step["name"])
+            return None
         case other:
             steps = {"follow": follow, "many": many, "measure": measure}
             return steps[other](quokka, step)

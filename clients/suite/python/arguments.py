@@ -7,7 +7,7 @@ from typing import Any
 from unittest import TestCase
 
 from clients.awkward import connect
-from clients.awkward.client import encode
+from clients.awkward.paths import encode
 
 quokka: Any = connect("http://127.0.0.1:1", deadline=0.1)
 raises = TestCase().assertRaisesRegex

@@ -10,6 +10,7 @@ from . import REPOSITORY
 
 # Small, so that chunks end within lines, numbers and characters.
 CHUNK_BYTES = 23
+LAST_CHUNK = b"0\r\n\r\n"
 
 
 @cache
@@ -52,6 +53,9 @@ def answer(reply: dict[str, Any], commands: list[Any]) -> bytes:
     """Returns the bytes of a reply. `commands` are the lines of a bulk request, if any."""
     if "lines" in reply:
         return bulk_answer(reply, commands)
+    if "events" in reply:
+        headers = {"content-type": "text/event-stream", "transfer-encoding": "chunked"}
+        return head(200, headers) + chunked(b": connected\n\n") + events(reply)
     status = reply.get("status", 200)
     if "problem" in reply:
         whole = problem(reply["problem"])
@@ -82,7 +86,22 @@ def bulk_answer(reply: dict[str, Any], commands: list[Any]) -> bytes:
     if reply.get("fault") in ("cut", "short"):
         body = body[: -len(lines[-1]) // 2]
     written = head(200, {"content-type": "application/x-ndjson", "transfer-encoding": "chunked"})
-    for start in range(0, len(body), CHUNK_BYTES):
-        chunk = body[start : start + CHUNK_BYTES]
-        written += b"%x\r\n%s\r\n" % (len(chunk), chunk)
-    return written if reply.get("fault") == "cut" else written + b"0\r\n\r\n"
+    return written + chunked(body) + (b"" if reply.get("fault") == "cut" else LAST_CHUNK)
+
+
+def events(reply: dict[str, Any]) -> bytes:
+    """Returns a part of the response to a watch of one path."""
+    body = b""
+    for event in reply["events"]:
+        name = "problem" if "problem" in event else "result"
+        data = problem(event["problem"]) if "problem" in event else event
+        body += b": still here\n\nid: 0\nevent: %s\ndata: %s\n\n" % (name.encode(), encoded(data))
+    if reply.get("fault") == "cut":
+        # The last event is valid JSON, but lacks its empty line.
+        body = body[:-1]
+    return chunked(body) + (b"" if "fault" in reply else LAST_CHUNK)
+
+
+def chunked(body: bytes) -> bytes:
+    chunks = (body[start : start + CHUNK_BYTES] for start in range(0, len(body), CHUNK_BYTES))
+    return b"".join(b"%x\r\n%s\r\n" % (len(chunk), chunk) for chunk in chunks)

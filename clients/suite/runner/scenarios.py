@@ -3,6 +3,7 @@
 import asyncio
 import json
 import time
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 from typing import Any
 
@@ -15,7 +16,7 @@ from .stage import Certificates, Stage
 
 ADAPTERS = 10
 # The fields of a step that are for the runner, not the adapter.
-SCRIPT = {"asks", "server", "then", "sees", "not_before_ms", "may_be_unsupported"}
+SCRIPT = {"asks", "server", "then", "sees", "not_before_ms", "may_be_unsupported", "push"}
 # The factors by which a scenario's time limits grow each time the machine stalls.
 STRETCHES = [1, 4, 16]
 
@@ -115,8 +116,23 @@ def was_late(stage: Stage, seconds: float) -> bool:
     return not stage.fault.done() and played - stage.began > seconds
 
 
+async def wait_until(stage: Stage, is_reached: Callable[[], bool], what: str) -> None:
+    end = time.monotonic() + STEP_TIMEOUT
+    while not (stage.fault.done() or is_reached()):
+        if time.monotonic() > end:
+            raise Failure(f"timed out waiting until {what}")
+        await asyncio.sleep(0.01)
+    if stage.fault.done():
+        raise stage.fault.result()
+
+
 async def play_step(adapter: Adapter, stage: Stage, step: dict[str, Any]) -> None:
     stage.begin(step)
+    if "push" in step:
+        stage.push(step["push"])
+    if step["do"] == "idle":
+        await wait_until(stage, lambda: not stage.replies_left(), "the client reconnects")
+        return
     order = {name: value for name, value in step.items() if name not in SCRIPT}
     doing = asyncio.create_task(adapter.do(stage.matcher.filled(order), STEP_TIMEOUT))
     try:
@@ -134,6 +150,8 @@ async def play_step(adapter: Adapter, stage: Stage, step: dict[str, Any]) -> Non
         raise Failure(f"expected {wanted} requests, got {stage.tries}, then {shown(seen)}")
     # Without `"error": None`, an error would pass when no return value is expected.
     stage.matcher.expect("what the caller got", {"error": None, **step["sees"]}, seen)
+    if step["do"] == "close":
+        await wait_until(stage, lambda: not stage.streams, "the client disconnects")
     took_ms = (time.monotonic() - stage.began) * 1000
     if took_ms < step.get("not_before_ms", 0):
         raise Failure(f"expected at least {step['not_before_ms']} ms, took {took_ms:.0f}")

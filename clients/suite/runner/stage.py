@@ -43,21 +43,26 @@ class Certificates:
             self.contexts[kind].load_cert_chain(certificate, key)
 
 
-def described(request: Message, at: int) -> dict[str, Any]:
-    """Describes a request for the `asks` patterns. Equivalent escapes are normalized."""
-    path, _, query = request.words[1].partition("?")
+def target(text: str) -> dict[str, Any]:
+    """Describes a path and its query. Equivalent escapes are normalized."""
+    path, _, query = text.partition("?")
     parameters = parse_qs(query, keep_blank_values=True)
-    seen: dict[str, Any] = {
-        "at": at,
-        "method": request.words[0],
+    return {
         "path": "/".join(quote(unquote(part), safe="") for part in path.split("/")),
         "query": {name: "&".join(sorted(values)) for name, values in parameters.items()},
-        "headers": dict(request.headers),
     }
+
+
+def described(request: Message, at: int) -> dict[str, Any]:
+    """Describes a request for the `asks` patterns."""
+    seen = {"at": at, "method": request.words[0], **target(request.words[1])}
+    path, seen["headers"] = seen["path"], dict(request.headers)
     if media := request.headers.get("content-type"):
         seen["headers"]["content-type"] = media.partition(";")[0]
     try:
-        if path == "/v1/commands":
+        if path == "/v1/watch":
+            seen["paths"] = [target(one) for one in json.loads(request.body)["paths"]]
+        elif path == "/v1/commands":
             seen["lines"] = [json.loads(line) for line in request.body.splitlines()]
         elif request.body:
             seen["body" if path == "/v1/bundles" else "request"] = json.loads(request.body)
@@ -81,6 +86,8 @@ class Stage:
         self.matcher = matcher
         self.step: dict[str, Any] = {}
         self.tries = 0
+        # The connections whose event stream is open.
+        self.streams: set[StreamWriter] = set()
         # The start times of the step, the last reply, and the last reply from `server`.
         self.began = self.replied = self.played = 0.0
         # Resolves with the error of the first unexpected request.
@@ -103,6 +110,16 @@ class Stage:
         self.step, self.tries = step, 0
         self.began = self.replied = self.played = time.monotonic()
 
+    def push(self, reply: dict[str, Any]) -> None:
+        """Continues the open event stream."""
+        if len(self.streams) != 1:
+            raise Failure(f"expected one open stream, found {len(self.streams)}")
+        [writer] = self.streams
+        writer.write(replies.events(reply))
+        if reply.get("fault") != "stall":
+            self.streams.clear()
+            writer.close()
+
     def replies_left(self) -> int:
         return max(0, len(self.step.get("server", [])) - self.tries)
 
@@ -122,9 +139,14 @@ class Stage:
                     self.fault.set_result(error)
                 return
             writer.write(answer)
-            await writer.drain()
-            if fault in ("silence", "stall"):
-                await reader.read()
+            if "events" in reply and fault == "stall":
+                self.streams.add(writer)
+            try:
+                await writer.drain()
+                if fault in ("silence", "stall"):
+                    await reader.read()
+            finally:
+                self.streams.discard(writer)
             if fault not in (None, "short"):
                 return
 

@@ -2,9 +2,11 @@
 
 mod quokka;
 
+use quokka::watch::Watch;
 use quokka::{
     Account, AccountByOwnerDocument as Document, AccountChargeRejection, AccountDeposit,
-    AccountState, Call, Client, Command, Error, Options, ProductFields as Product, ViewQuery,
+    AccountState, Call, Client, Command, Error, Options, ProductFields as Product, ViewGroup,
+    ViewQuery, ViewReader,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,12 +20,15 @@ type Outcome<T = Value> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 #[tokio::main]
 async fn main() -> Outcome<()> {
-    let mut client = None;
+    let (mut client, mut watching) = (None, None);
     for line in std::io::stdin().lines() {
         let step: Value = serde_json::from_str(&line?)?;
         let seen = match &client {
             _ if step["cancel_after_ms"].is_number() => json!({"unsupported": true}),
             _ if step["do"] == "connect" => shown(connect(&step).map(|new| client = Some(new))),
+            Some(client) if ["watch", "next", "close"].iter().any(|name| step["do"] == *name) => {
+                shown(watch(client, &step, &mut watching).await)
+            }
             Some(client) => shown(perform(client, &step).await),
             None => shown::<()>(Err("not connected".into())),
         };
@@ -148,22 +153,7 @@ async fn perform(client: &Client, step: &Value) -> Outcome {
         "get" => json!(client.account(text("entity_id")?).get().await?),
         "document" => json!(view.document(text("key")?).await?),
         "query" => json!(narrowed(view.query(), step)?.all().await?),
-        "groups" => {
-            let mut query = view.groups().by(Document::OWNER);
-            query = query.sum(Document::BALANCE).avg(Document::BALANCE);
-            query = query.min_of(Document::BALANCE).max_of(Document::BALANCE);
-            if let Ok(figure) = text("order") {
-                query = query.order_by_figure(figure);
-            }
-            let mut seen = Vec::new();
-            for one in narrowed(query, step)?.all().await? {
-                seen.push(
-                    json!({"owner": one.by.owner, "count": one.count, "sum": one.sum.balance,
-                    "avg": one.avg["balance"], "min": one.min.balance, "max": one.max.balance}),
-                );
-            }
-            json!(seen)
-        }
+        "groups" => groups(view, step)?.all().await?.iter().map(group).collect(),
         "products" => json!(of_products(products.query(), step)?.all().await?),
         "product_groups" => {
             let query = products.groups().by(Product::MAKER_CITY).by(Product::COUNT);
@@ -177,10 +167,61 @@ async fn perform(client: &Client, step: &Value) -> Outcome {
             json!(seen)
         }
         "lookup" => json!(products.lookup(text("name")?, &step["value"]).await?),
+        "erase" => json!(client.entities().account().erase(text("entity_id")?).await?),
+        "erase_caller" => json!(client.erase_caller(text("name")?).await?),
         "follow" => follow(client, step).await?,
         "many" => many(client, member(step, "commands")?, member(step, "workers")?).await?,
         "measure" => measure(client, text("address")?, member(step, "count")?).await?,
         other => return Err(format!("unknown step {other}").into()),
+    })
+}
+
+type Group = ViewGroup<Document>;
+
+fn groups(view: ViewReader<Document>, step: &Value) -> Outcome<ViewQuery<Document, Group>> {
+    let mut query = view.groups().by(Document::OWNER);
+    query = query.sum(Document::BALANCE).avg(Document::BALANCE);
+    query = query.min_of(Document::BALANCE).max_of(Document::BALANCE);
+    if let Some(figure) = step["order"].as_str() {
+        query = query.order_by_figure(figure);
+    }
+    narrowed(query, step)
+}
+
+fn group(one: &Group) -> Value {
+    json!({"owner": one.by.owner, "count": one.count, "sum": one.sum.balance,
+        "avg": one.avg["balance"], "min": one.min.balance, "max": one.max.balance})
+}
+
+enum Watching {
+    Entity(Watch<Option<quokka::Versioned<AccountState>>>),
+    Row(Watch<Option<Document>>),
+    Rows(Watch<Vec<Document>>),
+    Groups(Watch<Vec<Group>>),
+    Products(Watch<Vec<quokka::entities::Entity<quokka::ProductState>>>),
+}
+
+async fn watch(client: &Client, step: &Value, watching: &mut Option<Watching>) -> Outcome {
+    let text = |name| step[name].as_str().ok_or(format!("{name} is missing"));
+    let view = client.views().account_by_owner().min(step["min"].as_str());
+    let products = client.entities().product().min(step["min"].as_str());
+    if step["do"] != "next" {
+        *watching = match step["of"].as_str() {
+            None => None,
+            Some("get") => Some(Watching::Entity(client.account(text("entity_id")?).watch())),
+            Some("document") => Some(Watching::Row(view.watch_document(text("key")?))),
+            Some("query") => Some(Watching::Rows(narrowed(view.query(), step)?.watch())),
+            Some("groups") => Some(Watching::Groups(groups(view, step)?.watch())),
+            Some(_) => Some(Watching::Products(products.query().watch())),
+        };
+    }
+    Ok(match watching {
+        None => Value::Null,
+        Some(Watching::Entity(watch)) => json!(watch.next().await?),
+        Some(Watching::Row(watch)) => json!(watch.next().await?),
+        Some(Watching::Rows(watch)) => json!(watch.next().await?),
+        Some(Watching::Groups(watch)) => watch.next().await?.iter().map(group).collect(),
+        Some(Watching::Products(watch)) => json!(watch.next().await?),
     })
 }
 
@@ -237,12 +278,16 @@ fn of_products<T>(
 async fn follow(client: &Client, step: &Value) -> Outcome {
     let types: Vec<&str> = serde::Deserialize::deserialize(&step["types"])?;
     let mut follower = client.follow(&types).since(step["since"].as_str());
+    if step["erased"] == true {
+        follower = follower.with_erased();
+    }
     let mut events = Vec::new();
     loop {
         let page = follower.next().await?;
         for event in page.events {
             let (state, version) = (event.state::<AccountState>()?, event.version);
-            events.push(json!({"entity_id": event.entity_id, "version": version, "state": state}));
+            events.push(json!({"entity_id": event.entity_id, "version": version, "state": state,
+                "erased": event.is_erased()}));
         }
         if events.len() >= member(step, "count")? {
             return Ok(json!({"events": events, "next": page.next}));

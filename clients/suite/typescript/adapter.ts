@@ -5,12 +5,14 @@ import { createInterface } from "node:readline";
 import { Agent, fetch as fetchWith } from "undici";
 import { connect, parse, stringify } from "./clients/suite/index.js";
 import { QuokkaError, Refused, Rejected } from "./clients/suite/index.js";
+import type { $Watch } from "./clients/suite/index.js";
 import type { Answer, Command, Fetcher, ProductEntity, Quokka } from "./clients/suite/index.js";
 
 /** A step from the runner. */
 type Given = { [name: string]: any };
 
 let quokka: Quokka;
+let watching: { next(): Promise<unknown>; close(): void };
 
 function trusting(file: string): Fetcher {
   const dispatcher = new Agent({ connect: { ca: readFileSync(file) } });
@@ -48,6 +50,50 @@ function productsOf(step: Given) {
     count: count_is,
   });
   return { where, q: words, order, limit, min };
+}
+
+function groupsOf(step: Given) {
+  const of = ["balance"] as const;
+  return { ...queryOf(step), by: ["owner"] as const, sum: of, avg: of, minOf: of, maxOf: of };
+}
+
+type Balance = { balance: bigint | null };
+type Group = { owner: string | null; count: number; avg: { balance: number | null } };
+
+function group({
+  owner,
+  count,
+  sum,
+  avg,
+  min,
+  max,
+}: Group & Record<"sum" | "min" | "max", Balance>) {
+  const exact = { sum: big(sum.balance), min: big(min.balance), max: big(max.balance) };
+  return { owner, count, avg: avg.balance, ...exact };
+}
+
+function shown<Value>(watch: $Watch<Value>, show: (value: Value) => unknown): typeof watching {
+  async function next() {
+    const result = await watch.next();
+    if (result.done) throw new Error("the watch ended");
+    return show(result.value);
+  }
+  return { next, close: watch.close };
+}
+
+function watchOf(step: Given): typeof watching {
+  const { of, entity_id, key, min } = step;
+  const view = quokka.views.account_by_owner;
+  if (of === "document") return shown(view.watchDocument(key, { min }), withBig);
+  if (of === "query") return shown(view.watch(queryOf(step)), (all) => all.map(withBig));
+  if (of === "groups") return shown(view.watchGroups(groupsOf(step)), (all) => all.map(group));
+  if (of === "products") {
+    return shown(quokka.entities.product.watch(productsOf(step)), (all) => all.map(product));
+  }
+  return shown(
+    quokka.account(entity_id).watch(),
+    (it) => it && { ...it, state: withBig(it.state) },
+  );
 }
 
 function product(found: ProductEntity | null): ProductEntity | null {
@@ -139,13 +185,9 @@ const steps: { [name: string]: (step: Given) => Promise<unknown> } = {
   },
 
   async groups(step) {
-    const [found, of] = [[] as object[], ["balance"] as const];
-    const query = { ...queryOf(step), by: ["owner"] as const, sum: of, avg: of };
-    const groups = quokka.views.account_by_owner.groups({ ...query, minOf: of, maxOf: of });
-    for await (const { owner, count, sum, avg, min, max } of groups) {
-      const exact = { sum: big(sum.balance), min: big(min.balance), max: big(max.balance) };
-      found.push({ owner, count, avg: avg.balance, ...exact });
-    }
+    const found = [];
+    const groups = quokka.views.account_by_owner.groups(groupsOf(step));
+    for await (const one of groups) found.push(group(one));
     return found;
   },
 
@@ -171,10 +213,17 @@ const steps: { [name: string]: (step: Given) => Promise<unknown> } = {
 
   lookup: async ({ name, value }) => product(await quokka.entities.product.lookup(name, value)),
 
-  async follow({ types, since, count }) {
+  watch: (step) => (watching = watchOf(step)).next(),
+  next: () => watching.next(),
+  close: async () => watching.close(),
+  erase: ({ entity_id }) => quokka.entities.account.erase(entity_id),
+  erase_caller: ({ name }) => quokka.eraseCaller(name),
+
+  async follow({ types, since, erased, count }) {
     const events = [];
-    for await (const page of quokka.follow<"account">({ types, since })) {
-      for (const event of page.events) events.push({ ...event, state: withBig(event.state) });
+    for await (const page of quokka.follow<"account">({ types, since, erased })) {
+      for (const event of page.events)
+        events.push({ erased: false, ...event, state: withBig(event.state) });
       if (events.length >= count) return { events, next: page.next };
     }
     throw new Error("the feed ended");

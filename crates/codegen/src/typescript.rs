@@ -10,11 +10,13 @@ use super::queryable::Fields;
 use serde_json::Value;
 
 /// The fixed parts of the client, each after the parts that it imports.
-const PARTS: [&str; 8] = [
+const PARTS: [&str; 10] = [
     include_str!("../assets/clients/typescript/json.ts"),
     include_str!("../assets/clients/typescript/errors.ts"),
     include_str!("../assets/clients/typescript/transport.ts"),
     include_str!("../assets/clients/typescript/outcome.ts"),
+    include_str!("../assets/clients/typescript/watch.ts"),
+    include_str!("../assets/clients/typescript/erase.ts"),
     include_str!("../assets/clients/typescript/commands.ts"),
     include_str!("../assets/clients/typescript/views.ts"),
     include_str!("../assets/clients/typescript/entities.ts"),
@@ -22,6 +24,8 @@ const PARTS: [&str; 8] = [
 ];
 /// Generated names that are the same in every client.
 const PRINTED: [&str; 3] = ["Quokka", "Rejected", "FeedEvents"];
+/// Words that the fixed parts have only in strings, and that types may have as their names.
+const UNRESERVED: [&str; 1] = ["DELETE"];
 /// The properties of a client and of an entity. An object with `then` is treated as a promise.
 const OF_CLIENT: [&str; 7] = ["send", "bulk", "bundle", "follow", "views", "constructor", "then"];
 const OF_ENTITY: [&str; 4] = ["get", "commands", "constructor", "then"];
@@ -56,7 +60,8 @@ fn reserved() -> Vec<&'static str> {
     let code = lines.filter(|line| !line.trim_start().starts_with(['/', '*']));
     let is_gap = |one: char| !one.is_ascii_alphanumeric() && one != '$';
     let words = code.flat_map(|line| line.split(is_gap));
-    words.filter(|word| word.starts_with(char::is_uppercase)).chain(PRINTED).collect()
+    let words = words.filter(|word| word.starts_with(char::is_uppercase));
+    words.filter(|word| !UNRESERVED.contains(word)).chain(PRINTED).collect()
 }
 
 /// Assumes that each import is on a single line.
@@ -106,6 +111,8 @@ fn entity(entity: &Entity, names: &mut Scope) -> String {
         );
     }
     let made = made.join("\n");
+    // A command keeps its name.
+    let mark = if entity.commands.iter().any(|command| command.name == "watch") { "$" } else { "" };
     format!(
         "/** Builds commands of one {name} for `send`, `bulk` and `bundle`, without sending them. */
 export class {maker} extends CommandMaker {{
@@ -118,6 +125,11 @@ export class {class} extends BaseEntity<{state}> {{
   constructor(sender: Sender, id: string) {{
     super(sender, {name}, id);
     this.commands = new {maker}({name}, id);
+  }}
+
+  /** Watches the state and version. The result is null while the entity does not exist. */
+  watch{mark}(options?: $WatchOptions): $Watch<EntitySnapshot<{state}> | null> {{
+    return this.watchSnapshots(options);
   }}
 {sent}}}
 "

@@ -4,7 +4,7 @@ const names = [
   "get", "get_", "delete", "import", "import_", "type", "self", "super", "crate", "new", "async",
   "constructor", "then", "send", "read", "state", "command", "commands", "id", "client", "clone",
   "string", "str", "int", "list", "property", "typing", "a1", "a_1", "a__1", "pay", "pay_command",
-  "pay_request", "pay_response",
+  "pay_request", "pay_response", "watch", "watch_", "watch2", "erase",
 ];
 const record = { type: "object", properties: { count: { type: "integer" } } };
 

@@ -4,7 +4,7 @@ const description = 'ends */ a comment, """ a text \\ `${x}` \\u12 \\N\r\nand\u2
 const names = [
   "type", "class", "from", "self", "Self", "crate", "func", "None", "a-b", "a_b", "aB", "A_B", "1st",
   "__proto__", "__hidden", "constructor", "größe", "名前", "ﬁ", "😀", "", "_", "-", "a b", "a,b", 'a"b',
-  "a\\b", "a`b", "a\nb", "$ref", "int", "str", "list", "MarshalJSON",
+  "a\\b", "a`b", "a\nb", "$ref", "int", "str", "list", "MarshalJSON", "watch", "erase",
 ];
 
 export const state = {
