@@ -2,7 +2,7 @@
 
 import { fetchReply, path, Problem, request } from "./api.js";
 import {
-  badge, card, count, empty, failure, h, main, notice, renew, repeat, size, table, time,
+  badge, button, card, count, empty, failure, h, main, notice, renew, repeat, size, table, time,
 } from "./dom.js";
 import { statusBadges } from "./views.js";
 
@@ -20,6 +20,7 @@ export async function health({ offer, signal }) {
     ["/v1/admin/releases", "see releases", "admin:releases", releases],
     ["/metrics", "see the metrics", "metrics", metrics()],
     ["/v1/views", "see view status", "admin:views", views],
+    ["/v1/admin/deliveries", "see deliveries", "admin:tasks", deliveries(signal)],
     ["/v1/admin/reshape", "see migration progress", "admin:handlers", migrations],
     ["/v1/admin/archive", "see the archive", "admin:archive", archive],
   ];
@@ -152,6 +153,23 @@ const views = ({ views }) => views.length > 0 && card("Views", null,
     it.sink,
     h("td.long", statusBadges(it), it.reason && ` ${it.reason}`),
   ])));
+
+/** @param {AbortSignal} signal */
+function deliveries(signal) {
+  /** @type {(name: string) => () => void} */
+  const reset = (name) => () => {
+    const since = prompt(`Reset ${name} to beginning, now or a feed token:`);
+    const target = path`/v1/admin/deliveries/${name}/reset`;
+    if (since) request(target, { since }, signal, "POST").catch(({ message }) => alert(message));
+  };
+  return (/** @type {{ deliveries: any[] }} */ { deliveries }) => deliveries[0] &&
+    card("Deliveries", null, table(["delivery", "to", "events left", "state", ""],
+      deliveries.map((it) => [
+        it.delivery, it.to, it.lag_events === null ? "–" : countCell(it.lag_events),
+        h("td.long", badge(it.reason ? "bad" : "good", it.status), it.reason && ` ${it.reason}`),
+        button("Reset", reset(it.delivery)),
+      ])));
+}
 
 /** @param {{ entity_types: any[] }} response */
 const migrations = ({ entity_types }) => entity_types.length > 0 && card("Migrations", null,

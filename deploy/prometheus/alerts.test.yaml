@@ -246,3 +246,18 @@ tests:
           - { labels: '{alertname="QuokkaTasksStuck"}', value: 1 }
           - { labels: '{alertname="QuokkaWebhooksFail", hook="a"}', value: 1 }
           - { labels: '{alertname="QuokkaWebhooksFail", hook="b"}', value: 1 }
+
+  - name: deliveries lag or are stopped
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_delivery_lag_seconds{delivery="a", instance="x"}', values: 0+60x30 }
+      - { series: 'quokka_delivery_lag_seconds{delivery="a", instance="y"}', values: 0x30 }
+      - { series: 'quokka_delivery_stopped{delivery="b"}', values: 1x30 }
+      - { series: 'quokka_delivery_lag_seconds{delivery="c"}', values: 20x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="QuokkaDeliveryBehind", delivery="a"}', value: 1 }
+          - { labels: '{alertname="QuokkaDeliveryStopped", delivery="b"}', value: 1 }

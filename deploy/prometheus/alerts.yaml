@@ -137,3 +137,17 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Incoming webhooks keep failing or cannot be verified. The log has the reason.
+
+      - alert: QuokkaDeliveryBehind
+        expr: max without (instance) (quokka_delivery_lag_seconds) > 300
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A delivery of the feed is minutes behind. Run `quokka delivery list`.
+
+      - alert: QuokkaDeliveryStopped
+        expr: max without (instance) (quokka_delivery_stopped) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: A delivery of the feed waits for an operator. Run `quokka delivery list`.

@@ -701,3 +701,26 @@ test("health shows the releases, and the code of each node", async (t) => {
     await sees(page, ".notice", "files differ from the active release");
   });
 });
+
+test("health shows a failing delivery, which can be reset", async (t) => {
+  const receiver = createServer((_, response) => response.writeHead(503).end());
+  await once(receiver.listen(0, "127.0.0.1"), "listening");
+  const settings = {
+    QUOKKA_CALLS__COPY__URL: `http://127.0.0.1:${receiver.address().port}`,
+    QUOKKA_DELIVERIES__NOTES: "{types=['note'],to='copy'}",
+  };
+  const project = newProject();
+  const note = "export const commands = { add: { creates: true, handle() {} } };";
+  writeFileSync(`${project}/entities/note.js`, note);
+  const server = await serve(project, { settings });
+  t.after(() => server.stop().then(() => receiver.close()));
+  await server.send("note/a/add", null);
+  await visit(browser, server.base, { name: t.name }, async (page) => {
+    await page.goto(`${server.base}/console#/health`);
+    await sees(page, "tr", /^notescopy1failing status 503/);
+    page.removeAllListeners("dialog");
+    page.once("dialog", (dialog) => dialog.accept("now"));
+    await press(page, "Reset");
+    await sees(page, "tr", /^notescopy0running/);
+  });
+});
