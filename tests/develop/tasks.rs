@@ -16,6 +16,9 @@ const SETTINGS: &str = "[calls.hasty]
 url = 'http://never-called.invalid'
 give_up = '1m'
 methods = ['GET', 'POST']
+[deliveries.copy]
+types = ['clock']
+to = 'hasty'
 [hooks]
 pay = { verify = 'stripe', secret = 'whsec_example', run = 'notice.receive' }
 short = { verify = 'hmac', header = 'x', secret = 'an example', run = 'clock.note' }

@@ -4,7 +4,6 @@
 use super::definition::Definition;
 use super::document::CROWDED;
 use super::fence;
-use super::module::Module;
 use super::options::Total;
 use super::stored_totals::KnownTotals;
 use quokka_core::{EntityId, EntityKey, EntityType, Version};
@@ -137,8 +136,8 @@ impl Catalog {
     }
 
     /// Makes the totals of a module known, before its first generation is inserted.
-    pub(super) fn declare(&self, module: &Module) {
-        self.1.add(&module.name, &module.version, &module.map.options().totals);
+    pub(super) fn declare(&self, view: &EntityType, version: &str, totals: &[Total]) {
+        self.1.add(view, version, totals);
     }
 
     /// Creates the tables if they are missing.

@@ -149,7 +149,7 @@ impl Views {
             // Only a user who may delete can have dropped a view, so this may fail.
             let _ = self.0.catalog.delete_orphaned_offsets(&module.name).await;
         }
-        self.0.catalog.declare(module);
+        self.0.catalog.declare(&module.name, &module.version, &module.map.options().totals);
         self.0.catalog.insert_generation(&module.name, &generation, module.code.as_ref()).await?;
         self.0.own_generations.lock().insert(module.name.clone(), number);
         Ok(true)

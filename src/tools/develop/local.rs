@@ -62,6 +62,7 @@ pub async fn start(
     let mut config = config(wanted, folder);
     // It always serves files.
     extended.deploy = false;
+    extended.deliveries.retain(|_, delivery| config.calls.contains_key(&delivery.to));
     for name in wanted.calls.keys().filter(|name| !config.calls.contains_key(*name)) {
         eprintln!(
             "calls to {name} are disabled: a development server calls only loopback addresses"

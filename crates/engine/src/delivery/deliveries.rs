@@ -1,6 +1,5 @@
 //! The configured deliveries of a node, their status, and resetting them.
 
-use super::sender::Sender;
 use crate::cluster::Cluster;
 use crate::feed::{Feed, FeedError, Follower, Freshness, Rejected, Scope, Selection, Since};
 use crate::tasks::Tasks;
@@ -102,7 +101,7 @@ pub struct Deliveries {
     pub(super) feed: Feed,
     pub(super) cluster: Cluster,
     pub(super) tasks: Tasks,
-    configured: watch::Sender<BTreeMap<String, Delivery>>,
+    pub(super) configured: watch::Sender<BTreeMap<String, Delivery>>,
 }
 
 impl Deliveries {
@@ -122,20 +121,6 @@ impl Deliveries {
         let all = self.configured.borrow().clone();
         // Its sender repeats this, and reports the error.
         join_all(all.iter().map(|(name, delivery)| self.position(name, delivery))).await;
-    }
-
-    /// Runs the deliveries that this node owns. Never returns.
-    pub async fn run(&self) {
-        let mut configured = self.configured.subscribe();
-        loop {
-            let all = configured.borrow_and_update().clone();
-            let senders =
-                all.iter().map(|(name, delivery)| Sender::new(self, name, delivery).run());
-            tokio::select! {
-                _ = join_all(senders), if !all.is_empty() => {}
-                _ = configured.changed() => {}
-            }
-        }
     }
 
     pub(super) async fn follow(

@@ -6,6 +6,7 @@
 use super::deliveries::{Deliveries, Delivery, DeliveryError};
 use crate::feed::{Delivered, Follower, Since, Tokens};
 use data_encoding::HEXLOWER;
+use futures_util::future::join_all;
 use quokka_core::EntityId;
 use quokka_platform::backoff::Backoff;
 use quokka_platform::calls::Call;
@@ -23,6 +24,8 @@ const BYTES_MAX: usize = 1 << 20;
 const SAVE_EVERY: Duration = Duration::from_millis(200);
 /// How often a waiting delivery checks for a reset or a new owner.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// How often the nodes that do not run a delivery measure its lag.
+const OBSERVE_EVERY: Duration = Duration::from_secs(10);
 /// The first and the longest pause after a failure, and the longest that a receiver can ask for.
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -35,7 +38,23 @@ struct Failure {
     retry_after: Option<Duration>,
 }
 
-pub(super) struct Sender<'d> {
+impl Deliveries {
+    /// Runs the deliveries that this node owns. Never returns.
+    pub async fn run(&self) {
+        let mut configured = self.configured.subscribe();
+        loop {
+            let all = configured.borrow_and_update().clone();
+            let senders =
+                all.iter().map(|(name, delivery)| Sender::new(self, name, delivery).run());
+            tokio::select! {
+                _ = join_all(senders), if !all.is_empty() => {}
+                _ = configured.changed() => {}
+            }
+        }
+    }
+}
+
+struct Sender<'d> {
     of: &'d Deliveries,
     name: &'d str,
     delivery: &'d Delivery,
@@ -48,16 +67,20 @@ pub(super) struct Sender<'d> {
 }
 
 impl<'d> Sender<'d> {
-    pub fn new(of: &'d Deliveries, name: &'d str, delivery: &'d Delivery) -> Sender<'d> {
+    fn new(of: &'d Deliveries, name: &'d str, delivery: &'d Delivery) -> Sender<'d> {
         let (metrics, backoff) =
             (DeliveryMetrics::new(name), Backoff::between(RETRY_MIN, RETRY_MAX));
         Sender { of, name, delivery, metrics, backoff, events_max: EVENTS_MAX, logged: None }
     }
 
-    pub async fn run(mut self) {
+    async fn run(mut self) {
+        let mut observe_at = Instant::now();
         loop {
             if !self.is_own() {
-                self.metrics.clear();
+                if Instant::now() >= observe_at {
+                    self.observe().await.unwrap_or_else(|_| self.metrics.clear());
+                    observe_at = Instant::now() + OBSERVE_EVERY;
+                }
             } else if let Err(error) = ServerPin::now().scope(self.follow()).await {
                 let advice = error.advice(self.name);
                 self.metrics.stopped.set(u8::from(advice.is_some()));
@@ -71,6 +94,16 @@ impl<'d> Sender<'d> {
 
     fn is_own(&self) -> bool {
         self.of.cluster.handles(self.of.store.shards().shard_of(&EntityId::trusted(self.name)))
+    }
+
+    /// Measures the lag at the stored position. The owner may lack the section, and report nothing.
+    async fn observe(&self) -> Result<(), DeliveryError> {
+        let stored = self.of.position(self.name, self.delivery).await?;
+        let mut follower = self.of.follow(self.delivery, &Since::Token(stored.token)).await?;
+        let page = follower.next(1, BYTES_MAX, Tokens::None).await?;
+        self.metrics.stopped.set(0.0);
+        self.measure(&follower, &page.events);
+        Ok(())
     }
 
     fn report(&mut self, reason: String) {

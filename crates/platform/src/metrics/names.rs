@@ -92,9 +92,9 @@ names! {
     counter DELIVERY_FAILURES_TOTAL = "quokka_delivery_failures_total",
         "Failed attempts of a delivery on this node.";
     gauge DELIVERY_LAG_EVENTS = "quokka_delivery_lag_events",
-        "Events that a delivery has not passed yet; 0 on nodes that do not run it.";
+        "Events that a delivery has not passed yet.";
     gauge DELIVERY_LAG_SECONDS = "quokka_delivery_lag_seconds",
-        "The age of the first event of the batch that a delivery is sending.";
+        "The age of the next event that a delivery has to send.";
     gauge DELIVERY_STOPPED = "quokka_delivery_stopped",
         "1 while a delivery waits for an operator.";
     counter HOOKS_TOTAL = "quokka_hooks_total",

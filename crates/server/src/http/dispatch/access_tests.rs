@@ -98,6 +98,10 @@ async fn every_route_admits_only_authorized_callers() {
         ("POST /v1/entities/account/alice/tasks/close/run", "admin"),
         ("GET /v1/tasks", "admin"),
         ("POST /v1/admin/tasks/release", "admin"),
+        ("POST /v1/watch", KNOWN),
+        ("DELETE /v1/callers/zoe", "admin"),
+        ("GET /v1/admin/deliveries", "admin"),
+        ("POST /v1/admin/deliveries/copy/reset", "admin"),
         ("GET /v1/cluster", "admin"),
         ("GET /v1/admin/archive", "admin"),
         ("GET /v1/admin/archive/files", "admin"),
@@ -111,6 +115,7 @@ async fn every_route_admits_only_authorized_callers() {
         // Not even an admin may call the endpoints for nodes.
         ("POST /v1/cluster/heartbeat", ""),
         ("POST /v1/cluster/view", ""),
+        ("POST /v1/cluster/changes", ""),
         ("POST /v1/cluster/archive", ""),
         ("POST /v1/cluster/code", ""),
         ("POST /v1/cluster/link", ""),

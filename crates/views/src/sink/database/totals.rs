@@ -82,20 +82,16 @@ impl Database {
             return Ok(());
         }
         let (lock, dialect) = (self.lock_table(), self.store.dialect());
-        let (engine, if_exists) = match dialect {
-            Dialect::Sqlite => ("", "ON CONFLICT DO NOTHING"),
-            Dialect::MySql | Dialect::MariaDb => {
-                (" ENGINE=InnoDB", "ON DUPLICATE KEY UPDATE id = id")
-            }
-        };
+        let engine = if dialect == Dialect::Sqlite { "" } else { " ENGINE=InnoDB" };
         let mut tables = Vec::from_iter(self.totals.iter().flat_map(|it| self.create_total(it)));
         tables.push(Sql::plain(format!(
-            "CREATE TABLE IF NOT EXISTS {lock} (id INTEGER NOT NULL PRIMARY KEY){engine}"
+            "CREATE TABLE IF NOT EXISTS {lock} \
+             (id INTEGER NOT NULL PRIMARY KEY, writes BIGINT NOT NULL DEFAULT 0){engine}"
         )));
         self.store.execute(tables).await?;
         if self.store.select(Sql::plain(format!("SELECT id FROM {lock}")), 1).await?.is_empty() {
-            let mut all =
-                vec![Sql::plain(format!("INSERT INTO {lock} (id) VALUES (1) {if_exists}"))];
+            let first = self.upsert(&lock, "(id) VALUES (1)", "writes = writes + 1");
+            let mut all = vec![Sql::plain(first)];
             for total in &self.totals {
                 all.push(Sql::plain(format!("DELETE FROM {}", self.quoted(&total.name))));
                 all.extend([self.add(total, "", None), self.delete_empty(total)]);
@@ -150,7 +146,8 @@ impl Database {
             return self.store.execute(changes).await;
         }
         let lock = self.quoted(&self.lock_table());
-        let mut all = vec![Sql::plain(format!("UPDATE {lock} SET id = 1 WHERE id = 1"))];
+        let mut all =
+            vec![Sql::plain(format!("UPDATE {lock} SET writes = writes + 1 WHERE id = 1"))];
         all.extend(self.totals.iter().map(|total| self.add(total, "-", Some(keys))));
         let counted = all.len()..all.len() + changes.len();
         all.extend(changes);
@@ -205,13 +202,20 @@ impl Database {
         if !by.is_empty() {
             rows = format!("{rows} GROUP BY {}", by.join(", "));
         }
-        let if_exists =
-            if is_sqlite { "ON CONFLICT DO UPDATE SET" } else { "ON DUPLICATE KEY UPDATE" };
         let [columns, values, updates] = [columns, values, updates].map(|it| it.join(", "));
-        let text = format!(
-            "INSERT INTO {name} ({columns}) SELECT {values} FROM {rows} {if_exists} {updates}"
-        );
+        let text = self.upsert(name, &format!("({columns}) SELECT {values} FROM {rows}"), &updates);
         Sql { text, values: keys.unwrap_or_default().to_vec() }
+    }
+
+    /// Inserts or updates rows. It cannot name an event table, where a conflict must be an error.
+    fn upsert(&self, table: &str, rows: &str, updates: &str) -> String {
+        let start = format!("INSERT INTO quokka_{} {rows}", &table["quokka_".len()..]);
+        match self.store.dialect() {
+            Dialect::Sqlite => format!("{start} ON CONFLICT DO UPDATE SET {updates}"),
+            Dialect::MySql | Dialect::MariaDb => {
+                format!("{start} ON DUPLICATE KEY UPDATE {updates}")
+            }
+        }
     }
 
     /// An expression that differs for any two groups.

@@ -40,8 +40,7 @@ enum Subject {
 
 /// The source of notifications for a subject.
 enum News {
-    /// Of this generation of a view.
-    Rows(u32, watch::Receiver<()>),
+    Rows(watch::Receiver<()>),
     Entity(EntityChanges),
 }
 
@@ -132,12 +131,14 @@ impl LiveQuery {
     async fn renew(&mut self, news: &mut Option<News>) -> Result<(), Problem> {
         let app = &self.shared.app;
         if let Subject::Query(view, _) | Subject::Row(view, _) = &mut self.subject {
-            *view = find_view(app, &self.access, view.name.as_str()).await?;
-            news.take_if(|news| matches!(news, News::Rows(of, _) if *of != view.generation));
+            let current = find_view(app, &self.access, view.name.as_str()).await?;
+            // A view that was dropped and declared again can reuse a generation.
+            if (current.generation, &current.definition) != (view.generation, &view.definition) {
+                *news = None;
+            }
+            *view = current;
         }
-        let rows = |view: &LiveView, tests: &[_]| {
-            News::Rows(view.generation, app.views.watch(view, tests))
-        };
+        let rows = |view: &LiveView, tests: &[_]| News::Rows(app.views.watch(view, tests));
         let news = match (news, &self.subject) {
             (Some(news), _) => news,
             (none, Subject::Query(view, query)) => {
@@ -151,7 +152,7 @@ impl LiveQuery {
             }
         };
         match news {
-            News::Rows(_, rows) => rows.mark_unchanged(),
+            News::Rows(rows) => rows.mark_unchanged(),
             News::Entity(entity) => entity.mark_unchanged(),
         }
         Ok(())
@@ -195,7 +196,7 @@ impl LiveQuery {
             sleep(PAUSE_MIN.max(asked_at.elapsed() * REST_FACTOR)).await;
             let changed = async {
                 match news {
-                    News::Rows(_, rows) => drop(rows.changed().await),
+                    News::Rows(rows) => drop(rows.changed().await),
                     News::Entity(entity) => entity.changed().await,
                 }
             };
