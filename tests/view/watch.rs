@@ -11,7 +11,7 @@ use crate::support::quokka::{Server, client, send};
 use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 fn request(server: &Server, body: Value) -> RequestBuilder {
     client().post(format!("{}/v1/watch", server.base)).json(&body).timeout(Duration::from_secs(120))
@@ -30,7 +30,10 @@ impl Watch {
 
     /// Reads events until the last one of a path meets a condition.
     async fn until(&mut self, index: usize, holds: impl Fn(&Value) -> bool) {
+        // Sooner than a query runs without a reason. Heartbeats make the loop check it.
+        let give_up = Instant::now() + Duration::from_secs(45);
         while !self.newest.get(&index).is_some_and(&holds) {
+            assert!(Instant::now() < give_up, "{index} is still {:?}", self.newest.get(&index));
             let block = self.stream.block().await.unwrap_or_else(|| panic!("{:?}", self.newest));
             if let [id, event, data] = Vec::from_iter(block.trim_end().lines())[..] {
                 let data: Value = serde_json::from_str(&data["data: ".len()..]).unwrap();
@@ -66,13 +69,13 @@ async fn one_stream_follows_documents_rows_and_queries_on_any_node() {
         watch.until(0, |it| it["code"] == "entity-not-found").await;
         watch.until(3, |it| it["code"] == "invalid-query").await;
         watch.until(4, |it| it["status"] == 404).await;
-        command(other, &format!("account/{id}/open"), &json!({"owner": "bob", "amount": 100}))
+        command(other, &format!("account/{id}/open"), &json!({"owner": "bob", "amount": 101}))
             .await;
         watch.until(2, |it| it["groups"][0]["count"] == 1).await;
         watch.until(99, |it| keys(it).is_empty()).await;
 
         // At first, all queries run several times. Later, a change concerns three of them.
-        let (mut balance, mut quiet) = (100, 0);
+        let (mut balance, mut quiet) = (101, 0);
         while quiet < 5 {
             let before = nodes.metric(node, "quokka_live_query_runs_total").await;
             command(other, &format!("account/{id}/deposit"), &json!({"amount": 100})).await;
@@ -111,9 +114,7 @@ async fn an_aggregate_follows_rows_that_leave_its_filter() {
         let request = if name == "put" { json!({"size": size}) } else { Value::Null };
         command(&server, &format!("item/a/{name}"), &request).await;
         for index in [0, 1] {
-            // Sooner than the query would run without a reason.
-            let seen = watch.until(index, |it| it["groups"][0]["count"] == count);
-            tokio::time::timeout(Duration::from_secs(45), seen).await.unwrap();
+            watch.until(index, |it| it["groups"][0]["count"] == count).await;
         }
     }
 }

@@ -193,7 +193,7 @@ impl Catalog {
         let json = |value: Result<String, serde_json::Error>| {
             value.map_err(|error| StoreError::Corrupt(error.to_string()))
         };
-        let definition = json(self.1.encode(view, generation))?;
+        let definition = json(self.1.encode(view, &generation.version, &generation.definition))?;
         let code = code.map(|code| json(serde_json::to_string(code))).transpose()?;
         let row = vec![
             text(view.as_str()),

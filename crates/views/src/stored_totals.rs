@@ -1,9 +1,8 @@
 //! Stores the totals of a generation in the catalog, as part of its definition.
 //!
-//! [`Generation`] cannot gain a field for them. They follow from the version of the view's code, so
-//! they are remembered by version whenever a generation is read or declared.
+//! `Generation` is public and cannot gain a field for them. They follow from the version of the
+//! view's code, so they are remembered by version whenever a generation is read or declared.
 
-use super::catalog::Generation;
 use super::definition::{DATABASE, Definition};
 use super::options::{Options, Total};
 use parking_lot::Mutex;
@@ -30,12 +29,17 @@ impl KnownTotals {
     }
 
     /// The column `definition` of a generation.
-    pub fn encode(&self, view: &EntityType, generation: &Generation) -> serde_json::Result<String> {
-        let totals = self.of(view, &generation.version);
+    pub fn encode(
+        &self,
+        view: &EntityType,
+        version: &str,
+        definition: &Definition,
+    ) -> serde_json::Result<String> {
+        let totals = self.of(view, version);
         if totals.is_empty() {
-            return serde_json::to_string(&generation.definition);
+            return serde_json::to_string(definition);
         }
-        let mut stored = serde_json::to_value(&generation.definition)?;
+        let mut stored = serde_json::to_value(definition)?;
         stored["sink"] = SINK.into();
         stored["totals"] = serde_json::to_value(totals)?;
         Ok(stored.to_string())
