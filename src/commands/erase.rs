@@ -2,13 +2,15 @@
 
 use super::cluster::ClusterArgs;
 use super::tasks::escaped;
-use crate::tools::terminal::print_response;
-use anyhow::Context;
+use crate::tools::client::RequestError;
+use crate::tools::terminal::{counted, print_response};
 use clap::Args;
-use serde_json::Value;
+use quokka_engine::cluster::peer::PeerError;
+use serde_json::{Value, json};
 
 pub(super) const EXAMPLES: &str = "\
-An erasure cannot be undone. The command returns once it is complete, and is safe to repeat.
+An erasure cannot be undone. The command returns once all are complete, and is safe to repeat. An
+entity that never existed is reported, but is no error. After an error, it still tries the others.
 
 Examples:
   # Erase two entities, with their histories
@@ -36,15 +38,38 @@ fn entity(text: &str) -> Result<(String, String), &'static str> {
 
 pub(super) async fn run(EraseArgs { entities, caller, server }: EraseArgs) -> anyhow::Result<()> {
     let client = server.trust.client(&server.url)?;
-    let entities = entities.iter().map(|(name, id)| {
-        (format!("{name}/{id}"), format!("/v1/entities/{}/{}", escaped(name), escaped(id)))
-    });
-    let caller = caller
-        .map(|name| (format!("the caller {name}"), format!("/v1/callers/{}", escaped(&name))));
-    for (what, path) in entities.chain(caller) {
-        let response: Value =
-            client.delete(&path).await.with_context(|| format!("cannot erase {what}"))?;
-        print_response(server.json, &response, format!("{what} was erased"))?;
+    let mut failed = 0;
+    let mut fail = |what: &str, error: RequestError| {
+        eprintln!("quokka: cannot erase {what}: {error}");
+        failed += 1;
+    };
+    for (name, id) in entities {
+        let what = format!("{name}/{id}");
+        let path = format!("/v1/entities/{}/{}", escaped(&name), escaped(&id));
+        match client.delete::<Value>(&path).await {
+            Ok(response) => print_response(server.json, &response, format!("{what} was erased"))?,
+            Err(error) if never_existed(&error) => {
+                let response = json!({"entity_type": name, "entity_id": id, "erased": false});
+                print_response(server.json, &response, format!("{what} never existed"))?;
+            }
+            Err(error) => fail(&what, error),
+        }
     }
+    if let Some(name) = caller {
+        let what = format!("the caller {name}");
+        match client.delete::<Value>(&format!("/v1/callers/{}", escaped(&name))).await {
+            Ok(response) if response["found"] == false => {
+                print_response(server.json, &response, format!("no event names {what}"))?;
+            }
+            Ok(response) => print_response(server.json, &response, format!("{what} was erased"))?,
+            Err(error) => fail(&what, error),
+        }
+    }
+    anyhow::ensure!(failed == 0, "{} failed", counted(failed, "erasure"));
     Ok(())
+}
+
+fn never_existed(error: &RequestError) -> bool {
+    let PeerError::Refused { body, .. } = &error.cause else { return false };
+    serde_json::from_str::<Value>(body).is_ok_and(|problem| problem["code"] == "entity-not-found")
 }

@@ -66,7 +66,11 @@ async fn caller(place: Place) {
     assert!(verify("--against").contains("the callers of"));
     verify("--save");
     assert!(!verify("--against").contains("not comparable"));
-    assert!(setup.run(&["erase", "account/b", "--url", &server.base]).0);
+    let all = ["erase", "acount/b", "account/z", "account/b", "--caller", "alise", "--url"];
+    let (is_done, printed) = setup.run(&[&all[..], &[&server.base]].concat());
+    let expected = "account/z never existed\naccount/b was erased\nno event names the caller alise";
+    assert!(!is_done && printed.contains(expected), "{printed}");
+    assert!(printed.contains("cannot erase acount/b") && printed.contains("1 erasure failed"));
     verify("--against");
 
     // The caller may return.
@@ -90,6 +94,29 @@ async fn caller(place: Place) {
         .await;
         assert!(!holds(files.path(), "example.com"));
     }
+}
+
+on_each_engine!(a_restore_does_not_bring_back_an_erased_caller, restored);
+async fn restored(place: Place) {
+    let files = tempfile::tempdir().unwrap();
+    let setup = with_archive(place.setup(), files.path());
+    let server = setup.start();
+    assert!(setup.run(&["erase", "--caller", "alice/1", "--url", &server.base]).0);
+    deposit(&server, "a", 6).await;
+    attribute(&place).await;
+    run(&server).await;
+    server.stop();
+    // As if the erasure had ended after the restore has read the file.
+    execute(&place, &format!("UPDATE quokka_erased_callers SET erased_at = {}", i64::MAX - 1))
+        .await;
+    execute(&place, "UPDATE account SET caller = NULL").await;
+    let server = setup.set("archive.after", "100years").start();
+    assert_eq!(archive(&server, "restore").await.status, 200);
+    let named = async |name| rows(&place, &format!("account WHERE caller LIKE '%{name}%'")).await;
+    assert_eq!(
+        [named("example.com").await, named("customer").await, named("bob").await],
+        [0, 2, 3]
+    );
 }
 
 #[tokio::test]

@@ -14,7 +14,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 fn request(server: &Server, body: Value) -> RequestBuilder {
-    client().post(format!("{}/v1/watch", server.base)).json(&body).timeout(Duration::from_secs(120))
+    // As `curl --json` does.
+    let request =
+        client().post(format!("{}/v1/watch", server.base)).header("accept", "application/json");
+    request.json(&body).timeout(Duration::from_secs(120))
 }
 
 struct Watch {

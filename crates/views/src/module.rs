@@ -304,7 +304,10 @@ pub(super) fn read_declaration(
     mut declared: serde_json::Value,
 ) -> Result<(Definition, ViewOptions), Fault> {
     let options: ViewOptions = read(ViewOptions::split_off(&mut declared))?;
-    let mut definition = read(declared)?;
+    let mut definition = read(declared).map_err(|(words, message): Fault| {
+        let is_unknown_option = words.len() == 1 && message.contains("unknown field");
+        (words, if is_unknown_option { message + ", `totals`, `retain`" } else { message })
+    })?;
     options.add_indexes(&mut definition);
     Ok((definition, options))
 }

@@ -23,9 +23,6 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The pause after refreshing a search server, as a multiple of the refresh's duration.
 const REST_FACTOR: u32 = 4;
 
-/// A live query.
-pub(super) type Watcher = (Relevance, watch::Sender<()>);
-
 impl Views {
     /// Returns a receiver that is notified after each change of a row that passes these tests, or
     /// passed them before.

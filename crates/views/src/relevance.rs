@@ -6,6 +6,10 @@ use super::query::{Field, Test};
 use super::value::{Kind, Value};
 use std::collections::HashMap;
 use std::ops::{Bound, RangeBounds};
+use tokio::sync::watch;
+
+/// A live query.
+pub(super) type Watcher = (Relevance, watch::Sender<()>);
 
 type Range = (Bound<Cell>, Bound<Cell>);
 

@@ -3,10 +3,10 @@
 use super::catalog::{Catalog, Generation};
 use super::definition::{DATABASE, Definition};
 use super::module::Module;
-use super::news::Watcher;
 use super::owners::{Owners, Question};
 use super::places::{QueryPlace, QueryPlaces, Reads};
 use super::progress::UpdateTask;
+use super::relevance::Watcher;
 use super::scan::Budget;
 use super::sink::database::Database;
 use super::sink::{Sink, SinkError, SinkFactory};

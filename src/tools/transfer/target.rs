@@ -243,8 +243,8 @@ impl Target {
     }
 }
 
-/// Between two exports, an entity or a caller may have been erased, or the archive may have replaced a patch
-/// with a full state.
+/// Between two exports, an entity or a caller may have been erased, or the archive may have
+/// replaced a patch with a full state.
 fn is_same(own: &StoredEvent, row: &StoredEvent) -> bool {
     let (one, other) = (&own.event, &row.event);
     let is_anonymous =

@@ -11,7 +11,7 @@ use quokka_core::{EntityType, StoredEvent};
 use quokka_platform::clock::micros;
 use quokka_storage::log::archive::list::{File, TableRows};
 use quokka_storage::store::erasures::Step;
-use quokka_storage::store::restore;
+use quokka_storage::store::{erased_callers, restore};
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -49,6 +49,7 @@ impl Archiver {
                 let throttle = Throttle::start(&self.log);
                 restore::insert(&*self.store, &file.partition, events).await?;
                 self.erase_restored(&file.partition.entity_type, events).await?;
+                erased_callers::erase_in_restored(&*self.store, &file.partition, events).await?;
                 self.update_job(|job| job.events += events.len() as u64);
                 throttle.pause().await;
             }

@@ -1,8 +1,8 @@
 //! Erases the name and the claims of a caller from all events, in tables and in archive files.
 //!
-//! The erasure is stored first. From then on, whoever writes an archive file checks it afterwards,
-//! so neither archiving nor another erasure can bring the name back. Any node resumes an erasure
-//! whose heartbeat has stopped.
+//! The erasure is stored first. From then on, whoever writes or restores an archive file checks for
+//! erasures afterwards, so that nothing can bring the name back. Any node resumes an erasure whose
+//! heartbeat has stopped.
 
 use super::steps::{EraseError, Eraser, HEARTBEAT_EVERY, NOTICED_WITHIN};
 use crate::archive::Archiver;
@@ -33,8 +33,8 @@ impl CallerEraser {
         CallerEraser { store, archive: eraser.archive.clone(), archiver: eraser.archiver.clone() }
     }
 
-    /// Erases a caller from the events that exist now.
-    pub async fn erase(&self, subject: &str) -> Result<(), EraseError> {
+    /// Erases a caller from the events that exist now. Returns whether any had the name.
+    pub async fn erase(&self, subject: &str) -> Result<bool, EraseError> {
         let heartbeat = async {
             loop {
                 sleep(HEARTBEAT_EVERY).await;
@@ -58,23 +58,22 @@ impl CallerEraser {
         }
     }
 
-    async fn attempt(&self, subject: &str) -> Result<(), EraseError> {
+    async fn attempt(&self, subject: &str) -> Result<bool, EraseError> {
         let has_files = self.archive.refresh_all().await?.all().next().is_some();
         if has_files && self.archiver.is_none() {
             return Err(EraseError::blocked("archive.url is not set on this node"));
         }
         erased_callers::begin(&*self.store, subject).await?;
-        let partitions = self.erase_in_tables(subject).await?;
+        let (partitions, mut is_found) = self.erase_in_tables(subject).await?;
         if let Some(archiver) = &self.archiver {
             let mut has_changed = false;
             for partition in &partitions {
                 has_changed |=
                     archiver.erase_callers(partition).await.map_err(EraseError::blocked)?;
             }
-            // `archive restore` may have copied events from a file before it was rewritten.
-            if has_changed
-                || (has_files && self.archive.refresh_all().await?.all().next().is_none())
-            {
+            // An interrupted `archive restore` may have copied events before they were rewritten.
+            if has_changed {
+                is_found = true;
                 self.erase_in_tables(subject).await?;
             }
         }
@@ -84,19 +83,21 @@ impl CallerEraser {
         if let Err(error) = self.store.empty_journal().await {
             tracing::warn!(%error, "erased data remains in the database journal for now");
         }
-        Ok(())
+        Ok(is_found)
     }
 
-    /// Returns the partitions that have events.
-    async fn erase_in_tables(&self, subject: &str) -> Result<Vec<Partition>, StoreError> {
+    /// Returns the partitions that have events, and whether any of those had the name.
+    async fn erase_in_tables(&self, subject: &str) -> Result<(Vec<Partition>, bool), StoreError> {
         let heads = self.store.heads(&self.store.tables().await?).await?.partitions;
+        let mut is_found = false;
         for (partition, head) in &heads {
             for first in (1..=*head).step_by(EVENTS_MAX as usize) {
                 let ids = first..first + EVENTS_MAX;
-                erased_callers::erase_in_table(&*self.store, partition, ids, subject).await?;
+                is_found |=
+                    erased_callers::erase_in_table(&*self.store, partition, ids, subject).await?;
             }
         }
-        Ok(heads.into_iter().map(|(partition, _)| partition).collect())
+        Ok((heads.into_iter().map(|(partition, _)| partition).collect(), is_found))
     }
 
     /// Resumes the erasures whose node died or gave up. Never returns.
@@ -116,7 +117,7 @@ impl CallerEraser {
                     continue;
                 }
                 match self.erase(subject).await {
-                    Ok(()) => {
+                    Ok(_) => {
                         tracing::info!(target: "quokka::audit", subject, resumed = true, "a caller was erased")
                     }
                     Err(error) => {

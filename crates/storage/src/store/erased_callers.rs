@@ -7,7 +7,7 @@ use data_encoding::HEXLOWER;
 use quokka_core::json::write_string;
 use quokka_core::{Json, Partition, StoredEvent, caller};
 use sea_query::{Expr, ExprTrait, Query, Value};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 const TABLE: &str = "quokka_erased_callers";
@@ -100,13 +100,13 @@ impl Callers {
     }
 }
 
-/// Erases a caller in the events of a partition that have these ids.
+/// Erases a caller in the events of a partition that have these ids. Returns whether any had it.
 pub async fn erase_in_table(
     store: &dyn SqlStore,
     partition: &Partition,
     ids: Range<u64>,
     subject: &str,
-) -> Result<(), StoreError> {
+) -> Result<bool, StoreError> {
     let (table, dialect) =
         (name(&of_events(store.dialect(), &partition.entity_type)), store.dialect());
     let within = (Expr::col("shard").eq(partition.shard.0))
@@ -121,11 +121,39 @@ pub async fn erase_in_table(
     let found = store.select_at(at, dialect.query(&select), usize::MAX).await?;
     // A claim of another caller may contain the same text.
     let found = found.into_iter().flatten().flatten().map(Json::trusted);
-    for named in found.filter(|named| caller::subject(named).as_deref() == Some(subject)) {
+    let found = Vec::from_iter(found.filter(|it| caller::subject(it).as_deref() == Some(subject)));
+    for named in &found {
         let mut update = Query::update();
-        update.table(table.clone()).value("caller", caller::anonymous(&named).as_str());
+        update.table(table.clone()).value("caller", caller::anonymous(named).as_str());
         update.and_where(within.clone()).and_where(Expr::col("caller").eq(named.as_str()));
         store.execute_at(at, vec![dialect.query(&update)]).await?;
+    }
+    Ok(!found.is_empty())
+}
+
+/// Erases callers in the rows that were just inserted from these archived events. The file may have
+/// been read before an erasure, whether by this restore or by an earlier, interrupted one.
+pub async fn erase_in_restored(
+    store: &dyn Store,
+    partition: &Partition,
+    events: &[StoredEvent],
+) -> Result<(), StoreError> {
+    let erased: HashSet<usize> = Callers::of(events).erased(store).await?.into_iter().collect();
+    let mut ids: HashMap<String, Vec<u64>> = HashMap::new();
+    for (at, StoredEvent { event, .. }) in events.iter().enumerate() {
+        let is_erased = |it: &&Json| erased.contains(&at) || caller::is_anonymous(it);
+        if let Some(found) = event.caller.as_ref().filter(is_erased) {
+            ids.entry(caller::anonymous(found).as_str().into()).or_default().push(event.event_id);
+        }
+    }
+    for (anonymous, ids) in ids {
+        let mut update = Query::update();
+        update.table(name(&of_events(store.dialect(), &partition.entity_type)));
+        update.value("caller", anonymous).and_where(Expr::col("shard").eq(partition.shard.0));
+        update.and_where(Expr::col("event_id").is_in(ids));
+        update.and_where(Expr::col("caller").is_not_null());
+        let at = Whereabouts::Shard(partition.shard);
+        store.execute_at(at, vec![store.dialect().query(&update)]).await?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use crate::http::protocol::{Code, HttpResult, Problem, json, request, uncached};
 use crate::http::state::Shared;
 use quokka_engine::delivery::{DeliveryError, Statuses};
-use quokka_engine::feed::Since;
+use quokka_engine::feed::{FeedError, Since};
 
 fn problem(error: DeliveryError) -> Problem {
     match error {
@@ -26,18 +26,21 @@ pub async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
 /// `POST /v1/admin/deliveries/{name}/reset`.
 pub async fn reset(shared: &Shared, name: &str, query: Option<&str>) -> HttpResult {
     let [since] = request::parameters(query, ["since"])?;
+    let invalid = || {
+        let detail =
+            "since must be beginning, now, or a valid token of this database's feed of types";
+        Problem::invalid_query("since", detail)
+    };
     let since = match since.as_deref() {
-        None => {
-            return Err(Problem::invalid_query(
-                "since",
-                "since must be beginning, now or a feed token",
-            ));
-        }
+        None => return Err(invalid()),
         Some("beginning") => Since::Start,
         Some("now") => Since::Now,
         Some(token) => Since::Token(token.to_owned()),
     };
     let deliveries = shared.deliveries.as_ref().ok_or(DeliveryError::Unknown).map_err(problem)?;
-    let lag = deliveries.reset(name, &since).await.map_err(problem)?;
+    let lag = deliveries.reset(name, &since).await.map_err(|error| match error {
+        DeliveryError::Feed(FeedError::Token(_)) => invalid(),
+        error => problem(error),
+    })?;
     json::respond(&serde_json::json!({"delivery": name, "lag_events": lag})).map(uncached)
 }

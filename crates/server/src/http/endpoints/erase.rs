@@ -66,13 +66,14 @@ pub async fn caller(
     let (subject, access, request_id) = (name.to_owned(), access.clone(), request_id.clone());
     let erased = tokio::spawn(async move {
         let _place = place;
-        eraser.erase(&subject).await?;
+        let is_found = eraser.erase(&subject).await?;
         let (caller, request_id) = (access.name(), request_id.as_str());
         tracing::info!(target: "quokka::audit", subject, caller, request_id, "a caller was erased");
-        Ok(())
+        Ok(is_found)
     });
-    erased.await.map_err(|error| Problem::internal(error.to_string()))?.map_err(incomplete)?;
-    json::respond(&serde_json::json!({"caller": name, "erased": true}))
+    let is_found =
+        erased.await.map_err(|error| Problem::internal(error.to_string()))?.map_err(incomplete)?;
+    json::respond(&serde_json::json!({"caller": name, "erased": true, "found": is_found}))
 }
 
 fn incomplete(error: EraseError) -> Problem {

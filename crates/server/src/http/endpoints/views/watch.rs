@@ -54,7 +54,7 @@ pub async fn watch(
 ) -> HttpResult {
     request::parameters(parts.uri.query(), [])?;
     request::check_content(&parts.headers, Media::Json)?;
-    request::check_accept(&parts.headers, Media::Events)?;
+    // `Accept` is ignored, because `curl --json` and many libraries send `application/json`.
     let paths = parse(&shared.read_body(body, shared.app.options.body_max).await?)?;
     // The request itself has already been counted as one.
     shared.rates.take_content(access, ClientAddress::of(parts), paths.len() - 1)?;
