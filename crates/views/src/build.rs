@@ -223,6 +223,11 @@ impl Builder {
                 _ = self.status.wait_for(|status| *status != GenerationStatus::Old) => {}
             }
         }
+        // An updater that has not yet noticed the switch may have published this generation again.
+        let current = self.views.live().get(&self.view).cloned();
+        if let Some(current) = current.filter(|it| it.generation > self.generation.number) {
+            self.show(&*current.sink, Publication::Due).await;
+        }
         sink.remove().await?;
         self.views.0.catalog.delete_generation(&self.view, self.generation.number).await?;
         Ok(())

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::archive::{archive, with_archive};
+use crate::store::until;
 use crate::support::cluster::Nodes;
 use crate::support::server::Engine;
 
@@ -44,6 +45,29 @@ async fn seeding(place: Place) {
     has(&node.reload().await, 200, "");
     node.caught_up().await;
     assert!(node.pages("entities/item?order=key&limit=1000").await == node.all("item").await);
+}
+
+#[tokio::test]
+async fn the_sql_view_does_not_stay_with_a_replaced_generation() {
+    let (place, code) = (Place::sqlite().unwrap(), items(QUERY));
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    node.ok("item/a/put", json!({"n": 1})).await;
+    node.caught_up().await;
+    let is_listed = async |what: &str| {
+        select(&place, &format!("SELECT COUNT(*) FROM sqlite_master WHERE {what}")).await != "0"
+    };
+    let is_published = "name = 'quokka_documents_item' AND sql LIKE '%quokka_v2__item%'";
+    let rebuild = node.0.post(format!("{}/v1/admin/views/_item/rebuild", node.1));
+    assert!(send(rebuild).await.unwrap().status < 300);
+    until("the new generation is published", async || is_listed(is_published).await).await;
+
+    // As an updater of the old generation does if it restarts before it notices the switch.
+    let late = "CREATE VIEW quokka_documents_item AS SELECT `key` FROM quokka_v1__item";
+    assert!(execute(&place, "DROP VIEW quokka_documents_item").await);
+    assert!(execute(&place, late).await);
+    until("the old one is removed", async || !is_listed("name = 'quokka_v1__item'").await).await;
+    assert!(is_listed(is_published).await);
 }
 
 on_each_engine!(a_new_index_reuses_only_current_rows_and_a_rebuild_none, reuse);
