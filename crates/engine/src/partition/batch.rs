@@ -5,7 +5,7 @@ use super::queue::{self, Envelope};
 use super::trace::Trace;
 use super::unique::Taken;
 use quokka_core::{Answer, CommandId, EntityId, Replay};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -166,6 +166,24 @@ impl Batch {
                 && !self.retries.iter().any(|(first, _)| *first == index)
             {
                 self.decide(index, Verdict::Abandoned);
+            }
+        }
+    }
+
+    /// Between attempts, fails the commands that would run again after later ones of their entity.
+    /// They left no event, and a database fault has kept their results from being confirmed.
+    pub fn fail_overtaken(&mut self) {
+        let mut committed = HashSet::new();
+        for (first, verdict) in self.first_attempts.iter().zip(&mut self.verdicts).rev() {
+            match verdict {
+                Some(Verdict::Answer(answer, Replay::First)) if answer.is_recorded() => {
+                    committed.insert(&first.command.entity_id);
+                }
+                None if committed.contains(&first.command.entity_id) => {
+                    let reason = "the result could not be confirmed after a database fault";
+                    *verdict = Some(Verdict::Failed(CommandError::Unavailable(reason.into())));
+                }
+                _ => {}
             }
         }
     }

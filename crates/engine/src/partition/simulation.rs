@@ -31,8 +31,12 @@ struct Counter {
 
 impl Counter {
     fn set() -> HandlerSet {
-        let commands =
-            [("add", Creates::IfMissing), ("open", Creates::Always), ("break", Creates::IfMissing)];
+        let commands = [
+            ("add", Creates::IfMissing),
+            ("open", Creates::Always),
+            ("break", Creates::IfMissing),
+            ("top_up", Creates::Never),
+        ];
         let commands = commands
             .into_iter()
             .map(|(name, creates)| (CommandName::trusted(name), creates))
@@ -540,12 +544,13 @@ async fn commands_of_one_entity_run_in_submission_order() {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut pending = Vec::new();
         for number in 0..300 {
-            let line = if rng.random_range(0..20) == 0 {
-                "break".to_owned()
-            } else {
-                format!("add {}", rng.random_range(-2..5))
+            // `top_up` fails on a new entity, but would succeed after a later `add`.
+            let line = match rng.random_range(0..20) {
+                0 => "break".to_owned(),
+                1..6 => "top_up 1".to_owned(),
+                _ => format!("add {}", rng.random_range(-2..5)),
             };
-            let entity = ["a", "b"][rng.random_range(0..2)];
+            let entity = &["a".to_owned(), format!("b{}", number / 10)][rng.random_range(0..2)];
             let submitted = node
                 .submit(&account(), command(entity, &format!("{number:03}"), &line), WhenFull::Wait)
                 .await

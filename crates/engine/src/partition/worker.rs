@@ -158,6 +158,7 @@ impl Worker {
         loop {
             batch.expire(Instant::now());
             batch.drop_unwanted();
+            batch.fail_overtaken();
             if !batch.has_undecided() {
                 return;
             }
