@@ -2,16 +2,21 @@
 
 binary=target/debug/quokka
 
-# start_with_views STORAGE: serves the built-in types, with the example and benchmark views.
+# start_with_views STORAGE [ARGUMENT...]: serves the built-in types, with the example and
+# benchmark views.
 start_with_views() {
   mkdir -p "$place/all-views"
   cp examples/views/*.js "$place/all-views"
   cp benches/views/*.js "$place/all-views"
-  start_quokka "$1" --views "$place/all-views"
+  start_quokka "$@" --views "$place/all-views"
 }
 
 stage_monitoring() {
-  start_with_views "sqlite:$place/quokka.sqlite"
+  cat >"$place/quokka.toml" <<END
+calls.copy.url = "http://127.0.0.1:$(tests/tools/free-port)"
+deliveries.copy = { types = ["account"], to = "copy" }
+END
+  start_with_views "sqlite:$place/quokka.sqlite" --config "$place/quokka.toml"
   tests/deploy "$BASE"
   tests/manifests $binary
   tests/openapi "$BASE"

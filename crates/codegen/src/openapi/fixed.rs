@@ -64,8 +64,8 @@ fn add_for_callers(draft: &mut Draft<'_>) {
                 JSON,
                 json!({"type": "object", "properties": {"paths": paths}, "required": ["paths"]}),
             )
-            .answers_as("text/event-stream", json!({"type": "string"}))
-            .problems(&[406])
+            // Some tools apply this schema to the whole body, and others to each event.
+            .answers_as("text/event-stream", json!({"type": ["string", "object"]}))
     });
     draft.add("DELETE /v1/callers/{name}", "erase_caller", |it, _| {
         it.about("many", "Permanently remove the name and the claims of a caller from all events")
