@@ -38,6 +38,8 @@ pub(super) struct Batch {
     /// Whether an append with an unknown outcome conflicted on a unique value. The value can be
     /// released, so that append may still commit.
     pub may_still_land: bool,
+    /// The commands of appends that conflicted and may have committed, with their event ids.
+    pub in_doubt: HashSet<(usize, u64)>,
 }
 
 /// A batch whose responses are ready to be sent.
@@ -170,20 +172,27 @@ impl Batch {
         }
     }
 
-    /// Between attempts, fails the commands that would run again after later ones of their entity.
-    /// They left no event, and a database fault has kept their results from being confirmed.
+    /// After an attempt, fails the commands that would run again after this batch has committed
+    /// later ones of their entity. They left no event, and their results could not be confirmed.
     pub fn fail_overtaken(&mut self) {
+        let runs_again = |verdict: &Option<Verdict>| matches!(verdict, None | Some(Verdict::Later));
+        let Some(from) = self.verdicts.iter().position(runs_again) else { return };
         let mut committed = HashSet::new();
-        for (first, verdict) in self.first_attempts.iter().zip(&mut self.verdicts).rev() {
-            match verdict {
-                Some(Verdict::Answer(answer, Replay::First)) if answer.is_recorded() => {
-                    committed.insert(&first.command.entity_id);
-                }
-                None if committed.contains(&first.command.entity_id) => {
-                    let reason = "the result could not be confirmed after a database fault";
-                    *verdict = Some(Verdict::Failed(CommandError::Unavailable(reason.into())));
-                }
-                _ => {}
+        for index in (from..self.verdicts.len()).rev() {
+            let (command, verdict) =
+                (&self.first_attempts[index].command, &mut self.verdicts[index]);
+            if let Some(Verdict::Answer(answer, replay)) = verdict
+                && answer.is_recorded()
+                && (*replay == Replay::First
+                    || self.in_doubt.contains(&(index, answer.position.event_id)))
+            {
+                committed.insert(&command.entity_id);
+            } else if runs_again(verdict) && committed.contains(&command.entity_id) {
+                // An earlier attempt with the same id may be recorded.
+                *verdict = Some(Verdict::Failed(match command.is_fresh_id {
+                    true => CommandError::Unavailable("the result could not be confirmed".into()),
+                    false => CommandError::OutcomeUnknown,
+                }));
             }
         }
     }

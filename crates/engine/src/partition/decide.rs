@@ -1,9 +1,5 @@
-//! Gives the commands of a batch their verdicts: after its commit, after a conflict, and if they
-//! failed or only read.
-//!
-//! After a conflict, all command ids of the batch are looked up. Those that are recorded get the
-//! recorded response. The others run again on the current states; if these have not changed, the
-//! same events are appended at the new end of the partition.
+//! Gives the commands of a batch their verdicts: after its commit, if they are already recorded,
+//! and if they failed or only read.
 
 use super::batch::{Batch, Verdict};
 use super::cache::CachedState;
@@ -14,22 +10,13 @@ use super::queue::Envelope;
 use super::refusal::{Basis, ReadEntity};
 use super::run::{PendingChunk, Run};
 use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
-use super::snapshot::{Accept, Snapshot, Stale};
+use super::snapshot::{Accept, Snapshot};
 use super::state_encoder::EntityChange;
 use futures_util::FutureExt;
-use quokka_core::{Answer, EntityId, Event, LoadedEntity, Outcome, Replay, State, StoredEvent};
+use quokka_core::{Answer, Event, Outcome, Replay, StoredEvent};
 use quokka_storage::log::ReadStart;
 use std::sync::Arc;
 use tokio::time::timeout_at;
-
-/// What was found in the database after a conflict.
-pub(super) struct Found {
-    /// Some commands were recorded already.
-    pub any_found: bool,
-    /// An entity has a newer version than the batch ran on, a unique value has another holder, or
-    /// the task of a fired command is gone.
-    pub any_moved: bool,
-}
 
 impl PartitionContext {
     /// Runs all undecided commands of a batch.
@@ -96,84 +83,6 @@ impl PartitionContext {
         }
     }
 
-    /// After a conflict, replays the commands that are already recorded and refreshes the cached
-    /// states. If nothing was recorded or changed, the same outcomes may be appended at the new
-    /// head. `own` holds the events that an append with an unknown outcome may have committed.
-    pub async fn reconcile(
-        &self,
-        batch: &mut Batch,
-        run: &Run,
-        own: &[Event],
-    ) -> Result<Found, CommandError> {
-        self.refresh_catalog().await?;
-        // The next attempt does not look up server-generated ids.
-        let is_fresh = |index: &usize| batch.first_attempts[*index].command.is_fresh_id;
-        let may_hold_fresh = self.may_have_landed(own) && run.indices.iter().any(is_fresh);
-        let is_outdated =
-            run.snapshot.check(&self.shared.log, Accept::SameFence) == Err(Stale::Fence);
-        if own.is_empty() && !may_hold_fresh && is_outdated {
-            // The next attempt searches the archive separately, and unique keys cover the rest.
-            return Ok(Found { any_found: false, any_moved: true });
-        }
-        let (archived, beginning) = (
-            self.shared.log.catalog().end(&self.partition),
-            self.shared.log.read_start().beginning,
-        );
-        let are_taken = self.look_up_holders(batch, run).await?;
-        let without_tasks = self.without_tasks(batch, run).await?;
-        let any_found = self.answer_recorded(batch, &run.indices, own).await?;
-        batch.drop_fired(&without_tasks);
-        let ids: Vec<EntityId> = run.bases.iter().map(|base| base.before.id.clone()).collect();
-        let Some(newest) = self.read_newest(&ids).await? else {
-            ids.iter().for_each(|id| self.shared.caches.evict_state(&self.partition, id));
-            return Ok(Found { any_found, any_moved: true });
-        };
-        let mut any_moved = are_taken || !without_tasks.is_empty();
-        for (base, stored) in run.bases.iter().zip(newest) {
-            if base.before.is_still(stored.as_ref().map(|(stored, _)| stored.place())) {
-                continue;
-            }
-            any_moved = true;
-            let LoadedEntity { id, version, state, shape, seen, rows, .. } =
-                LoadedEntity::read(base.before.id.clone(), stored);
-            match state {
-                Some(State::Whole(state)) => {
-                    let cached = CachedState {
-                        version,
-                        state: Some(state),
-                        shape,
-                        seen,
-                        rows,
-                        archived,
-                        beginning,
-                    };
-                    self.shared.caches.cache_state(&self.partition, &id, cached);
-                }
-                Some(State::Held { .. }) | None => {
-                    self.shared.caches.evict_state(&self.partition, &id)
-                }
-            }
-        }
-        Ok(Found { any_found, any_moved })
-    }
-
-    /// Returns whether an append may have conflicted with itself. If the only possible duplicate
-    /// comes from a proxy, the events are not `own`: another node may have written identical ones,
-    /// and two callers must not both get a response that is not marked as a replay.
-    pub fn may_have_landed(&self, own: &[Event]) -> bool {
-        !own.is_empty() || self.shared.store.may_repeat_appends()
-    }
-
-    /// Looks up the holders of the unique values that a run claimed. Returns whether they changed.
-    async fn look_up_holders(&self, batch: &mut Batch, run: &Run) -> Result<bool, CommandError> {
-        let Some(claims) = run.guards.as_ref().and_then(|guards| guards.claims.first()) else {
-            return Ok(false);
-        };
-        let wanted = claims.taken.iter().map(|(hash, _)| hash).chain(batch.taken.holders.keys());
-        let holders = self.holders(&claims.index, &wanted.copied().collect::<Vec<_>>()).await?;
-        Ok(std::mem::replace(&mut batch.taken.holders, holders) != batch.taken.holders)
-    }
-
     /// Sets aside the commands that may be recorded in archive files, where no unique key detects
     /// them, and returns whether there were any. Files can be slow, so they are read outside the
     /// batch.
@@ -200,66 +109,48 @@ impl PartitionContext {
         Ok(!archived.is_empty())
     }
 
-    /// Replays the commands that are already recorded, and returns whether there were any. If their
-    /// events are too large to load at once, later commands are deferred to the next batch. `own`
-    /// holds the events that an append with an unknown outcome may have committed.
-    async fn answer_recorded(
+    /// Replays the commands that are already recorded, and returns their events in the order of
+    /// `indices`. If these are too large to load at once, later commands are deferred to the next
+    /// batch, and the result is shorter.
+    pub async fn answer_recorded(
         &self,
         batch: &mut Batch,
         indices: &[usize],
-        own: &[Event],
-    ) -> Result<bool, CommandError> {
+    ) -> Result<Vec<Option<StoredEvent>>, CommandError> {
         let (read_start, keys) = (self.shared.log.read_start(), batch.keys(indices));
-        // A command whose append may have committed must not be deferred as if it had not run.
-        let bytes_max = if own.is_empty() { RECORDED_BYTES_MAX } else { usize::MAX };
         let mut count = keys.len();
         let found = loop {
             if count == 0 {
                 break Vec::new();
             }
-            match self.find_within(&keys[..count], bytes_max).await? {
+            match self.find_within(&keys[..count], RECORDED_BYTES_MAX).await? {
                 Some(found) => break found,
                 None => count = count.div_ceil(4),
             }
         };
-        let any_found = self.take_recorded(batch, &indices[..count], (read_start, found), own);
-        let rest = indices.get(count).map(|first| batch.defer_from(*first));
-        Ok(any_found || rest.is_some())
+        self.take_recorded(batch, indices, read_start, &found);
+        if let Some(first) = indices.get(count) {
+            batch.defer_from(*first);
+        }
+        Ok(found)
     }
 
-    /// Gives verdicts to the commands that a lookup found. Returns whether there were any.
+    /// Gives verdicts to the commands that a lookup found.
     fn take_recorded(
         &self,
         batch: &mut Batch,
         indices: &[usize],
-        (read_start, found): (ReadStart, Vec<Option<StoredEvent>>),
-        own: &[Event],
-    ) -> bool {
-        let mut any_found = false;
+        read_start: ReadStart,
+        found: &[Option<StoredEvent>],
+    ) {
         for (index, stored) in indices.iter().zip(found) {
-            let Some(StoredEvent { event: stored, .. }) = stored else { continue };
-            any_found = true;
+            let Some(stored) = stored else { continue };
             let command = &batch.first_attempts[*index].command;
-            let answer = Arc::new(Answer::of(&self.partition, &stored));
-            // It was read without its state.
-            let as_read = |event: &Event| Event {
-                state: event.state.clone(),
-                patch: event.patch.clone(),
-                needs: event.needs.clone(),
-                ..stored.clone()
-            };
-            let is_own = own
-                .iter()
-                .any(|event| event.event_id == stored.event_id && *event == as_read(event));
-            let replay = if is_own {
-                Replay::First
-            } else {
-                answer.replay_for(&command.name, &command.request)
-            };
+            let answer = Arc::new(Answer::of(&self.partition, &stored.event));
+            let replay = answer.replay_for(&command.name, &command.request);
             self.shared.caches.cache_response(read_start.beginning, &answer);
             batch.decide(*index, Verdict::Answer(answer, replay));
         }
-        any_found
     }
 
     /// Fails the undecided commands of a batch. An outage of the database or the handlers says
@@ -284,9 +175,7 @@ impl PartitionContext {
                 )
                 .await
                 {
-                    Ok(Ok(found)) => {
-                        self.take_recorded(batch, &tried, (read_start, found), &[]);
-                    }
+                    Ok(Ok(found)) => self.take_recorded(batch, &tried, read_start, &found),
                     Ok(Err(_)) | Err(_) => tried.iter().for_each(|index| {
                         batch.decide(*index, Verdict::Failed(CommandError::OutcomeUnknown))
                     }),
@@ -315,7 +204,7 @@ impl PartitionContext {
             .map(|at| run.indices[*at])
             .filter(|index| !batch.first_attempts[*index].command.is_fresh_id)
             .collect();
-        self.answer_recorded(batch, &known, &[]).await?;
+        self.answer_recorded(batch, &known).await?;
         let basis = self.basis(batch, &run, &failed);
         let Some(changed) = self.read(|| self.shared.confirm_refusals(&basis).boxed()).await?
         else {

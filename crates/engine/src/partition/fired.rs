@@ -2,7 +2,6 @@
 
 use super::batch::{Batch, Verdict};
 use super::command::CommandError;
-use super::run::Run;
 use super::shared::PartitionContext;
 use quokka_core::tasks::{Firing, first_overtaken};
 use quokka_core::{Event, Failure, Partition};
@@ -36,16 +35,16 @@ impl Batch {
 }
 
 impl PartitionContext {
-    /// After a conflict, returns the fired commands of a run whose tasks are gone. An earlier
+    /// After a conflict, returns those of the commands whose tasks are gone. An earlier
     /// attempt of the same command may have removed the task.
     pub async fn without_tasks(
         &self,
         batch: &Batch,
-        run: &Run,
+        indices: &[usize],
     ) -> Result<Vec<usize>, CommandError> {
         let firing = |index: &usize| Firing::of(&batch.first_attempts[*index].command.command_id);
         let (indices, firings): (Vec<usize>, Vec<Firing>) =
-            run.indices.iter().filter_map(|index| Some((*index, firing(index)?))).unzip();
+            indices.iter().filter_map(|index| Some((*index, firing(index)?))).unzip();
         if firings.is_empty() {
             return Ok(Vec::new());
         }

@@ -9,8 +9,8 @@
 //! [`CommandError::OutcomeUnknown`]. A caller that disconnects affects no other caller.
 //!
 //! Reading order: a command goes through `partitions` and `queue` to the `worker`, which runs its
-//! batch (`run`), appends it (`commit`) and responds (`decide`). Bundles have their own scheduler,
-//! in `bundle`.
+//! batch (`run`), appends it (`commit`) and responds (`decide`, `conflict`). Bundles have their own
+//! scheduler, in `bundle`.
 
 mod alarms;
 mod append;
@@ -20,6 +20,7 @@ mod cache;
 mod close;
 mod command;
 mod commit;
+mod conflict;
 mod decide;
 mod fired;
 #[cfg(test)]
@@ -27,6 +28,8 @@ mod fired_tests;
 mod handlers;
 mod inbox;
 mod metrics;
+#[cfg(test)]
+mod order_tests;
 mod partitions;
 mod prepared;
 mod quarantine;

@@ -177,9 +177,13 @@ async fn run(node: &Partitions, command: Command) -> CommandResult {
     node.submit(&account(), command, WhenFull::Refuse).await?.answer().await
 }
 
-/// Runs a command and formats its result for assertions.
 pub(super) async fn run_to_string(node: &Partitions, entity: &str, id: &str, line: &str) -> String {
-    match run(node, command(entity, id, line)).await {
+    to_string(run(node, command(entity, id, line)).await)
+}
+
+/// Formats a result for assertions.
+pub(super) fn to_string(result: CommandResult) -> String {
+    match result {
         Ok((answer, replay)) => format!("v{} {} {:?}", answer.version, answer.response, replay),
         Err(CommandError::Failed(failure)) => {
             format!("{failure:?}").split([' ', '(']).next().unwrap().to_owned()
@@ -413,6 +417,7 @@ pub(super) fn check_log(seed: u64, store: &MemoryStore, all: &Observed) {
 
 async fn simulate(seed: u64, faults: Faults) {
     let store = MemoryStore::simulated(seed, 1 + (seed % 3) as u16, faults);
+    store.repeats_appends.store(seed % 4 == 3, Ordering::Relaxed);
     let nodes = Arc::new([node(&store), node(&store)]);
     let clients: Vec<_> =
         (0..8).map(|number| tokio::spawn(client(number, seed, nodes.clone()))).collect();
@@ -531,75 +536,6 @@ async fn two_owners_both_get_their_commands_through() {
     }
     let [one, other] = [0, 1].map(|node| counts[node].load(Ordering::Relaxed));
     assert!(one.min(other) * 3 > one + other, "{one} and {other} commands");
-}
-
-/// Commands that arrive during a commit run ahead on states that may never commit. That must not
-/// affect their order.
-#[tokio::test(start_paused = true)]
-async fn commands_of_one_entity_run_in_submission_order() {
-    for seed in 0..60 {
-        let store =
-            MemoryStore::simulated(seed, 1, if seed % 2 == 0 { NO_FAULTS } else { MANY_FAULTS });
-        let node = node(&store);
-        let mut rng = StdRng::seed_from_u64(seed);
-        let mut pending = Vec::new();
-        for number in 0..300 {
-            // `top_up` fails on a new entity, but would succeed after a later `add`.
-            let line = match rng.random_range(0..20) {
-                0 => "break".to_owned(),
-                1..6 => "top_up 1".to_owned(),
-                _ => format!("add {}", rng.random_range(-2..5)),
-            };
-            let entity = &["a".to_owned(), format!("b{}", number / 10)][rng.random_range(0..2)];
-            let submitted = node
-                .submit(&account(), command(entity, &format!("{number:03}"), &line), WhenFull::Wait)
-                .await
-                .unwrap();
-            // Some callers disconnect, before or after their command has started.
-            if rng.random_range(0..20) > 0 {
-                pending.push(submitted);
-            }
-            tokio::time::sleep(Duration::from_micros(rng.random_range(0..300))).await;
-        }
-        futures_util::future::join_all(pending.into_iter().map(Pending::answer)).await;
-        node.shut_down().await;
-        let mut rows: Vec<Event> = store.rows().into_iter().map(|row| row.event).collect();
-        rows.sort_by(|a, b| (&a.entity_id, a.version).cmp(&(&b.entity_id, b.version)));
-        for pair in rows.windows(2).filter(|pair| pair[0].entity_id == pair[1].entity_id) {
-            assert!(
-                pair[0].command_id.as_str() < pair[1].command_id.as_str(),
-                "seed {seed}: {:?} before {:?}",
-                pair[0],
-                pair[1]
-            );
-        }
-    }
-}
-
-/// A retry with a different request than the failed attempt runs itself, ahead of later commands.
-#[tokio::test(start_paused = true)]
-async fn a_retry_that_must_run_keeps_its_position() {
-    for seed in 0..30 {
-        let node = node(&MemoryStore::simulated(seed, 1, NO_FAULTS));
-        let mut pending = Vec::new();
-        for (id, line) in [("first", "add 1"), ("same", "break"), ("same", "add 1")] {
-            pending.push(
-                node.submit(&account(), command("a", id, line), WhenFull::Refuse).await.unwrap(),
-            );
-        }
-        // By now they are being run or committed.
-        tokio::time::sleep(Duration::from_micros(500 + 100 * seed)).await;
-        pending.push(
-            node.submit(&account(), command("a", "younger", "add 1"), WhenFull::Refuse)
-                .await
-                .unwrap(),
-        );
-        let answers =
-            futures_util::future::join_all(pending.into_iter().map(Pending::answer)).await;
-        let versions: Vec<u64> =
-            answers.into_iter().flatten().map(|(answer, _)| answer.version).collect();
-        assert_eq!(versions, [1, 2, 3], "seed {seed}");
-    }
 }
 
 /// A command that has only run ahead has no effect, however long the previous batch is in doubt.

@@ -17,6 +17,7 @@
 use super::batch::Batch;
 use super::command::CommandError;
 use super::commit::Commit;
+use super::conflict::{Conflicted, Found};
 use super::inbox::Inbox;
 use super::prepared::Prepared;
 use super::queue::{LookUp, Request};
@@ -122,9 +123,7 @@ impl Worker {
         let mut next = Prepared::default();
         if batch.has_undecided() {
             let run = run.filter(|_| is_as_run);
-            if let Err(error) = self.attempt(&mut batch, run, Some(&mut next)).await {
-                self.context.fail_rest(&mut batch, error).await;
-            }
+            self.attempt(&mut batch, run, Some(&mut next)).await;
         }
         if batch.has_undecided() {
             self.requeue(&mut next).await;
@@ -158,18 +157,22 @@ impl Worker {
         loop {
             batch.expire(Instant::now());
             batch.drop_unwanted();
-            batch.fail_overtaken();
             if !batch.has_undecided() {
                 return;
             }
-            if let Err(error) = self.attempt(batch, None, None).await {
-                self.context.fail_rest(batch, error).await;
-            }
+            self.attempt(batch, None, None).await;
         }
     }
 
     /// Makes one attempt to commit the batch. Commands without a verdict afterwards need a retry.
-    async fn attempt(
+    async fn attempt(&mut self, batch: &mut Batch, run: Option<Run>, next: Option<&mut Prepared>) {
+        if let Err(error) = self.run_and_commit(batch, run, next).await {
+            self.context.fail_rest(batch, error).await;
+        }
+        batch.fail_overtaken();
+    }
+
+    async fn run_and_commit(
         &mut self,
         batch: &mut Batch,
         run: Option<Run>,
@@ -220,9 +223,11 @@ impl Worker {
                 }
                 Commit::Taken { was_unknown } => {
                     batch.may_still_land |= was_unknown && run.guards.is_some();
-                    let own: &[Event] = if was_unknown { &events } else { &[] };
-                    if !self.still_holds(batch, &run, own).await? {
-                        return Ok(());
+                    let append = Conflicted { indices: &indices, events: &events, was_unknown };
+                    match self.after_conflict(batch, &run, append).await? {
+                        Found::OwnEvents => return context.confirm_unrecorded(batch, run).await,
+                        Found::NewHead => {}
+                        Found::OtherCommands | Found::Changes => return Ok(()),
                     }
                 }
                 Commit::TooMany => {
@@ -246,31 +251,27 @@ impl Worker {
         }
     }
 
-    /// After a conflict, returns whether only the partition's head has moved, so that the same
-    /// outcomes can be appended after it. `own` holds the events that an append with an unknown
-    /// outcome may have committed.
-    async fn still_holds(
+    /// Finds out what an append conflicted with.
+    async fn after_conflict(
         &mut self,
         batch: &mut Batch,
         run: &Run,
-        own: &[Event],
-    ) -> Result<bool, CommandError> {
+        append: Conflicted<'_>,
+    ) -> Result<Found, CommandError> {
         self.head = None;
         // Back off before the read, not after it, or the read would be stale and the next attempt
         // would conflict too.
         self.back_off_after_conflict().await;
         // The conflict may be with an earlier attempt of this append. If that cannot be looked up,
         // the outcome is unknown.
-        let found = self.context.reconcile(batch, run, own).await.map_err(|error| {
-            if self.context.may_have_landed(own) { CommandError::OutcomeUnknown } else { error }
+        let found = self.context.reconcile(batch, run, append).await.map_err(|error| {
+            if self.context.may_have_landed(append) { CommandError::OutcomeUnknown } else { error }
         })?;
-        if !found.any_found {
+        if matches!(found, Found::NewHead | Found::Changes) {
             // Another writer was faster.
             self.conflicts += 1;
         }
-        Ok(!found.any_found
-            && !found.any_moved
-            && run.snapshot.check(&self.context.shared.log, Accept::SameFence).is_ok())
+        Ok(found)
     }
 
     /// Commits the events of a batch. Meanwhile, it responds to the callers of the previous batch

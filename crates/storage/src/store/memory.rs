@@ -23,7 +23,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tables::{Tables, page, without_state};
@@ -91,6 +91,8 @@ pub struct MemoryStore {
     /// The number of upcoming bundle appends that lose their first event id to another node's
     /// command for an unrelated entity.
     pub rivals: AtomicUsize,
+    /// Whether a proxy sends every append twice.
+    pub repeats_appends: AtomicBool,
     /// The number of barriers requested.
     pub barriers: AtomicUsize,
     /// The number of upcoming barriers that hit a crash which undoes the newest event.
@@ -129,6 +131,7 @@ impl MemoryStore {
             append_takes: Mutex::default(),
             read_takes: Mutex::default(),
             rivals: AtomicUsize::new(0),
+            repeats_appends: AtomicBool::new(false),
             barriers: AtomicUsize::new(0),
             barriers_crash: AtomicUsize::new(0),
         })
@@ -325,11 +328,23 @@ impl MemoryStore {
                 Err(AppendError::Unknown("crashed".into()))
             }
             _ => {
+                if self.may_repeat_appends() {
+                    self.tables().insert_all(appends)?;
+                }
                 self.tables().insert_all(appends)?;
                 self.flush().await.map_err(|reason| AppendError::Unknown(reason.into()))
             }
         }
     }
+}
+
+/// Applies the size limit of a read, which a single key may exceed.
+fn within(
+    found: Vec<Option<StoredEvent>>,
+    bytes_max: usize,
+) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+    let bytes: usize = found.iter().flatten().map(|stored| stored.event.weight()).sum();
+    if bytes > bytes_max && found.len() > 1 { Err(StoreError::TooLarge) } else { Ok(found) }
 }
 
 #[async_trait]
@@ -340,6 +355,10 @@ impl EventStore for MemoryStore {
 
     fn shards(&self) -> ShardCount {
         self.shards
+    }
+
+    fn may_repeat_appends(&self) -> bool {
+        self.repeats_appends.load(Ordering::Relaxed)
     }
 
     fn append_bytes_max(&self) -> usize {
@@ -395,10 +414,7 @@ impl EventStore for MemoryStore {
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         let tables = self.read_tables().await?;
-        let found: Vec<Option<StoredEvent>> =
-            ids.iter().map(|id| tables.newest(entity_type, id).cloned()).collect();
-        let bytes: usize = found.iter().flatten().map(|stored| stored.event.weight()).sum();
-        if bytes > bytes_max && ids.len() > 1 { Err(StoreError::TooLarge) } else { Ok(found) }
+        within(ids.iter().map(|id| tables.newest(entity_type, id).cloned()).collect(), bytes_max)
     }
 
     async fn newest_places(
@@ -446,6 +462,15 @@ impl EventStore for MemoryStore {
             .iter()
             .map(|command| row(command).map(|row| without_state(tables.rows[*row].1.clone())))
             .collect())
+    }
+
+    async fn find_within(
+        &self,
+        entity_type: &EntityType,
+        commands: &[(EntityId, CommandId)],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        within(self.find(entity_type, commands).await?, bytes_max)
     }
 
     async fn versions(
