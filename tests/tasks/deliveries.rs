@@ -5,12 +5,17 @@ use super::timed::{Bells, Code};
 use crate::archive::erased::erase;
 use crate::archive::{archive, execute, feed, with_archive};
 use crate::store::until;
+use crate::support::cluster::Nodes;
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Server, Setup, client, get};
+use axum::http::StatusCode;
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use std::ops::RangeInclusive;
+use tokio_util::task::AbortOnDropHandle;
 
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+const ALL: &str = "{types=['bell'],to='copy'}";
 
 fn with_receiver(setup: Setup, receiver: &Provider) -> Setup {
     let settings = [("url", &*receiver.url), ("secret", SECRET), ("timeout", "5m")];
@@ -46,7 +51,7 @@ async fn delivered(place: Place) {
     let (code, mut receiver, folder) =
         (Code::new(), Provider::start().await, tempfile::tempdir().unwrap());
     let setup = with_archive(with_receiver(code.on(&place), &receiver), folder.path());
-    let setup = setup.set("deliveries.all", "{types=['bell'],to='copy'}");
+    let setup = setup.set("deliveries.all", ALL);
     let server = setup.start();
     let bells = Bells::at(&server.base);
     bells.ok("a/set", json!({"name": "personal"})).await;
@@ -105,6 +110,69 @@ async fn delivered(place: Place) {
         sorted(take(&mut receiver, 3).await),
         sorted(feed(&server, "types=bell&erased=true").await)
     );
+}
+
+async fn until_lag(server: &Server, events: f64, seconds: RangeInclusive<f64>) {
+    until("the lag is reported", async || {
+        let metrics = get(&client(), &server.base, "/metrics").await.unwrap().body;
+        let gauge = |unit: &str| {
+            let name = format!(r#"quokka_delivery_lag_{unit}{{delivery="all"}} "#);
+            metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse::<f64>().ok())
+        };
+        gauge("events") == Some(events) && gauge("seconds").is_some_and(|it| seconds.contains(&it))
+    })
+    .await;
+}
+
+fn reset(setup: &Setup, server: &Server, since: &str) {
+    let (is_reset, printed) =
+        setup.run(&["delivery", "reset", "all", "--since", since, "--url", &server.base]);
+    assert!(is_reset, "{printed}");
+}
+
+#[tokio::test]
+async fn the_lag_grows_during_a_pause_that_the_receiver_asked_for() {
+    let (place, code, mut receiver) =
+        (Place::sqlite().unwrap(), Code::new(), Provider::start().await);
+    let setup = with_receiver(code.on(&place), &receiver).set("deliveries.all", ALL);
+    let server = setup.start();
+    let bells = Bells::at(&server.base);
+    bells.ok("a/set", json!({})).await;
+    let request = receiver.next().await;
+    bells.ok("b/set", json!({})).await;
+    request.answer_with((StatusCode::TOO_MANY_REQUESTS, [("retry-after", "600")]));
+    until_lag(&server, 2.0, 1.0..=600.0).await;
+    assert!(receiver.is_idle());
+
+    // A reset ends the pause.
+    reset(&setup, &server, "beginning");
+    assert_eq!(take(&mut receiver, 2).await.len(), 2);
+    until_lag(&server, 0.0, 0.0..=0.0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_node_reports_the_lag() {
+    let (place, code, mut receiver) =
+        (Place::sqlite().unwrap(), Code::new(), Provider::start().await);
+    let setup = with_receiver(code.on(&place), &receiver);
+    let server = setup.start();
+    for path in ["a/set", "b/set"] {
+        Bells::at(&server.base).ok(path, json!({})).await;
+    }
+    server.stop();
+    let nodes = Nodes::static_pair(setup.clone().set("deliveries.all", ALL)).await;
+    let _failing = AbortOnDropHandle::new(tokio::spawn(async move {
+        loop {
+            receiver.next().await.answer(500, "");
+        }
+    }));
+    for node in [0, 1] {
+        until_lag(nodes.server(node), 2.0, 0.001..=3600.0).await;
+    }
+    reset(&setup, nodes.server(0), "now");
+    for node in [0, 1] {
+        until_lag(nodes.server(node), 0.0, 0.0..=0.0).await;
+    }
 }
 
 #[tokio::test]

@@ -24,7 +24,7 @@ const BYTES_MAX: usize = 1 << 20;
 const SAVE_EVERY: Duration = Duration::from_millis(200);
 /// How often a waiting delivery checks for a reset or a new owner.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How often the nodes that do not run a delivery measure its lag.
+/// How often the lag is measured while a delivery pauses, and by the nodes that do not run it.
 const OBSERVE_EVERY: Duration = Duration::from_secs(10);
 /// The first and the longest pause after a failure, and the longest that a receiver can ask for.
 const RETRY_MIN: Duration = Duration::from_millis(200);
@@ -64,23 +64,27 @@ struct Sender<'d> {
     events_max: usize,
     /// The last failure that was logged.
     logged: Option<String>,
+    observe_at: Instant,
 }
 
 impl<'d> Sender<'d> {
     fn new(of: &'d Deliveries, name: &'d str, delivery: &'d Delivery) -> Sender<'d> {
-        let (metrics, backoff) =
-            (DeliveryMetrics::new(name), Backoff::between(RETRY_MIN, RETRY_MAX));
-        Sender { of, name, delivery, metrics, backoff, events_max: EVENTS_MAX, logged: None }
+        Sender {
+            of,
+            name,
+            delivery,
+            metrics: DeliveryMetrics::new(name),
+            backoff: Backoff::between(RETRY_MIN, RETRY_MAX),
+            events_max: EVENTS_MAX,
+            logged: None,
+            observe_at: Instant::now(),
+        }
     }
 
     async fn run(mut self) {
-        let mut observe_at = Instant::now();
         loop {
             if !self.is_own() {
-                if Instant::now() >= observe_at {
-                    self.observe().await.unwrap_or_else(|_| self.metrics.clear());
-                    observe_at = Instant::now() + OBSERVE_EVERY;
-                }
+                self.observe().await.unwrap_or_else(|_| self.metrics.clear());
             } else if let Err(error) = ServerPin::now().scope(self.follow()).await {
                 let advice = error.advice(self.name);
                 self.metrics.stopped.set(u8::from(advice.is_some()));
@@ -96,8 +100,13 @@ impl<'d> Sender<'d> {
         self.of.cluster.handles(self.of.store.shards().shard_of(&EntityId::trusted(self.name)))
     }
 
-    /// Measures the lag at the stored position. The owner may lack the section, and report nothing.
-    async fn observe(&self) -> Result<(), DeliveryError> {
+    /// Measures the lag at the stored position, if that is due. Every node does, because the owner
+    /// may lack the section.
+    async fn observe(&mut self) -> Result<(), DeliveryError> {
+        if Instant::now() < self.observe_at {
+            return Ok(());
+        }
+        self.observe_at = Instant::now() + OBSERVE_EVERY;
         let stored = self.of.position(self.name, self.delivery).await?;
         let mut follower = self.of.follow(self.delivery, &Since::Token(stored.token)).await?;
         let page = follower.next(1, BYTES_MAX, Tokens::None).await?;
@@ -195,6 +204,9 @@ impl<'d> Sender<'d> {
                 let now = deliveries::of(&*self.of.store, self.name).await?;
                 if now.is_none_or(|now| now.resets != stored.resets) || !self.is_own() {
                     return Ok(());
+                }
+                if let Err(error) = self.observe().await {
+                    tracing::debug!(delivery = self.name, %error, "cannot measure the lag");
                 }
             }
         };
