@@ -8,7 +8,7 @@ use crate::e2e::follow::Stream;
 use crate::support::cluster::Nodes;
 use crate::support::place::Place;
 use crate::support::quokka::{Server, client, send};
-use reqwest::RequestBuilder;
+use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -120,6 +120,65 @@ async fn an_aggregate_follows_rows_that_leave_its_filter() {
             watch.until(index, |it| it["groups"][0]["count"] == count).await;
         }
     }
+}
+
+/// The second declaration has the same generation number, and another column at the same index.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_query_follows_a_view_that_is_dropped_and_declared_again() {
+    // A query ends if its view is missing for five seconds, which can happen on a busy machine.
+    for _ in 0..10 {
+        if outlasts_a_drop().await {
+            return;
+        }
+    }
+    panic!("the query always ended");
+}
+
+async fn outlasts_a_drop() -> bool {
+    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let file = folder.path().join("owners.js");
+    let declare = |columns: &str, set: &str| {
+        let text = format!(
+            "export default {{ from: ['account'], columns: {{ {columns} }},
+               indexes: Object.keys({{ {columns} }}).map((name) => [name]),
+               map: ({{ entity_id, state }}) => ({{ key: entity_id, set: {{ {set} }} }}) }};"
+        );
+        std::fs::write(&file, text).unwrap();
+    };
+    declare("owner: 'string'", "owner: state.owner");
+    module(folder.path(), "kept", "database");
+    let server = with_views(place.setup(), folder.path()).start();
+    let admin = async |method, path: &str| {
+        let url = format!("{}/v1/admin/{path}", server.base);
+        let reply = send(client().request(method, url)).await.unwrap();
+        assert_eq!(reply.status, 200, "{}", reply.body);
+    };
+    let open = async |id: &str, owner: &str| {
+        command(&server, &format!("account/{id}/open"), &json!({"owner": owner})).await;
+    };
+    let watch = async |query: &str| {
+        Watch::of(request(&server, json!({"paths": [format!("/v1/views/owners?{query}")]}))).await
+    };
+    open("a", "bob").await;
+    let mut old = watch("owner=bob").await;
+    old.until(0, |it| keys(it) == ["a"]).await;
+
+    std::fs::remove_file(&file).unwrap();
+    admin(Method::POST, "handlers/reload").await;
+    admin(Method::DELETE, "views/owners").await;
+    declare("id: 'string', owner: 'string'", "id: entity_id, owner: state.owner");
+    admin(Method::POST, "handlers/reload").await;
+    let has_ended = |event: &Value| event["status"] == 503;
+    for (id, expected) in [("b", 2), ("c", 3), ("d", 4)] {
+        open(id, "bob").await;
+        old.until(0, |it| has_ended(it) || keys(it).len() == expected).await;
+    }
+    if has_ended(&old.newest[&0]) {
+        return false;
+    }
+    open("bob", "eve").await;
+    watch("id=bob").await.until(0, |it| keys(it) == ["bob"]).await;
+    true
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -104,7 +104,7 @@ impl Views {
         let mut question =
             ChangesQuestion { view: name.clone(), generation: *generation, since: None };
         let (mut notified, mut notified_at) = (None, Instant::now());
-        while self.live().get(name).is_some_and(|live| live.generation == *generation) {
+        while self.live().get(name).is_some_and(|live| live.is_same_generation(view)) {
             if !self.is_watched(name) {
                 return false;
             }

@@ -120,6 +120,12 @@ pub struct LiveView {
 }
 
 impl LiveView {
+    /// Whether both have the same rows. A view that is dropped and declared again starts its
+    /// generations from the beginning, so their numbers alone do not tell.
+    pub fn is_same_generation(&self, other: &LiveView) -> bool {
+        self.generation == other.generation && self.definition == other.definition
+    }
+
     /// Why this generation, or its replacement, has stopped.
     pub(super) fn stopped_reason(&self) -> Option<&str> {
         self.reason.as_deref().or_else(|| self.building.as_ref()?.reason.as_deref())

@@ -85,12 +85,13 @@ impl LiveQuery {
             let (view, parameters) = page::prepare(app, access, name, query).await?;
             (view, Some(parameters))
         };
-        // Columns are identified by their index in this generation.
         let own = RowFilter::of(access, name, &view.definition)?;
         let asked = parameters
             .as_ref()
             .map(|it| (&it.selection, it.fields.paths(), it.shows_count, it.limit, &it.cursor));
-        let signature = format!("{:?}", (name, view.generation, own, key, asked));
+        // Tests identify a column by its index, and a dropped view's generations are reused.
+        let columns = &view.definition.columns;
+        let signature = format!("{:?}", (name, view.generation, columns, own, key, asked));
         let page = parameters.map(|it| followed(view.clone(), access, it)).transpose()?;
         let reads = page.map_or(Reads::Page, |page| page.select.reads());
         let turn = shared.subscriptions.turn(&view.definition.sink, reads);
@@ -132,8 +133,7 @@ impl LiveQuery {
         let app = &self.shared.app;
         if let Subject::Query(view, _) | Subject::Row(view, _) = &mut self.subject {
             let current = find_view(app, &self.access, view.name.as_str()).await?;
-            // A view that was dropped and declared again can reuse a generation.
-            if (current.generation, &current.definition) != (view.generation, &view.definition) {
+            if !current.is_same_generation(view) {
                 *news = None;
             }
             *view = current;
