@@ -1,4 +1,5 @@
-//! The rows of `hot_entity --transactions`: transactions against bundles that write the same events.
+//! The rows of `hot_entity --transactions`: transactions against bundles that write the same
+//! events.
 
 use super::server::Server;
 use super::{Bench, Measurement, measurement, median, with_suffix};

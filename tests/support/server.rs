@@ -481,8 +481,8 @@ fn unpacked_mysql() -> Option<Vec<String>> {
     ])
 }
 
-/// The ids of the sessions whose columns of `SHOW PROCESSLIST` have these values, of which `Info` is a
-/// prefix. MySQL's table in `information_schema` fails while any statement has an emoji.
+/// The ids of the sessions whose columns of `SHOW PROCESSLIST` have these values, of which `Info`
+/// is a prefix. MySQL's table in `information_schema` fails while any statement has an emoji.
 pub async fn sessions(admin: &mut Conn, wanted: &[(&str, &str)]) -> Vec<u64> {
     let rows: Vec<mysql_async::Row> = admin.query("SHOW PROCESSLIST").await.unwrap();
     let matches = |row: &&mysql_async::Row| {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const LINES_MAX: usize = 700;
+const COLUMNS_MAX: usize = 100;
 
 /// A `mod.rs` is a table of contents: documentation, module declarations and re-exports.
 #[test]
@@ -34,6 +35,21 @@ fn files_can_be_read_in_one_sitting() {
                 "{} has {lines} lines; at most {LINES_MAX} are allowed",
                 path.display()
             ));
+        }
+    }
+    assert_none(problems);
+}
+
+/// rustfmt does not wrap comments. The rows of a table cannot be wrapped.
+#[test]
+fn comments_fit_in_the_line_width() {
+    let mut problems = Vec::new();
+    for path in sources(&["tests", "examples", "benches"]) {
+        for (number, line) in (1..).zip(read(&path).lines()) {
+            let is_prose = line.trim_start().starts_with("//") && !line.ends_with('|');
+            if is_prose && line.chars().count() > COLUMNS_MAX {
+                problems.push(format!("{}:{number}: over {COLUMNS_MAX} columns", path.display()));
+            }
         }
     }
     assert_none(problems);

@@ -196,6 +196,8 @@ fn invalid_totals_are_explained() {
         ("[{}, {}, {}, {}, {}]", "at most 4"),
         ("[{ avg: ['amount'] }]", "unknown field `avg`"),
         ("{ by: [] }", "totals: invalid type"),
+        ("[], retian: true", "unknown field `retian`, expected one of `from`, "),
+        ("[], total: []", "`scans`, `totals`, `retain`"),
     ] {
         let ledger = LEDGER.replace(r#"[{ by: ["kind"], sum: ["amount"] }]"#, totals);
         let (setup, _folders) = project(&place, &ledger);

@@ -84,8 +84,8 @@ pub struct Via {
 }
 
 impl Via {
-    /// The id of the callee's command. The caller's id is hashed, so that a client's idempotency key
-    /// is not copied to other entities.
+    /// The id of the callee's command. The caller's id is hashed, so that a client's idempotency
+    /// key is not copied to other entities.
     pub fn command_id(&self, caller: &CommandId) -> CommandId {
         // The id of a fired command holds a version and a time, which change after a lost commit.
         let hash = match Firing::of(caller) {

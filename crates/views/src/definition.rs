@@ -57,7 +57,7 @@ pub struct Definition {
 }
 
 /// The fields of a stored definition.
-const FIELDS: [&str; 9] =
+pub(super) const FIELDS: [&str; 9] =
     ["from", "sink", "columns", "indexes", "search", "loose", "ttl", "sync", "scans"];
 
 fn database() -> String {

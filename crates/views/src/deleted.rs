@@ -50,8 +50,7 @@ pub(super) async fn take_out(
         let mut changed = Vec::new();
         for document in &documents {
             let deletions = by_key.get(&document.key).map_or(&[][..], Vec::as_slice);
-            let applied =
-                |of: &EntityKey| document.origin.sources.get(&of.to_string()).map_or(0, |it| it.0);
+            let applied = |of: &EntityKey| document.origin.version_of(&of.to_string());
             if deletions.iter().any(|(entity, version)| *version <= applied(entity)) {
                 recording.add_gap();
             }

@@ -57,6 +57,11 @@ impl Origin {
             .any(|last| (1..=time).contains(last))
     }
 
+    /// The last applied version of a source, or 0.
+    pub(crate) fn version_of(&self, source: &str) -> Version {
+        self.sources.get(source).map_or(0, |(version, _)| *version)
+    }
+
     /// The approximate size in bytes.
     pub fn weight(&self) -> usize {
         self.sources.keys().map(|source| Origin::weight_of(source)).sum()
@@ -97,10 +102,8 @@ impl Document {
     pub fn apply(&mut self, changes: &[&Sourced]) -> bool {
         // One event may change a row more than once, so compare with the versions from before this
         // call.
-        let known: Vec<Version> = changes
-            .iter()
-            .map(|change| self.origin.sources.get(&change.source).map_or(0, |source| source.0))
-            .collect();
+        let known: Vec<Version> =
+            changes.iter().map(|change| self.origin.version_of(&change.source)).collect();
         let mut is_changed = false;
         for (Sourced { source, version, time, is_reshaping, change }, _) in
             changes.iter().zip(known).filter(|(change, known)| change.version > *known)

@@ -8,7 +8,7 @@
 
 use super::catalog::Code;
 use super::change::{self, Change};
-use super::definition::{Definition, KnownNames};
+use super::definition::{self, Definition, KnownNames};
 use super::options::Options as ViewOptions;
 use super::{documents, imports, members};
 use async_trait::async_trait;
@@ -303,11 +303,15 @@ async fn define(
 pub(super) fn read_declaration(
     mut declared: serde_json::Value,
 ) -> Result<(Definition, ViewOptions), Fault> {
+    let known = || definition::FIELDS.into_iter().chain(ViewOptions::FIELDS);
+    let mut names = declared.as_object().into_iter().flat_map(|fields| fields.keys());
+    if let Some(name) = names.find(|name| !known().any(|known| known == *name)) {
+        let expected = Vec::from_iter(known()).join("`, `");
+        let message = format!("unknown field `{name}`, expected one of `{expected}`");
+        return Err((vec![name.clone()], message));
+    }
     let options: ViewOptions = read(ViewOptions::split_off(&mut declared))?;
-    let mut definition = read(declared).map_err(|(words, message): Fault| {
-        let is_unknown_option = words.len() == 1 && message.contains("unknown field");
-        (words, if is_unknown_option { message + ", `totals`, `retain`" } else { message })
-    })?;
+    let mut definition = read(declared)?;
     options.add_indexes(&mut definition);
     Ok((definition, options))
 }

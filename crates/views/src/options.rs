@@ -37,11 +37,12 @@ pub struct Total {
 impl Options {
     /// Those of a view that declares none.
     pub const NONE: &Options = &Options { totals: Vec::new(), retain: false };
+    pub(super) const FIELDS: [&str; 2] = ["totals", "retain"];
 
     /// Removes the options from what a view declares, and returns them for parsing.
     pub(super) fn split_off(declared: &mut Value) -> Value {
         let mut take = |name: &str| declared.as_object_mut()?.remove_entry(name);
-        Value::Object(["totals", "retain"].into_iter().filter_map(&mut take).collect())
+        Value::Object(Options::FIELDS.into_iter().filter_map(&mut take).collect())
     }
 
     /// Indexes the strings that totals group by, because only indexed strings have a length limit.

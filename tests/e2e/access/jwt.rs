@@ -204,7 +204,8 @@ fn column(page: &Value, list: &str, field: &str) -> Vec<String> {
 async fn a_list_claim_allows_only_its_own_entities_on_every_route() {
     let site = Site::start().await.ready().await;
     site.fill().await;
-    // Streams stay open, so that a later caller would get an earlier one's rows if they were shared.
+    // Streams stay open, so that a later caller would get an earlier one's rows if they were
+    // shared.
     let mut streams = Vec::new();
     for (role, orgs, own) in [
         ("member", json!(["c", "a", "a-2", "none"]), &["a", "a-2", "c"][..]),

@@ -1,7 +1,7 @@
 //! Transactions: commands that run commands of other entities and read their states.
 //!
-//! A handler cannot wait for a call. A call that is not in its `journal` yet suspends it: the run is
-//! discarded, the `driver` runs the callee, and the handler starts again with one more result.
+//! A handler cannot wait for a call. A call that is not in its `journal` yet suspends it: the run
+//! is discarded, the `driver` runs the callee, and the handler starts again with one more result.
 //! Handlers are deterministic, so each run repeats the previous one and then goes further.
 //!
 //! The driver does no I/O, and each of its steps is a [`Work`](crate::Work) with one command. The

@@ -146,9 +146,18 @@ impl Feed {
         selection: Selection,
         limit: usize,
     ) -> Result<PageBack, FeedError> {
-        // Without a token it starts at the end.
+        self.follow_back(scope, since, selection).await?.back(limit).await
+    }
+
+    /// Returns a follower for [`Follower::back`]. Without a token, it starts at the end.
+    pub async fn follow_back(
+        &self,
+        scope: Scope,
+        since: &Since,
+        selection: Selection,
+    ) -> Result<Follower, FeedError> {
         let since = if *since == Since::Start { &Since::Now } else { since };
-        self.follow(scope, since, selection, Freshness::Now).await?.back(limit).await
+        self.follow(scope, since, selection, Freshness::Now).await
     }
 }
 

@@ -213,8 +213,8 @@ impl Partitions {
             .is_some_and(|it| it.uses(command).is_some())
     }
 
-    /// The shard whose owner should run a command: that of its entity or, for a transaction, that of
-    /// a hot entity that its recent runs have written.
+    /// The shard whose owner should run a command: that of its entity or, for a transaction, that
+    /// of a hot entity that its recent runs have written.
     pub(crate) fn shard_for(&self, entity_type: &EntityType, command: &Command) -> ShardId {
         let is_transaction = self.is_transaction(entity_type, &command.name);
         let hot =

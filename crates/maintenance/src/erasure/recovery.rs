@@ -68,7 +68,8 @@ impl Eraser {
         }
     }
 
-    /// Closes the entities that are open although their archived events are empty, then erases them.
+    /// Closes the entities that are open although their archived events are empty, then erases
+    /// them.
     async fn redo_lost(&self) -> Result<(), EraseError> {
         let Some(archiver) = &self.archiver else { return Ok(()) };
         let lost = archiver.lost_erasures().await.map_err(EraseError::blocked)?;

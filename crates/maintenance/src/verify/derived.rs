@@ -93,8 +93,8 @@ async fn check(
     Ok(DerivedReport { faults, notes, tasks, unique })
 }
 
-/// Repairs the unique values and tasks of a report, if they are still wrong. Servers may be running.
-/// It can be interrupted and repeated. Duplicates and views are left to the operator.
+/// Repairs the unique values and tasks of a report, if they are still wrong. Servers may be
+/// running. It can be interrupted and repeated. Duplicates and views are left to the operator.
 pub async fn mend_derived(
     options: &Options,
     derived: &DerivedOptions,

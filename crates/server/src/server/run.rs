@@ -96,7 +96,8 @@ impl Builder {
         self
     }
 
-    /// Like [`Builder::reread`], but also updates `[hooks]`, `[deliveries]` and the methods of `[calls]`.
+    /// Like [`Builder::reread`], but also updates `[hooks]`, `[deliveries]` and the methods of
+    /// `[calls]`.
     #[must_use]
     pub fn reread_extended(mut self, reread: RereadExtended) -> Builder {
         self.reread_extended = Some(reread);

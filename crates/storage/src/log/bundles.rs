@@ -1,8 +1,8 @@
 //! Finds the events of a bundle or transaction from one of them.
 //!
 //! No index has the bundle id, because that would slow down every append. The events share a commit
-//! time, and commit times rise within a partition, so each partition is searched by time. That takes
-//! a few reads per partition, and may miss events if the database's clock was set back.
+//! time, and commit times rise within a partition, so each partition is searched by time. That
+//! takes a few reads per partition, and may miss events if the database's clock was set back.
 
 use super::Log;
 use crate::store::StoreError;
@@ -30,8 +30,8 @@ pub struct BundleMember {
 }
 
 impl Log {
-    /// The events of these types that belong to a bundle of `size` events, in order. They are durable
-    /// if the event with the commit time `time` is.
+    /// The events of these types that belong to a bundle of `size` events, in order. They are
+    /// durable if the event with the commit time `time` is.
     pub async fn bundle_members(
         &self,
         (id, size): (&BundleId, u32),

@@ -172,7 +172,8 @@ impl Rows {
         let Some(archive) = &self.archive else { return Ok(found) };
         let mut known: Option<Arc<Catalog>> = None;
         for ((id, versions), kept) in wanted.iter().zip(&mut found) {
-            // An erasure empties the table before the files, and a patch from a file needs its base.
+            // An erasure empties the table before the files, and a patch from a file needs its
+            // base.
             if kept.iter().any(|row| row.state.is_none() && row.patch.is_none()) {
                 kept.clear();
             }

@@ -1,5 +1,5 @@
-//! The stored state of unfinished erasures: `quokka_erasures`. [`quokka_maintenance::erasure`] runs the steps;
-//! views and the archive read them.
+//! The stored state of unfinished erasures: `quokka_erasures`. [`quokka_maintenance::erasure`] runs
+//! the steps; views and the archive read them.
 
 use super::scan::Reader;
 use super::table::{self, IfExists, number, text};

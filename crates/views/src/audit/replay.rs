@@ -187,7 +187,7 @@ impl Replay<'_> {
         for (key, changes) in by_key {
             let held = match self.only.map(|stored| stored.get(&key)) {
                 Some(None) => continue,
-                Some(Some(Some(row))) => row.origin.sources.get(&source).map_or(0, |it| it.0),
+                Some(Some(Some(row))) => row.origin.version_of(&source),
                 Some(Some(None)) | None => 0,
             };
             let is_deleted = deletion.is_some_and(|(at, has_passed)| *has_passed || *at <= held);

@@ -86,9 +86,7 @@ pub(crate) async fn apply_recording(
         for key in keys {
             let mut document = known.remove(*key).unwrap_or_else(|| Document::new(key, columns));
             let changes = fitting(&document, &by_key[key], &mut refused);
-            let applied =
-                |it: &Sourced| document.origin.sources.get(&it.source).map_or(0, |it| it.0);
-            if changes.iter().any(|change| change.version <= applied(change)) {
+            if changes.iter().any(|it| it.version <= document.origin.version_of(&it.source)) {
                 recording.add_gap();
             }
             recording.add(&document);

@@ -66,7 +66,8 @@ impl Replay<'_> {
         Ok(Some(differences))
     }
 
-    /// Runs the transaction, without the changes at the time `unseen` of entities that it only read.
+    /// Runs the transaction, without the changes at the time `unseen` of entities that it only
+    /// read.
     async fn rerun(
         &self,
         then: &Happened,

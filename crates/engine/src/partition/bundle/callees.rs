@@ -1,5 +1,6 @@
 //! The entities that most recent runs of a transaction have used. They are loaded in advance, and
-//! the transaction is sent to the owner of one that it writes. A wrong guess only costs performance.
+//! the transaction is sent to the owner of one that it writes. A wrong guess only costs
+//! performance.
 
 use parking_lot::Mutex;
 use quokka_core::{CommandName, EntityKey, EntityType};

@@ -232,8 +232,8 @@ impl Group {
         AttemptResult::Lost
     }
 
-    /// Responds to the bundles that are recorded or can never commit, and reads the entities, unless
-    /// they are too large. Breaks if the attempt must be repeated.
+    /// Responds to the bundles that are recorded or can never commit, and reads the entities,
+    /// unless they are too large. Breaks if the attempt must be repeated.
     async fn load(
         &mut self,
         left_out: &mut BTreeMap<usize, LeftOut>,

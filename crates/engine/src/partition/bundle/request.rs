@@ -60,7 +60,8 @@ pub(super) struct Bundle {
     pub is_stuck: bool,
     /// Whether a transaction must not load entities on speculation, because they were too large.
     pub loads_on_demand: bool,
-    /// How often a transaction's append conflicted on a key, and the commands that it ran last time.
+    /// How often a transaction's append conflicted on a key, and the commands that it ran last
+    /// time.
     pub conflicts: u32,
     pub callees: Vec<(EntityKey, CommandId)>,
     is_transaction: bool,

@@ -253,7 +253,8 @@ impl<'g> Rounds<'g> {
         Ok(ran.map_err(|error| StoreError::Unavailable(error.to_string()))?)
     }
 
-    /// Reads what a round has assumed. Returns the entities that exist and the values that are taken.
+    /// Reads what a round has assumed. Returns the entities that exist and the values that are
+    /// taken.
     async fn check_assumptions(&mut self, finished: &[Finished]) -> Result<Tainted, Abort> {
         let mut tainted = Tainted::default();
         let values = finished.iter().flat_map(wanted).map(|(value, _)| value);
@@ -390,11 +391,12 @@ impl<'g> Rounds<'g> {
         self.accepted.push((bundle, finished));
     }
 
-    /// Reads again what the append could not validate otherwise, and returns whether it is unchanged.
+    /// Reads again what the append could not validate otherwise, and returns whether it is
+    /// unchanged.
     ///
-    /// The guard of an entity that is only read names the commit time of its version, which a cached
-    /// state lacks. A value is taken at the commit if its holder has it after it was loaded, because
-    /// the holder is guarded too.
+    /// The guard of an entity that is only read names the commit time of its version, which a
+    /// cached state lacks. A value is taken at the commit if its holder has it after it was loaded,
+    /// because the holder is guarded too.
     async fn confirm(&mut self) -> Result<bool, Abort> {
         let mut cached: Vec<usize> =
             self.committing().flat_map(|it| &it.seen).map(|key| self.numbers[key]).collect();

@@ -166,7 +166,8 @@ impl Execute for Session<'_, '_> {
 }
 
 impl<'js> Session<'_, 'js> {
-    /// Runs the next command. Returns `None` if there is none, or if it must run in another process.
+    /// Runs the next command. Returns `None` if there is none, or if it must run in another
+    /// process.
     pub(super) fn run_next(&mut self, work: &mut Work) -> Result<Option<Outcome>, String> {
         let Some(entity) = work.tasks.get(work.done).map(|task| task.entity) else {
             return Ok(None);

@@ -100,7 +100,8 @@ impl Engine {
         }
     }
 
-    /// Returns the result, unless the step must run elsewhere, and whether the process can continue.
+    /// Returns the result, unless the step must run elsewhere, and whether the process can
+    /// continue.
     fn run_step(
         &mut self,
         module: usize,

@@ -20,8 +20,8 @@ pub struct Prelude<'js> {
     ///   all earlier tasks]`
     /// - `[false, code, message, details, last rejection created]`
     ///
-    /// For a transaction, it also takes the results of finished calls, and an array to which it adds
-    /// `[type, id, command, request]` for each call and `[type, id]` for each read.
+    /// For a transaction, it also takes the results of finished calls, and an array to which it
+    /// adds `[type, id, command, request]` for each call and `[type, id]` for each read.
     pub invoke: Function<'js>,
     /// Runs a function of `reshape`.
     pub reshape: Function<'js>,

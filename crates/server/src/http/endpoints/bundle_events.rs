@@ -1,5 +1,5 @@
-//! `GET /v1/entities/{type}/{id}/events/{version}/bundle`: the events that were committed atomically
-//! with this one, by a transaction or a bundle.
+//! `GET /v1/entities/{type}/{id}/events/{version}/bundle`: the events that were committed
+//! atomically with this one, by a transaction or a bundle.
 
 use super::reads;
 use crate::http::protocol::{Code, HttpResult, Problem, body, request};

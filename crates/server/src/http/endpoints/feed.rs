@@ -276,9 +276,7 @@ async fn page(
 
 /// Returns a page in descending order.
 async fn page_back(feed: &Feed, query: Query, selection: Selection) -> HttpResult {
-    // Without a token it starts at the end.
-    let since = if query.since == Since::Start { Since::Now } else { query.since };
-    let follower = feed.follow(query.scope, &since, selection, Freshness::Now).await;
+    let follower = feed.follow_back(query.scope, &query.since, selection).await;
     let follower = follower.map_err(Problem::feed)?.with_erasures(query.erased);
     let page = follower.back(query.limit).await.map_err(Problem::feed)?;
     let mut out = events_json(&page.events);

@@ -69,7 +69,8 @@ impl Database {
             key.unique_key();
         } else {
             key.primary_key();
-            // The server's defaults may be an engine without transactions, or allow only short keys.
+            // The server's defaults may be an engine without transactions, or allow only short
+            // keys.
             table.extra("ENGINE=InnoDB ROW_FORMAT=DYNAMIC");
         }
         table.col(&mut key);
