@@ -176,8 +176,10 @@ async fn outlasts_a_drop() -> bool {
     if has_ended(&old.newest[&0]) {
         return false;
     }
+    let mut new = watch("id=bob").await;
+    new.until(0, |it| keys(it).is_empty()).await;
     open("bob", "eve").await;
-    watch("id=bob").await.until(0, |it| keys(it) == ["bob"]).await;
+    new.until(0, |it| keys(it) == ["bob"]).await;
     true
 }
 
