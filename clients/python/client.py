@@ -259,7 +259,9 @@ class BaseClient(Generic[T]):
                 time.sleep(FIRST_WAIT)
 
     def close(self) -> None:
-        """Closes idle connections."""
+        """Ends the watches, and closes idle connections."""
+        for close in self._cluster.watch_closers.copy():
+            close()
         for node in self._cluster.nodes:
             node.close()
 

@@ -83,6 +83,7 @@ class Subscription:
         self.partial = bytearray()
         self.fields: dict[bytes, bytes] = {}
         self.problem: Object = {}
+        cluster.watch_closers.add(self.close)
 
     def wait(self) -> Any:
         """Returns the unread result, or `NOTHING` once the watch is closed."""
@@ -101,6 +102,7 @@ class Subscription:
             return NOTHING
 
     def close(self) -> None:
+        self.cluster.watch_closers.discard(self.close)
         with self.changed:
             self.is_closed = True
             self.changed.notify_all()

@@ -11,7 +11,7 @@ import re
 import time
 from collections.abc import Callable
 from copy import deepcopy
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from .errors import QuokkaError, Refused, Rejected, Unavailable, Unknown
@@ -153,6 +153,8 @@ class Cluster:
     try_timeout: float
     #: The index of the node that last responded.
     preferred: int = 0
+    #: The functions that end the client's watches.
+    watch_closers: set[Callable[[], None]] = field(default_factory=set)
 
 
 class Tries:

@@ -57,6 +57,8 @@ interface $Page {
 const pathsMax = 100;
 /** How long changes of the set of watches are collected, in milliseconds. */
 const batchTime = 10;
+/** How long a change of that set waits for the next first result of the current requests. */
+const answerTime = 1_000;
 /** Added to the attempt timeout. An idle server sends a comment every 10 seconds. */
 const heartbeatTime = 15_000;
 /** A connection that lasted this long resets the backoff. */
@@ -101,6 +103,10 @@ export class $Watches {
   #active: $Subscription[] = [];
   /** Those that the current requests serve. */
   #served: $Subscription[] = [];
+  /** Those that still wait for their first event, and when that set last shrank. */
+  #unanswered = new Set<$Subscription>();
+  #answeredAt = 0;
+  #startedAt = 0;
   #controller = new AbortController();
   /** Resolves when all requests so far have ended. */
   #ended: Promise<unknown> = Promise.resolve();
@@ -172,10 +178,13 @@ export class $Watches {
     const isServed = (one: $Subscription) => this.#served.includes(one);
     const isSame = wanted.length === this.#served.length && wanted.every(isServed);
     if (isSame && wanted.length > 0) return;
+    if (wanted.some(isServed) && !this.#hasSettled()) return this.#schedule();
 
     this.#controller.abort();
     this.#controller = new AbortController();
     this.#served = wanted;
+    this.#unanswered = new Set(wanted);
+    this.#startedAt = this.#answeredAt = performance.now();
     const { signal } = this.#controller;
     // The old requests end first, because the browser may have no other connection to spare.
     this.#ended = this.#ended.then(() => {
@@ -185,6 +194,16 @@ export class $Watches {
       }
       return Promise.all(requests);
     });
+  }
+
+  /**
+   * Whether the requests may be replaced. That runs all of their queries again, so frequent changes
+   * would load the server, and keep the last paths from ever getting a result.
+   */
+  #hasSettled(): boolean {
+    const now = performance.now();
+    if (this.#unanswered.size > 0 && now - this.#answeredAt < answerTime) return false;
+    return now - this.#startedAt >= batchTime * Math.min(this.#served.length, pathsMax);
   }
 
   /** Keeps one request open until it is aborted or has no paths left. Never throws. */
@@ -217,6 +236,7 @@ export class $Watches {
 
   /** Throws if the event is malformed, which ends the attempt. */
   #take(one: $Subscription, name: string, body: Table<unknown>): void {
+    if (this.#unanswered.delete(one)) this.#answeredAt = performance.now();
     if (name === "result") {
       const result = one.subject.pick(body);
       if (result === undefined) throw new Error("cannot parse the result");

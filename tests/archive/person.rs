@@ -87,13 +87,11 @@ async fn caller(place: Place) {
     deposit(&server, "d", 2).await;
     attribute(&place).await;
     run(&server).await;
-    if matches!(place, Place::Sqlite(_)) {
-        until("it is resumed", async || {
-            rows(&place, "quokka_erased_callers WHERE subject IS NULL").await == 1
-        })
-        .await;
-        assert!(!holds(files.path(), "example.com"));
-    }
+    until("it is resumed", async || {
+        rows(&place, "quokka_erased_callers WHERE subject IS NULL").await == 1
+    })
+    .await;
+    assert!(!holds(files.path(), "example.com"));
 }
 
 on_each_engine!(a_restore_does_not_bring_back_an_erased_caller, restored);

@@ -300,15 +300,8 @@ func watch(ctx context.Context, s step) (any, error) {
 	return query(ctx, s)
 }
 
-type watcher[Result any] interface {
-	Next() bool
-	Value() Result
-	Err() error
-	Close()
-}
-
 // start makes this the last watch, and returns its first result.
-func start[Result any](results watcher[Result], show func(Result) any) (any, error) {
+func start[Result any](results quokka.Watcher[Result], show func(Result) any) (any, error) {
 	closeWatch = results.Close
 	nextResult = func() (any, error) {
 		if !results.Next() {

@@ -3,6 +3,7 @@
 from datetime import date
 from decimal import Decimal
 from math import inf, nan
+from threading import Thread
 from typing import Any
 from unittest import TestCase
 
@@ -44,3 +45,11 @@ for extra in (nan, inf, {"a"}, b"a", Decimal(1), date.min, iter([1]), {(1, 2): 3
     for send, given in ((quokka.send, one), (quokka.bulk, [one]), (quokka.bundle, [one])):
         with raises((TypeError, ValueError), "JSON|keys must be|Circular"):
             send(given)
+
+# Closing the client ends its watches.
+watch = page.watch()
+quokka.close()
+reader = Thread(target=lambda: list(watch), daemon=True)
+reader.start()
+reader.join(60)
+assert not reader.is_alive()

@@ -69,7 +69,26 @@ fn types(declared: &Declared, api: &Api) -> String {
         let fields = declared.fields_of(&entity.name);
         out += &reader_type(api, entity, fields.as_ref(), &method, &mut type_names);
     }
+    out += &watcher_type(&type_names.take("Watcher"));
     out + &erase_caller(&method_names.take("EraseCaller")) + &only_reads(api)
+}
+
+fn watcher_type(name: &str) -> String {
+    format!(
+        "
+// A {name} iterates over the results of a live query. Every method that watches returns one.
+type {name}[Result any] interface {{
+\t// Next waits for the next result. It returns false when the watch has ended.
+\tNext() bool
+\t// Value returns the result that Next found.
+\tValue() Result
+\t// Err returns why Next returned false, or nil after Close.
+\tErr() error
+\t// Close ends the watch. It is the only method that is safe for concurrent use.
+\tClose()
+}}
+"
+    )
 }
 
 fn erase_caller(method: &str) -> String {
