@@ -33,6 +33,7 @@ fn random_change(random: &mut StdRng, version: u64) -> Sourced {
 }
 
 async fn compare(with_totals: &dyn Sink, plain: &dyn Sink) {
+    assert_eq!(with_totals.wrong_totals().await.unwrap(), [""; 0]);
     let (flag, name, size, time) = (0, 1, 2, 3);
     let descending = |field| GroupOrdering { field, is_descending: true };
     for (by, tests, first) in [
@@ -90,7 +91,8 @@ async fn racing(place: Place) {
                     apply(&*fenced, 4, some).await.unwrap();
                 }
             });
-            join_all(writers).await;
+            let (_, wrong) = tokio::join!(join_all(writers), sink.wrong_totals());
+            assert_eq!(wrong.unwrap(), [""; 0]);
             compare(&sink, &plain).await;
         }
         // Neither a write under an old fence nor one at an old revision counts.
@@ -172,13 +174,24 @@ async fn served(place: Place) {
     until(&server, "/v1/views", |all| all["views"][1]["generation"] == 2).await;
     assert_eq!(sums(of_kinds).await, json!([[1, null], [1, -1], [3, 13]]));
     let (is_fine, printed) = setup.clone().set("storage.shards", "1").run(&["verify", "--views"]);
-    assert!(is_fine, "{printed}");
+    assert!(is_fine && !printed.contains("totals"), "{printed}");
     assert_eq!(erase(&server, "sale/b").await.status, 200);
     assert_eq!(sums(of_kinds).await, json!([[1, null], [2, 12]]));
 
     // The result does come from the totals, also in the new generation.
     execute(&place, "UPDATE quokka_t0_2_ledger SET _count = 9 WHERE kind = 'set'").await;
     assert_eq!(sums(of_kinds).await, json!([[1, null], [9, 12]]));
+    let faults = |expected: &[&str]| {
+        let (_, printed) = setup.clone().set("storage.shards", "1").run(&["verify", "--views"]);
+        let found = Vec::from_iter(printed.lines().filter(|line| line.contains("totals")));
+        assert_eq!(found, expected, "{printed}");
+    };
+    let differs =
+        |view, count| format!("view {view}: totals[0] differs from the rows; groups: {count}");
+    faults(&[&differs("ledger", 1)]);
+    execute(&place, "UPDATE quokka_t0_1__sale SET shop = 'other'").await;
+    execute(&place, "DELETE FROM quokka_t0_2_ledger WHERE kind IS NULL").await;
+    faults(&[&differs("_sale", 2), &differs("ledger", 2)]);
     // Versions without totals find no such sink.
     assert_eq!(
         rows(&place, r#"quokka_views WHERE definition LIKE '%"sink":"database"%'"#).await,

@@ -9,6 +9,7 @@ use quokka_storage::store::{StoreError, rules, table};
 use quokka_views::audit::{Audit, Outcome};
 use quokka_views::catalog::{Catalog, Generation, GenerationStatus};
 use quokka_views::definition::DATABASE;
+use quokka_views::options::Total;
 use quokka_views::sink::Sink;
 use quokka_views::sink::database::Database;
 use quokka_views::{Module, Sinks, Stopped, documents, generated, module};
@@ -39,7 +40,8 @@ pub async fn check(
             continue;
         };
         let shapes_before = shapes(context, current).await?;
-        let Loaded { module, sink, reshapers } = match load(context, sinks, &view, current).await? {
+        let loaded = load(context, sinks, &view, current, &catalog.totals(&view, current)).await?;
+        let Loaded { module, sink, reshapers } = match loaded {
             Ok(loaded) => loaded,
             Err(why) => {
                 findings.notes.push(skipped(&why));
@@ -85,6 +87,7 @@ async fn load(
     sinks: &Sinks,
     view: &EntityType,
     Generation { number, definition, .. }: &Generation,
+    totals: &[Total],
 ) -> Result<Result<Loaded, String>, StoreError> {
     let Context { store, js, .. } = context;
     if definition.ttl.is_some() {
@@ -93,7 +96,8 @@ async fn load(
     let sink: Arc<dyn Sink> = match sinks.get(&definition.sink) {
         Some(factory) => factory.sink(view, *number, definition.clone()),
         None if definition.sink == DATABASE => {
-            Arc::new(Database::new(store.clone(), view, *number, definition.clone()))
+            let sink = Database::new(store.clone(), view, *number, definition.clone());
+            Arc::new(sink.with_totals(totals))
         }
         None => return Ok(Err(format!("the configuration has no sink {:?}", definition.sink))),
     };

@@ -72,6 +72,11 @@ impl Audit<'_> {
         if has_failures || !suspects.is_empty() {
             self.confirm(&suspects, &mut outcome).await?;
         }
+        match self.sink.wrong_totals().await {
+            Ok(faults) => outcome.faults.extend(faults),
+            // The query may time out on a large view.
+            Err(error) => outcome.notes.push(format!("its totals were not checked: {error}")),
+        }
         if behind > 0 {
             outcome.notes.push(format!("events beyond its offsets were not checked: {behind}"));
         }

@@ -158,6 +158,11 @@ pub trait Sink: Send + Sync + 'static {
         false
     }
 
+    /// Describes each stored total that differs from the rows. Reads all rows.
+    async fn wrong_totals(&self) -> Result<Vec<String>, SinkError> {
+        Ok(Vec::new())
+    }
+
     /// Publishes this generation to external readers under the view's name.
     async fn show(&self) -> Result<(), SinkError>;
 

@@ -367,6 +367,10 @@ impl Sink for Database {
         self.find_groups(query).await
     }
 
+    async fn wrong_totals(&self) -> Result<Vec<String>, SinkError> {
+        Ok(self.compare_totals().await?)
+    }
+
     fn has_total_for(&self, query: &GroupQuery) -> bool {
         self.total_for(query).is_some()
     }

@@ -178,7 +178,7 @@ impl Database {
     /// sign `-`, it subtracts them.
     fn add(&self, total: &TotalTable, sign: &str, keys: Option<&[SqlValue]>) -> Sql {
         let (is_sqlite, TotalTable { name, .. }) = (self.store.dialect() == Dialect::Sqlite, total);
-        let by = Vec::from_iter(total.by.iter().map(|column| self.quoted(&self.columns[*column])));
+        let by = self.grouping_columns(total);
         let (mut columns, mut values) = (vec![GROUP.to_owned()], vec![self.group_id(&by)]);
         columns.extend_from_slice(&by);
         values.extend_from_slice(&by);
@@ -190,21 +190,61 @@ impl Database {
             values.push(format!("{sign}{figure}"));
             columns.push(column);
         }
-        let mut rows = format!("{} WHERE {DELETED} = 0", self.table);
-        if let Some(keys) = keys {
-            let index = match is_sqlite {
-                true => format!("INDEXED BY sqlite_autoindex_{}_1", self.table),
-                false => "FORCE INDEX (PRIMARY)".to_owned(),
-            };
-            let (key, marks) = (self.quoted(KEY), vec!["?"; keys.len()].join(", "));
-            rows = format!("{} {index} WHERE {key} IN ({marks}) AND {DELETED} = 0", self.table);
-        }
-        if !by.is_empty() {
-            rows = format!("{rows} GROUP BY {}", by.join(", "));
-        }
+        let rows = self.grouped_rows(&by, keys.map(<[_]>::len));
         let [columns, values, updates] = [columns, values, updates].map(|it| it.join(", "));
         let text = self.upsert(name, &format!("({columns}) SELECT {values} FROM {rows}"), &updates);
         Sql { text, values: keys.unwrap_or_default().to_vec() }
+    }
+
+    /// Describes each total that differs from the rows. One statement reads both, so concurrent
+    /// writes cannot cause a difference.
+    pub(super) async fn compare_totals(&self) -> Result<Vec<String>, StoreError> {
+        let mut differences = Vec::new();
+        for (number, total) in self.totals.iter().enumerate() {
+            let found = self.store.select(self.count_wrong_groups(total), usize::MAX).await?;
+            if let Some(count) = found.into_iter().flatten().flatten().find(|count| count != "0") {
+                differences
+                    .push(format!("totals[{number}] differs from the rows; groups: {count}"));
+            }
+        }
+        Ok(differences)
+    }
+
+    /// The query that subtracts the rows from their stored groups, and counts those that remain.
+    fn count_wrong_groups(&self, total: &TotalTable) -> Sql {
+        let by = self.grouping_columns(total);
+        let (id, table, rows) = (self.group_id(&by), &total.name, self.grouped_rows(&by, None));
+        let figures = self.figures(total);
+        let each = |text: fn(&str, &str) -> String| {
+            String::from_iter(figures.iter().map(|(column, figure)| text(column, figure)))
+        };
+        let stored = each(|column, _| format!(", {column}"));
+        let computed = each(|_, figure| format!(", -{figure}"));
+        let remains = each(|column, _| format!(" OR SUM({column}) <> 0"));
+        Sql::plain(format!(
+            "SELECT COUNT(*) FROM (SELECT 1 FROM (\
+                SELECT {id} AS _id, ({GROUP} <> {id} OR {COUNT} = 0) AS _stray{stored} FROM {table} \
+                UNION ALL SELECT {id}, 0{computed} FROM {rows}\
+             ) AS _both GROUP BY _id HAVING SUM(_stray) <> 0{remains}) AS _wrong"
+        ))
+    }
+
+    fn grouping_columns(&self, total: &TotalTable) -> Vec<String> {
+        total.by.iter().map(|column| self.quoted(&self.columns[*column])).collect()
+    }
+
+    /// What follows `FROM` to group all rows, or those whose keys are this many parameters.
+    fn grouped_rows(&self, by: &[String], keys: Option<usize>) -> String {
+        let mut rows = format!("{} WHERE {DELETED} = 0", self.table);
+        if let Some(count) = keys {
+            let index = match self.store.dialect() {
+                Dialect::Sqlite => format!("INDEXED BY sqlite_autoindex_{}_1", self.table),
+                Dialect::MySql | Dialect::MariaDb => "FORCE INDEX (PRIMARY)".to_owned(),
+            };
+            let (key, marks) = (self.quoted(KEY), vec!["?"; count].join(", "));
+            rows = format!("{} {index} WHERE {key} IN ({marks}) AND {DELETED} = 0", self.table);
+        }
+        if by.is_empty() { rows } else { format!("{rows} GROUP BY {}", by.join(", ")) }
     }
 
     /// Inserts or updates rows. It cannot name an event table, where a conflict must be an error.
