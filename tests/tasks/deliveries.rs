@@ -11,7 +11,6 @@ use crate::support::quokka::{Server, Setup, client, get};
 use axum::http::StatusCode;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use std::ops::RangeInclusive;
 use tokio_util::task::AbortOnDropHandle;
 
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
@@ -112,16 +111,15 @@ async fn delivered(place: Place) {
     );
 }
 
-async fn until_lag(server: &Server, events: f64, seconds: RangeInclusive<f64>) {
-    until("the lag is reported", async || {
+/// Waits until the metrics report this many events, and returns the lag in seconds.
+async fn until_lag(server: &Server, events: f64) -> f64 {
+    let gauge = async |unit: &str| {
         let metrics = get(&client(), &server.base, "/metrics").await.unwrap().body;
-        let gauge = |unit: &str| {
-            let name = format!(r#"quokka_delivery_lag_{unit}{{delivery="all"}} "#);
-            metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse::<f64>().ok())
-        };
-        gauge("events") == Some(events) && gauge("seconds").is_some_and(|it| seconds.contains(&it))
-    })
-    .await;
+        let name = format!(r#"quokka_delivery_lag_{unit}{{delivery="all"}} "#);
+        metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse::<f64>().ok())
+    };
+    until("the lag is reported", async || gauge("events").await == Some(events)).await;
+    gauge("seconds").await.unwrap()
 }
 
 fn reset(setup: &Setup, server: &Server, since: &str) {
@@ -137,17 +135,23 @@ async fn the_lag_grows_during_a_pause_that_the_receiver_asked_for() {
     let setup = with_receiver(code.on(&place), &receiver).set("deliveries.all", ALL);
     let server = setup.start();
     let bells = Bells::at(&server.base);
-    bells.ok("a/set", json!({})).await;
-    let request = receiver.next().await;
-    bells.ok("b/set", json!({})).await;
-    request.answer_with((StatusCode::TOO_MANY_REQUESTS, [("retry-after", "600")]));
-    until_lag(&server, 2.0, 1.0..=600.0).await;
+    bells.ok("oldest/set", json!({})).await;
+    receiver.next().await.answer_with((StatusCode::TOO_MANY_REQUESTS, [("retry-after", "600")]));
+    let before = until_lag(&server, 1.0).await;
+    // Younger events count too, whatever their partition, and even if they will not be sent.
+    for id in ["a", "b", "c", "d", "e"] {
+        bells.ok(&format!("{id}/set"), json!({})).await;
+    }
+    assert_eq!(bells.send("a/refuse", json!({})).await.status, 422);
+    let after = until_lag(&server, 7.0).await;
+    // Measurements are at least five seconds apart.
+    assert!(after > before + 4.9, "{before} s, then {after} s");
     assert!(receiver.is_idle());
 
     // A reset ends the pause.
     reset(&setup, &server, "beginning");
-    assert_eq!(take(&mut receiver, 2).await.len(), 2);
-    until_lag(&server, 0.0, 0.0..=0.0).await;
+    assert_eq!(take(&mut receiver, 6).await.len(), 6);
+    assert_eq!(until_lag(&server, 0.0).await, 0.0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -167,11 +171,11 @@ async fn every_node_reports_the_lag() {
         }
     }));
     for node in [0, 1] {
-        until_lag(nodes.server(node), 2.0, 0.001..=3600.0).await;
+        assert!(until_lag(nodes.server(node), 2.0).await > 0.0);
     }
     reset(&setup, nodes.server(0), "now");
     for node in [0, 1] {
-        until_lag(nodes.server(node), 0.0, 0.0..=0.0).await;
+        assert_eq!(until_lag(nodes.server(node), 0.0).await, 0.0);
     }
 }
 

@@ -4,9 +4,9 @@
 //! therefore never holds the data of an entity that was erased in the meantime.
 
 use super::deliveries::{Deliveries, Delivery, DeliveryError};
-use crate::feed::{Delivered, Follower, Since, Tokens};
+use crate::feed::{Delivered, Since, Tokens};
 use data_encoding::HEXLOWER;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use quokka_core::EntityId;
 use quokka_platform::backoff::Backoff;
 use quokka_platform::calls::Call;
@@ -24,8 +24,8 @@ const BYTES_MAX: usize = 1 << 20;
 const SAVE_EVERY: Duration = Duration::from_millis(200);
 /// How often a waiting delivery checks for a reset or a new owner.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How often the lag is measured while a delivery pauses, and by the nodes that do not run it.
-const OBSERVE_EVERY: Duration = Duration::from_secs(10);
+/// How often each node measures the lag.
+const OBSERVE_EVERY: Duration = Duration::from_secs(5);
 /// The first and the longest pause after a failure, and the longest that a receiver can ask for.
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -44,12 +44,37 @@ impl Deliveries {
         let mut configured = self.configured.subscribe();
         loop {
             let all = configured.borrow_and_update().clone();
-            let senders =
-                all.iter().map(|(name, delivery)| Sender::new(self, name, delivery).run());
+            let senders = all.iter().map(|(name, delivery)| {
+                join(Sender::new(self, name, delivery).run(), self.observe(name, delivery))
+            });
             tokio::select! {
                 _ = join_all(senders), if !all.is_empty() => {}
                 _ = configured.changed() => {}
             }
+        }
+    }
+
+    /// Measures the lag at the stored position, whatever the sender is waiting for. Every node
+    /// does, because the owner may lack the section. Never returns.
+    async fn observe(&self, name: &str, delivery: &Delivery) {
+        let metrics = DeliveryMetrics::new(name);
+        loop {
+            let measure = async {
+                let stored = self.position(name, delivery).await?;
+                let follower = self.follow(delivery, &Since::Token(stored.token)).await?;
+                Ok::<_, DeliveryError>((follower.lag(), follower.oldest().await?))
+            };
+            match measure.await {
+                Ok((events, oldest)) => {
+                    let age = oldest.map_or(0, |committed_at| now_micros() - committed_at);
+                    metrics.lag_seconds.set(age.max(0) as f64 / 1e6);
+                    metrics.lag_events.set(events as f64);
+                }
+                // The gauge `stopped` reports these.
+                Err(error) if error.advice(name).is_some() => metrics.clear_lag(),
+                Err(error) => tracing::debug!(delivery = name, %error, "cannot measure the lag"),
+            }
+            sleep(OBSERVE_EVERY).await;
         }
     }
 }
@@ -64,7 +89,6 @@ struct Sender<'d> {
     events_max: usize,
     /// The last failure that was logged.
     logged: Option<String>,
-    observe_at: Instant,
 }
 
 impl<'d> Sender<'d> {
@@ -77,14 +101,13 @@ impl<'d> Sender<'d> {
             backoff: Backoff::between(RETRY_MIN, RETRY_MAX),
             events_max: EVENTS_MAX,
             logged: None,
-            observe_at: Instant::now(),
         }
     }
 
     async fn run(mut self) {
         loop {
             if !self.is_own() {
-                self.observe().await.unwrap_or_else(|_| self.metrics.clear());
+                self.metrics.stopped.set(0.0);
             } else if let Err(error) = ServerPin::now().scope(self.follow()).await {
                 let advice = error.advice(self.name);
                 self.metrics.stopped.set(u8::from(advice.is_some()));
@@ -98,21 +121,6 @@ impl<'d> Sender<'d> {
 
     fn is_own(&self) -> bool {
         self.of.cluster.handles(self.of.store.shards().shard_of(&EntityId::trusted(self.name)))
-    }
-
-    /// Measures the lag at the stored position, if that is due. Every node does, because the owner
-    /// may lack the section.
-    async fn observe(&mut self) -> Result<(), DeliveryError> {
-        if Instant::now() < self.observe_at {
-            return Ok(());
-        }
-        self.observe_at = Instant::now() + OBSERVE_EVERY;
-        let stored = self.of.position(self.name, self.delivery).await?;
-        let mut follower = self.of.follow(self.delivery, &Since::Token(stored.token)).await?;
-        let page = follower.next(1, BYTES_MAX, Tokens::None).await?;
-        self.metrics.stopped.set(0.0);
-        self.measure(&follower, &page.events);
-        Ok(())
     }
 
     fn report(&mut self, reason: String) {
@@ -133,7 +141,6 @@ impl<'d> Sender<'d> {
         while self.is_own() {
             let before = follower.token();
             let page = follower.next(self.events_max, BYTES_MAX, Tokens::None).await?;
-            self.measure(&follower, &page.events);
             if let Err(failure) = self.send(&page.events, stored.resets).await {
                 return self.fail(stored, &before, failure).await;
             }
@@ -159,12 +166,6 @@ impl<'d> Sender<'d> {
             }
         }
         Ok(())
-    }
-
-    fn measure(&self, follower: &Follower, batch: &[Delivered]) {
-        let age = batch.first().map_or(0, |first| now_micros() - first.entry.stored.committed_at);
-        self.metrics.lag_seconds.set(age.max(0) as f64 / 1e6);
-        self.metrics.lag_events.set((follower.lag() + batch.len() as u64) as f64);
     }
 
     /// Returns false if an operator or another node has changed the position.
@@ -204,9 +205,6 @@ impl<'d> Sender<'d> {
                 let now = deliveries::of(&*self.of.store, self.name).await?;
                 if now.is_none_or(|now| now.resets != stored.resets) || !self.is_own() {
                     return Ok(());
-                }
-                if let Err(error) = self.observe().await {
-                    tracing::debug!(delivery = self.name, %error, "cannot measure the lag");
                 }
             }
         };

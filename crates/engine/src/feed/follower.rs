@@ -193,6 +193,14 @@ impl Follower {
         }
     }
 
+    /// The commit time of the oldest of those events.
+    pub(crate) async fn oldest(&self) -> Result<Option<i64>, FeedError> {
+        match &self.reader {
+            Reader::Types(reader) => Ok(reader.oldest(&self.tail).await?),
+            Reader::Entity(_) => Ok(None),
+        }
+    }
+
     /// Returns the next known events: at most `limit`, ending with the one that reaches `bytes_max`
     /// (at most [`PAGE_BYTES`]). Advances the position past them and past filtered events.
     pub async fn next(

@@ -98,6 +98,19 @@ impl TypesReader {
         heads.map(|(place, head)| head.saturating_sub(self.position(place))).sum()
     }
 
+    /// The commit time of the oldest known event after the cut. Reads one event of each partition.
+    pub async fn oldest(&self, tail: &Tail) -> Result<Option<i64>, StoreError> {
+        let mut times = Vec::new();
+        for (place, head) in self.heads(tail).into_iter().enumerate() {
+            if self.position(place) < head {
+                let first =
+                    tail.read(&self.partition(place), (self.position(place), head), 1, 1).await?;
+                times.extend(first.first().map(|entry| entry.stored.committed_at));
+            }
+        }
+        Ok(times.into_iter().min())
+    }
+
     pub fn is_ahead(&self, tail: &Tail) -> bool {
         self.heads(tail).into_iter().enumerate().any(|(place, head)| self.position(place) > head)
     }

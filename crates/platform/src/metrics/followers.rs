@@ -23,7 +23,7 @@ pub struct DeliveryMetrics {
     pub failures: Counter,
     /// The events that are left.
     pub lag_events: Gauge,
-    /// The age of the batch that is being sent.
+    /// The age of the oldest of them.
     pub lag_seconds: Gauge,
     /// Whether it waits for an operator.
     pub stopped: Gauge,
@@ -42,14 +42,16 @@ impl DeliveryMetrics {
         }
     }
 
-    /// Sets the gauges to 0, because another node reports them.
-    pub fn clear(&self) {
-        [&self.lag_events, &self.lag_seconds, &self.stopped].iter().for_each(|it| it.set(0.0));
+    /// Sets the lag to 0.
+    pub fn clear_lag(&self) {
+        self.lag_events.set(0.0);
+        self.lag_seconds.set(0.0);
     }
 }
 
 impl Drop for DeliveryMetrics {
     fn drop(&mut self) {
-        self.clear();
+        self.clear_lag();
+        self.stopped.set(0.0);
     }
 }
