@@ -103,8 +103,8 @@ export class $Watches {
   #active: $Subscription[] = [];
   /** Those that the current requests serve. */
   #served: $Subscription[] = [];
-  /** Those that still wait for their first event, and when that set last shrank. */
-  #unanswered = new Set<$Subscription>();
+  /** Those that still wait for their first event, and when another one last got its first. */
+  #unanswered: $Subscription[] = [];
   #answeredAt = 0;
   #startedAt = 0;
   #controller = new AbortController();
@@ -182,8 +182,7 @@ export class $Watches {
 
     this.#controller.abort();
     this.#controller = new AbortController();
-    this.#served = wanted;
-    this.#unanswered = new Set(wanted);
+    this.#served = this.#unanswered = wanted;
     this.#startedAt = this.#answeredAt = performance.now();
     const { signal } = this.#controller;
     // The old requests end first, because the browser may have no other connection to spare.
@@ -202,7 +201,7 @@ export class $Watches {
    */
   #hasSettled(): boolean {
     const now = performance.now();
-    if (this.#unanswered.size > 0 && now - this.#answeredAt < answerTime) return false;
+    if (this.#unanswered.length > 0 && now - this.#answeredAt < answerTime) return false;
     return now - this.#startedAt >= batchTime * Math.min(this.#served.length, pathsMax);
   }
 
@@ -236,7 +235,10 @@ export class $Watches {
 
   /** Throws if the event is malformed, which ends the attempt. */
   #take(one: $Subscription, name: string, body: Table<unknown>): void {
-    if (this.#unanswered.delete(one)) this.#answeredAt = performance.now();
+    if (this.#unanswered.includes(one)) {
+      this.#unanswered = this.#unanswered.filter((other) => other !== one);
+      this.#answeredAt = performance.now();
+    }
     if (name === "result") {
       const result = one.subject.pick(body);
       if (result === undefined) throw new Error("cannot parse the result");

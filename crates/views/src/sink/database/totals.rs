@@ -223,8 +223,8 @@ impl Database {
         let remains = each(|column, _| format!(" OR SUM({column}) <> 0"));
         Sql::plain(format!(
             "SELECT COUNT(*) FROM (SELECT 1 FROM (\
-                SELECT {id} AS _id, ({GROUP} <> {id} OR {COUNT} = 0) AS _stray{stored} FROM {table} \
-                UNION ALL SELECT {id}, 0{computed} FROM {rows}\
+                SELECT {id} AS _id, ({GROUP} <> {id} OR {COUNT} = 0) AS _stray{stored} \
+                FROM {table} UNION ALL SELECT {id}, 0{computed} FROM {rows}\
              ) AS _both GROUP BY _id HAVING SUM(_stray) <> 0{remains}) AS _wrong"
         ))
     }
