@@ -3,13 +3,13 @@
 //! The command ids of its events are looked up. Those that are recorded get the recorded response.
 //! The others run again on the current states; if these have not changed, the same events are
 //! appended at the new end of the partition. Commands without an event are left to
-//! `confirm_unrecorded`, so the lookup of an append that has committed is never too large.
+//! `confirm_unrecorded`.
 
 use super::batch::{Batch, Verdict};
 use super::cache::CachedState;
 use super::command::CommandError;
 use super::run::Run;
-use super::shared::PartitionContext;
+use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
 use super::snapshot::{Accept, Stale};
 use quokka_core::{Answer, EntityId, Event, LoadedEntity, Replay, State, StoredEvent};
 use std::sync::Arc;
@@ -61,7 +61,9 @@ impl PartitionContext {
         }
         let are_taken = self.look_up_holders(batch, run).await?;
         let without_tasks = self.without_tasks(batch, append.indices).await?;
-        let recorded = self.answer_recorded(batch, append.indices).await?;
+        // A command that has committed must not be deferred, however large its append was.
+        let bytes_max = RECORDED_BYTES_MAX + append.events.iter().map(Event::weight).sum::<usize>();
+        let recorded = self.answer_recorded(batch, append.indices, bytes_max).await?;
         batch.drop_fired(&without_tasks);
         let has_landed = may_have_landed && self.recognize(batch, append, &recorded);
         let have_moved = self.refresh_states(run).await?;

@@ -110,12 +110,13 @@ impl PartitionContext {
     }
 
     /// Replays the commands that are already recorded, and returns their events in the order of
-    /// `indices`. If these are too large to load at once, later commands are deferred to the next
-    /// batch, and the result is shorter.
+    /// `indices`. If these exceed `bytes_max`, later commands are deferred to the next batch, and
+    /// the result is shorter.
     pub async fn answer_recorded(
         &self,
         batch: &mut Batch,
         indices: &[usize],
+        bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, CommandError> {
         let (read_start, keys) = (self.shared.log.read_start(), batch.keys(indices));
         let mut count = keys.len();
@@ -123,7 +124,7 @@ impl PartitionContext {
             if count == 0 {
                 break Vec::new();
             }
-            match self.find_within(&keys[..count], RECORDED_BYTES_MAX).await? {
+            match self.find_within(&keys[..count], bytes_max).await? {
                 Some(found) => break found,
                 None => count = count.div_ceil(4),
             }
@@ -204,7 +205,7 @@ impl PartitionContext {
             .map(|at| run.indices[*at])
             .filter(|index| !batch.first_attempts[*index].command.is_fresh_id)
             .collect();
-        self.answer_recorded(batch, &known).await?;
+        self.answer_recorded(batch, &known, RECORDED_BYTES_MAX).await?;
         let basis = self.basis(batch, &run, &failed);
         let Some(changed) = self.read(|| self.shared.confirm_refusals(&basis).boxed()).await?
         else {

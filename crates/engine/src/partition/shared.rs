@@ -26,7 +26,7 @@ use tokio_util::task::TaskTracker;
 /// The maximum size of the states that one batch reads, and that all large batches together hold. A
 /// single state may be larger.
 pub(super) const STATES_BYTES_MAX: usize = 8 << 20;
-/// The maximum size of the events that one lookup loads. It exceeds any single append.
+/// The maximum size of the events that one lookup loads, in addition to those of its own append.
 pub(super) const RECORDED_BYTES_MAX: usize = 12 << 20;
 /// The state size from which a batch counts as large.
 pub(super) const LARGE_MIN: usize = 256 << 10;

@@ -24,13 +24,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// `add N` adds to the state and rejects a negative sum, `open` creates, `break` fails.
-struct Counter {
+pub(super) struct Counter {
     description: Description,
     asked: AtomicUsize,
 }
 
 impl Counter {
-    fn set() -> HandlerSet {
+    pub fn set() -> HandlerSet {
         let commands = [
             ("add", Creates::IfMissing),
             ("open", Creates::Always),

@@ -29,9 +29,6 @@ use std::time::Duration;
 use tables::{Tables, page, without_state};
 use tokio::time::Instant;
 
-/// The size limit of an append, in bytes.
-const APPEND_BYTES_MAX: usize = 8 << 20;
-
 /// The rate of each kind of failure, per thousand appends.
 #[derive(Debug, Clone, Copy)]
 pub struct Faults {
@@ -84,6 +81,8 @@ pub struct MemoryStore {
     faults: Faults,
     /// Reads fail until this time.
     pub away_until: Mutex<Option<Instant>>,
+    /// The size limit of an append.
+    pub append_bytes_max: AtomicUsize,
     /// Extra latency of an append.
     pub append_takes: Mutex<Duration>,
     /// Extra latency of a read.
@@ -128,6 +127,7 @@ impl MemoryStore {
             rng: seed.map(|seed| Mutex::new(StdRng::seed_from_u64(seed))),
             faults,
             away_until: Mutex::default(),
+            append_bytes_max: AtomicUsize::new(8 << 20),
             append_takes: Mutex::default(),
             read_takes: Mutex::default(),
             rivals: AtomicUsize::new(0),
@@ -271,7 +271,7 @@ impl MemoryStore {
 
     async fn append_rows(&self, appends: &[(Partition, Vec<Event>)]) -> Result<(), AppendError> {
         if appends.iter().flat_map(|(_, events)| events).map(Event::weight).sum::<usize>()
-            > APPEND_BYTES_MAX
+            > self.append_bytes_max()
         {
             return Err(AppendError::TooLarge);
         }
@@ -362,7 +362,7 @@ impl EventStore for MemoryStore {
     }
 
     fn append_bytes_max(&self) -> usize {
-        APPEND_BYTES_MAX
+        self.append_bytes_max.load(Ordering::Relaxed)
     }
 
     async fn create_type(&self, entity_type: &EntityType) -> Result<(), StoreError> {
