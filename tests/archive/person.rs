@@ -66,12 +66,6 @@ async fn caller(place: Place) {
     assert!(verify("--against").contains("the callers of"));
     verify("--save");
     assert!(!verify("--against").contains("not comparable"));
-    let all = ["erase", "acount/b", "account/z", "account/b", "--caller", "alise", "--url"];
-    let (is_done, printed) = setup.run(&[&all[..], &[&server.base]].concat());
-    let expected = "account/z never existed\naccount/b was erased\nno event names the caller alise";
-    assert!(!is_done && printed.contains(expected), "{printed}");
-    assert!(printed.contains("cannot erase acount/b") && printed.contains("1 erasure failed"));
-    verify("--against");
 
     // The caller may return.
     deposit(&server, "c", 2).await;
@@ -92,6 +86,14 @@ async fn caller(place: Place) {
     })
     .await;
     assert!(!holds(files.path(), "example.com"));
+
+    verify("--save");
+    let all = ["erase", "acount/b", "account/z", "account/b", "--caller", "alise", "--url"];
+    let (is_done, printed) = setup.run(&[&all[..], &[&server.base]].concat());
+    let expected = "account/z never existed\naccount/b was erased\nno event names the caller alise";
+    assert!(!is_done && printed.contains(expected), "{printed}");
+    assert!(printed.contains("cannot erase acount/b") && printed.contains("1 erasure failed"));
+    verify("--against");
 }
 
 on_each_engine!(a_restore_does_not_bring_back_an_erased_caller, restored);
