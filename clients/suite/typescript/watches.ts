@@ -54,3 +54,22 @@ const options = { signal: AbortSignal.timeout(60_000) };
   assert.equal((await first).value?.version, 1);
   for (const watch of [a, b]) watch.close();
 }
+
+// Frequent changes replace the request of 20 watches at most once in 200 ms.
+{
+  let requests = 0;
+  const quokka = served(async (path) => {
+    if (path.endsWith("/0")) requests++;
+    return result;
+  });
+  const startedAt = performance.now();
+  const standing = Array.from({ length: 20 }, (_, id) => quokka.account(`${id}`).watch(options));
+  await Promise.all(standing.map((watch) => watch.next()));
+  for (let round = 0; round < 4; round++) {
+    const other = quokka.account("other").watch(options);
+    await other.next();
+    other.close();
+  }
+  assert.ok(requests > 4 && requests <= 1 + (performance.now() - startedAt) / 200, `${requests}`);
+  for (const watch of standing) watch.close();
+}
