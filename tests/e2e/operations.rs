@@ -9,7 +9,8 @@ use crate::support::server::Engine;
 const IDLE_MEMORY_MAX: u64 = 10_000_000;
 
 async fn idle_memory(place: Place) {
-    let server = place.setup().start();
+    // Each thread has its own stack and heap, so the result would depend on the number of cores.
+    let server = place.setup().env("TOKIO_WORKER_THREADS", "2").start();
     let client = client();
     assert_eq!(post(&client, &server.base, "account/a/open", "o", "").await.unwrap().status, 200);
     let memory = server.anonymous_memory();

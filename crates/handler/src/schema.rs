@@ -14,14 +14,15 @@ use quokka_core::Json;
 use quokka_core::batch::SchemaError;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// A compiled schema.
 #[derive(Debug)]
 pub struct Schema {
     whole: Validator,
     text: Json,
-    source: Value,
+    /// The parsed text. Only schemas of resident states need it.
+    source: OnceLock<Value>,
     /// The `BigInt` fields, or `None` if the schema declares none.
     integers: Option<Integers>,
     /// Whether each subschema keeps its meaning when compiled alone with `$defs`.
@@ -42,10 +43,7 @@ pub enum Edit<'a> {
 impl Schema {
     /// Compiles a schema. An error points to the invalid part of the schema.
     pub fn compile(schema: &Json) -> Result<Schema, SchemaError> {
-        let mut value: serde_json::Value = schema
-            .parse()
-            .map_err(|error| SchemaError { pointer: String::new(), message: error.to_string() })?;
-        keywords::drop_descriptions(&mut value);
+        let value = parse(schema)?;
         if let Some(draft) = value
             .get("$schema")
             .filter(|draft| draft.as_str().map(|name| name.trim_end_matches('#')) != Some(DRAFT))
@@ -78,7 +76,7 @@ impl Schema {
             whole,
             is_local: is_local(&value, true),
             integers,
-            source: value,
+            source: OnceLock::new(),
             text: schema.clone(),
             parts: Mutex::default(),
         })
@@ -117,7 +115,7 @@ impl Schema {
             return false;
         }
         let mut place = String::new();
-        let mut here = &self.source;
+        let mut here = self.source();
         for step in path {
             here = match self.descend(here, step, &mut place) {
                 Descent::To(part) => part,
@@ -208,10 +206,14 @@ impl Schema {
                 return None;
             }
             let pointer = reference.as_str()?.strip_prefix('#')?;
-            here = self.source.pointer(pointer)?;
+            here = self.source().pointer(pointer)?;
             pointer.clone_into(place);
         }
         None
+    }
+
+    fn source(&self) -> &Value {
+        self.source.get_or_init(|| parse(&self.text).unwrap_or_default())
     }
 
     /// The validator of a subschema.
@@ -221,7 +223,7 @@ impl Schema {
             return known.clone();
         }
         let mut alone = Map::from_iter([("allOf".to_owned(), Value::Array(vec![part.clone()]))]);
-        if let Some(definitions) = self.source.get("$defs") {
+        if let Some(definitions) = self.source().get("$defs") {
             alone.insert("$defs".to_owned(), definitions.clone());
         }
         let validator = options().build(&Value::Object(alone)).ok().map(Arc::new);
@@ -262,6 +264,14 @@ fn is_local(schema: &Value, is_top: bool) -> bool {
         Value::Array(elements) => elements.iter().all(|element| is_local(element, false)),
         _ => true,
     }
+}
+
+fn parse(schema: &Json) -> Result<Value, SchemaError> {
+    let mut value = schema
+        .parse()
+        .map_err(|error| SchemaError { pointer: String::new(), message: error.to_string() })?;
+    keywords::drop_descriptions(&mut value);
+    Ok(value)
 }
 
 fn options() -> jsonschema::ValidationOptions<'static> {

@@ -218,7 +218,7 @@ impl<'js> Session<'_, 'js> {
             HandlerResult::Discarded(_) => return Err(RerunReason::Failed),
         };
         let response = self.response(call, &accepted)?;
-        check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;
+        check(command.response.as_deref(), &response, Failure::ResponseInvalid)?;
         if command.reads {
             let is_exotic = recording.is_exotic().map_err(|error| self.engine_failure(error))?;
             let read = Decided::AsItIs(Decision::Read(response));

@@ -265,7 +265,7 @@ impl<'js> Session<'_, 'js> {
         };
         let response = self.response(call, &accepted)?;
         if command.reads {
-            check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;
+            check(command.response.as_deref(), &response, Failure::ResponseInvalid)?;
             return Ok(Decision::Read(response));
         }
         let tasks = self.tasks(call, &accepted)?;
@@ -273,7 +273,7 @@ impl<'js> Session<'_, 'js> {
         let mut unique = self.unique_change(call, &accepted);
         let state =
             accepted.state.take().map(|state| self.write(state, Document::State)).transpose()?;
-        check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;
+        check(command.response.as_deref(), &response, Failure::ResponseInvalid)?;
         if let Some(state) = &state {
             match check(self.module.state_schema(), state, Failure::StateInvalid) {
                 Err(Failure::StateInvalid(errors)) if command.stores_request => {
@@ -394,7 +394,7 @@ impl<'js> Session<'_, 'js> {
         let unique_before = call.exists.then(|| self.unique_of(&unique, &state).ok()).flatten();
         self.module.host().begin(call.entity_id, call.command_id);
         let command = self.module.command(call.command).ok_or(Error::Unknown)?;
-        let schema = command.request.as_ref();
+        let schema = command.request.as_deref();
         let request =
             to_js(self.ctx, call.request, schema.and_then(Schema::integers).map(Integers::root))?;
         let caller = match call.caller {

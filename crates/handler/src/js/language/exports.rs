@@ -14,7 +14,8 @@ use crate::schema::Schema;
 use rquickjs::object::Filter;
 use rquickjs::{Array, Atom, Coerced, Ctx, Function, Object, Persistent, Symbol, Value};
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
 
 /// The maximum size of a schema, in bytes.
 const SCHEMA_MAX: usize = 1 << 20;
@@ -39,11 +40,11 @@ pub struct Command {
     /// The handler.
     pub handle: Persistent<Function<'static>>,
     /// The request schema.
-    pub request: Option<Schema>,
+    pub request: Option<Rc<Schema>>,
     /// The response schema.
-    pub response: Option<Schema>,
+    pub response: Option<Rc<Schema>>,
     /// The schema of the details of each rejection code, or `None` if `rejects` is not declared.
-    pub rejects: Option<BTreeMap<String, Schema>>,
+    pub rejects: Option<BTreeMap<String, Rc<Schema>>>,
     /// How many more runs skip recording, because it recently did not pay off.
     pub plain_next: Cell<u32>,
 }
@@ -51,12 +52,12 @@ pub struct Command {
 impl Command {
     /// The command's schemas, as written.
     pub fn schemas(&self) -> CommandSchemas {
-        let texts = |all: &BTreeMap<String, Schema>| {
+        let texts = |all: &BTreeMap<String, Rc<Schema>>| {
             all.iter().map(|(code, details)| (code.clone(), details.text())).collect()
         };
         CommandSchemas {
-            request: self.request.as_ref().map(Schema::text),
-            response: self.response.as_ref().map(Schema::text),
+            request: self.request.as_deref().map(Schema::text),
+            response: self.response.as_deref().map(Schema::text),
             rejects: self.rejects.as_ref().map(texts),
         }
     }
@@ -74,7 +75,7 @@ impl Command {
 /// What a module exports.
 pub struct Exports {
     pub commands: BTreeMap<CommandName, Command>,
-    pub state_schema: Option<Schema>,
+    pub state_schema: Option<Rc<Schema>>,
     pub entity_id_max: usize,
     /// As [`crate::Functions::reshape`].
     pub reshape: Vec<String>,
@@ -95,7 +96,15 @@ pub fn read<'js>(
 ) -> Result<Exports, Vec<Problem>> {
     let source = files.get(file).map(String::as_str).unwrap_or_default();
     let (ctx, problems) = (namespace.ctx(), Vec::new());
-    let mut reader = Reader { ctx, file, source, prelude, problems, document_schema: None };
+    let mut reader = Reader {
+        ctx,
+        file,
+        source,
+        prelude,
+        problems,
+        schemas: HashMap::new(),
+        document_schema: None,
+    };
     let mut exports = Exports {
         commands: BTreeMap::new(),
         state_schema: None,
@@ -154,6 +163,8 @@ struct Reader<'a, 'js> {
     source: &'a str,
     prelude: &'a Prelude<'js>,
     problems: Vec<Problem>,
+    /// The schemas so far, by their text. Commands often share one.
+    schemas: HashMap<Json, Rc<Schema>>,
     /// The argument of `documents(schema)`.
     document_schema: Option<Value<'js>>,
 }
@@ -350,7 +361,11 @@ impl<'js> Reader<'_, 'js> {
         uses
     }
 
-    fn rejects(&mut self, value: &Value<'js>, path: &[&str]) -> Option<BTreeMap<String, Schema>> {
+    fn rejects(
+        &mut self,
+        value: &Value<'js>,
+        path: &[&str],
+    ) -> Option<BTreeMap<String, Rc<Schema>>> {
         let Some(object) = value.as_object().filter(|_| !value.is_array() && !value.is_function())
         else {
             if !value.is_undefined() {
@@ -390,7 +405,7 @@ impl<'js> Reader<'_, 'js> {
         }
     }
 
-    fn schema(&mut self, value: &Value<'js>, path: &[&str]) -> Option<Schema> {
+    fn schema(&mut self, value: &Value<'js>, path: &[&str]) -> Option<Rc<Schema>> {
         if value.is_undefined() {
             return None;
         }
@@ -399,7 +414,11 @@ impl<'js> Reader<'_, 'js> {
             return None;
         }
         let compiled = self.json(value).and_then(|text| {
-            Schema::compile(&text).map_err(|error| (error.pointer, error.message))
+            if let Some(known) = self.schemas.get(&text) {
+                return Ok(known.clone());
+            }
+            let schema = Schema::compile(&text).map_err(|error| (error.pointer, error.message))?;
+            Ok(self.schemas.entry(text).or_insert(Rc::new(schema)).clone())
         });
         match compiled {
             Ok(schema) => Some(schema),

@@ -49,7 +49,7 @@ pub fn find(
             to_string.call::<_, String>((This(command.handle.clone().restore(&ctx)?),))
         });
         let Ok(text) = text else { continue };
-        let integers = [module.integers(), command.request.as_ref().and_then(Schema::integers)];
+        let integers = [module.integers(), command.request.as_deref().and_then(Schema::integers)];
         for (span, reason) in in_handler(&text, integers) {
             let mut own =
                 [module.file()].into_iter().chain(manifest.imports.iter().map(String::as_str));

@@ -44,7 +44,7 @@ type Intrinsics = (
 /// A loaded module. Fields are declared in drop order: values must be dropped before their engine.
 pub struct Module {
     commands: BTreeMap<CommandName, Command>,
-    state_schema: Option<Schema>,
+    state_schema: Option<Rc<Schema>>,
     reshape_names: Vec<String>,
     unique: Vec<String>,
     prelude: SavedPrelude,
@@ -143,7 +143,7 @@ impl Module {
             functions: Functions { reshape, unique: unique.keys().cloned().collect() },
             unique: name_unique(unique.iter().map(|(name, text)| (name.as_str(), text.as_str()))),
             schemas: Schemas {
-                state: state_schema.as_ref().map(Schema::text),
+                state: state_schema.as_deref().map(Schema::text),
                 commands: commands
                     .iter()
                     .map(|(name, one)| (name.clone(), one.schemas()))
@@ -278,12 +278,12 @@ impl Module {
 
     /// The state schema.
     pub fn state_schema(&self) -> Option<&Schema> {
-        self.state_schema.as_ref()
+        self.state_schema.as_deref()
     }
 
     /// The `BigInt` fields of the state, or `None` if the schema declares none.
     pub fn integers(&self) -> Option<&Integers> {
-        self.state_schema.as_ref().and_then(Schema::integers)
+        self.state_schema.as_deref().and_then(Schema::integers)
     }
 
     /// Whether a command has left something behind, so that the realm must be recreated. Commands
