@@ -80,7 +80,7 @@ async fn nodes_are_paused(place: Place) {
         let victim = node_with_role(&nodes, part, &format!("{name}0")).await;
         let clients = Clients::start(&name, &nodes.bases(), 12, 3);
         clients.more(100).await;
-        nodes.signal(victim, Signal::STOP);
+        nodes.freeze(victim).await;
         let reowned = nodes.agree(&nodes.others(victim)).await;
         clients.more(100).await;
         nodes.signal(victim, Signal::CONT);

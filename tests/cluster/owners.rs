@@ -163,7 +163,7 @@ async fn a_resumed_owner_reads_and_writes_the_current_state() {
     for number in 0..5 {
         assert_eq!(deposit(sleeper.clone(), format!("before-{number}")).await.status, 200);
     }
-    nodes.signal(owner, Signal::STOP);
+    nodes.freeze(owner).await;
     for number in 0..5 {
         assert_eq!(deposit(other.clone(), format!("meanwhile-{number}")).await.status, 200);
     }

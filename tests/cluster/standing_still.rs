@@ -37,7 +37,7 @@ async fn a_stream(place: Place) {
     for number in 0..lines {
         chunks.send(Ok(line(number))).await.unwrap();
         if number == lines / 3 {
-            nodes.signal(owner, Signal::STOP);
+            nodes.freeze(owner).await;
         }
         if number == 2 * lines / 3 {
             // Wait for the forwarding node to fall back to local handling before the owner resumes.
@@ -91,7 +91,6 @@ async fn a_stream(place: Place) {
     );
 }
 
-// Not on SQLite, where a paused process may hold the lock on the database file.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_is_applied_once_and_in_order_despite_a_paused_owner_mariadb() {
     if let Some(place) = Place::on(Engine::MariaDb).await {

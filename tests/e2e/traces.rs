@@ -273,7 +273,7 @@ async fn a_trace_continues_at_the_owner_or_at_the_fallback_node() {
         }
     };
     tokio::time::timeout(Duration::from_secs(60), arrived).await.unwrap();
-    nodes.signal(owner, Signal::STOP);
+    nodes.freeze(owner).await;
     assert_eq!(traced(1000, command(&base, "account/a/deposit", "back", 1)).await.status, 200);
     nodes.kill(owner);
     nodes.stop(1 - owner).await;

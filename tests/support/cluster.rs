@@ -100,6 +100,18 @@ impl Nodes {
         self.server(number).signal(signal);
     }
 
+    /// Stops a node until it gets SIGCONT. On SQLite, that happens between its writes, because a
+    /// process that is stopped with the write lock blocks all others.
+    pub async fn freeze(&self, number: usize) {
+        let _lock = self.nodes[number].setup.storage.strip_prefix("sqlite:").map(|path| {
+            let file = rusqlite::Connection::open(path).unwrap();
+            file.busy_timeout(Duration::from_secs(60)).unwrap();
+            file.execute_batch("BEGIN IMMEDIATE").unwrap();
+            file
+        });
+        self.server(number).freeze().await;
+    }
+
     /// Sends SIGKILL.
     pub fn kill(&mut self, number: usize) {
         self.nodes[number].server.take().unwrap().kill();

@@ -184,6 +184,17 @@ impl Server {
         rustix::process::kill_process(pid, signal).unwrap();
     }
 
+    /// Sends SIGSTOP and waits until every thread has stopped.
+    pub async fn freeze(&self) {
+        self.signal(rustix::process::Signal::STOP);
+        let runs = |thread: std::fs::DirEntry| {
+            let stat = std::fs::read_to_string(thread.path().join("stat"));
+            stat.is_ok_and(|stat| !stat.contains(") T "))
+        };
+        let threads = || std::fs::read_dir(format!("/proc/{}/task", self.pid())).unwrap();
+        crate::store::until("the server is stopped", async || !threads().flatten().any(runs)).await;
+    }
+
     /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(mut self) {
         self.child.kill().unwrap();

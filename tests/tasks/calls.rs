@@ -246,10 +246,7 @@ async fn interrupted(place: Place) {
     pay(&server, "a").await;
     let first = shop.provider.next().await;
     // Stop the server, so that the response arrives but its command does not run.
-    server.signal(Signal::STOP);
-    let stat = format!("/proc/{}/stat", server.pid());
-    let is_stopped = async || std::fs::read_to_string(&stat).unwrap().contains(") T ");
-    until("the server is stopped", is_stopped).await;
+    server.freeze().await;
     let id = first.answer(200, "first");
     server.kill();
     let row = table.row("a").await.unwrap();

@@ -89,12 +89,9 @@ async fn frozen_and_killed(place: Place) {
     set_many(&Bells::at(&nodes.nodes[0].base), count).await;
     make_due(&place, 0).await;
     until("timers run", async || runs(&place).await > 0).await;
-    // A process that is frozen during a write to SQLite blocks all other writers.
-    if !matches!(place, Place::Sqlite(_)) {
-        nodes.signal(1, Signal::STOP);
-        nodes.agree(&[0]).await;
-        nodes.signal(1, Signal::CONT);
-    }
+    nodes.freeze(1).await;
+    nodes.agree(&[0]).await;
+    nodes.signal(1, Signal::CONT);
     nodes.kill(0);
     until_pending(&place, "1 = 1", 0).await;
     assert_eq!(runs(&place).await, count, "{}", nodes.logs());

@@ -37,7 +37,7 @@ async fn frozen_and_killed(place: Place) {
     let under_faults = async {
         // The frozen node has commands in progress, and more in its sockets.
         nodes[1].price().await;
-        cluster.signal(1, Signal::STOP);
+        cluster.freeze(1).await;
         cluster.kill(2);
         has(&nodes[0].deploy(upload(3)).await, 200, r#""release":3"#);
         let old = "SELECT COUNT(*) FROM shop WHERE response <> '3'";
