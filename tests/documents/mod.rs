@@ -1,6 +1,7 @@
 //! Migrations, unique constraints, deletion, queries and batch reads of documents.
 
 mod deleted;
+mod erased_rows;
 mod in_rust;
 mod migrations;
 mod queries;

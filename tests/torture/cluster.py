@@ -50,11 +50,17 @@ class Node:
         self.turn = asyncio.Lock()  # one fault of a node's process at a time
         self.build = 0
         (directory / "entities").mkdir(parents=True)
+        (directory / "views").mkdir()
         (directory / "quokka.toml").write_text(config)
 
     def write_module(self, entity_type, text):
         (self.directory / "new").write_text(text)
         (self.directory / "new").rename(self.directory / "entities" / f"{entity_type}.js")
+
+    def write_views(self, variant: int = 0) -> None:
+        for name, text in model.view_sources(variant).items():
+            (self.directory / "new").write_text(text)
+            (self.directory / "new").rename(self.directory / "views" / name)
 
     def write_handlers(self, fault=""):
         """Writes a new build of the modelled types."""
@@ -219,7 +225,7 @@ class Cluster:
         config = (
             f'listen = "127.0.0.1:{port}"\n[storage]\nurl = "{self.engine.url(database_port)}"\n'
         )
-        config += f'[entities]\npath = "{directory}/entities"\n[views]\npath = "{HERE}/views"\n'
+        config += f'[entities]\npath = "{directory}/entities"\n[views]\npath = "{directory}/views"\n'
         if self.size > 1:
             config += f'[cluster]\nnode = "n{number}"\n'
         if self.topology in ("elected", "static"):
@@ -240,6 +246,7 @@ class Cluster:
         )
         node.build = number
         node.write_handlers()
+        node.write_views()
         for entity_type in model.MIGRATED:
             node.write_module(entity_type, model.migrated_source(entity_type))
         return node

@@ -5,6 +5,7 @@ import pathlib
 import zlib
 
 ENTITIES = pathlib.Path(__file__).resolve().parent / "entities"
+VIEWS = ENTITIES.parent / "views"
 MODELLED = {"account": "bank.js", "journal": "journal.js", "wallet": "bank.js"}
 MIGRATED = ("payer", "member")  # checked by invariants; their `reshape` grows during a run
 TYPES = (*MODELLED, *MIGRATED)
@@ -34,18 +35,27 @@ def source(entity_type, build):
     return text.replace("const BUILD = 0;", f"const BUILD = {build};")
 
 
-def migrated_source(entity_type, level=0, spelling=0, build=0, indexing=0):
+def migrated_source(entity_type, level=0, spelling=0, build=0, indexing=0, edit=0, variant=0):
     """`level` is the length of `reshape`, each of whose functions adds 1 to a state's `level`.
     `spelling` changes only the text of `unique`, and `build` only that of the file. An odd
-    `indexing` adds an index to `query`."""
-    steps = "".join(f"  (state) => {{ state.level += {n + 1} - {n}; }},\n" for n in range(level))
+    `indexing` adds an index to `query`. `edit` changes what all migrations do to a state that has a
+    secret. `variant` belongs to the views."""
+    steps = "".join(f"  (state) => migrate(state, {n + 1} - {n}),\n" for n in range(level))
     names = (entity_type, "aiming", "transacting")
     text = "".join((ENTITIES / f"{name}.js").read_text() for name in names)
     return (
         f'// build {build}\nconst TYPE = "{entity_type}";\nconst LEVEL = {level};\n'
         f"const INDEXING = {indexing % 2};\n"
+        "function migrate(state, step) {\n"
+        f"  state.level += step;\n  if (state.secret) state.edit = {edit};\n}}\n"
         f"export const reshape = [\n{steps}];\n"
     ) + text.replace("/* SPELLING */", "?? null " * spelling)
+
+
+def view_sources(variant: int = 0) -> dict[str, str]:
+    """The files of the views. `variant` changes the keys of one."""
+    change = ("const VARIANT = 0;", f"const VARIANT = {variant};")
+    return {path.name: path.read_text().replace(*change) for path in VIEWS.iterdir()}
 
 
 def mix(total, text):

@@ -40,6 +40,7 @@ function perform(depth, state, steps, context, results = []) {
     later: (step) => void (async () => actions[step[0]](...step.slice(1)))(),
     undeclared: () => context.run("doc", "other", "plain", []),
     timer: (name, delay, steps) => context.schedule(name, { in: delay, run: "any0", request: steps }),
+    aim: (name, id, steps) => context.schedule(name, { in: 0, on: ["doc", id], run: "plain", request: steps }),
     cancel: (name) => context.cancel(name),
     call: () => context.call("ask", { to: "bank", then: "answered" }),
     context: () => [context.task?.name ?? null, context.now, Math.random()],

@@ -33,6 +33,31 @@ async fn tasks(place: Place) {
     assert!(docs.state("b").await["n"] == 2 && provider.is_idle());
 }
 
+#[tokio::test]
+async fn a_task_stores_no_exception_of_another_entity() {
+    let (place, code) = (Place::sqlite().unwrap(), code());
+    let server = setup(&place, &code).start();
+    let docs = Docs::at(&server.base);
+    let timers = json!([
+        ["timer", "callee", 0, [["run", "b", [["throw"]]]]],
+        ["aim", "target", "b", [["throw"]]],
+        ["aim", "own", "a", [["throw"]]],
+    ]);
+    docs.run("a", timers).await;
+    let reason = async |name: &str| {
+        let listed = docs.get("tasks").await.json();
+        let task = listed["tasks"].as_array().unwrap().iter().find(|task| task["name"] == name);
+        task.unwrap()["reason"].as_str().unwrap_or_default().to_owned()
+    };
+    for (name, is_quoted) in [("callee", false), ("target", false), ("own", true)] {
+        until("it has failed", async || reason(name).await.starts_with("handler-failed")).await;
+        let reason = reason(name).await;
+        assert!(reason.contains("doc.js:") && reason.contains("broken") == is_quoted, "{reason}");
+    }
+    let is_logged = |line: &str| line.contains("callee") && line.contains("broken");
+    until("the log has the text", async || server.log().lines().any(is_logged)).await;
+}
+
 on_each_engine!(a_bulk_request_keeps_its_order_around_transactions, bulk, on_vitess);
 async fn bulk(place: Place) {
     let code = code();

@@ -252,6 +252,7 @@ impl Builder {
             journal: self.journal.clone(),
             store: self.views.0.parts.store.clone(),
             catalog: self.views.0.catalog.clone(),
+            migrations: self.views.0.migrations.clone(),
             tail,
             partitions: self.views.0.parts.partitions.clone(),
         };

@@ -21,6 +21,10 @@ const ATTEMPTS_MAX: usize = 100;
 /// An entity, and the version that deleted it.
 pub(super) type Deletion = (EntityKey, Version);
 
+fn failed(error: &dyn std::fmt::Display) -> StoreError {
+    StoreError::Unavailable(error.to_string())
+}
+
 /// Applies deletions. Returns those for which the sink rejects a row, with the reasons.
 pub(super) async fn take_out(
     mapper: Mapper<'_>,
@@ -28,20 +32,12 @@ pub(super) async fn take_out(
     deletions: &[Deletion],
     mut recording: Recording<'_>,
 ) -> Result<HashMap<Deletion, String>, StoreError> {
-    let failed = |error: &dyn std::fmt::Display| StoreError::Unavailable(error.to_string());
-    if !deletions.is_empty() {
-        // Another updater may have used a later schema version.
-        mapper.partitions.log().refresh_catalog().await?;
+    if deletions.is_empty() {
+        return Ok(HashMap::new());
     }
-    let mut by_key: BTreeMap<String, Vec<&Deletion>> = BTreeMap::new();
-    for deletions in deletions.chunks(HISTORIES_MAX) {
-        let keys = deletions
-            .iter()
-            .map(|(entity, version)| mapper.keys(entity, Since::LastDeletion, version - 1));
-        for (deletion, keys) in deletions.iter().zip(try_join_all(keys).await?) {
-            keys.into_iter().for_each(|key| by_key.entry(key).or_default().push(deletion));
-        }
-    }
+    // Another updater may have used a later schema version.
+    mapper.partitions.log().refresh_catalog().await?;
+    let by_key = rows_of(mapper, sink, deletions).await?;
     let keys: Vec<&str> = by_key.keys().map(String::as_str).collect();
     let (mut keys, mut refused, mut attempts) = (keys.as_slice(), HashMap::new(), 0);
     while !keys.is_empty() {
@@ -54,7 +50,7 @@ pub(super) async fn take_out(
             if deletions.iter().any(|(entity, version)| *version <= applied(entity)) {
                 recording.add_gap();
             }
-            let rebuilt = without(mapper, document, deletions).await?;
+            let Some(rebuilt) = without(mapper, document, deletions).await? else { continue };
             recording.add(document);
             recording.add(&rebuilt);
             changed.push(rebuilt);
@@ -80,21 +76,54 @@ pub(super) async fn take_out(
     Ok(refused)
 }
 
+/// The keys of the rows that the deleted entities may have changed, each with their deletions.
+async fn rows_of<'d>(
+    mapper: Mapper<'_>,
+    sink: &dyn Sink,
+    deletions: &'d [Deletion],
+) -> Result<BTreeMap<String, Vec<&'d Deletion>>, StoreError> {
+    let mut by_key: BTreeMap<String, Vec<&Deletion>> = BTreeMap::new();
+    if let Some(index) = sink.source_index() {
+        let mut by_source: HashMap<String, Vec<&Deletion>> = HashMap::new();
+        for deletion in deletions {
+            by_source.entry(deletion.0.to_string()).or_default().push(deletion);
+        }
+        let sources = Vec::from_iter(by_source.keys().cloned());
+        for row in index.rows_of(&sources).await.map_err(|error| failed(&error))? {
+            by_key
+                .entry(row.key)
+                .or_default()
+                .extend(by_source.get(&row.source).into_iter().flatten());
+        }
+        return Ok(by_key);
+    }
+    for deletions in deletions.chunks(HISTORIES_MAX) {
+        let keys = deletions
+            .iter()
+            .map(|(entity, version)| mapper.keys(entity, Since::LastDeletion, version - 1));
+        for (deletion, keys) in deletions.iter().zip(try_join_all(keys).await?) {
+            keys.into_iter().for_each(|key| by_key.entry(key).or_default().push(deletion));
+        }
+    }
+    Ok(by_key)
+}
+
+/// The next revision of a row, or `None` if the deleted entities contribute nothing to it.
 async fn without(
     mapper: Mapper<'_>,
     before: &Document,
     deletions: &[&Deletion],
-) -> Result<Document, StoreError> {
-    let (mut after, mut has_traces) = (before.clone(), false);
+) -> Result<Option<Document>, StoreError> {
+    let (mut sources, mut removed_until) = (before.origin.sources.clone(), 0);
     for (entity, deleted) in deletions {
-        let Some((version, time)) = after.origin.sources.get_mut(&entity.to_string()) else {
-            continue;
-        };
-        has_traces |= before.origin.may_show(*time);
+        let Some((version, time)) = sources.get_mut(&entity.to_string()) else { continue };
+        removed_until = removed_until.max(*time);
         if *version <= *deleted {
             (*version, *time) = (*deleted, 0);
         }
     }
-    after.revision += 1;
-    if has_traces { mapper.rebuild(before, after.origin.sources).await } else { Ok(after) }
+    if removed_until == 0 {
+        return Ok(None);
+    }
+    mapper.rebuild(before, sources, removed_until).await.map(Some)
 }

@@ -126,6 +126,21 @@ impl Document {
         is_changed
     }
 
+    /// Takes over the changes that a stored revision has received after a time.
+    pub(crate) fn keep_changes_after(&mut self, time: i64, stored: &Document) {
+        let Origin { set_at, deleted_at, times, .. } = &stored.origin;
+        if *deleted_at > time {
+            self.delete(*deleted_at);
+        }
+        for (column, changed_at) in times.iter().enumerate().filter(|(_, at)| **at > time) {
+            self.values[column] = stored.values[column].clone();
+            self.origin.times[column] = *changed_at;
+        }
+        if *set_at > time {
+            self.origin.set_at = self.origin.set_at.max(*set_at);
+        }
+    }
+
     fn set(&mut self, column: usize, value: &Value, time: i64) {
         let known = self.origin.times[column];
         // If two entities set a column at the same time, the larger string wins, so that all nodes
@@ -200,6 +215,18 @@ mod tests {
             &sourced("a/1", 2, 50, Some(vec![(0, 2)]))
         ]));
         assert_eq!(document.values, [Value::Integer(2)]);
+    }
+
+    #[test]
+    fn later_changes_are_kept_without_the_earlier_ones() {
+        let earlier = sourced("a/1", 1, 5, Some(vec![(0, 1), (1, 1)]));
+        for later in [Some(vec![(1, 2)]), None].map(|set| sourced("b/1", 1, 9, set)) {
+            let [mut stored, mut expected, mut kept] = [(); 3].map(|()| Document::new("k", 2));
+            stored.apply(&[&earlier, &later]);
+            expected.apply(&[&later]);
+            kept.keep_changes_after(5, &stored);
+            assert_eq!((kept.exists(), &kept.values), (expected.exists(), &expected.values));
+        }
     }
 
     /// The changes of one entity: a column and a value, or a deletion, each with the time since the

@@ -1,15 +1,17 @@
 //! Removes the data of an erased entity from views.
 //!
-//! A row that only this entity contributed to is removed. A row with other sources is rebuilt from
-//! their events. This runs before the entity's events are erased, because they show which rows it
-//! has changed.
+//! Its rows are found in the source index of each sink, so the result of `map` cannot hide any. A
+//! row that only this entity contributed to is removed. A row with other sources is rebuilt from
+//! their events.
 
 use super::catalog::{Generation, GenerationStatus};
 use super::error::Stopped;
 use super::fence;
 use super::mapper::{Mapper, Since};
 use super::module::Module;
-use super::remove_source::remove_source;
+use super::remove_source::{remove_entries, remove_source};
+use super::sink::Sink;
+use super::sink::database::drop_orphaned_indexes;
 use super::views::Views;
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, Version};
 use quokka_storage::store::StoreError;
@@ -107,7 +109,10 @@ impl Views {
             let (module, sink) =
                 (self.module(&view, &generation).await?, self.sink(&view, &generation)?);
             sink.prepare().await?;
-            let keys = self.mapper(&module).keys(entity, Since::Ever, last).await?;
+            let keys = match self.indexed_keys(&*sink, entity).await? {
+                Some(keys) => keys,
+                None => self.mapper(&module).keys(entity, Since::Ever, last).await?,
+            };
             remove_source(store, self.mapper(&module), &*sink, &keys, entity).await?;
             done.insert((view, generation.number), keys);
         }
@@ -115,22 +120,47 @@ impl Views {
         Ok(done.len() > count)
     }
 
-    /// Repeats the removal after the events were erased, because an updater that was not waited for
-    /// may have read them earlier.
+    /// The keys of the rows that a closed entity may have contributed to, or `None` if the sink has
+    /// no source index.
+    async fn indexed_keys(
+        &self,
+        sink: &dyn Sink,
+        entity: &EntityKey,
+    ) -> Result<Option<BTreeSet<String>>, Stopped> {
+        let Some(index) = sink.source_index() else { return Ok(None) };
+        let (log, ids) = (self.0.parts.partitions.log(), std::slice::from_ref(&entity.entity_id));
+        let last = log.newest_places_seen(&entity.entity_type, ids).await?.pop().flatten();
+        let last = (&log.partition_of(entity), last.map_or(u64::MAX, |last| last.event_id));
+        Ok(Some(index.keys_of(&entity.to_string(), last).await?))
+    }
+
+    /// Repeats the removal until no row of any view has the entity, and then removes it from the
+    /// source indexes. The fence is raised before each pass, because the updater of another entity
+    /// may have read a shared row before it was removed, and would write it back.
     pub async fn take_out_again(
         &self,
         entity: &EntityKey,
         done: &Generations,
     ) -> Result<(), Stopped> {
-        for (view, generation) in self.generations_of(&entity.entity_type).await? {
-            let Some(keys) =
-                done.get(&(view.clone(), generation.number)).filter(|keys| !keys.is_empty())
-            else {
-                continue;
-            };
-            let (module, sink) =
-                (self.module(&view, &generation).await?, self.sink(&view, &generation)?);
-            remove_source(&*self.0.parts.store, self.mapper(&module), &*sink, keys, entity).await?;
+        let store = &*self.0.parts.store;
+        let mut remaining = self.generations_of(&entity.entity_type).await?;
+        while !remaining.is_empty() {
+            fence::raise(store).await?;
+            for (view, generation) in std::mem::take(&mut remaining) {
+                let (module, sink) =
+                    (self.module(&view, &generation).await?, self.sink(&view, &generation)?);
+                sink.prepare().await?;
+                let mut keys = self.indexed_keys(&*sink, entity).await?.unwrap_or_default();
+                keys.extend(
+                    done.get(&(view.clone(), generation.number)).cloned().unwrap_or_default(),
+                );
+                keys.insert(entity.entity_id.to_string());
+                if remove_source(store, self.mapper(&module), &*sink, &keys, entity).await? {
+                    remaining.push((view, generation));
+                } else {
+                    remove_entries(&*sink, &keys, entity).await?;
+                }
+            }
         }
         Ok(())
     }
@@ -191,7 +221,7 @@ impl Views {
                 }
             }
         }
-        Ok(())
+        Ok(drop_orphaned_indexes(&*self.0.parts.store).await?)
     }
 
     /// Starts rebuilds of the generations that were created during the erasure, because they may
@@ -216,6 +246,7 @@ impl Views {
     }
 
     fn mapper<'m>(&'m self, module: &'m Module) -> Mapper<'m> {
-        Mapper { module, partitions: &self.0.parts.partitions, skipped: None }
+        let (partitions, migrations) = (&self.0.parts.partitions, &*self.0.migrations);
+        Mapper { module, partitions, migrations, skipped: None }
     }
 }

@@ -29,6 +29,7 @@ mod journal;
 mod lag;
 mod mapper;
 mod members;
+mod migrations;
 pub mod module;
 mod native;
 mod news;

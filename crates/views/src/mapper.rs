@@ -4,6 +4,7 @@
 
 use super::change::Change;
 use super::document::{Document, Sourced};
+use super::migrations::Migrations;
 use super::module::{Mapped, Module};
 use quokka_core::{EntityId, EntityKey, EntityType, Event, EventOutcome, SystemCommand, Version};
 use quokka_engine::partition::Partitions;
@@ -23,6 +24,7 @@ const BYTES_MAX: usize = 8 << 20;
 pub(super) struct Mapper<'m> {
     pub module: &'m Module,
     pub partitions: &'m Partitions,
+    pub migrations: &'m Migrations,
     /// Events to omit from histories.
     pub skipped: Option<&'m HashSet<(EntityKey, Version)>>,
 }
@@ -118,7 +120,7 @@ impl Mapper<'_> {
             if behind.is_empty() {
                 continue;
             }
-            let Some(handlers) = self.partitions.handlers_by_rules(entity_type).await? else {
+            let Some(handlers) = self.migrations.of(entity_type).await? else {
                 continue;
             };
             let events: Vec<&Event> = behind.iter().map(|at| entries[*at].event()).collect();
@@ -137,9 +139,9 @@ impl Mapper<'_> {
         History { mapper: *self, entity, since, next: last, limit: EVENTS_MIN }
     }
 
-    /// The keys of all rows that an entity may have changed, up to a version. It is unknown in
-    /// which schema version the view saw an event, so the event is mapped in each one since its
-    /// own.
+    /// For a sink without a source index: the keys of the rows that an entity may have changed, up
+    /// to a version. It is unknown in which schema version the view saw an event, so the event is
+    /// mapped in each one since its own.
     pub async fn keys(
         &self,
         entity: &EntityKey,
@@ -165,41 +167,73 @@ impl Mapper<'_> {
         Ok(keys)
     }
 
-    /// The next revision of a row, rebuilt from these sources, each up to its version.
+    /// The next revision of a row, with only these sources, each up to its version. Whatever was
+    /// changed up to the time `removed_until` is rebuilt from their events. If `map` no longer
+    /// returns a change, the row can lose it, but never keeps one of another source.
     pub async fn rebuild(
         &self,
         before: &Document,
         sources: BTreeMap<String, (Version, i64)>,
+        removed_until: i64,
     ) -> Result<Document, StoreError> {
-        let mut rebuilt = Document::new(&before.key, self.module.definition.columns.len());
-        for (source, (version, time)) in sources {
-            let Some((entity_type, id)) = source.split_once('/') else { continue };
-            let entity = EntityKey {
-                entity_type: EntityType::trusted(entity_type),
-                entity_id: EntityId::trusted(id),
-            };
+        let mut rebuilt = before.clone();
+        if before.origin.may_show(removed_until) {
+            rebuilt = Document::new(&before.key, self.module.definition.columns.len());
             // A source with time 0 has contributed nothing.
-            let mut history =
-                self.history(&entity, Since::LastDeletion, if time == 0 { 0 } else { version });
-            let mut changes = Vec::new();
-            while let Some(entries) = history.page().await? {
-                let mut rest = entries.iter();
-                while rest.len() > 0 {
-                    for (made, entry) in self.map(rest.as_slice()).await?.into_iter().zip(&mut rest)
-                    {
-                        let own = made.into_iter().flatten().filter(|made| made.key == before.key);
-                        changes.extend(own.map(|change| sourced(&source, entry, change)));
-                    }
-                }
+            for (source, (version, _)) in sources.iter().filter(|(_, (_, time))| *time > 0) {
+                let changes = self.changes_of(source, *version, &before.key).await?;
+                rebuilt.apply(&changes.iter().collect::<Vec<_>>());
             }
-            changes.sort_by_key(|change| change.version);
-            rebuilt.apply(&changes.iter().collect::<Vec<_>>());
-            // Record the version, so that applying its events again changes nothing.
-            rebuilt.origin.sources.entry(source).or_default().0 = version;
+            rebuilt.keep_changes_after(removed_until, before);
+        }
+        let remapped = std::mem::replace(&mut rebuilt.origin.sources, sources);
+        for (source, (_, time)) in rebuilt.origin.sources.iter_mut().filter(|(_, it)| it.1 > 0) {
+            *time = remapped.get(source).map_or(0, |(_, time)| *time).max(*time);
         }
         rebuilt.revision = before.revision + 1;
         Ok(rebuilt)
     }
+
+    /// The changes that a source has made to a row since it was last deleted, oldest first.
+    async fn changes_of(
+        &self,
+        source: &str,
+        last: Version,
+        key: &str,
+    ) -> Result<Vec<Sourced>, StoreError> {
+        let Some(entity) = entity_of_source(source) else { return Ok(Vec::new()) };
+        let mut history = self.history(&entity, Since::LastDeletion, last);
+        let (mut changes, mut failures) = (Vec::new(), 0);
+        while let Some(entries) = history.page().await? {
+            let mut rest = entries.iter();
+            while rest.len() > 0 {
+                for (made, entry) in self.map(rest.as_slice()).await?.into_iter().zip(&mut rest) {
+                    failures += usize::from(made.is_err());
+                    let own = made.into_iter().flatten().filter(|made| made.key == key);
+                    changes.extend(own.map(|change| sourced(source, entry, change)));
+                }
+            }
+        }
+        if failures > 0 {
+            tracing::warn!(
+                view = %self.module.name,
+                %entity,
+                events = failures,
+                "a shared row was rebuilt without events on which map fails; fix the view"
+            );
+        }
+        changes.sort_by_key(|change| change.version);
+        Ok(changes)
+    }
+}
+
+/// Parses the name of a source.
+pub(super) fn entity_of_source(source: &str) -> Option<EntityKey> {
+    let (entity_type, id) = source.split_once('/')?;
+    Some(EntityKey {
+        entity_type: EntityType::trusted(entity_type),
+        entity_id: EntityId::trusted(id),
+    })
 }
 
 /// Attaches the source event to a change.

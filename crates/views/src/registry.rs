@@ -2,6 +2,7 @@
 
 use super::build;
 use super::catalog::{Catalog, Generation, GenerationStatus};
+use super::migrations::Migrations;
 use super::module::Module;
 use super::places::QueryPlaces;
 use super::scan;
@@ -47,6 +48,11 @@ impl Views {
     ) -> Views {
         let inner = Inner {
             catalog: Catalog::new(parts.store.clone()),
+            migrations: Arc::new(Migrations::new(
+                parts.store.clone(),
+                parts.partitions.clone(),
+                parts.js.clone(),
+            )),
             parts,
             modules: ArcSwap::default(),
             requested: Mutex::default(),

@@ -7,6 +7,7 @@
 //! updater: a second one only duplicates work.
 
 mod erasures;
+mod indexing;
 mod retries;
 mod seed;
 
@@ -18,9 +19,11 @@ use super::error::{STUCK_MAX, Stopped};
 use super::fence::Fence;
 use super::journal::Journal;
 use super::mapper::{Mapper, sourced};
+use super::migrations::Migrations;
 use super::module::Module;
 use super::sink::{self, Offset, Sink};
 use super::views::LiveView;
+use indexing::Indexing;
 use quokka_core::{EntityKey, EntityType, Partition, ShardId, StoredEvent, Version};
 use quokka_engine::partition::Partitions;
 use quokka_platform::clock::now_micros;
@@ -57,6 +60,7 @@ pub struct Parts {
     pub catalog: Catalog,
     pub tail: Arc<Tail>,
     pub partitions: Partitions,
+    pub migrations: Arc<Migrations>,
 }
 
 /// Updates one generation of a view.
@@ -97,6 +101,8 @@ pub struct Updater {
     restored: u64,
     /// `None` once the updater follows the log.
     seed: Option<Seed>,
+    /// `None` once the source index is complete.
+    indexing: Option<Indexing>,
 }
 
 /// Identifies an event, to detect that the log was replaced. Erasing the event does not change it.
@@ -166,6 +172,7 @@ impl Updater {
         let waiting = catalog.waiting_entities(view, generation).await?;
         let crowded = catalog.count_crowded(view, generation).await?;
         let dead_letters = catalog.count_dead_letters(view, generation).await?;
+        let indexing = Indexing::begin(&*parts.sink, &offsets).await?;
         let types = types_of(&parts.module.definition);
         let now = Instant::now();
         Ok(Updater {
@@ -190,6 +197,7 @@ impl Updater {
             read_start,
             restored,
             seed,
+            indexing,
         })
     }
 
@@ -224,7 +232,7 @@ impl Updater {
             .collect()
     }
 
-    /// Applies the next events, and returns their number. Fails if the log has lost events, so that
+    /// Applies the next events. Returns 0 if it is idle. Fails if the log has lost events, so that
     /// a new updater can revalidate the offsets.
     pub async fn step(&mut self) -> Result<usize, Stopped> {
         let mut stepped = self.apply_next().await;
@@ -242,7 +250,9 @@ impl Updater {
         if self.saved_at.elapsed() >= SAVE_EVERY {
             self.save().await?;
         }
-        if self.dead_letters > 0 && Instant::now() >= self.retry_at {
+        self.index_next().await?;
+        let is_indexing = self.indexing.is_some();
+        if self.dead_letters > 0 && !is_indexing && Instant::now() >= self.retry_at {
             self.retry_dead_letters().await?;
         }
         if self.is_seeding() {
@@ -250,6 +260,10 @@ impl Updater {
         }
         let (before, started) = (self.parts.tail.log().read_start(), Instant::now());
         let entries = self.read().await?;
+        let is_deletion = |entry: &Arc<Entry>| self.parts.module.is_undone_by(entry.event());
+        if is_indexing && (entries.is_empty() || entries.iter().any(is_deletion)) {
+            return Ok(1);
+        }
         if !entries.is_empty() {
             let letters = self.apply(self.to_apply(&entries)).await?;
             self.retry_superseded(&entries).await?;
@@ -314,6 +328,9 @@ impl Updater {
             .map(|(partition, offset)| (partition.clone(), offset.clone()))
             .collect();
         if !changed.is_empty() {
+            if let (Some(index), None) = (self.parts.sink.source_index(), &self.indexing) {
+                index.save_indexed_offsets(&changed).await?;
+            }
             self.parts.sink.save(&changed).await?;
         }
         self.unsaved.clear();
@@ -473,8 +490,8 @@ impl Updater {
     }
 
     fn mapper(&self) -> Mapper<'_> {
-        let Parts { module, partitions, .. } = &self.parts;
-        Mapper { module, partitions, skipped: Some(&self.skipped) }
+        let Parts { module, partitions, migrations, .. } = &self.parts;
+        Mapper { module, partitions, migrations, skipped: Some(&self.skipped) }
     }
 
     /// Like `apply_each`, but ignores deletions unless the view is generated.
@@ -501,7 +518,7 @@ impl Updater {
         }
         let refused = self.write(&changes).await;
         // Check even after an error, because some rows may have been written.
-        self.check_fence(entries, &changes, &causes).await?;
+        self.check_fence(&changes).await?;
         let refused = refused?;
         if refused.is_empty() {
             return Ok(failures);

@@ -2,6 +2,7 @@
 
 use super::catalog::{Catalog, Generation};
 use super::definition::{DATABASE, Definition};
+use super::migrations::Migrations;
 use super::module::Module;
 use super::owners::{Owners, Question};
 use super::places::{QueryPlace, QueryPlaces, Reads};
@@ -53,6 +54,7 @@ pub struct Views(pub(super) Arc<Inner>);
 pub(super) struct Inner {
     pub parts: Parts,
     pub catalog: Catalog,
+    pub migrations: Arc<Migrations>,
     /// The views that this node has code for.
     pub modules: ArcSwap<Modules>,
     /// The views whose code an operator has asked for, until it has a generation.

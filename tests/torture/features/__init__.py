@@ -20,7 +20,8 @@ A module defines the hooks that it needs, and is added to NAMES. `me` is a `clie
 import importlib
 
 NAMES = """service commands bundles mixed log responses reads feed unique reshape erasure timers
-    calls webhooks transactions archive views totals deliveries queries releases tools""".split()
+    calls webhooks transactions archive views totals deliveries queries secrets releases
+    tools""".split()
 
 
 def modules():

@@ -7,7 +7,6 @@ types, and the newest files of the others, so it also activates migrations, cons
 import itertools
 import json
 import math
-import pathlib
 
 import model
 from history import Record
@@ -16,7 +15,6 @@ from plants import HOT, plants
 LISTS = ["releases"]
 STATEMENTS = [r"INSERT INTO \W?quokka_releases", "UPDATE quokka_log, quokka_rules, quokka_meta"]
 PATH = "/v1/admin/releases"
-VIEWS = pathlib.Path(__file__).resolve().parents[1] / "views"
 FIRST_BUILD = 1_000_000  # the builds in the files of nodes are lower
 FILES = "files"
 
@@ -41,7 +39,7 @@ async def deploy(me):
     build, code = next(me.cluster.state.builds), me.cluster.state.code
     entities = {f"{name}.js": model.source(name, build) for name in model.MODELLED}
     entities |= {f"{name}.js": model.migrated_source(name, **code) for name in model.MIGRATED}
-    views = {path.name: path.read_text() for path in VIEWS.iterdir()}
+    views = model.view_sources(code["variant"])
     # Removing an index removes a column, which callers may have used.
     body = {"entities": entities, "views": views, "allow": ["callers"]}
     return await change(me, "deploy", [build], "POST", body)

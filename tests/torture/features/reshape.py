@@ -3,34 +3,57 @@
 import asyncio
 
 import model
+from client import Client
+from cluster import Cluster
 from features import releases
 from plants import first_event, plants
 
 LISTS = ["shapes"]
 STATEMENTS = ["UPDATE quokka_log, quokka_rules"]
+RELOAD = "/v1/admin/handlers/reload"
 
 
 async def begin(me):
-    me.cluster.state.code = {"level": 0, "spelling": 0, "build": 0, "indexing": 0}
+    names = ("level", "spelling", "build", "indexing", "edit", "variant")
+    me.cluster.state.code = dict.fromkeys(names, 0)
+
+
+def write_files(cluster: Cluster) -> None:
+    code = cluster.state.code
+    for node in cluster.nodes:
+        node.write_views(code["variant"])
+        for entity_type in model.MIGRATED:
+            node.write_module(entity_type, model.migrated_source(entity_type, **code))
+
+
+async def reload_all(me: Client, *changes: str) -> None:
+    """Changes the code before the faults begin."""
+    for change in changes:
+        me.cluster.state.code[change] += 1
+    write_files(me.cluster)
+    for node in range(me.cluster.size):
+        await me.request(node, "POST", RELOAD, timeout=60)
 
 
 async def reload(me):
     """Deploys new files to all nodes, and reloads one or all of them. A new `level` migrates the
     documents; it and a new `spelling` rebuild the index of unique values. A new `indexing`, which
-    may accompany any of them, rebuilds the views of the queryable types. While a release is active,
+    may accompany any of them, rebuilds the views of the queryable types. A new `variant`
+    rebuilds the view `secrets`, and each reload edits the migrations. While a release is active,
     the reload fails, and the next deploy has these files."""
     cluster, code = me.cluster, me.cluster.state.code
     changes = ["build"] if cluster.is_stopping else ["build", "level", "spelling"]
-    code[me.random.choice(changes) if code["level"] else "level"] += 1
+    code[me.random.choice(changes)] += 1
     if not cluster.is_stopping and me.random.random() < 0.5:
         code["indexing"] += 1
-    for entity_type in model.MIGRATED:
-        for node in cluster.nodes:
-            node.write_module(entity_type, model.migrated_source(entity_type, **code))
-    path, timeout = "/v1/admin/handlers/reload", 60 if cluster.is_stopping else 12
+    if not cluster.is_stopping and me.random.random() < 0.3:
+        code["variant"] += 1
+    code["edit"] += 1
+    write_files(cluster)
+    timeout = 60 if cluster.is_stopping else 12
     nodes = me.random.sample(range(cluster.size), me.random.choice([1, cluster.size]))
     responses = await asyncio.gather(
-        *(me.request(node, "POST", path, timeout=timeout) for node in nodes)
+        *(me.request(node, "POST", RELOAD, timeout=timeout) for node in nodes)
     )
     if cluster.is_stopping and any("releases off" in text for _, text, _ in responses):
         await releases.turn_off(me)

@@ -3,8 +3,10 @@
 use super::runner::Tasks;
 use crate::cluster::{Asker, Pending};
 use crate::partition::{Command, CommandError, TASK_IS_GONE, WhenFull};
-use quokka_core::tasks::{Firing, Timer, Wanted};
-use quokka_core::{Answer, CommandName, EntityKey, Event, EventOutcome, Failure, Json, Replay};
+use quokka_core::tasks::{Firing, OutsideCall, Timer, Wanted};
+use quokka_core::{
+    Answer, CommandName, EntityKey, Event, EventOutcome, Failure, HandlerFaultKind, Json, Replay,
+};
 use quokka_platform::metrics::{TaskOutcome, count_failed_task_command};
 use quokka_storage::log::Order;
 use quokka_storage::store::tasks::{self, Retry, Row, TIMERS};
@@ -29,6 +31,8 @@ pub(super) enum Unrecorded {
     Erased,
     /// The task or its handler is faulty.
     Fault(String),
+    /// Its handler failed. `detail` may quote any entity that the command has seen.
+    Quoting { summary: String, detail: String },
     /// A transient error that does not count as an attempt.
     Transient(String),
 }
@@ -49,6 +53,10 @@ impl From<CommandError> for Unrecorded {
             }
             error => return Unrecorded::Transient(error.to_string()),
         };
+        let quoting = |code: &str, location: &str, text: &str| Unrecorded::Quoting {
+            summary: format!("{code}: {location}the server log has the message"),
+            detail: format!("{code}: {text}"),
+        };
         Unrecorded::Fault(match failure {
             failure if failure == TASK_IS_GONE => return Unrecorded::Gone,
             Failure::Erased => return Unrecorded::Erased,
@@ -58,9 +66,16 @@ impl From<CommandError> for Unrecorded {
                 "entity-exists: the command is only for new entities".into()
             }
             Failure::InvalidRequest(errors) => format!("invalid-request: {}", first(&errors)),
+            Failure::HandlerFailed(fault) if fault.kind == HandlerFaultKind::Exception => {
+                let location =
+                    fault.trace.map(|at| format!("{}:{}:{}: ", at.file, at.line, at.column));
+                return quoting("handler-failed", &location.unwrap_or_default(), &fault.message);
+            }
             Failure::HandlerFailed(fault) => format!("handler-failed: {}", fault.message),
-            Failure::StateInvalid(errors) => format!("state-invalid: {}", first(&errors)),
-            Failure::ResponseInvalid(errors) => format!("response-invalid: {}", first(&errors)),
+            Failure::StateInvalid(errors) => return quoting("state-invalid", "", &first(&errors)),
+            Failure::ResponseInvalid(errors) => {
+                return quoting("response-invalid", "", &first(&errors));
+            }
         })
     }
 }
@@ -140,6 +155,14 @@ impl Tasks {
             }
             Err(Unrecorded::NoEntity) => ("entity-not-found: there is no such entity".into(), true),
             Err(Unrecorded::Fault(reason)) => (reason, true),
+            Err(Unrecorded::Quoting { detail, .. }) if self.sees_only_its_entity(row) => {
+                (detail, true)
+            }
+            // Erasing another entity would not remove the text from this row.
+            Err(Unrecorded::Quoting { summary, detail }) => {
+                tracing::warn!(task = %row.task, reason = detail, "task command failed");
+                (summary, true)
+            }
             Err(Unrecorded::Transient(reason)) => (reason, false),
             // The command may have joined another attempt, whose commit a failover has lost.
             Ok((answer, _)) if !self.is_stored(&answer).await? => {
@@ -180,6 +203,18 @@ impl Tasks {
             self.alarms().ring(TIMERS);
         }
         Ok(())
+    }
+
+    /// Whether the command of a task runs on the task's own entity, and is not a transaction.
+    fn sees_only_its_entity(&self, row: &Row) -> bool {
+        let command = match row.wanted() {
+            Ok(Wanted::Timer(Timer { run, .. })) => Some(run),
+            Ok(Wanted::Call(OutsideCall { then, .. })) => then,
+            Err(_) => None,
+        };
+        let (own, handlers) = (&row.task.entity, self.partitions().handlers());
+        let code = handlers.get(&own.entity_type).zip(command);
+        target(row) == *own && code.is_some_and(|(code, command)| code.uses(&command).is_none())
     }
 
     /// Returns whether a missing target was deleted. If not, it may still be created.

@@ -277,10 +277,12 @@ impl Eraser {
         // During an upgrade, updaters of versions up to 0.7.0 run, which ignore the fence.
         if let Some(done) = removed_from {
             self.views.replace_newer(entity_type, done).await?;
-            self.views.take_out_again(entity, done).await.map_err(EraseError::blocked)?;
         }
         let none = Generations::new();
-        let removed = self.views.remove_replaced(entity_type, removed_from.unwrap_or(&none)).await;
+        let done = removed_from.unwrap_or(&none);
+        self.views.take_out_again(entity, done).await.map_err(EraseError::blocked)?;
+        // Including those in `done`, whose source indexes still have its keys.
+        let removed = self.views.remove_replaced(entity_type, &none).await;
         // A process that copies the journal may hold it indefinitely.
         if let Err(error) = self.store.empty_journal().await {
             tracing::warn!(%error, "erased data remains in the database journal for now");

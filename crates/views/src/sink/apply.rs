@@ -1,9 +1,10 @@
 //! Applies changes to any sink: read the rows, merge, and write them back with optimistic locking.
 
 use super::contract::{Read, Sink, SinkError, Written};
+use super::source_index::Contribution;
 use crate::document::{Document, Origin, Sourced};
 use crate::journal::Recording;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 /// The most rows that are written at once.
 const DOCUMENTS_MAX: usize = 1000;
@@ -53,6 +54,17 @@ fn fitting<'c>(
     changes.iter().copied().filter(has_room).collect()
 }
 
+/// The entries that the source index may lack for these changes. A change that was already applied
+/// counts too, because a version without the index may have applied it.
+fn new_entries(document: &Document, changes: &[&Sourced]) -> BTreeSet<Contribution> {
+    let may_be_new = |change: &&&Sourced| {
+        let applied = document.origin.version_of(&change.source);
+        applied == 0 || change.version <= applied
+    };
+    let sources = changes.iter().filter(may_be_new).map(|change| &change.source);
+    sources.filter_map(|source| Contribution::new(&document.key, source)).collect()
+}
+
 /// Applies changes in order. A change is ignored if its source has already been applied up to its
 /// version.
 pub async fn apply(
@@ -82,7 +94,7 @@ pub(crate) async fn apply_recording(
         let mut known: HashMap<String, Document> =
             documents.into_iter().map(|document| (document.key.clone(), document)).collect();
         let keys = &keys[..asked.clamp(1, keys.len())];
-        let mut changed = Vec::new();
+        let (mut changed, mut added) = (Vec::new(), Vec::new());
         for key in keys {
             let mut document = known.remove(*key).unwrap_or_else(|| Document::new(key, columns));
             let changes = fitting(&document, &by_key[key], &mut refused);
@@ -90,13 +102,17 @@ pub(crate) async fn apply_recording(
                 recording.add_gap();
             }
             recording.add(&document);
+            added.extend(new_entries(&document, &changes));
             if document.apply(&changes) {
                 recording.add(&document);
                 changed.push(document);
             }
         }
-        let written =
-            if changed.is_empty() { Written::default() } else { sink.write(&changed).await? };
+        let written = match sink.source_index() {
+            Some(index) if !added.is_empty() => index.write_indexed(&changed, &added).await?,
+            _ if changed.is_empty() => Written::default(),
+            _ => sink.write(&changed).await?,
+        };
         refused.documents.extend(written.refused);
         if written.has_conflicts {
             // Another writer was faster. Read the rows again, and apply what is still new.

@@ -11,6 +11,7 @@
 
 mod extremes;
 mod groups;
+mod sources;
 
 pub use extremes::{
     a_document_that_grows_stops_nothing, long_texts_are_compared,
@@ -21,6 +22,7 @@ pub use groups::{
     a_restriction_hides_other_documents, groups_are_ordered_by_their_figures, groups_have_figures,
     sums_do_not_overflow,
 };
+pub use sources::the_source_index_finds_the_rows_of_an_entity;
 
 use super::database::Database;
 use super::{Documents, Offset, Sink, SinkFactory, apply};
@@ -66,6 +68,7 @@ macro_rules! sink_conformance {
             a_document_that_grows_stops_nothing
             a_forgotten_document_is_as_if_it_never_was
             a_removed_generation_leaves_nothing
+            the_source_index_finds_the_rows_of_an_entity
         }
     };
     (queries: $make:expr) => {

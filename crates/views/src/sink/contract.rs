@@ -1,5 +1,6 @@
 //! The `Sink` trait and its contract.
 
+use super::source_index::SourceIndex;
 use crate::definition::Definition;
 use crate::document::Document;
 use crate::query::{Field, Group, GroupQuery, Query, Test};
@@ -112,6 +113,13 @@ pub trait Sink: Send + Sync + 'static {
     /// Returns a copy of the sink whose writes fail once an erasure has raised `quokka_views_fence`
     /// above `number`, or `None` if the sink cannot check that atomically.
     fn fenced(&self, _number: u64) -> Option<Arc<dyn Sink>> {
+        None
+    }
+
+    /// The record of which rows each entity has contributed to. Without one, deletions and erasures
+    /// find only the rows whose keys `map` still returns.
+    #[doc(hidden)]
+    fn source_index(&self) -> Option<&dyn SourceIndex> {
         None
     }
 

@@ -7,11 +7,14 @@
 
 mod groups;
 mod place;
+mod source_index;
 mod tables;
 mod totals;
 mod writes;
 
-use super::{Documents, Groups, Offset, Read, Sink, SinkError, Written};
+pub(crate) use source_index::drop_orphaned_indexes;
+
+use super::{Documents, Groups, Offset, Read, Sink, SinkError, SourceIndex, Written};
 use crate::definition::{Definition, KEY};
 use crate::document::Document;
 use crate::documents;
@@ -208,10 +211,13 @@ impl Database {
         if let Some(limit) = limit {
             select.limit(limit as u64);
         }
-        let unreadable = || SinkError::new(format!("a row of {} cannot be read", self.table));
         let (rows, is_cut) = self.select(self.forced(select, plan.index)).await?;
-        let documents = rows.into_iter().map(|cells| self.read_row(cells).ok_or_else(unreadable));
-        Ok((documents.collect::<Result<_, _>>()?, is_cut))
+        let documents = rows.into_iter().map(|cells| self.read_row(cells));
+        Ok((documents.collect::<Option<_>>().ok_or_else(|| self.unreadable())?, is_cut))
+    }
+
+    fn unreadable(&self) -> SinkError {
+        SinkError::new(format!("a row of {} cannot be read", self.table))
     }
 
     fn read_row(&self, cells: Cells) -> Option<Document> {
@@ -272,7 +278,11 @@ impl Sink for Database {
     }
 
     async fn write(&self, documents: &[Document]) -> Result<Written, SinkError> {
-        self.write_rows(documents).await
+        self.write_rows(documents, &[]).await
+    }
+
+    fn source_index(&self) -> Option<&dyn SourceIndex> {
+        self.has_source_index().then_some(self)
     }
 
     async fn forget(&self, document: &Document) -> Result<bool, SinkError> {
@@ -280,7 +290,7 @@ impl Sink for Database {
         delete.from_table(name(&self.table)).and_where(Expr::col(KEY).eq(document.key.as_str()));
         delete.and_where(Expr::col(REVISION).eq(document.revision));
         let delete = vec![self.store.dialect().query(&delete)];
-        Ok(self.change_rows(&[text(&document.key)], delete).await? > 0)
+        Ok(self.change_rows(&[text(&document.key)], delete, Vec::new()).await? > 0)
     }
 
     fn can_lose_writes(&self) -> bool {
@@ -403,6 +413,7 @@ impl Sink for Database {
 
     async fn remove(&self) -> Result<(), SinkError> {
         let mut tables = self.tables_of_totals();
+        tables.extend(self.has_source_index().then(|| self.source_table()));
         tables.push(self.table.clone());
         if self.has_words() && self.store.dialect() == Dialect::Sqlite {
             tables.insert(0, self.words_index());

@@ -10,9 +10,12 @@ mod groups;
 mod long_texts;
 mod queries;
 mod server;
+mod source_index;
 
 use super::contract::parse_partition;
-use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
+use super::{
+    Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, SourceIndex, Written,
+};
 use crate::definition::Definition;
 use crate::document::Document;
 use crate::query::{Field, GroupQuery, Ordering, Query, Test};
@@ -38,9 +41,11 @@ const ORIGIN: &str = "_origin";
 const WORDS: &str = "_words";
 /// Times as microseconds, since the server's own have milliseconds.
 const EXACT: &str = "_exact";
-/// The offsets are stored in a separate document. No row may have its id.
+/// The offsets of the view and of its source index are stored in separate documents. No row may
+/// have their ids.
 const OFFSETS: &str = "_offsets";
 const OFFSETS_ID: &str = "f1a4e1c8-0d5b-4a57-9f0a-5b1f3a6f2c11-offsets";
+const INDEXED_OFFSETS_ID: &str = "f1a4e1c8-0d5b-4a57-9f0a-5b1f3a6f2c11-indexed-offsets";
 
 /// A search server, which can hold any number of views.
 pub struct Elasticsearch {
@@ -135,13 +140,74 @@ impl SearchSink {
 
     /// Why a row can never be written, if that is the case.
     fn refusal(&self, Action { key, lines }: &Action<'_>) -> Option<String> {
-        if *key == OFFSETS_ID || self.taken.lock().contains(*key) {
+        if is_reserved(key) || self.taken.lock().contains(*key) {
             return Some("the id of this key is already in use on the search server".into());
         }
         let bytes = lines.len();
         (bytes > BYTES_MAX).then(|| {
             format!("the row is {bytes} bytes with its search terms, over the limit of {BYTES_MAX}")
         })
+    }
+
+    /// Requests rows by key. Returns the response, and how many of the keys it covers.
+    async fn get_all(&self, keys: &[&str]) -> Result<(String, usize), SinkError> {
+        let ids: Vec<String> = keys.iter().map(|key| id(key)).collect();
+        let (path, request_body) =
+            (format!("/{}/_mget", self.index), |count| json!({ "ids": ids[..count] }));
+        let (response, count) = self.server.fetch_documents(&path, ids.len(), request_body).await?;
+        Ok((response.success()?, count))
+    }
+
+    async fn read_offsets(&self, id: &str) -> Result<HashMap<Partition, Offset>, SinkError> {
+        let path = format!("/{}/_doc/{id}", self.index);
+        let response = self.server.send(Method::GET, &path, Body::None).await?;
+        if parse::<Json>(&response.text).is_ok_and(|response| response["found"] == false) {
+            return Ok(HashMap::new());
+        }
+        let response: Json = parse(&response.success()?)?;
+        let stored: BTreeMap<String, (u64, String)> =
+            serde_json::from_value(response["_source"][OFFSETS].clone())
+                .map_err(|_| unreadable())?;
+        let read = |(partition, (event_id, fingerprint)): (String, (u64, String))| {
+            Some((parse_partition(&partition)?, Offset { event_id, fingerprint }))
+        };
+        stored.into_iter().map(|stored| read(stored).ok_or_else(unreadable)).collect()
+    }
+
+    async fn write_offsets(
+        &self,
+        id: &str,
+        offsets: &[(Partition, Offset)],
+    ) -> Result<(), SinkError> {
+        let partitions: BTreeMap<String, (u64, &String)> = offsets
+            .iter()
+            .map(|(of, offset)| (of.to_string(), (offset.event_id, &offset.fingerprint)))
+            .collect();
+        let body = json!({ "doc": { DELETED: true, OFFSETS: partitions }, "doc_as_upsert": true });
+        let path = format!("/{}/_update/{id}?retry_on_conflict=10&require_alias=true", self.own);
+        self.server.send(Method::POST, &path, Body::Json(&body)).await?.success().map(drop)
+    }
+
+    /// Writes rows in requests of a limited size.
+    async fn write_actions(
+        &self,
+        actions: Vec<Action<'_>>,
+        written: &mut Written,
+    ) -> Result<(), SinkError> {
+        let (mut request, mut bytes) = (Vec::new(), 0);
+        for action in actions {
+            if let Some(reason) = self.refusal(&action) {
+                written.refused.insert(action.key.to_owned(), reason);
+                continue;
+            }
+            bytes += action.lines.len();
+            request.push(action);
+            if bytes >= WRITE_BYTES_MAX {
+                self.write_some(&request, written).await?;
+                (request, bytes) = (Vec::new(), 0);
+            }
+        }
+        self.write_some(&request, written).await
     }
 
     /// Writes rows in one request, and splits it if the server or a proxy rejects it as too large.
@@ -196,6 +262,24 @@ fn read_outcomes(
     Ok(())
 }
 
+/// Parses the response of [`SearchSink::get_all`].
+fn read_hits(response: &str, count: usize) -> Result<Vec<Hit<'_>>, SinkError> {
+    #[derive(Deserialize)]
+    struct Response<'a> {
+        #[serde(borrow)]
+        docs: Vec<Hit<'a>>,
+    }
+    let Response { docs } = parse(response)?;
+    if docs.len() != count || docs.iter().any(|hit| hit.error.is_some()) {
+        return Err(SinkError::new("the search server could not read all requested rows"));
+    }
+    Ok(docs)
+}
+
+fn is_reserved(key: &str) -> bool {
+    [OFFSETS_ID, INDEXED_OFFSETS_ID].contains(&key)
+}
+
 /// The document id of a row: its key, or a hash of the key if that is too long.
 fn id(key: &str) -> String {
     if key.len() <= ID_MAX {
@@ -220,26 +304,10 @@ impl Sink for SearchSink {
     }
 
     async fn read(&self, keys: &[&str]) -> Result<Read, SinkError> {
-        #[derive(Deserialize)]
-        struct Found<'a> {
-            #[serde(borrow)]
-            docs: Vec<Hit<'a>>,
-        }
-        let ids: Vec<String> = keys.iter().map(|key| id(key)).collect();
-        let (path, request_body) =
-            (format!("/{}/_mget", self.index), |count| json!({ "ids": ids[..count] }));
-        let (response, asked) = self.server.fetch_documents(&path, ids.len(), request_body).await?;
-        let text = response.success()?;
-        let response: Found<'_> = parse(&text)?;
-        if response.docs.len() != asked || response.docs.iter().any(|hit| hit.error.is_some()) {
-            return Err(SinkError::new("the search server could not read all requested rows"));
-        }
-        let mut documents = Vec::with_capacity(asked);
-        for (hit, key) in response
-            .docs
-            .iter()
-            .zip(keys)
-            .filter(|(hit, key)| hit.source.is_some() && **key != OFFSETS_ID)
+        let (text, asked) = self.get_all(keys).await?;
+        let (hits, mut documents) = (read_hits(&text, asked)?, Vec::with_capacity(asked));
+        for (hit, key) in
+            hits.iter().zip(keys).filter(|(hit, key)| hit.source.is_some() && !is_reserved(key))
         {
             let document = self.read_document(hit).ok_or_else(unreadable)?;
             if document.key == *key {
@@ -253,22 +321,13 @@ impl Sink for SearchSink {
 
     async fn write(&self, documents: &[Document]) -> Result<Written, SinkError> {
         let mut written = Written::default();
-        let (mut actions, mut bytes) = (Vec::new(), 0);
-        for document in documents {
-            let action = self.action(document)?;
-            if let Some(reason) = self.refusal(&action) {
-                written.refused.insert(document.key.clone(), reason);
-                continue;
-            }
-            bytes += action.lines.len();
-            actions.push(action);
-            if bytes >= WRITE_BYTES_MAX {
-                self.write_some(&actions, &mut written).await?;
-                (actions, bytes) = (Vec::new(), 0);
-            }
-        }
-        self.write_some(&actions, &mut written).await?;
+        let actions = documents.iter().map(|document| self.action(document));
+        self.write_actions(actions.collect::<Result<_, _>>()?, &mut written).await?;
         Ok(written)
+    }
+
+    fn source_index(&self) -> Option<&dyn SourceIndex> {
+        Some(self)
     }
 
     async fn forget(&self, document: &Document) -> Result<bool, SinkError> {
@@ -282,30 +341,11 @@ impl Sink for SearchSink {
     }
 
     async fn offsets(&self) -> Result<HashMap<Partition, Offset>, SinkError> {
-        let path = format!("/{}/_doc/{OFFSETS_ID}", self.index);
-        let response = self.server.send(Method::GET, &path, Body::None).await?;
-        if parse::<Json>(&response.text).is_ok_and(|response| response["found"] == false) {
-            return Ok(HashMap::new());
-        }
-        let response: Json = parse(&response.success()?)?;
-        let kept: BTreeMap<String, (u64, String)> =
-            serde_json::from_value(response["_source"][OFFSETS].clone())
-                .map_err(|_| unreadable())?;
-        let read = |(place, (event_id, fingerprint)): (String, (u64, String))| {
-            Some((parse_partition(&place)?, Offset { event_id, fingerprint }))
-        };
-        kept.into_iter().map(|kept| read(kept).ok_or_else(unreadable)).collect()
+        self.read_offsets(OFFSETS_ID).await
     }
 
     async fn save(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError> {
-        let partitions: BTreeMap<String, (u64, &String)> = offsets
-            .iter()
-            .map(|(of, offset)| (of.to_string(), (offset.event_id, &offset.fingerprint)))
-            .collect();
-        let body = json!({ "doc": { DELETED: true, OFFSETS: partitions }, "doc_as_upsert": true });
-        let path =
-            format!("/{}/_update/{OFFSETS_ID}?retry_on_conflict=10&require_alias=true", self.own);
-        self.server.send(Method::POST, &path, Body::Json(&body)).await?.success().map(drop)
+        self.write_offsets(OFFSETS_ID, offsets).await
     }
 
     async fn refresh(&self) -> Result<(), SinkError> {

@@ -11,6 +11,7 @@ mod contract;
 pub mod database;
 pub mod elasticsearch;
 pub mod redis;
+mod source_index;
 
 pub use apply::{Refused, apply};
 pub use contract::{
@@ -18,3 +19,4 @@ pub use contract::{
 };
 
 pub(crate) use apply::apply_recording;
+pub(crate) use source_index::{Contribution, Scanned, SourceIndex};

@@ -6,12 +6,17 @@
 //! | `quokka:{VIEW}:N:document:KEY` | a hash: `key`, and each non-null column, as strings |
 //! | `quokka:{VIEW}:N:origin:KEY` | a hash: the revision and the origin of the row |
 //! | `quokka:{VIEW}:N:offsets` | a hash: the offset of each partition |
+//! | `quokka:{VIEW}:N:source:TYPE/ID` | a sorted set: the keys of an entity in the source index |
+//! | `quokka:{VIEW}:N:indexed_offsets` | a hash: the offsets of the source index |
 //!
 //! The server must be a single primary: Redis Cluster is not supported. If it loses its newest
 //! writes in a crash, it also loses the offsets that cover them. The connection then breaks, and
 //! the updater resumes from the remaining offsets.
 
+mod source_index;
+
 use super::contract::parse_partition;
+use super::source_index::{Contribution, SourceIndex, of_other_rows, of_row};
 use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
 use crate::definition::{Definition, KEY};
 use crate::document::Document;
@@ -20,7 +25,9 @@ use crate::value::{Kind, Value};
 use async_trait::async_trait;
 use quokka_core::{EntityType, Partition};
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, RedisError, Script, cmd};
+use redis::{
+    AsyncConnectionConfig, Client, Cmd, FromRedisValue, RedisError, Script, ScriptInvocation, cmd,
+};
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -33,8 +40,9 @@ const RESPONSE_MAX: Duration = Duration::from_secs(5);
 /// blocked while a script runs.
 const READ_MAX: usize = 250;
 const BYTES_MAX: usize = 8 << 20;
-/// How many keys one `SCAN` examines while a generation is removed.
+/// How many keys one `SCAN` examines.
 const KEYS_MAX: usize = 1000;
+const OFFSETS: &str = "offsets";
 
 static FORGET: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
@@ -158,36 +166,105 @@ impl RedisSink {
         format!("{}:origin:{key}", self.prefix)
     }
 
-    /// Writes rows atomically. Returns whether another writer had changed any of them since the
-    /// read.
-    async fn write_some(&self, documents: &[Document]) -> Result<bool, SinkError> {
-        let mut call = WRITE.prepare_invoke();
-        for document in documents {
-            call.key(self.document(&document.key)).key(self.origin(&document.key));
-            let origin = serde_json::to_string(&document.origin)
-                .map_err(|error| SinkError::new(error.to_string()))?;
-            call.arg(document.revision).arg(origin);
-            if document.exists() {
-                let set = self
-                    .definition
-                    .columns
-                    .keys()
-                    .zip(&document.values)
-                    .filter_map(|(name, value)| Some((name.as_str(), value.text()?)));
-                let fields: Vec<(&str, String)> =
-                    std::iter::once((KEY, document.key.clone())).chain(set).collect();
-                call.arg(fields.len());
-                for (name, value) in fields {
-                    call.arg(name).arg(value);
-                }
+    /// See [`SourceIndex::write_indexed`]. Each script is atomic.
+    async fn write_rows(
+        &self,
+        documents: &[Document],
+        added: &[Contribution],
+    ) -> Result<Written, SinkError> {
+        for rows in of_other_rows(added, documents).chunks(READ_MAX) {
+            let mut call = WRITE.prepare_invoke();
+            for entries in rows {
+                let key = &entries[0].key;
+                call.key(self.document(key)).key(self.origin(key)).arg(0).arg("").arg(0);
+                self.pass_entries(&mut call, key, entries);
+            }
+            self.invoke_write(call).await?;
+        }
+        let (mut written, mut call, mut bytes) = (Written::default(), WRITE.prepare_invoke(), 0);
+        for (number, document) in documents.iter().enumerate() {
+            let key = &document.key;
+            bytes += self.pass_row(&mut call, document)?;
+            if self.definition.ttl.is_some() {
+                // The write extends the life of the row, and so must that of all its entries.
+                let all = Vec::from_iter(Contribution::all(key, &document.origin));
+                self.pass_entries(&mut call, key, &all);
             } else {
-                call.arg(0);
+                self.pass_entries(&mut call, key, of_row(added, key));
+            }
+            if bytes >= BYTES_MAX || number + 1 == documents.len() {
+                written.has_conflicts |= self.invoke_write(call).await?;
+                (call, bytes) = (WRITE.prepare_invoke(), 0);
             }
         }
+        Ok(written)
+    }
+
+    /// Adds a row to the arguments of `write.lua`, and returns the size of its values.
+    fn pass_row(
+        &self,
+        call: &mut ScriptInvocation<'_>,
+        document: &Document,
+    ) -> Result<usize, SinkError> {
+        call.key(self.document(&document.key)).key(self.origin(&document.key));
+        let origin = serde_json::to_string(&document.origin)
+            .map_err(|error| SinkError::new(error.to_string()))?;
+        call.arg(document.revision).arg(origin);
+        let mut fields = Vec::new();
+        if document.exists() {
+            let columns = self.definition.columns.keys().zip(&document.values);
+            fields.push((KEY, document.key.clone()));
+            fields.extend(columns.filter_map(|(name, value)| Some((name.as_str(), value.text()?))));
+        }
+        call.arg(fields.len());
+        for (name, value) in &fields {
+            call.arg(name).arg(value);
+        }
+        Ok(fields.iter().map(|(_, value)| value.len()).sum())
+    }
+
+    /// Adds the entries of that row.
+    fn pass_entries(&self, call: &mut ScriptInvocation<'_>, key: &str, entries: &[Contribution]) {
+        call.arg(key).arg(entries.len());
+        for Contribution { source, .. } in entries {
+            call.key(self.source(source)).arg(source);
+        }
+    }
+
+    /// Returns whether another writer had changed any of the rows since the read.
+    async fn invoke_write(&self, mut call: ScriptInvocation<'_>) -> Result<bool, SinkError> {
         call.arg(self.definition.ttl.unwrap_or(0));
         let conflicts: u64 =
             self.run(async |mut connection| call.invoke_async(&mut connection).await).await?;
         Ok(conflicts > 0)
+    }
+
+    async fn read_offsets(&self, hash: &str) -> Result<HashMap<Partition, Offset>, SinkError> {
+        let hash = format!("{}:{hash}", self.prefix);
+        let stored: HashMap<String, String> = self.execute(cmd("HGETALL").arg(&hash)).await?;
+        let read = |(partition, offset): (String, String)| {
+            let (event_id, fingerprint) = offset.split_once(' ')?;
+            let offset =
+                Offset { event_id: event_id.parse().ok()?, fingerprint: fingerprint.to_owned() };
+            Some((parse_partition(&partition)?, offset))
+        };
+        let unreadable = || SinkError::new(format!("{hash} cannot be read"));
+        stored.into_iter().map(|stored| read(stored).ok_or_else(unreadable)).collect()
+    }
+
+    async fn write_offsets(
+        &self,
+        hash: &str,
+        offsets: &[(Partition, Offset)],
+    ) -> Result<(), SinkError> {
+        let mut command = cmd("HSET");
+        command.arg(format!("{}:{hash}", self.prefix));
+        for (partition, offset) in offsets {
+            command
+                .arg(partition.to_string())
+                .arg(format!("{} {}", offset.event_id, offset.fingerprint));
+        }
+        self.execute(&command).await
     }
 
     /// Decodes a row from its two hashes.
@@ -253,20 +330,11 @@ impl Sink for RedisSink {
     }
 
     async fn write(&self, documents: &[Document]) -> Result<Written, SinkError> {
-        let (mut written, mut first, mut bytes) = (Written::default(), 0, 0);
-        for (number, document) in documents.iter().enumerate() {
-            bytes += document
-                .values
-                .iter()
-                .filter_map(Value::text)
-                .map(|text| text.len())
-                .sum::<usize>();
-            if bytes >= BYTES_MAX || number + 1 == documents.len() {
-                written.has_conflicts |= self.write_some(&documents[first..=number]).await?;
-                (first, bytes) = (number + 1, 0);
-            }
-        }
-        Ok(written)
+        self.write_rows(documents, &[]).await
+    }
+
+    fn source_index(&self) -> Option<&dyn SourceIndex> {
+        Some(self)
     }
 
     async fn forget(&self, document: &Document) -> Result<bool, SinkError> {
@@ -278,27 +346,11 @@ impl Sink for RedisSink {
     }
 
     async fn offsets(&self) -> Result<HashMap<Partition, Offset>, SinkError> {
-        let kept: HashMap<String, String> =
-            self.execute(cmd("HGETALL").arg(format!("{}:offsets", self.prefix))).await?;
-        let read = |(place, offset): (String, String)| {
-            let (event_id, fingerprint) = offset.split_once(' ')?;
-            let offset =
-                Offset { event_id: event_id.parse().ok()?, fingerprint: fingerprint.to_owned() };
-            Some((parse_partition(&place)?, offset))
-        };
-        let unreadable = || SinkError::new(format!("{}:offsets cannot be read", self.prefix));
-        kept.into_iter().map(|kept| read(kept).ok_or_else(unreadable)).collect()
+        self.read_offsets(OFFSETS).await
     }
 
     async fn save(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError> {
-        let mut command = cmd("HSET");
-        command.arg(format!("{}:offsets", self.prefix));
-        for (partition, offset) in offsets {
-            command
-                .arg(partition.to_string())
-                .arg(format!("{} {}", offset.event_id, offset.fingerprint));
-        }
-        self.execute(&command).await
+        self.write_offsets(OFFSETS, offsets).await
     }
 
     fn answers_queries(&self) -> bool {

@@ -1,14 +1,13 @@
 //! How an updater respects erasures: see [`crate::fence`].
 
-use super::{Parts, Stopped, Updater, entity_of};
+use super::{Parts, Stopped, Updater};
 use crate::document::Sourced;
 use crate::fence::{self, Fence};
-use crate::remove_source::remove_source;
+use crate::mapper::entity_of_source;
+use crate::remove_source::{remove_entries, remove_source, sources_of};
 use quokka_core::{EntityId, EntityKey, Partition};
-use quokka_storage::log::Entry;
 use quokka_storage::store::prune;
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
 
 /// How many entities are looked up at once.
 const ENTITIES_MAX: usize = 200;
@@ -35,25 +34,22 @@ impl Updater {
     }
 
     /// Runs after a write to a sink without a fence. If an erasure has raised the fence, removes
-    /// the changes of closed entities, and fails as a fenced write would have. `causes` holds the
-    /// index in `entries` of each change.
-    pub(super) async fn check_fence(
-        &self,
-        entries: &[Arc<Entry>],
-        changes: &[Sourced],
-        causes: &[usize],
-    ) -> Result<(), Stopped> {
-        let Parts { store, sink, .. } = &self.parts;
+    /// closed entities from the written rows, and fails as a fenced write would have.
+    pub(super) async fn check_fence(&self, changes: &[Sourced]) -> Result<(), Stopped> {
+        let Parts { store, sink, tail, .. } = &self.parts;
         if self.fenced.is_some()
             || changes.is_empty()
             || fence::number(&**store).await? == self.fence.number
         {
             return Ok(());
         }
-        let mut written: HashMap<&Partition, HashMap<EntityKey, BTreeSet<String>>> = HashMap::new();
-        for (Sourced { change, .. }, at) in changes.iter().zip(causes) {
-            let of_partition = written.entry(&entries[*at].partition).or_default();
-            of_partition.entry(entity_of(&entries[*at])).or_default().insert(change.key.clone());
+        let keys = changes.iter().map(|sourced| sourced.change.key.clone()).collect();
+        let mut written: HashMap<Partition, HashMap<EntityKey, BTreeSet<String>>> = HashMap::new();
+        for (key, sources) in sources_of(&**sink, &keys).await? {
+            for entity in sources.iter().filter_map(|source| entity_of_source(source)) {
+                let of_partition = written.entry(tail.log().partition_of(&entity)).or_default();
+                of_partition.entry(entity).or_default().insert(key.clone());
+            }
         }
         for (partition, keys) in written {
             let ids: Vec<EntityId> = keys.keys().map(|entity| entity.entity_id.clone()).collect();
@@ -62,6 +58,7 @@ impl Updater {
                 for (entity, keys) in &keys {
                     if newest.get(&entity.entity_id).is_some_and(|(_, is_closed)| *is_closed) {
                         remove_source(&**store, self.mapper(), &**sink, keys, entity).await?;
+                        remove_entries(&**sink, keys, entity).await?;
                     }
                 }
             }

@@ -12,7 +12,7 @@ use quokka_storage::store::{Dialect, Sql};
 use sea_query::{ColumnDef, DynIden, Table, TableCreateStatement};
 
 /// The column type for strings of at most `length` characters, or of any length.
-fn text_type(dialect: Dialect, length: Option<usize>) -> DynIden {
+pub(super) fn text_type(dialect: Dialect, length: Option<usize>) -> DynIden {
     match dialect.text_collation() {
         None => name("TEXT"),
         Some(collation) => {
@@ -51,6 +51,7 @@ impl Database {
         if self.has_words() && dialect == Dialect::Sqlite {
             further.extend(self.words_in_sqlite());
         }
+        further.extend(self.has_source_index().then(|| self.create_source_table()));
         std::iter::once(dialect.schema(&table)).chain(further).collect()
     }
 

@@ -135,22 +135,24 @@ impl Database {
         [vec![dialect.schema(&table)], further].concat()
     }
 
-    /// Runs statements that change only the rows with these keys, and returns the number of rows
-    /// that they affected.
+    /// Runs statements that change only the rows with these keys, atomically with those that add
+    /// their `entries` to the source index. Returns the number of rows that `changes` affected.
     pub(super) async fn change_rows(
         &self,
         keys: &[SqlValue],
         changes: Vec<Sql>,
+        entries: Vec<Sql>,
     ) -> Result<u64, StoreError> {
-        if self.totals.is_empty() {
+        if self.totals.is_empty() && entries.is_empty() {
             return self.store.execute(changes).await;
         }
         let lock = self.quoted(&self.lock_table());
-        let mut all =
-            vec![Sql::plain(format!("UPDATE {lock} SET writes = writes + 1 WHERE id = 1"))];
+        let lock = Sql::plain(format!("UPDATE {lock} SET writes = writes + 1 WHERE id = 1"));
+        let mut all = Vec::from_iter(self.totals.first().map(|_| lock));
         all.extend(self.totals.iter().map(|total| self.add(total, "-", Some(keys))));
         let counted = all.len()..all.len() + changes.len();
         all.extend(changes);
+        all.extend(entries);
         for total in &self.totals {
             all.extend([self.add(total, "", Some(keys)), self.delete_empty(total)]);
         }

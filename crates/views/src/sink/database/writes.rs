@@ -1,14 +1,15 @@
 //! Writes rows, each only if it is still at the revision that was read.
 
-use super::{DELETED, Database, ORIGIN, REVISION, WORDS, sql};
+use super::{DELETED, Database, ORIGIN, REVISION, WORDS, source_index, sql};
 use crate::definition::KEY;
 use crate::document::Document;
-use crate::sink::{SinkError, Written};
+use crate::sink::source_index::of_row;
+use crate::sink::{Contribution, SinkError, Written};
 use crate::value::Value;
 use crate::{fence, search};
 use futures_util::future::try_join_all;
 use quokka_storage::store::table::{name, number, text};
-use quokka_storage::store::{Dialect, Sql};
+use quokka_storage::store::{Dialect, Sql, StoreError};
 use sea_query::{Expr, Func, InsertStatement, OnConflict, Query as Statement, Value as SqlValue};
 
 /// The most bytes and values in one write statement.
@@ -19,37 +20,55 @@ const WRITES: usize = 4;
 /// The most rows of a transaction in which each needs its own statement.
 const STATEMENTS_MAX: usize = 50;
 
+/// A row to write.
+struct Row<'e> {
+    /// The values of [`Database::written`]. The first is the key.
+    values: Vec<SqlValue>,
+    /// Its new entries in the source index.
+    entries: &'e [Contribution],
+    /// The size of both.
+    size: usize,
+    is_new: bool,
+}
+
 impl Database {
-    /// See [`crate::sink::Sink::write`].
-    pub(super) async fn write_rows(&self, documents: &[Document]) -> Result<Written, SinkError> {
-        let is_separate = self.has_words() && self.store.dialect() == Dialect::MySql;
-        if is_separate && self.totals.is_empty() {
-            return self.write_separately(documents).await;
-        }
-        let mut written = Written::default();
-        let (mut rows, mut expected, mut touched) = (Vec::new(), 0, 0);
+    /// See [`crate::sink::SourceIndex::write_indexed`]. Ignores the entries of other rows.
+    pub(super) async fn write_rows(
+        &self,
+        documents: &[Document],
+        added: &[Contribution],
+    ) -> Result<Written, SinkError> {
+        let (mut written, mut rows) = (Written::default(), Vec::new());
         for document in documents {
-            let Some(row) = self.fitting_row(document, &mut written)? else { continue };
-            rows.push(row);
-            // MySQL and MariaDB count a changed row twice.
-            let counts_twice = self.store.dialect() != Dialect::Sqlite && document.revision > 1;
-            expected += if counts_twice { 2 } else { 1 };
+            let entries = of_row(added, &document.key);
+            rows.extend(self.fitting_row(document, entries, &mut written)?);
         }
-        let batches = self.for_statements(rows);
-        if !self.totals.is_empty() {
-            let rows_max = if is_separate { STATEMENTS_MAX } else { usize::MAX };
-            for rows in batches.iter().flat_map(|rows| rows.chunks(rows_max)) {
-                let keys: Vec<SqlValue> = rows.iter().map(|row| row[0].clone()).collect();
-                let inserts = rows.chunks(if is_separate { 1 } else { usize::MAX });
-                let inserts = inserts.map(|rows| self.insert(rows.to_vec()));
-                touched += self.change_rows(&keys, inserts.collect()).await?;
+        // MySQL and MariaDB count a changed row twice.
+        let per_change = if self.store.dialect() == Dialect::Sqlite { 1 } else { 2 };
+        let expected: u64 = rows.iter().map(|row| if row.is_new { 1 } else { per_change }).sum();
+        let is_separate = self.has_words() && self.store.dialect() == Dialect::MySql;
+        let mut touched = 0;
+        if is_separate && self.totals.is_empty() {
+            touched = self.write_separately(rows).await?;
+        } else {
+            let (per_transaction, per_statement) =
+                if is_separate { (STATEMENTS_MAX, 1) } else { (usize::MAX, usize::MAX) };
+            for batch in self.for_statements(rows) {
+                for rows in batch.chunks(per_transaction) {
+                    let upserts = rows.chunks(per_statement).map(|rows| self.upsert_rows(rows));
+                    touched += self.commit(rows, upserts.collect()).await?;
+                }
             }
-        } else if !batches.is_empty() {
-            let inserts = batches.into_iter().map(|rows| self.insert(rows));
-            touched = self.store.execute(inserts.collect()).await?;
         }
         written.has_conflicts = touched != expected;
         Ok(written)
+    }
+
+    /// Runs the statements that write these rows, and returns the number of affected rows.
+    async fn commit(&self, rows: &[Row<'_>], statements: Vec<Sql>) -> Result<u64, StoreError> {
+        let keys: Vec<SqlValue> = rows.iter().map(|row| row.values[0].clone()).collect();
+        let entries: Vec<&Contribution> = rows.iter().flat_map(|row| row.entries).collect();
+        self.change_rows(&keys, statements, self.insert_entries(&entries)).await
     }
 
     /// The columns of the table that are written.
@@ -73,68 +92,64 @@ impl Database {
             .collect())
     }
 
-    /// The values and their size, or `None` if the row is too large for the database.
-    fn fitting_row(
+    /// The row, or `None` if it is too large for the database.
+    fn fitting_row<'e>(
         &self,
         document: &Document,
+        entries: &'e [Contribution],
         written: &mut Written,
-    ) -> Result<Option<(Vec<SqlValue>, usize)>, SinkError> {
-        let (row, bytes_max) = (self.row(document)?, self.store.write_bytes_max());
+    ) -> Result<Option<Row<'e>>, SinkError> {
+        let (values, bytes_max) = (self.row(document)?, self.store.write_bytes_max());
         // The statements for each total name the key twice more.
-        let size =
-            row.iter().map(weight).sum::<usize>() + 2 * self.totals.len() * document.key.len();
+        let size = values.iter().map(weight).sum::<usize>()
+            + 2 * self.totals.len() * document.key.len()
+            + source_index::weight(entries);
         if size > bytes_max {
             written.refused.insert(
                 document.key.clone(),
                 format!("the row is {size} bytes, over the database's limit of {bytes_max}"),
             );
+            return Ok(None);
         }
-        Ok((size <= bytes_max).then_some((row, size)))
+        Ok(Some(Row { values, entries, size, is_new: document.revision <= 1 }))
     }
 
-    /// [`Sink::write`] for searchable views in MySQL. If a row of an INSERT already exists, MySQL 9
-    /// drops the full-text index entries of the statement's earlier rows, so searches never find
-    /// them. New rows are therefore batched in a statement that fails on a duplicate, and all other
-    /// rows are written one by one.
-    async fn write_separately(&self, documents: &[Document]) -> Result<Written, SinkError> {
-        let mut written = Written::default();
-        let (mut new, mut alone, mut expected, mut touched) = (Vec::new(), Vec::new(), 0, 0);
-        for document in documents {
-            let Some((row, size)) = self.fitting_row(document, &mut written)? else { continue };
-            // An updated row counts as two affected rows.
-            expected += if document.revision > 1 { 2 } else { 1 };
-            if document.revision > 1 { alone.push(row) } else { new.push((row, size)) }
-        }
+    /// Writes the rows of a searchable view in MySQL, and returns the number of affected rows. If a
+    /// row of an INSERT already exists, MySQL 9 drops the full-text index entries of the
+    /// statement's earlier rows, so searches never find them. New rows are therefore batched in a
+    /// statement that fails on a duplicate, and all other rows are written one by one.
+    async fn write_separately(&self, rows: Vec<Row<'_>>) -> Result<u64, StoreError> {
+        let (new, mut alone): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.is_new);
+        let mut touched = 0;
         for rows in self.for_statements(new) {
-            let insert = self.store.dialect().query(&self.insert_new(rows.clone()));
-            match self.store.execute(vec![insert]).await {
+            let insert = self.store.dialect().query(&self.insert_new(&rows));
+            match self.commit(&rows, vec![insert]).await {
                 Ok(count) => touched += count,
                 // Either another writer has inserted one of them or the database is unavailable.
                 // Writing them one by one shows which.
                 Err(_) => alone.extend(rows),
             }
         }
-        let mut alone = alone
-            .into_iter()
-            .map(|row| self.store.execute(vec![self.insert(vec![row])]))
-            .peekable();
-        while alone.peek().is_some() {
-            touched += try_join_all(alone.by_ref().take(WRITES)).await?.into_iter().sum::<u64>();
+        for rows in alone.chunks(WRITES) {
+            let mut writes = Vec::new();
+            for row in rows.chunks(1) {
+                writes.push(self.commit(row, vec![self.upsert_rows(row)]));
+            }
+            touched += try_join_all(writes).await?.into_iter().sum::<u64>();
         }
-        written.has_conflicts = touched != expected;
-        Ok(written)
+        Ok(touched)
     }
 
-    /// Splits rows, given with their sizes, into batches that each fit in one statement.
-    fn for_statements(&self, rows: Vec<(Vec<SqlValue>, usize)>) -> Vec<Vec<Vec<SqlValue>>> {
+    /// Splits rows into batches that each fit in one statement.
+    fn for_statements<'e>(&self, rows: Vec<Row<'e>>) -> Vec<Vec<Row<'e>>> {
         let bytes_max = self.store.write_bytes_max().min(WRITE_BYTES_MAX);
         let (mut statements, mut bytes, mut values) = (Vec::<Vec<_>>::new(), 0, 0);
-        for (row, size) in rows {
-            (bytes, values) = (bytes + size, values + row.len());
+        for row in rows {
+            (bytes, values) = (bytes + row.size, values + row.values.len());
             match statements.last_mut() {
                 Some(last) if bytes <= bytes_max && values <= WRITE_VALUES_MAX => last.push(row),
                 _ => {
-                    (bytes, values) = (size, row.len());
+                    (bytes, values) = (row.size, row.values.len());
                     statements.push(vec![row]);
                 }
             }
@@ -143,11 +158,11 @@ impl Database {
     }
 
     /// The statement that inserts new rows.
-    fn insert_new(&self, rows: Vec<Vec<SqlValue>>) -> InsertStatement {
+    fn insert_new(&self, rows: &[Row<'_>]) -> InsertStatement {
         let mut insert = Statement::insert();
         insert.into_table(name(&self.table)).columns(self.written().into_iter().map(name));
         let mut unchecked = self.fence;
-        for mut row in rows {
+        for mut row in rows.iter().map(|row| row.values.clone()) {
             // The revision comes last and is NOT NULL, so one row can fail the whole statement.
             let revision = match (row.pop(), unchecked.take()) {
                 (Some(SqlValue::BigUnsigned(Some(revision))), Some(number)) => {
@@ -161,7 +176,7 @@ impl Database {
     }
 
     /// The statement that upserts rows that are new or still at their previous revision.
-    fn insert(&self, rows: Vec<Vec<SqlValue>>) -> Sql {
+    fn upsert_rows(&self, rows: &[Row<'_>]) -> Sql {
         let dialect = self.store.dialect();
         let columns = self.written();
         let mut insert = self.insert_new(rows);

@@ -1,7 +1,7 @@
 //! The index mappings, and the encoding of rows as documents.
 
 use super::long_texts::{self, COMPARED_MAX};
-use super::{DELETED, EXACT, OFFSETS, ORIGIN, SearchSink, WORDS};
+use super::{DELETED, EXACT, OFFSETS, ORIGIN, SearchSink, WORDS, source_index};
 use crate::definition::KEY;
 use crate::document::{Document, Origin};
 use crate::search;
@@ -11,13 +11,18 @@ use quokka_core::json::write_string;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A document in a response.
 #[derive(Deserialize)]
 pub struct Hit<'a> {
     #[serde(default, rename = "_version")]
     version: u64,
+    /// With `primary_term`, identifies the last write to the document.
+    #[serde(default, rename = "_seq_no")]
+    pub seq_no: u64,
+    #[serde(default, rename = "_primary_term")]
+    pub primary_term: u64,
     #[serde(borrow, default, rename = "_source")]
     pub source: Option<&'a RawValue>,
     /// Why the server could not determine whether the document exists.
@@ -73,6 +78,7 @@ impl SearchSink {
         out.push_str(&format!(",\"{DELETED}\":{},\"{ORIGIN}\":", !document.exists()));
         write_string(out, &origin);
         let columns = || self.definition.columns.keys().zip(&document.values);
+        let mut words = BTreeSet::from_iter(source_index::terms(document));
         if document.exists() {
             let texts = columns()
                 .filter(|(name, _)| self.definition.search.contains(name))
@@ -80,7 +86,7 @@ impl SearchSink {
                     Value::Text(text) => Some(text.as_str()),
                     _ => None,
                 });
-            let mut words = search::kept(texts, self.definition.matching());
+            words.extend(search::kept(texts, self.definition.matching()));
             for (name, value) in columns() {
                 if let Value::Text(text) = value
                     && let Some(mark) = long_texts::mark(name, text)
@@ -88,8 +94,8 @@ impl SearchSink {
                     words.extend([mark, long_texts::flag(name)]);
                 }
             }
-            out.push_str(&format!(",\"{WORDS}\":{}", json!(words)));
         }
+        out.push_str(&format!(",\"{WORDS}\":{}", json!(words)));
         for (name, value) in columns().filter(|(_, value)| **value != Value::Null) {
             out.push_str(&format!(",\"{name}\":"));
             value.write(out);
