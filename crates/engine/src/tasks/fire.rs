@@ -3,10 +3,9 @@
 use super::runner::Tasks;
 use crate::cluster::{Asker, Pending};
 use crate::partition::{Command, CommandError, TASK_IS_GONE, WhenFull};
+use quokka_core::batch::HandlerFaultKind;
 use quokka_core::tasks::{Firing, OutsideCall, Timer, Wanted};
-use quokka_core::{
-    Answer, CommandName, EntityKey, Event, EventOutcome, Failure, HandlerFaultKind, Json, Replay,
-};
+use quokka_core::{Answer, CommandName, EntityKey, Event, EventOutcome, Failure, Json, Replay};
 use quokka_platform::metrics::{TaskOutcome, count_failed_task_command};
 use quokka_storage::log::Order;
 use quokka_storage::store::tasks::{self, Retry, Row, TIMERS};
