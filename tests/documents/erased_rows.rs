@@ -192,8 +192,12 @@ async fn views_of_the_previous_version_are_covered() {
     let api = Api::at(&server.base);
     api.until("views/contacts/Cy@x%2F1", |row| row["key"].is_string()).await;
     tokio::join!(api.erase("user/cy"), api.erase("user/bob"));
-    for erased in ["Cy@x", "Bob@x"] {
-        assert_eq!(tables_with(&place, erased).await, [""; 0]);
+    for remains in [
+        "quokka_v1_contacts WHERE key LIKE 'Cy@x%' OR key LIKE 'Bob@x%'",
+        "quokka_s1_contacts WHERE source IN ('user/cy', 'user/bob')",
+        "sqlite_schema WHERE name = 'quokka_s9_contacts'",
+    ] {
+        assert_eq!(crate::archive::rows(&place, remains).await, 0, "{remains}");
     }
     let latest = api.get("views/contacts/latest").await.json();
     assert_eq!(latest["document"]["contact"], "Ann@x");
