@@ -50,7 +50,7 @@ class SQLite(Engine):
     """SQLite has no binary log, so triggers copy each change into a table."""
 
     name = "sqlite"
-    TABLES = "SELECT name FROM sqlite_schema"
+    TABLES = "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view')"
     CHANGES = "quokka_torture_changes"
 
     async def open(self, place):
