@@ -8,6 +8,12 @@ use quokka_core::json::DEPTH_MAX;
 use serde_json::{Map, Number, Value};
 use std::collections::BTreeSet;
 
+/// The advice if the request schema has no fields at all.
+const NEEDS_SCHEMA: &str = "the command's request schema declares no fields, so the types of the \
+    columns are unknown. In a collection, pass a schema to `documents` and send the file to `put`; \
+    give any other command a `request` schema. Or send JSON Lines, which needs no schema";
+const NEEDS_TYPE: &str = "Declare its type in the schema, or ignore the column with --skip";
+
 pub struct Column {
     /// The path of the field in the request.
     path: Vec<String>,
@@ -26,7 +32,7 @@ impl Column {
         let path: Vec<&str> = if is_whole { vec![name] } else { name.split('.').collect() };
         ensure!(path.len() <= DEPTH_MAX, "the field is nested deeper than {DEPTH_MAX} levels");
         let mut is_required = true;
-        for step in &path {
+        for (depth, step) in path.iter().enumerate() {
             let lists = parts.iter().filter_map(|part| part["required"].as_array());
             is_required &= lists.flatten().any(|required| required == step);
             let fields = parts.iter().filter_map(|part| {
@@ -37,15 +43,26 @@ impl Column {
             if fields.is_empty() {
                 let known = parts.iter().filter_map(|part| part["properties"].as_object());
                 let known: Vec<&str> = known.flat_map(Map::keys).map(String::as_str).collect();
-                ensure!(!known.is_empty(), "the request schema declares no fields at this path");
-                bail!("the request has no field {step:?}; its fields are: {}", known.join(", "));
+                ensure!(!known.is_empty() || depth > 0, NEEDS_SCHEMA);
+                ensure!(
+                    !known.is_empty(),
+                    "the request schema declares no fields at this path. {NEEDS_TYPE}"
+                );
+                bail!(
+                    "the request has no field {step:?}; its fields are: {}. Rename the column, or \
+                     ignore it with --skip",
+                    known.join(", ")
+                );
             }
             parts = fields;
         }
         let mut formats = parts.iter().filter_map(|part| part["format"].as_str());
         let is_date = formats.any(|format| matches!(format, "date" | "date-time"));
         let types: BTreeSet<String> = parts.into_iter().flat_map(types).collect();
-        ensure!(!types.is_empty(), "the request schema declares no type for this field");
+        ensure!(
+            !types.is_empty(),
+            "the request schema declares no type for this field. {NEEDS_TYPE}"
+        );
         Ok(Column {
             path: path.into_iter().map(str::to_owned).collect(),
             types,

@@ -41,6 +41,16 @@ impl Described {
         Ok(&operation["requestBody"]["content"]["application/json"]["schema"])
     }
 
+    /// Whether a schema lists the field at this path in its `properties`.
+    pub fn declares<'p>(&self, schema: &Value, path: impl Iterator<Item = &'p str>) -> bool {
+        let mut schemas = vec![schema];
+        for step in path {
+            let parts = schemas.into_iter().flat_map(|schema| self.parts(schema));
+            schemas = parts.filter_map(|part| part["properties"].get(step)).collect();
+        }
+        !schemas.is_empty()
+    }
+
     /// Returns a schema and all schemas that it references or combines.
     pub fn parts<'d>(&'d self, schema: &'d Value) -> Vec<&'d Value> {
         let (mut parts, mut open) = (Vec::<&Value>::new(), vec![schema]);

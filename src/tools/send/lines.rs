@@ -4,11 +4,11 @@ use super::columns::Column;
 use super::described::Described;
 use super::file::{Record, Records, parse_object};
 use super::ids::Ids;
-use super::screen::{Screen, check_id};
+use super::json_ids::{self, as_id};
+use super::screen::Screen;
 use super::table::{Cell, Header};
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
 use quokka_core::Json;
-use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -66,6 +66,8 @@ pub struct Lines<'a> {
     ids: Ids,
     /// Whether this is a file of refused lines.
     has_kept_ids: bool,
+    /// The field that `--id-from` names, until a line of JSON has it.
+    missing_id_field: Option<&'a str>,
 }
 
 /// A command or bundle before it is given an id.
@@ -85,7 +87,19 @@ impl<'a> Lines<'a> {
         };
         let ids = Ids::new(input.batch.as_deref())?;
         let screen = requests.as_ref().and_then(Requests::screen);
-        Ok(Lines { input, described, records, requests, screen, ids, has_kept_ids: false })
+        let is_json = requests.is_some() && records.header().is_none();
+        let missing_id_field = input.id_from.as_deref().filter(|_| is_json);
+        let has_kept_ids = false;
+        Ok(Lines {
+            input,
+            described,
+            records,
+            requests,
+            screen,
+            ids,
+            has_kept_ids,
+            missing_id_field,
+        })
     }
 
     pub fn header(&self) -> Option<Header> {
@@ -100,6 +114,9 @@ impl<'a> Lines<'a> {
             on_line();
         }
         self.screen.as_ref().map_or(Ok(()), Screen::finish)?;
+        if let Some(name) = self.missing_id_field {
+            bail!("no line has the field {name:?}; correct --id-from");
+        }
         Ok(count)
     }
 
@@ -138,7 +155,8 @@ impl<'a> Lines<'a> {
             (Record::Object(text), requests) => {
                 let mut object = parse_object(text)?;
                 let sources = requests.as_ref().map(|it| it.sources.each_ref().map(|id| id.column));
-                check_json_ids(text, &object, sources.unwrap_or(["entity_id", "command_id"]))?;
+                json_ids::check(text, &object, sources.unwrap_or(["entity_id", "command_id"]))?;
+                self.missing_id_field.take_if(|name| json_ids::find(&object, name).is_some());
                 object.remove(REASON);
                 let kept_id = object.remove(KEPT_ID).as_ref().map(as_id).transpose()?;
                 match requests {
@@ -192,30 +210,6 @@ fn give_id(body: &mut Value, id: &str) {
     }
 }
 
-/// Numbers are checked as they are written: parsed, `4.00012E+15` is an ordinary integer.
-fn check_json_ids(text: &str, object: &Map<String, Value>, names: [&str; 2]) -> anyhow::Result<()> {
-    let bundled = object.get("commands").and_then(Value::as_array).into_iter().flatten();
-    let mut ids = bundled.filter_map(|command| command["command_id"].as_str());
-    ids.try_for_each(check_id)?;
-    names.into_iter().try_for_each(|name| match object.get(name) {
-        Some(Value::String(id)) => check_id(id.trim()),
-        Some(Value::Number(_)) => {
-            let written: HashMap<String, &RawValue> = serde_json::from_str(text)?;
-            written.get(name).map_or(Ok(()), |number| check_id(number.get()))
-        }
-        _ => Ok(()),
-    })
-}
-
-fn as_id(value: &Value) -> anyhow::Result<String> {
-    match value {
-        Value::String(text) => Ok(text.trim().to_owned()),
-        Value::Number(number) if !number.is_f64() => Ok(number.to_string()),
-        Value::Null => Ok(String::new()),
-        other => bail!("{other} cannot be an id"),
-    }
-}
-
 /// Builds commands from lines that contain a request and its ids.
 struct Requests<'a> {
     entity_type: &'a str,
@@ -236,6 +230,8 @@ struct IdSource<'a> {
     is_named: bool,
     /// Whether the request also has a field of that name.
     is_in_request: bool,
+    /// Whether the request has a field at that path, if the name is read as one.
+    is_path_in_request: bool,
 }
 
 impl<'a> Requests<'a> {
@@ -253,7 +249,8 @@ impl<'a> Requests<'a> {
             let column = named.as_deref().unwrap_or(field);
             let mut parts = described.parts(schema).into_iter();
             let is_in_request = parts.any(|part| part["properties"].get(column).is_some());
-            IdSource { field, column, is_named: named.is_some(), is_in_request }
+            let is_path_in_request = described.declares(schema, column.split('.'));
+            IdSource { field, column, is_named: named.is_some(), is_in_request, is_path_in_request }
         };
         let sources =
             [source("entity_id", &input.id_from), source("command_id", &input.command_id_from)];
@@ -306,12 +303,19 @@ impl<'a> Requests<'a> {
     }
 
     fn of_object(&self, mut request: Map<String, Value>) -> anyhow::Result<Value> {
-        let id = |source: &IdSource| request.get(source.column).map(as_id).transpose();
+        let id = |source: &IdSource| {
+            json_ids::find(&request, source.column).map(|field| as_id(field.value)).transpose()
+        };
         let ids = [id(&self.sources[0])?, id(&self.sources[1])?];
-        request.retain(|name, _| {
-            let is_id = |source: &IdSource| source.column == name && !source.is_in_request;
-            !self.skip.contains(name) && !self.sources.iter().any(is_id)
-        });
+        for source in &self.sources {
+            let path = json_ids::path_of(&request, source.column);
+            let stays =
+                if path.len() == 1 { source.is_in_request } else { source.is_path_in_request };
+            if !stays {
+                json_ids::remove(&mut request, &path);
+            }
+        }
+        request.retain(|name, _| !self.skip.contains(name));
         self.command(ids, request.into())
     }
 
@@ -370,9 +374,8 @@ fn columns(
             columns.push(None);
             continue;
         }
-        let column = Column::of(described, schema, name).map_err(|error| {
-            anyhow!("column {name:?}: {error}. Rename the column, or ignore it with --skip")
-        })?;
+        let column =
+            Column::of(described, schema, name).with_context(|| format!("column {name:?}"))?;
         let overlaps = columns.iter().flatten().any(|other| other.overlaps(&column));
         ensure!(!overlaps, "column {name:?} and an earlier column set the same field");
         columns.push(Some(column));

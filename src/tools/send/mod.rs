@@ -12,6 +12,7 @@ mod deliver;
 mod described;
 mod file;
 mod ids;
+mod json_ids;
 mod lines;
 mod link;
 mod printable;

@@ -26,11 +26,16 @@ fn read(bytes: impl AsRef<[u8]>, flags: &str) -> Result<Vec<Value>, String> {
     let schema = json!({"properties": {"name": {"type": "string"}, "amount": {"type": "integer"},
         "price": {"type": "number"}, "weight": {"type": "number"},
         "day": {"type": "string", "format": "date"}}});
+    read_with(&schema, bytes, &format!("--id-from id {flags}"))
+}
+
+/// As [`read`], for a command with this request schema.
+fn read_with(schema: &Value, bytes: impl AsRef<[u8]>, flags: &str) -> Result<Vec<Value>, String> {
     let operation = json!({"requestBody": {"content": {"application/json": {"schema": schema}}}});
     let described =
         Described(json!({"paths": {"/v1/entities/item/{id}/put": {"post": operation}}}));
     let file = saved(bytes);
-    let flags = format!("--command item.put --id-from id --batch b {flags}");
+    let flags = format!("--command item.put --batch b {flags}");
     let words = ["quokka", "send", file.path().to_str().unwrap()];
     let cli = Cli::parse_from(words.into_iter().chain(flags.split_whitespace()));
     let Command::Send(args) = cli.command else { unreachable!() };
@@ -136,6 +141,69 @@ fn ids_that_a_spreadsheet_has_changed_stop_the_run() {
     }
     stops("id,no,no\na,1,2\n", "--command-id-from no --skip no", 1, "two columns");
     stops("id,ID\na,b\n", "", 1, "two columns");
+}
+
+#[test]
+fn an_object_id_is_an_id_with_or_without_its_path() {
+    let (id, schema) = ("64b0f1c2a9d3e45f67890abc", json!({"type": "object"}));
+    let plain =
+        read_with(&schema, json!({"_id": id, "n": 1}).to_string(), "--id-from _id").unwrap();
+    assert_eq!((&plain[0]["entity_id"], &plain[0]["request"]), (&json!(id), &json!({"n": 1})));
+    let exported = json!({"_id": {"$oid": id}, "n": 1}).to_string();
+    for flags in ["--id-from _id", "--id-from _id.$oid"] {
+        assert_eq!(read_with(&schema, &exported, flags).as_ref(), Ok(&plain), "{flags}");
+    }
+}
+
+#[test]
+fn a_path_selects_a_nested_id_which_stays_only_if_the_schema_declares_it() {
+    let line = r#"{"to":{"no":7,"name":"Al"},"pay":{"no":"p1"}}"#;
+    let flags = "--id-from to.no --command-id-from pay.no";
+    let declared = json!({"properties": {"to": {"properties": {"no": {"type": "integer"}}}}});
+    for (schema, to) in
+        [(json!({}), json!({"name": "Al"})), (declared, json!({"no": 7, "name": "Al"}))]
+    {
+        let wanted = json!({"entity_type": "item", "entity_id": "7", "command": "put",
+            "command_id": "p1", "request": {"to": to}});
+        assert_eq!(read_with(&schema, line, flags), Ok(vec![wanted]));
+    }
+    let both =
+        read_with(&json!({}), r#"{"to.no":"a","to":{"no":"b"}}"#, "--id-from to.no").unwrap();
+    assert_eq!(both[0]["entity_id"], "a");
+    assert_eq!(both[0]["request"], json!({"to": {"no": "b"}}));
+}
+
+#[test]
+fn an_id_field_that_cannot_be_used_stops_the_run() {
+    let line = r#"{"to":{"no":4.00012E+15}}"#;
+    for (name, cause) in [
+        ("to.no", "scientific notation"),
+        ("to", "with a path"),
+        ("to.number", "no line has the field"),
+        ("from", "no line has the field"),
+    ] {
+        let error = read_with(&json!({}), line, &format!("--id-from {name}")).unwrap_err();
+        assert!(error.contains(cause), "{name}: {error}");
+    }
+    // A single line without an id is refused by the server, and blocks no other.
+    assert_eq!(read("{\"name\":\"Al\"}\n{\"id\":\"b\"}", "").unwrap().len(), 2);
+}
+
+#[test]
+fn the_advice_for_a_column_without_a_type_depends_on_the_schema() {
+    let fields = json!({"properties": {"home": {"type": "object"}, "any": {}}});
+    for (schema, name, advice) in [
+        (&json!({"type": "object"}), "name", "pass a schema to `documents`"),
+        (&Value::Null, "home.zip", "a `request` schema"),
+        (&fields, "home.zip", "Declare its type"),
+        (&fields, "any", "Declare its type"),
+        (&fields, "name", "Rename the column"),
+    ] {
+        let error = read_with(schema, format!("id,{name}\na,b\n"), "--id-from id").unwrap_err();
+        assert!(error.starts_with(&format!("line 1: column {name:?}: ")), "{error}");
+        assert!(error.contains(advice), "{error}");
+        assert_eq!(error.contains("Rename"), advice.contains("Rename"), "{error}");
+    }
 }
 
 #[test]

@@ -83,6 +83,47 @@ async fn an_invalid_document_is_the_fault_of_its_sender_unless_a_handler_made_it
 }
 
 #[tokio::test]
+async fn only_patch_accepts_the_media_type_of_a_merge_patch() {
+    let (place, code) = (Place::sqlite().unwrap(), items(""));
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    node.ok("item/a/put", json!({"a": 1, "b": 2})).await;
+    for (command, media, status) in [
+        ("patch", "application/merge-patch+json", 200),
+        ("patch", "Application/Merge-Patch+JSON; charset=utf-8", 200),
+        ("patch", "application/json-patch+json", 415),
+        ("put", "application/merge-patch+json", 415),
+    ] {
+        let request = node.0.post(format!("{}/v1/entities/item/a/{command}", node.1));
+        let request = request.header("content-type", media).body(r#"{"b":null}"#);
+        has(&send(request).await.unwrap(), status, "");
+    }
+    assert_eq!(node.get("entities/item/a").await.json()["state"], json!({"a": 1}));
+}
+
+#[tokio::test]
+async fn a_field_that_no_patch_can_set_to_null_causes_a_warning() {
+    let (place, code) = (Place::sqlite().unwrap(), items(""));
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    let state = "export const state = \
+                 { properties: { due: { type: ['string', 'null'] } }, required: ['due'] };";
+    let own_patch = format!("export const commands = {{ patch: {{ handle() {{}} }} }};\n{state}");
+    for (module, warns) in [(own_patch, false), (collection(state), true)] {
+        code.write("entities/item.js", &module);
+        let (_, output) = code.on(&place).run(&["check"]);
+        let has_warning = output.contains("(due), because null in a patch removes the field");
+        assert_eq!(has_warning, warns, "{output}");
+    }
+    has(&node.reload().await, 200, "");
+    node.ok("item/a/put", json!({"due": null})).await;
+    // This is recorded, so it must stay as it was released.
+    let rejected = node.command("item/a/patch", "", json!({"due": null})).await;
+    let details = json!([{"message": "\"due\" is a required property", "pointer": ""}]);
+    assert_eq!(rejected.json()["rejection"]["details"], details);
+}
+
+#[tokio::test]
 async fn errors_in_query_name_the_file_and_the_fix() {
     let place = Place::sqlite().unwrap();
     let closed = "export const state = { properties: { a: { type: 'string' }, key: {} }, \

@@ -48,6 +48,44 @@ async fn seeding(place: Place) {
 }
 
 #[tokio::test]
+async fn a_cursor_survives_a_new_column_and_names_the_deploy_that_changes_its_own() {
+    let query = |fields: &str| format!("export const query = {{ {fields} }};");
+    let code = items(&query("columns: { n: 'integer' }, indexes: [['n']]"));
+    let place = Place::sqlite().unwrap();
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    node.put_items((0..4).map(|n| (format!("i{n}"), json!({"n": n, "area": -n})))).await;
+    let activate = async |fields: &str, indexed: &str| {
+        code.write("entities/item.js", &collection(&query(fields)));
+        has(&node.reload().await, 200, "");
+        let path = format!("entities/item?order={indexed}");
+        until("the new index is used", async || {
+            let reply = node.get(&path).await;
+            reply.status == 200 && reply.json().get("scanned").is_none()
+        })
+        .await;
+    };
+    let mut paths = Vec::new();
+    for parameters in ["order=n", "by=n&count"] {
+        let path = format!("entities/item?{parameters}&limit=2");
+        let next = node.get(&path).await.json()["next"].clone();
+        let path = format!("{path}&cursor={}", next.as_str().unwrap());
+        paths.push((node.get(&path).await.json(), path));
+    }
+    assert_eq!(ids(paths[0].0["entities"].as_array().unwrap()), ["i2", "i3"]);
+
+    activate("columns: { n: 'integer', area: 'integer' }, indexes: [['n'], ['area']]", "area")
+        .await;
+    for (before, path) in &paths {
+        assert_eq!(&node.get(path).await.json(), before);
+    }
+    activate("columns: { n: 'string', z: 'integer' }, indexes: [['n'], ['z']]", "z").await;
+    for (_, path) in &paths {
+        has(&node.get(path).await, 400, "a deploy has changed");
+    }
+}
+
+#[tokio::test]
 async fn the_sql_view_does_not_stay_with_a_replaced_generation() {
     let (place, code) = (Place::sqlite().unwrap(), items(QUERY));
     let server = code.on(&place).start();

@@ -5,6 +5,7 @@
 
 use super::locale;
 use super::module::Module;
+use super::nullable;
 use super::sources::place_of;
 use crate::integers::{Integers, Place};
 use crate::js::process::protocol::{Manifest, Problem};
@@ -78,6 +79,7 @@ pub fn find(
     for (file, source) in files.iter().filter(|(file, _)| is_own(file)) {
         found.extend(locale::find(file, source));
     }
+    found.extend(nullable::find(module, manifest, files));
     found.sort();
     found
 }

@@ -15,6 +15,7 @@ mod locale;
 mod memory;
 pub mod mistakes;
 pub mod module;
+mod nullable;
 pub mod prelude;
 mod reshape;
 mod scratch;

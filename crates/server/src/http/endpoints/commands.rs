@@ -2,7 +2,7 @@
 
 use crate::http::policy::Types;
 use crate::http::protocol::{
-    Code, HttpResult, Media, Problem, RequestBody, RequestId, command_response, request,
+    Code, HttpResult, Problem, RequestBody, RequestId, command_response, request,
 };
 use crate::http::state::{App, Shared};
 use crate::http::transport::CommandTurn;
@@ -111,7 +111,7 @@ pub async fn run(
         prepare(&app.types(access), &app.identity, target, command_id, precondition)?;
     command.caller = access.caller().cloned();
     shared.singles.note();
-    command.request = read_request(shared, parts, body).await?;
+    command.request = read_request(shared, target.command, parts, body).await?;
     let (entity_id, command_id) = (command.entity_id.clone(), command.command_id.clone());
     let turn = parts.extensions.get::<CommandTurn>();
     if let Some(turn) = turn {
@@ -168,6 +168,7 @@ pub async fn wait_for_sync_views(app: &App, answer: &Answer) {
 /// Reads the request of a command. An empty body is `null`.
 async fn read_request(
     shared: &Shared,
+    command: &str,
     parts: &Parts,
     body: impl RequestBody,
 ) -> Result<Json, Problem> {
@@ -176,13 +177,13 @@ async fn read_request(
     }
     // A body of unknown length may turn out to be empty, and then needs no `Content-Type`.
     if body.size_hint().lower() > 0 {
-        request::check_content(&parts.headers, Media::Json)?;
+        request::check_command_content(&parts.headers, command)?;
     }
     let text = shared.read_body(body, shared.app.options.body_max).await?;
     if text.is_empty() {
         return Ok(Json::null());
     }
-    request::check_content(&parts.headers, Media::Json)?;
+    request::check_command_content(&parts.headers, command)?;
     Json::canonical(&text).map_err(|error| Problem::malformed_json(&error))
 }
 

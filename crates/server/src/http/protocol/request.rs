@@ -179,6 +179,17 @@ pub fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
 
 /// Fails if the body is compressed or its media type is not `media`.
 pub fn check_content(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
+    check_content_or(headers, media, None)
+}
+
+/// As [`check_content`], for the JSON request of this command. Only `patch` accepts a merge patch,
+/// because a command such as `put` would store it as the whole document.
+pub(crate) fn check_command_content(headers: &HeaderMap, command: &str) -> Result<(), Problem> {
+    let merge_patch = (command == "patch").then_some("application/merge-patch+json");
+    check_content_or(headers, Media::Json, merge_patch)
+}
+
+fn check_content_or(headers: &HeaderMap, media: Media, other: Option<&str>) -> Result<(), Problem> {
     check_encoding(headers)?;
     let mut types = headers.get_all(CONTENT_TYPE).iter();
     let given = match (types.next(), types.next()) {
@@ -192,7 +203,8 @@ pub fn check_content(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
         }
     };
     let mut parts = given.split(';').map(str::trim);
-    let is_media = media.is(parts.next().unwrap_or_default());
+    let essence = parts.next().unwrap_or_default();
+    let is_media = media.is(essence) || other.is_some_and(|it| it.eq_ignore_ascii_case(essence));
     let is_utf8 = parts.all(|parameter| match parameter.split_once('=') {
         Some((name, value)) if name.trim().eq_ignore_ascii_case("charset") => {
             let name = value.trim().trim_matches('"');
