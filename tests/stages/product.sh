@@ -130,8 +130,13 @@ stage_faults() {
 stage_torture() {
   local torture=(tests/torture/run --binary $binary --patience 20)
   "${torture[@]}" --engines mariadb --seeds 1 --seed 8 --seconds 10
+  "${torture[@]}" --serializable --engines mariadb --seeds 1 --seed 1 --seconds 10
   [ -n "${TEST_LONG:-}" ] || return 0
   "${torture[@]}" --engines sqlite,mariadb,mysql9${has_vitess:+,vitess} --seeds 2 --seconds 30 \
     --no-plants
   "${torture[@]}" --engines mariadb,mysql9 --seeds 1 --failovers 3 --no-plants
+  torture+=(--serializable)
+  "${torture[@]}" --engines sqlite,mariadb,mysql9${has_vitess:+,vitess} --seeds 2 --seconds 30
+  "${torture[@]}" --engines mariadb,mysql9 --seeds 1 --failovers 3
+  "${torture[@]}" --engines mariadb --seeds 1 --seconds 10 --without-guards
 }

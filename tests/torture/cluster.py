@@ -109,6 +109,9 @@ class Node:
 class Cluster:
     """One run. A calm run has no faults; planted faults are applied to its history."""
 
+    types = model.TYPES
+    has_views = True
+
     def __init__(self, options, engine, place, seed, calm_seconds=0):
         self.binary, self.engine, self.place, self.seed = (
             options.binary.resolve(),
@@ -206,12 +209,21 @@ class Cluster:
             routes |= {f"peer{i}": [to_peer[i], own[i]] for i in range(self.size)}
         if routes:
             self.relay = await Relay.start(routes)
-        for configure in features.hooks("configure"):
-            settings |= await configure(self)
+        settings |= await self.feature_settings()
         for i in range(self.size):
             self.nodes.append(self.make_node(i, own[i], to_database[i], to_peer, settings))
             self.spawn(self.nodes[i].keep_running())
         await self.ready(self.time_limit)
+        await self.prepare_database()
+
+    async def feature_settings(self) -> dict[str, str]:
+        settings = {}
+        for configure in features.hooks("configure"):
+            settings |= await configure(self)
+        return settings
+
+    async def prepare_database(self) -> None:
+        """Runs once the tables exist, before the first command."""
         await self.engine.watch()
 
     def make_node(self, number, port, database_port, peers, settings):
@@ -219,7 +231,9 @@ class Cluster:
         config = (
             f'listen = "127.0.0.1:{port}"\n[storage]\nurl = "{self.engine.url(database_port)}"\n'
         )
-        config += f'[entities]\npath = "{directory}/entities"\n[views]\npath = "{HERE}/views"\n'
+        config += f'[entities]\npath = "{directory}/entities"\n'
+        if self.has_views:
+            config += f'[views]\npath = "{HERE}/views"\n'
         if self.size > 1:
             config += f'[cluster]\nnode = "n{number}"\n'
         if self.topology in ("elected", "static"):
@@ -238,11 +252,14 @@ class Cluster:
             config,
             {f"QUOKKA_{name}": value for name, value in settings.items()},
         )
+        self.set_up_node(node, number)
+        return node
+
+    def set_up_node(self, node: Node, number: int) -> None:
         node.build = number
         node.write_handlers()
         for entity_type in model.MIGRATED:
             node.write_module(entity_type, model.migrated_source(entity_type))
-        return node
 
     async def ready(self, seconds):
         me, end = client.Client(self, "ready"), self.history.now() + seconds

@@ -23,6 +23,7 @@ async def fail_over(storm):
         if storm.is_over:
             return None
         cluster.pace *= 10  # otherwise a new replica may never catch up
+        replicated_at = history.now()
         await database.catch_up()
         cluster.pace /= 10
         before = await losses(cluster)
@@ -37,7 +38,7 @@ async def fail_over(storm):
             await storm.sleep(0, 3)
         await asyncio.to_thread(database.primary.end, signal.SIGKILL)
         old = await database.promote()
-        heads = await read_heads(cluster.engine)
+        heads = await read_heads(cluster.engine, cluster.types)
         if is_port:
             await cluster.relay.order("db0", listen=False, cut=True)
             await asyncio.to_thread(database.primary.move, cluster.database_port)
@@ -47,6 +48,7 @@ async def fail_over(storm):
         if not is_port:
             await cluster.relay.order("db0", listen=True)
         entry = {"lost_at": lost_at, "back_at": history.now(), "heads": heads, "noticed": None}
+        entry["replicated_at"] = replicated_at
         history.failovers.append(entry)
         cluster.former_primaries.append(old)
         cluster.spawn(watch_metric(cluster, entry, before))
@@ -60,10 +62,10 @@ async def direct(cluster, **order):
         await cluster.relay.order(f"db{number}", **order)
 
 
-async def read_heads(engine):
+async def read_heads(engine, types=model.TYPES):
     """The newest event id of each partition, by `type shard`."""
     heads = {}
-    for table in model.TYPES:
+    for table in types:
         for shard, head in await engine.rows(
             f"SELECT shard, MAX(event_id) FROM {table} GROUP BY 1"
         ):

@@ -5,7 +5,6 @@ import pathlib
 import signal
 import sqlite3
 
-import features
 import model
 from client import Client
 from databases import GONE
@@ -43,7 +42,7 @@ async def freeze_node(storm):
 
 async def freeze_at_statement(storm):
     """Freezes the first node that sends the statement of a critical step, and may then kill it."""
-    pattern = storm.random.choice(features.collect("STATEMENTS"))
+    pattern = storm.random.choice(storm.statements())
     relay, entry = storm.cluster.relay, {"pattern": pattern}
     if storm.trap_turn.locked():
         return entry

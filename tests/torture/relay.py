@@ -6,6 +6,7 @@ the target of each route. It reads orders and writes confirmations as lines of J
 
 import asyncio
 import json
+import random
 import re
 import sys
 import time
@@ -28,6 +29,7 @@ class Route:
         self.listener = None
         self.held = {"up": 0.0, "down": 0.0}  # each direction is blocked until this time
         self.fates = []  # (pattern, fate, seconds) for the next writes that match
+        self.delays = []  # (pattern, probability, longest delay); the first match applies
         self.trap = None  # the pattern of the next statement to report and hold
         self.released = asyncio.Event()
         self.cleared = 0  # counts the orders that end all delays
@@ -52,6 +54,8 @@ class Route:
     async def apply_order(self, order):
         if "fate" in order:
             self.fates.append((order["pattern"].encode(), order["fate"], order["seconds"]))
+        if "delays" in order:
+            self.delays = [(pattern.encode(), *rest) for pattern, *rest in order["delays"]]
         if "trap" in order:
             self.trap = order["trap"] and order["trap"].encode()
         if "release" in order:
@@ -82,6 +86,13 @@ class Route:
                 self.fates.remove(entry)
                 return entry[1:]
         return None, 0
+
+    async def delay(self, statement: bytes) -> None:
+        for pattern, probability, seconds in self.delays:
+            if re.search(pattern, statement):
+                if random.random() < probability:
+                    await asyncio.sleep(random.uniform(0, seconds))
+                return
 
     async def pass_trap(self, statement):
         """Holds a matching statement until the harness has frozen its sender."""
@@ -158,6 +169,7 @@ class Session(Connection):
         await self.reach()
         while (request := await self.next_request())[4] != wire.QUIT:
             request = self.with_number(request)
+            await self.route.delay(request[5:])
             await self.route.pass_trap(request[5:])
             await self.respond(request, *self.route.take_fate(request[5:]))
             if request[5:9] == b"SET ":

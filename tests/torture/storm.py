@@ -4,6 +4,7 @@ import asyncio
 import random
 
 import faults
+import features
 from failover import fail_over
 
 OUTAGES = (*faults.OF_SERVER, *faults.OF_VITESS, fail_over)
@@ -37,6 +38,10 @@ class Storm:
         if self.random.random() < 0.5:  # one group dominates
             kinds |= {fault: 4 * weight for fault, weight in self.random.choice(groups).items()}
         return kinds
+
+    def statements(self) -> list[str]:
+        """Patterns of the statements at which a node may be frozen."""
+        return features.collect("STATEMENTS")
 
     def certain(self):
         """The faults that every storm of this kind has, one after another."""
