@@ -158,7 +158,7 @@ const views = ({ views }) => views.length > 0 && card("Views", null,
 function deliveries(signal) {
   /** @type {(name: string) => () => void} */
   const reset = (name) => () => {
-    const since = prompt(`Reset ${name} to beginning, now or a feed token:`);
+    const since = prompt(`Reset ${name} to beginning, now, stored or a feed token:`);
     const target = path`/v1/admin/deliveries/${name}/reset`;
     if (since) request(target, { since }, signal, "POST").catch(({ message }) => alert(message));
   };

@@ -255,9 +255,25 @@ tests:
       - { series: 'quokka_delivery_lag_seconds{delivery="a", instance="y"}', values: 0x30 }
       - { series: 'quokka_delivery_stopped{delivery="b"}', values: 1x30 }
       - { series: 'quokka_delivery_lag_seconds{delivery="c"}', values: 20x30 }
+      - { series: 'quokka_delivery_lag_seconds{delivery="b"}', values: NaN+0x30 }
+      - { series: 'quokka_delivery_lag_seconds{delivery="c", instance="y"}', values: NaN+0x30 }
+      - { series: 'quokka_delivery_lag_seconds{delivery="d"}', values: NaN+0x30 }
     promql_expr_test:
       - expr: *firing
         eval_time: 12m
         exp_samples:
           - { labels: '{alertname="QuokkaDeliveryBehind", delivery="a"}', value: 1 }
           - { labels: '{alertname="QuokkaDeliveryStopped", delivery="b"}', value: 1 }
+          - { labels: '{alertname="QuokkaDeliveryLagUnknown", delivery="d"}', value: 1 }
+
+  - name: a background job panics
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_job_panics_total{component="feed"}', values: 0x9 1x20 }
+      - { series: 'quokka_job_panics_total{component="views"}', values: 0x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="QuokkaJobPanics", component="feed"}', value: 1 }

@@ -145,6 +145,23 @@ groups:
         annotations:
           summary: A delivery of the feed is minutes behind. Run `quokka delivery list`.
 
+      # Only NaN differs from itself, and `max` returns it only if no node has a number.
+      - alert: QuokkaDeliveryLagUnknown
+        expr: >-
+          max without (instance) (quokka_delivery_lag_seconds)
+            != max without (instance) (quokka_delivery_lag_seconds)
+          unless max without (instance) (quokka_delivery_stopped) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The lag of a delivery cannot be measured. Run `quokka delivery list`.
+
+      - alert: QuokkaJobPanics
+        expr: increase(quokka_job_panics_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: A background job has panicked and was restarted. The log has the reason.
+
       - alert: QuokkaDeliveryStopped
         expr: max without (instance) (quokka_delivery_stopped) > 0
         for: 2m

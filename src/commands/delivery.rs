@@ -13,6 +13,8 @@ Examples:
   quokka delivery list
   # Send all events again, after emptying the receiver
   quokka delivery reset warehouse --since beginning
+  # Continue after a failover that is known to have lost nothing
+  quokka delivery reset warehouse --since stored
   # Skip all events up to now
   quokka delivery reset warehouse --since now";
 
@@ -26,7 +28,7 @@ pub enum DeliveryAction {
     Reset {
         /// Name of the delivery
         name: String,
-        /// The new position: beginning, now, or a feed token
+        /// The new position: beginning, now, stored, or a feed token
         #[arg(long, value_name = "POSITION")]
         since: String,
         #[command(flatten)]

@@ -7,7 +7,7 @@ use crate::archive::{archive, execute, feed, with_archive};
 use crate::store::until;
 use crate::support::cluster::Nodes;
 use crate::support::place::{Place, on_each_engine};
-use crate::support::quokka::{Server, Setup, client, get};
+use crate::support::quokka::{Server, Setup, client, get, post};
 use axum::http::StatusCode;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -37,10 +37,15 @@ async fn take(receiver: &mut Provider, count: usize) -> Vec<Value> {
     all
 }
 
+async fn first_status(server: &Server) -> Value {
+    let all = get(&client(), &server.base, "/v1/admin/deliveries").await.unwrap().json();
+    all["deliveries"][0].clone()
+}
+
 async fn until_status(server: &Server, status: &str, lag: Value) {
     until(status, async || {
-        let all = get(&client(), &server.base, "/v1/admin/deliveries").await.unwrap().json();
-        all["deliveries"][0]["status"] == status && all["deliveries"][0]["lag_events"] == lag
+        let first = first_status(server).await;
+        first["status"] == status && first["lag_events"] == lag
     })
     .await;
 }
@@ -90,11 +95,8 @@ async fn delivered(place: Place) {
     execute(&place, "UPDATE quokka_log SET restored = restored + 1").await;
     let server = setup.start();
     until_status(&server, "stopped", Value::Null).await;
-    until("it alerts", async || {
-        let metrics = get(&client(), &server.base, "/metrics").await.unwrap().body;
-        metrics.contains(r#"quokka_delivery_stopped{delivery="all"} 1"#)
-    })
-    .await;
+    until("it alerts", async || gauge(&server, "stopped").await == Some(1.0)).await;
+    assert!(gauge(&server, "lag_events").await.unwrap().is_nan());
     assert!(receiver.is_idle());
     let reset = |name, since| {
         setup.run(&["delivery", "reset", name, "--since", since, "--url", &server.base])
@@ -111,15 +113,16 @@ async fn delivered(place: Place) {
     );
 }
 
+async fn gauge(server: &Server, name: &str) -> Option<f64> {
+    let metrics = get(&client(), &server.base, "/metrics").await.unwrap().body;
+    let name = format!(r#"quokka_delivery_{name}{{delivery="all"}} "#);
+    metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok())
+}
+
 /// Waits until the metrics report this many events, and returns the lag in seconds.
 async fn until_lag(server: &Server, events: f64) -> f64 {
-    let gauge = async |unit: &str| {
-        let metrics = get(&client(), &server.base, "/metrics").await.unwrap().body;
-        let name = format!(r#"quokka_delivery_lag_{unit}{{delivery="all"}} "#);
-        metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse::<f64>().ok())
-    };
-    until("the lag is reported", async || gauge("events").await == Some(events)).await;
-    gauge("seconds").await.unwrap()
+    until("the lag is reported", async || gauge(server, "lag_events").await == Some(events)).await;
+    gauge(server, "lag_seconds").await.unwrap()
 }
 
 fn reset(setup: &Setup, server: &Server, since: &str) {
@@ -208,4 +211,109 @@ async fn deliveries_are_validated_and_can_be_added_by_a_reload() {
     Bells::at(&server.base).ok("after/set", json!({})).await;
     assert_eq!(take(&mut receiver, 1).await[0]["entity_id"], "after");
     assert!(!server.log().contains("cannot be reloaded"), "{}", server.log());
+}
+
+#[tokio::test]
+async fn since_now_sends_every_event_of_a_type_that_is_added_later() {
+    let (place, code, mut receiver) =
+        (Place::sqlite().unwrap(), Code::new(), Provider::start().await);
+    let setup = with_receiver(code.on(&place), &receiver);
+    let server = setup.start();
+    Bells::at(&server.base).ok("before/set", json!({})).await;
+    server.stop();
+    let section = "{types=['bell','gong'],to='copy',since='now'}";
+    let delivering = setup.clone().set("deliveries.all", section);
+    let server = delivering.start();
+    until_status(&server, "stopped", Value::Null).await;
+    server.stop();
+
+    // The new type gets its first event before the delivery sees it.
+    code.write("gong.js", "export const commands = { add: { creates: true, handle() {} } };");
+    let server = setup.start();
+    assert_eq!(post(&client(), &server.base, "gong/a/add", "", "null").await.unwrap().status, 200);
+    server.stop();
+    let server = delivering.start();
+    Bells::at(&server.base).ok("after/set", json!({})).await;
+    let mut ids: Vec<String> =
+        take(&mut receiver, 2).await.iter().map(|event| event["entity_id"].to_string()).collect();
+    ids.sort();
+    assert_eq!(ids, [r#""a""#, r#""after""#]);
+}
+
+#[tokio::test]
+async fn batches_shrink_to_the_blocking_event_and_grow_again_while_clients_hold_all_slots() {
+    let (place, code, mut receiver) =
+        (Place::sqlite().unwrap(), Code::new(), Provider::start().await);
+    let setup = with_receiver(code.on(&place), &receiver).set("feed.followers_max", "1");
+    let server = setup.start();
+    for _ in 0..7 {
+        Bells::at(&server.base).ok("a/set", json!({})).await;
+    }
+    server.stop();
+    let server = setup.set("deliveries.all", ALL).start();
+    let stream = client().get(format!("{}/v1/feed?types=bell", server.base));
+    let stream = stream.header("accept", "text/event-stream").send().await.unwrap();
+    assert_eq!(stream.status(), 200);
+    assert_eq!(get(&client(), &server.base, "/v1/feed?types=bell").await.unwrap().status, 503);
+
+    for size in [7, 7, 4, 2, 1] {
+        let request = receiver.next().await;
+        assert_eq!(events(&request).len(), size);
+        request.answer(500, "");
+    }
+    for size in [1, 2, 4] {
+        let request = receiver.next().await;
+        assert_eq!(events(&request).len(), size);
+        if size == 1 {
+            let status = first_status(&server).await;
+            assert_eq!(status["reason"], "status 500 (the event bell/a version 1)");
+            assert_eq!(status["lag_events"], 7);
+        }
+        request.answer(204, "");
+    }
+    until_status(&server, "running", json!(0)).await;
+}
+
+#[tokio::test]
+async fn a_damaged_log_appears_in_the_status() {
+    let (place, code, receiver) = (Place::sqlite().unwrap(), Code::new(), Provider::start().await);
+    let setup = with_receiver(code.on(&place), &receiver);
+    let server = setup.start();
+    for _ in 0..2 {
+        Bells::at(&server.base).ok("a/set", json!({})).await;
+    }
+    server.stop();
+    execute(&place, "DELETE FROM bell WHERE version = 1").await;
+    let server = setup.set("deliveries.all", ALL).start();
+    until_status(&server, "failing", json!(2)).await;
+    let reason = first_status(&server).await["reason"].to_string();
+    assert!(reason.contains("cannot read") && reason.contains("bell"), "{reason}");
+    assert!(until_lag(&server, 2.0).await.is_nan());
+}
+
+#[tokio::test]
+async fn a_reload_restarts_only_the_sections_that_changed() {
+    let (place, code, mut receiver) =
+        (Place::sqlite().unwrap(), Code::new(), Provider::start().await);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("quokka.toml");
+    std::fs::write(&file, format!("deliveries.all = {ALL}")).unwrap();
+    let setup = with_receiver(code.on(&place), &receiver);
+    let server = Setup { config: Some(file.clone()), ..setup }.start();
+    Bells::at(&server.base).ok("a/set", json!({})).await;
+    let paused = receiver
+        .next()
+        .await
+        .answer_with((StatusCode::TOO_MANY_REQUESTS, [("retry-after", "600")]));
+    until_status(&server, "failing", json!(1)).await;
+
+    // The new section, and then its changed version, send. The paused one does not.
+    for section in [ALL, "{types=['bell'],to='copy',since='now'}"] {
+        std::fs::write(&file, format!("deliveries.all = {ALL}\ndeliveries.new = {section}"))
+            .unwrap();
+        server.signal(Signal::HUP);
+        let pause = (StatusCode::TOO_MANY_REQUESTS, [("retry-after", "600")]);
+        assert_ne!(receiver.next().await.answer_with(pause), paused);
+    }
+    assert!(receiver.is_idle());
 }

@@ -11,6 +11,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         "platform",
         &[
             &["backoff", "clock", "metrics", "logging", "program", "proxy", "text_file", "tls"],
+            &["jobs"],
             &["access", "calls", "http_client", "traces"],
         ],
     ),

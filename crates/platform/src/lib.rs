@@ -5,6 +5,7 @@
 //! - [`calls`]: one attempt of an outgoing HTTP call, and incoming webhooks.
 //! - [`http_client`]: connections to a quokka server.
 //! - [`backoff`]: delays between retries.
+//! - [`jobs`]: the supervisor of background jobs.
 //! - [`metrics`], [`logging`], [`traces`]: telemetry.
 //! - [`clock`], [`program`], [`proxy`], [`text_file`]: the time, the version of this build, proxy
 //!   settings, and decoding of text files.
@@ -14,6 +15,7 @@ pub mod backoff;
 pub mod calls;
 pub mod clock;
 pub mod http_client;
+pub mod jobs;
 pub mod logging;
 pub mod metrics;
 pub mod program;

@@ -125,6 +125,11 @@ pub fn log_went_back() -> Counter {
     counter!(WENT_BACK)
 }
 
+/// The counter of panics of a background job. Prometheus reserves the label `job`.
+pub(crate) fn job_panics(job: &'static str) -> Counter {
+    counter!(JOB_PANICS_TOTAL, "component" => job)
+}
+
 /// Counts forwarded commands and bundles.
 #[derive(Debug)]
 pub struct ForwardMetrics {

@@ -13,6 +13,7 @@ use super::updater::{self, Updater};
 use super::views::{LiveView, Views};
 use quokka_core::{EntityType, Partition};
 use quokka_platform::backoff::Backoff;
+use quokka_platform::jobs::{Job, Supervisor};
 use quokka_platform::metrics::ViewMetrics;
 use quokka_storage::store::ServerPin;
 use std::collections::HashMap;
@@ -77,7 +78,9 @@ pub fn start(views: Views, view: EntityType, generation: Generation) -> UpdateTa
         progress: reported,
         pause: pause.subscribe(),
     };
-    views.0.tasks.spawn(ServerPin::current().scope(builder.run(stop.clone())));
+    let run = ServerPin::current().scope(builder.run(stop.clone()));
+    // After a panic, the registry starts a new task.
+    views.0.tasks.spawn(async move { Supervisor::new(Job::Views).attempt(run).await });
     UpdateTask { status, reason, progress, pause, journal, _stop: stop.drop_guard() }
 }
 

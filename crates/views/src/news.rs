@@ -9,6 +9,7 @@ use super::relevance::{ChangedRows, Relevance};
 use super::updater::types_of;
 use super::views::{LiveView, Views};
 use quokka_core::{EntityType, Partition, ShardId};
+use quokka_platform::jobs::Job;
 use std::collections::hash_map::Entry;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -55,7 +56,10 @@ impl Views {
             Entry::Occupied(known) => known.into_mut().push((relevance, sender)),
             Entry::Vacant(first) => {
                 first.insert(vec![(relevance, sender)]);
-                tokio::spawn(self.clone().notify_while_watched(name.clone()));
+                let (views, name) = (self.clone(), name.clone());
+                tokio::spawn(
+                    Job::Views.run(move || views.clone().notify_while_watched(name.clone())),
+                );
             }
         }
         receiver

@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quokka_core::EntityType;
 use quokka_handler::HandlerSet;
+use quokka_platform::jobs::Job;
 use quokka_storage::store::{ServerPin, StoreError};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -70,7 +71,8 @@ impl Views {
         };
         let views = Views(Arc::new(inner));
         views.serve(modules, handlers, arrival);
-        views.0.tasks.spawn(views.clone().run());
+        let running = views.clone();
+        views.0.tasks.spawn(Job::Views.run(move || running.clone().run()));
         views
     }
 

@@ -181,7 +181,8 @@ fn add_for_deliveries(draft: &mut Draft<'_>) {
     });
     draft.add("POST /v1/admin/deliveries/{name}/reset", "reset_delivery", |it, _| {
         let since = json!({"name": "since", "in": "query", "required": true,
-            "description": "`beginning`, `now` or a feed token", "schema": {"type": "string"}});
+            "description": "`beginning`, `now`, `stored` or a feed token",
+            "schema": {"type": "string"}});
         it.about("admin", "Make a delivery continue at another position")
             .parameter(name_in_path())
             .parameter(since)

@@ -17,7 +17,8 @@ use crate::partition::Partitions;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hyper::http::request::Parts;
-use quokka_core::{Member, NodeId, ShardId, ShardMap};
+use quokka_core::{EntityId, Member, NodeId, ShardId, ShardMap};
+use quokka_platform::jobs::Job;
 use quokka_platform::metrics::ForwardMetrics;
 use quokka_platform::program::Program;
 use quokka_storage::store::Store;
@@ -84,8 +85,12 @@ impl Cluster {
         let membership = Arc::new(Membership::new(own, heartbeat, &topology, map, router, peer));
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         if !is_single {
-            tasks.spawn(membership.clone().watch_storage(store, stop.clone()));
-            tasks.spawn(take_part(membership.clone(), topology, stop.clone()));
+            let (membership, stop) = (membership.clone(), stop.clone());
+            tasks.spawn(async move {
+                let watch = || membership.clone().watch_storage(store.clone(), stop.clone());
+                let take_part = || take_part(&membership, &topology, stop.clone());
+                tokio::join!(Job::Cluster.run(watch), Job::Cluster.run(take_part));
+            });
         }
         let closing = CancellationToken::new();
         Cluster(Arc::new(Inner { membership, stop, tasks, closing, is_elected }))
@@ -105,6 +110,17 @@ impl Cluster {
             .map
             .owner(shard)
             .is_none_or(|owner| owner.id == self.0.membership.own.id)
+    }
+
+    /// The shard whose owner runs the job with this name, such as a view or a delivery. This spreads
+    /// such jobs over the nodes like entities.
+    pub fn shard_of_job(&self, name: &str) -> ShardId {
+        self.router().partitions().log().shards().shard_of(&EntityId::trusted(name))
+    }
+
+    /// Returns whether this node runs the job with this name. Two nodes may briefly both do so.
+    pub fn owns(&self, name: &str) -> bool {
+        self.handles(self.shard_of_job(name))
     }
 
     /// Sends a request to the owner of a shard. Returns `None` if no other node owns it or the
@@ -360,7 +376,7 @@ impl Cluster {
 }
 
 /// Runs the election, heartbeat and leader tasks, once the node has reached itself at its own URL.
-async fn take_part(membership: Arc<Membership>, topology: Topology, stop: CancellationToken) {
+async fn take_part(membership: &Arc<Membership>, topology: &Topology, stop: CancellationToken) {
     if !membership.check_own_url(&stop).await {
         return;
     }

@@ -13,8 +13,8 @@
 use super::busy::BusyEntities;
 use super::link::{Handled, Link, LinkContext, RemotePending, Sent, SessionHandle};
 use crate::partition::{
-    self, BundleResult, Bundled, Command, CommandError, HeldUntilAnswered, Partitions, Sampled,
-    WhenFull,
+    self, BundleResult, Bundled, Command, CommandError, HeldUntilAnswered, Overload, Partitions,
+    Sampled, WhenFull,
 };
 use arc_swap::ArcSwap;
 use quokka_core::{Answer, CommandId, EntityKey, EntityType, Member, NodeId, ShardId, ShardMap};
@@ -288,9 +288,7 @@ impl Router {
             *current = wanted;
             OwnedRwLockWriteGuard::downgrade(current)
         };
-        tokio::time::timeout_at(deadline, find)
-            .await
-            .map_err(|_| CommandError::Overloaded { retry_after: Duration::from_secs(1) })
+        tokio::time::timeout_at(deadline, find).await.map_err(|_| Overload::TimedOutWaiting.error())
     }
 
     /// Looks up a command's recorded response, after all commands already queued at the entity's

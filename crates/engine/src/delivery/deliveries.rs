@@ -4,12 +4,16 @@ use crate::cluster::Cluster;
 use crate::feed::{Feed, FeedError, Follower, Freshness, Rejected, Scope, Selection, Since};
 use crate::tasks::Tasks;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use quokka_core::EntityType;
-use quokka_storage::store::{Store, StoreError, deliveries};
+use quokka_storage::store::{ServerPin, Store, StoreError, deliveries};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
+
+/// The most characters of an error in a status. Databases quote whole statements.
+const REASON_MAX: usize = 500;
 
 /// One `[deliveries.NAME]` section.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +35,9 @@ pub enum DeliveryError {
     /// One of its types does not exist.
     #[error("there is no entity type {0}")]
     UnknownType(EntityType),
+    /// The database server has changed, and no node can tell whether sent events were lost.
+    #[error("the database server has changed, and may lack events that the receiver has")]
+    Failover,
     /// The position is not valid, or the database is unavailable.
     #[error(transparent)]
     Feed(#[from] FeedError),
@@ -51,8 +58,18 @@ impl DeliveryError {
                 "the database was restored or has lost commits, so the receiver may have events \
                  that no longer exist; see `quokka delivery reset {name} --help`"
             )),
+            DeliveryError::Failover => {
+                Some(format!("{self}; see `quokka delivery reset {name} --help`"))
+            }
             DeliveryError::Feed(FeedError::TooMany | FeedError::Store(_)) => None,
         }
+    }
+
+    /// The reason in the status of a delivery that this error blocks.
+    pub(super) fn reason(&self, name: &str) -> String {
+        self.advice(name).unwrap_or_else(|| {
+            format!("cannot read or store its data: {self}").chars().take(REASON_MAX).collect()
+        })
     }
 }
 
@@ -81,7 +98,7 @@ pub struct Status {
     pub types: Vec<EntityType>,
     /// Its condition.
     pub status: State,
-    /// The events after its stored position, unless it is stopped.
+    /// The events after its stored position, if they can be counted.
     pub lag_events: Option<u64>,
     /// Why it fails or is stopped.
     pub reason: Option<String>,
@@ -102,12 +119,15 @@ pub struct Deliveries {
     pub(super) cluster: Cluster,
     pub(super) tasks: Tasks,
     pub(super) configured: watch::Sender<BTreeMap<String, Delivery>>,
+    /// The number of each claim that this node holds, by the name of the delivery.
+    pub(super) claims: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Deliveries {
     /// `tasks` has the destinations. Nothing is sent before [`Deliveries::run`].
     pub fn new(store: Arc<dyn Store>, feed: Feed, cluster: Cluster, tasks: Tasks) -> Deliveries {
-        Deliveries { store, feed, cluster, tasks, configured: watch::Sender::default() }
+        let (configured, claims) = Default::default();
+        Deliveries { store, feed, cluster, tasks, configured, claims }
     }
 
     /// Activates these deliveries instead of the previous ones.
@@ -123,18 +143,25 @@ impl Deliveries {
         join_all(all.iter().map(|(name, delivery)| self.position(name, delivery))).await;
     }
 
+    fn has_type(&self, entity_type: &EntityType) -> bool {
+        self.cluster.router().partitions().handlers().contains_key(entity_type)
+    }
+
+    pub(super) fn require_types(&self, types: &[EntityType]) -> Result<(), DeliveryError> {
+        let unknown = types.iter().find(|name| !self.has_type(name));
+        unknown.map_or(Ok(()), |name| Err(DeliveryError::UnknownType(name.clone())))
+    }
+
     pub(super) async fn follow(
         &self,
         delivery: &Delivery,
         since: &Since,
     ) -> Result<Follower, DeliveryError> {
-        let handlers = self.cluster.router().partitions().handlers();
-        if let Some(unknown) = delivery.types.iter().find(|name| !handlers.contains_key(*name)) {
-            return Err(DeliveryError::UnknownType(unknown.clone()));
-        }
+        self.require_types(&delivery.types)?;
         let scope = Scope::Types(delivery.types.clone());
         let selection = Selection { rejected: Rejected::LeftOut, entities: None };
-        Ok(self.feed.follow(scope, since, selection, Freshness::Now).await?.with_erasures(true))
+        let follower = self.feed.follow_uncounted(scope, since, selection, Freshness::Now).await?;
+        Ok(follower.with_erasures(true))
     }
 
     /// The stored position. Stores the first one if there is none.
@@ -148,37 +175,61 @@ impl Deliveries {
             if let Some(position) = deliveries::of(&*self.store, name).await? {
                 return Ok(position);
             }
-            let first = self.follow(delivery, &delivery.since).await?.token();
+            // A type that does not exist yet stays out of the token, so it starts at its oldest
+            // event. Waiting for it would put `now` after its first commands.
+            let mut existing = delivery.clone();
+            existing.types.retain(|name| self.has_type(name));
+            let first = self.follow(&existing, &delivery.since).await?.token();
             deliveries::start(&*self.store, name, &first).await?;
         }
     }
 
     /// The status of each delivery, whichever node runs it.
     pub async fn status(&self) -> Result<Statuses, DeliveryError> {
-        let (all, mut deliveries) = (self.configured.borrow().clone(), Vec::new());
-        for (name, delivery) in all {
-            let read = async {
-                let position = self.position(&name, &delivery).await?;
-                let follower = self.follow(&delivery, &Since::Token(position.token)).await?;
-                Ok::<_, DeliveryError>((follower.lag(), position.reason))
-            };
-            let (status, lag_events, reason) = match read.await {
-                Ok((lag, None)) => (State::Running, Some(lag), None),
-                Ok((lag, reason)) => (State::Failing, Some(lag), reason),
-                Err(error) => (State::Stopped, None, Some(error.advice(&name).ok_or(error)?)),
-            };
-            let Delivery { to, types, .. } = delivery;
-            deliveries.push(Status { delivery: name, to, types, status, lag_events, reason });
-        }
-        Ok(Statuses { deliveries })
+        let all = self.configured.borrow().clone();
+        let statuses = all.into_iter().map(|(name, delivery)| self.status_of(name, delivery));
+        Ok(Statuses { deliveries: join_all(statuses).await })
+    }
+
+    async fn status_of(&self, name: String, delivery: Delivery) -> Status {
+        let (status, lag_events, reason) = match self.verify(&name, &delivery).await {
+            Ok(verified) => {
+                let reason = verified.position.reason;
+                let status = if reason.is_some() { State::Failing } else { State::Running };
+                (status, Some(verified.follower.lag()), reason)
+            }
+            Err(error) => {
+                let is_stopped = error.advice(&name).is_some();
+                let status = if is_stopped { State::Stopped } else { State::Failing };
+                (status, None, Some(error.reason(&name)))
+            }
+        };
+        let Delivery { to, types, .. } = delivery;
+        Status { delivery: name, to, types, status, lag_events, reason }
+    }
+
+    fn section(&self, name: &str) -> Result<Delivery, DeliveryError> {
+        self.configured.borrow().get(name).cloned().ok_or(DeliveryError::Unknown)
     }
 
     /// Makes a delivery continue at another position. Returns the number of events after it.
     pub async fn reset(&self, name: &str, since: &Since) -> Result<u64, DeliveryError> {
-        let delivery = self.configured.borrow().get(name).cloned().ok_or(DeliveryError::Unknown)?;
-        let follower = self.follow(&delivery, since).await?;
-        deliveries::prepare(&*self.store).await?;
-        deliveries::reset(&*self.store, name, &follower.token()).await?;
-        Ok(follower.lag())
+        let delivery = self.section(name)?;
+        let reset = async {
+            let servers = deliveries::servers(&*self.store).await?;
+            let follower = self.follow(&delivery, since).await?;
+            deliveries::prepare(&*self.store).await?;
+            deliveries::reset(&*self.store, name, &follower.token()).await?;
+            // Last, so that a stopped delivery never continues at its former position.
+            self.accept(name, servers).await?;
+            Ok(follower.lag())
+        };
+        ServerPin::current().scope(reset).await
+    }
+
+    /// Like [`Deliveries::reset`], at the stored position: for a failover that lost nothing.
+    pub async fn resume(&self, name: &str) -> Result<u64, DeliveryError> {
+        let stored = self.position(name, &self.section(name)?).await?;
+        self.reset(name, &Since::Token(stored.token)).await
     }
 }

@@ -3,7 +3,10 @@
 //! A position is stored only after the receiver has acknowledged everything before it, and by
 //! compare-and-set. So no event is skipped, and two owners or a crash cause only duplicates.
 
+mod batch_size;
 mod deliveries;
+mod failover;
+mod sections;
 mod sender;
 
 pub use deliveries::{Deliveries, Delivery, DeliveryError, State, Status, Statuses};

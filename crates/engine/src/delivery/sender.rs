@@ -3,115 +3,78 @@
 //! After a failure it starts again from the stored position, and reads the batch again. A retry
 //! therefore never holds the data of an entity that was erased in the meantime.
 
+use super::batch_size::BatchSize;
 use super::deliveries::{Deliveries, Delivery, DeliveryError};
-use crate::feed::{Delivered, Since, Tokens};
+use super::failover::Verified;
+use crate::feed::{Delivered, FeedError, Tokens};
 use data_encoding::HEXLOWER;
-use futures_util::future::{join, join_all};
-use quokka_core::EntityId;
 use quokka_platform::backoff::Backoff;
 use quokka_platform::calls::Call;
-use quokka_platform::clock::now_micros;
 use quokka_platform::metrics::DeliveryMetrics;
 use quokka_storage::store::ServerPin;
 use quokka_storage::store::deliveries::{self, Position};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// The most events in a batch, and the size at which it ends.
-const EVENTS_MAX: usize = 500;
+/// The size at which a batch ends.
 const BYTES_MAX: usize = 1 << 20;
 /// The minimum interval between two writes of the position.
 const SAVE_EVERY: Duration = Duration::from_millis(200);
 /// How often a waiting delivery checks for a reset or a new owner.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How often each node measures the lag.
-const OBSERVE_EVERY: Duration = Duration::from_secs(5);
 /// The first and the longest pause after a failure, and the longest that a receiver can ask for.
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
 const TOO_LARGE: u16 = 413;
 
-/// An attempt that the receiver did not acknowledge.
+/// A batch that could not be read, or that the receiver did not acknowledge.
 struct Failure {
     reason: String,
     retry_after: Option<Duration>,
+    is_too_large: bool,
 }
 
-impl Deliveries {
-    /// Runs the deliveries that this node owns. Never returns.
-    pub async fn run(&self) {
-        let mut configured = self.configured.subscribe();
-        loop {
-            let all = configured.borrow_and_update().clone();
-            let senders = all.iter().map(|(name, delivery)| {
-                join(Sender::new(self, name, delivery).run(), self.observe(name, delivery))
-            });
-            tokio::select! {
-                _ = join_all(senders), if !all.is_empty() => {}
-                _ = configured.changed() => {}
-            }
-        }
-    }
-
-    /// Measures the lag at the stored position, whatever the sender is waiting for. Every node
-    /// does, because the owner may lack the section. Never returns.
-    async fn observe(&self, name: &str, delivery: &Delivery) {
-        let metrics = DeliveryMetrics::new(name);
-        loop {
-            let measure = async {
-                let stored = self.position(name, delivery).await?;
-                let follower = self.follow(delivery, &Since::Token(stored.token)).await?;
-                Ok::<_, DeliveryError>((follower.lag(), follower.oldest().await?))
-            };
-            match measure.await {
-                Ok((events, oldest)) => {
-                    let age = oldest.map_or(0, |committed_at| now_micros() - committed_at);
-                    metrics.lag_seconds.set(age.max(0) as f64 / 1e6);
-                    metrics.lag_events.set(events as f64);
-                }
-                // The gauge `stopped` reports these.
-                Err(error) if error.advice(name).is_some() => metrics.clear_lag(),
-                Err(error) => tracing::debug!(delivery = name, %error, "cannot measure the lag"),
-            }
-            sleep(OBSERVE_EVERY).await;
-        }
+impl Failure {
+    fn new(reason: impl Into<String>) -> Failure {
+        Failure { reason: reason.into(), retry_after: None, is_too_large: false }
     }
 }
 
-struct Sender<'d> {
+pub(super) struct Sender<'d> {
     of: &'d Deliveries,
     name: &'d str,
     delivery: &'d Delivery,
-    metrics: DeliveryMetrics,
+    metrics: &'d DeliveryMetrics,
     backoff: Backoff,
-    /// Lowered if the receiver refuses a batch as too large.
-    events_max: usize,
+    size: BatchSize,
     /// The last failure that was logged.
     logged: Option<String>,
 }
 
 impl<'d> Sender<'d> {
-    fn new(of: &'d Deliveries, name: &'d str, delivery: &'d Delivery) -> Sender<'d> {
-        Sender {
-            of,
-            name,
-            delivery,
-            metrics: DeliveryMetrics::new(name),
-            backoff: Backoff::between(RETRY_MIN, RETRY_MAX),
-            events_max: EVENTS_MAX,
-            logged: None,
-        }
+    pub fn new(
+        of: &'d Deliveries,
+        name: &'d str,
+        delivery: &'d Delivery,
+        metrics: &'d DeliveryMetrics,
+    ) -> Sender<'d> {
+        let (backoff, size) = (Backoff::between(RETRY_MIN, RETRY_MAX), BatchSize::new());
+        Sender { of, name, delivery, metrics, backoff, size, logged: None }
     }
 
-    async fn run(mut self) {
+    /// Never returns.
+    pub async fn run(mut self) {
         loop {
             if !self.is_own() {
                 self.metrics.stopped.set(0.0);
+                if self.of.holds_claim(self.name) {
+                    // The next owner may be waiting for the claim's renewal. It reports any error.
+                    let _ = self.of.verify(self.name, self.delivery).await;
+                }
             } else if let Err(error) = ServerPin::now().scope(self.follow()).await {
-                let advice = error.advice(self.name);
-                self.metrics.stopped.set(u8::from(advice.is_some()));
-                self.report(advice.unwrap_or_else(|| error.to_string()));
+                self.metrics.stopped.set(u8::from(error.advice(self.name).is_some()));
+                self.report(error.reason(self.name));
             } else {
                 continue;
             }
@@ -120,7 +83,7 @@ impl<'d> Sender<'d> {
     }
 
     fn is_own(&self) -> bool {
-        self.of.cluster.handles(self.of.store.shards().shard_of(&EntityId::trusted(self.name)))
+        self.of.cluster.owns(self.name)
     }
 
     fn report(&mut self, reason: String) {
@@ -133,16 +96,28 @@ impl<'d> Sender<'d> {
 
     /// Delivers from the stored position. Returns if it has to start from there again.
     async fn follow(&mut self) -> Result<(), DeliveryError> {
-        let mut stored = self.of.position(self.name, self.delivery).await?;
-        let since = Since::Token(stored.token.clone());
-        let mut follower = self.of.follow(self.delivery, &since).await?;
+        let Verified { position: mut stored, mut follower, servers } =
+            self.of.verify(self.name, self.delivery).await?;
+        self.of.claim(self.name, servers).await?;
         self.metrics.stopped.set(0.0);
         let (mut save_at, mut check_at) = (Instant::now(), Instant::now() + CHECK_EVERY);
-        while self.is_own() {
+        while self.may_continue() {
             let before = follower.token();
-            let page = follower.next(self.events_max, BYTES_MAX, Tokens::None).await?;
+            let page = match follower.next(self.size.events(), BYTES_MAX, Tokens::None).await {
+                Ok(page) => page,
+                // Stored like a failure of the receiver, so that every node's status shows it.
+                Err(error @ FeedError::Store(_)) => {
+                    let reason = DeliveryError::Feed(error).reason(self.name);
+                    return self.fail(stored, &before, Failure::new(reason)).await;
+                }
+                Err(error) => return Err(error.into()),
+            };
             if let Err(failure) = self.send(&page.events, stored.resets).await {
                 return self.fail(stored, &before, failure).await;
+            }
+            self.backoff.reset();
+            if self.logged.take().is_some() {
+                tracing::info!(delivery = self.name, "a delivery is running again");
             }
             let token = follower.token();
             let is_unsaved = token != stored.token || stored.reason.is_some();
@@ -166,6 +141,13 @@ impl<'d> Sender<'d> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the claim still covers what this node sends.
+    fn may_continue(&self) -> bool {
+        self.is_own()
+            && self.of.holds_claim(self.name)
+            && !self.of.store.has_server_changed(ServerPin::current())
     }
 
     /// Returns false if an operator or another node has changed the position.
@@ -211,15 +193,32 @@ impl<'d> Sender<'d> {
         timeout(if is_own { pause } else { RETRY_MIN }, wait_for_reset).await.unwrap_or(Ok(()))
     }
 
+    /// Posts a batch unless it is empty, and adapts the size of the next one.
     async fn send(&mut self, events: &[Delivered], resets: u64) -> Result<(), Failure> {
-        if events.is_empty() {
+        let Some(Delivered { entry: first, .. }) = events.first() else { return Ok(()) };
+        let Err(failure) = self.post(events, resets).await else {
+            self.size.record_success(events.len());
+            self.metrics.events.increment(events.len() as u64);
             return Ok(());
-        }
-        let failed = |reason: String| Failure { reason, retry_after: None };
+        };
+        self.size.record_failure(events.len(), failure.is_too_large);
+        let batch = match events.len() {
+            1 => "the event".to_owned(),
+            count => format!("{count} events, starting with"),
+        };
+        let (entity_type, event) = (&first.partition.entity_type, first.event());
+        let reason = format!(
+            "{} ({batch} {entity_type}/{} version {})",
+            failure.reason, event.entity_id, event.version
+        );
+        Err(Failure { reason, ..failure })
+    }
+
+    async fn post(&self, events: &[Delivered], resets: u64) -> Result<(), Failure> {
         let to = &self.delivery.to;
         let destination = self.of.tasks.destination(to);
         let destination =
-            destination.ok_or_else(|| failed(format!("calls to {to} are disabled")))?;
+            destination.ok_or_else(|| Failure::new(format!("calls to {to} are disabled")))?;
         let mut body = String::from("{\"events\":[");
         for (number, Delivered { entry, .. }) in events.iter().enumerate() {
             body.push_str(if number > 0 { "," } else { "" });
@@ -232,23 +231,16 @@ impl<'d> Sender<'d> {
         let id = format!("msg_{}", HEXLOWER.encode(&id[..16]));
         let call = Call { id: &id, version: 0, path: None, url: None, body: &body };
         let request = destination.request(&call, &Default::default());
-        let mut request = request.map_err(|reason| failed(reason.into()))?;
+        let mut request = request.map_err(Failure::new)?;
         request.headers.remove("quokka-version");
-        let (reply, _) = destination.exchange(request).await.map_err(failed)?;
-        if reply.status == TOO_LARGE {
-            self.events_max = events.len().div_ceil(2);
+        let (reply, _) = destination.exchange(request).await.map_err(Failure::new)?;
+        if (200..300).contains(&reply.status) {
+            return Ok(());
         }
-        if !(200..300).contains(&reply.status) {
-            return Err(Failure {
-                reason: format!("status {}", reply.status),
-                retry_after: reply.retry_after,
-            });
-        }
-        self.backoff.reset();
-        self.metrics.events.increment(events.len() as u64);
-        if self.logged.take().is_some() {
-            tracing::info!(delivery = self.name, "a delivery is running again");
-        }
-        Ok(())
+        Err(Failure {
+            reason: format!("status {}", reply.status),
+            retry_after: reply.retry_after,
+            is_too_large: reply.status == TOO_LARGE,
+        })
     }
 }

@@ -7,6 +7,7 @@ use super::entity::EntityReader;
 use super::filter::Filter;
 use super::types::TypesReader;
 use quokka_core::feed_token::Cut;
+use quokka_platform::jobs::Job;
 use quokka_platform::metrics::FeedMetrics;
 use quokka_storage::log::{Interest, Log, ReadStart, Replica, Tail};
 use std::sync::Arc;
@@ -43,7 +44,9 @@ pub struct Follower {
     reader: Reader,
     interest: Interest,
     filter: Filter,
-    counted: Counted,
+    metrics: FeedMetrics,
+    /// `None` for the server's own followers.
+    _counted: Option<Counted>,
     /// Taken before the token was parsed, to detect later rollbacks.
     read_start: ReadStart,
 }
@@ -62,7 +65,7 @@ impl Feed {
     /// Like [`Feed::start`], but lagging followers may read from a replica.
     pub fn start_with(options: &Options, log: Log, replica: Option<Arc<Replica>>) -> Feed {
         let tail = Arc::new(Tail::with_replica(log, replica, &options.tail));
-        let task = AbortOnDropHandle::new(tokio::spawn(tail.clone().run()));
+        let task = Job::Feed.spawn(tail.clone(), Tail::run);
         Feed(Arc::new(Inner {
             tail,
             metrics: FeedMetrics::new(),
@@ -95,7 +98,20 @@ impl Feed {
         selection: Selection,
         fresh: Freshness,
     ) -> Result<Follower, FeedError> {
-        let (counted, tail) = (self.count()?, self.0.tail.clone());
+        let counted = self.count()?;
+        let follower = self.follow_uncounted(scope, since, selection, fresh).await?;
+        Ok(Follower { _counted: Some(counted), ..follower })
+    }
+
+    /// Like [`Feed::follow`], for the server itself. The limits for clients do not apply.
+    pub(crate) async fn follow_uncounted(
+        &self,
+        scope: Scope,
+        since: &Since,
+        selection: Selection,
+        fresh: Freshness,
+    ) -> Result<Follower, FeedError> {
+        let (metrics, tail) = (self.0.metrics.clone(), self.0.tail.clone());
         let mut read_start = tail.log().read_start();
         let mut cut = read_token(tail.log(), since)?;
         // Register before the first read, so that no event committed from now on is missed.
@@ -123,7 +139,8 @@ impl Feed {
             }
         };
         let filter = Filter { selection, erased: None };
-        let follower = Follower { tail, reader, interest, filter, counted, read_start };
+        let follower =
+            Follower { tail, reader, interest, filter, metrics, _counted: None, read_start };
         if follower.is_ahead() {
             // Another node may have issued the token a moment ago.
             follower.tail.refresh().await?;
@@ -180,7 +197,7 @@ impl Follower {
                 (reader.back(tail, filter, limit).await?, reader.is_at_start())
             }
         };
-        self.counted.metrics.events.increment(entries.len() as u64);
+        self.metrics.events.increment(entries.len() as u64);
         let events = entries.into_iter().map(|entry| Delivered { entry, token: None }).collect();
         Ok(PageBack { events, next: (!is_end).then(|| self.token()), start })
     }
@@ -224,7 +241,7 @@ impl Follower {
         if !self.tail.log().no_rollback_since(self.read_start) {
             return Err(FeedError::Ahead);
         }
-        self.counted.metrics.events.increment(page.events.len() as u64);
+        self.metrics.events.increment(page.events.len() as u64);
         Ok(page)
     }
 

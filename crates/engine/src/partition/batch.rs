@@ -1,7 +1,8 @@
 //! Batches: commands that are committed together, and the verdict on each.
 
+use super::cause::{Overload, UNCONFIRMED};
 use super::command::CommandError;
-use super::queue::{self, Envelope};
+use super::queue::Envelope;
 use super::trace::Trace;
 use super::unique::Taken;
 use quokka_core::{Answer, CommandId, EntityId, Replay};
@@ -150,9 +151,7 @@ impl Batch {
         let mut any = false;
         for (envelope, verdict) in self.first_attempts.iter().zip(&mut self.verdicts) {
             if verdict.is_none() && envelope.deadline <= now {
-                *verdict = Some(Verdict::Failed(CommandError::Overloaded {
-                    retry_after: queue::RETRY_AFTER,
-                }));
+                *verdict = Some(Verdict::Failed(Overload::TimedOutWaiting.error()));
                 any = true;
             }
         }
@@ -190,7 +189,7 @@ impl Batch {
             } else if runs_again(verdict) && committed.contains(&command.entity_id) {
                 // An earlier attempt with the same id may be recorded.
                 *verdict = Some(Verdict::Failed(match command.is_fresh_id {
-                    true => CommandError::Unavailable("the result could not be confirmed".into()),
+                    true => CommandError::Unavailable(UNCONFIRMED.into()),
                     false => CommandError::OutcomeUnknown,
                 }));
             }

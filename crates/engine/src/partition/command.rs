@@ -78,7 +78,7 @@ pub enum CommandError {
     /// The entity type does not exist. The command had no effect.
     #[error("unknown entity type")]
     UnknownEntityType,
-    /// The queue is full, or the deadline passed in the queue. The command had no effect.
+    /// The queue is full, or the deadline passed. The command had no effect.
     #[error("overloaded")]
     Overloaded {
         /// When to retry.

@@ -1,5 +1,6 @@
 //! Maps a command's result to its metrics label.
 
+use super::cause::Overload;
 use super::command::{CommandError, CommandResult};
 use quokka_core::{EventOutcome, Failure, Replay};
 use quokka_platform::metrics::CommandOutcome;
@@ -22,6 +23,11 @@ pub(super) fn outcome(result: &CommandResult) -> CommandOutcome {
             | Failure::VersionMismatch { .. }
             | Failure::InvalidRequest(_) => CommandOutcome::Refused,
         },
+        Err(CommandError::Overloaded { retry_after })
+            if Overload::of(*retry_after).is_timeout() =>
+        {
+            CommandOutcome::Unavailable
+        }
         Err(
             CommandError::Reused(_)
             | CommandError::UnknownEntityType

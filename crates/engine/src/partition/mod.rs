@@ -17,6 +17,7 @@ mod append;
 mod batch;
 mod bundle;
 mod cache;
+mod cause;
 mod close;
 mod command;
 mod commit;
@@ -52,6 +53,8 @@ mod worker_tests;
 
 pub use alarms::Alarms;
 pub use bundle::{BUNDLE_LATE_MAX, fill};
+#[doc(hidden)]
+pub use cause::{Outage, Overload};
 pub use command::{
     BundleError, BundleResult, Bundled, Command, CommandError, CommandResult, Reference, Refusal,
     WhenFull,

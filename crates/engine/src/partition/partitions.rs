@@ -13,6 +13,7 @@ use super::trace::{Sampled, Trace};
 use super::under_way::UnderWay;
 use quokka_core::{Answer, CommandId, CommandName, EntityId, EntityKey, EntityType, ShardId};
 use quokka_handler::{HandlerSet, Handlers};
+use quokka_platform::jobs::Job;
 use quokka_platform::metrics::BatchMetrics;
 use quokka_storage::log::Log;
 use quokka_storage::store::releases::ReleaseId;
@@ -74,7 +75,9 @@ impl Partitions {
         };
         // Cached responses are valid only while the log is watched for rollbacks.
         let (log, closing) = (shared.log.clone(), shared.closing.clone());
-        shared.workers.spawn(async move { closing.run_until_cancelled_owned(log.watch()).await });
+        shared.workers.spawn(async move {
+            closing.run_until_cancelled(Job::RollbackCheck.run(|| log.watch())).await
+        });
         let shared = Arc::new(shared);
         let registry = Arc::new(Registry::new(shared.clone()));
         let bundles = Arc::new(BundleContext::new(shared.clone(), registry.clone()));

@@ -6,6 +6,7 @@
 //!
 //! The command's guard ([`HeldUntilAnswered`]) is dropped by whichever end finishes first.
 
+use super::cause::Overload;
 use super::command::{Command, CommandError, CommandResult, handler_time};
 use super::trace::Trace;
 use parking_lot::Mutex;
@@ -162,7 +163,7 @@ impl WaitsForStorage {
             // This attempt had no effect, but an earlier one may be recorded and cannot be looked
             // up.
             (true, false) => CommandError::OutcomeUnknown,
-            (false, _) => CommandError::Overloaded { retry_after: RETRY_AFTER },
+            (false, _) => Overload::TimedOutWaiting.error(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::alarms::Alarms;
 use super::cache::Caches;
+use super::cause::CODE_DIFFERS;
 use super::command::CommandError;
 use super::handlers::{ActiveHandlers, keeps};
 use super::queue::{Arrivals, Envelope, WaitsForStorage};
@@ -107,7 +108,7 @@ impl Shared {
             if is_hopeless || Instant::now() >= deadline {
                 let what = if has_release { "release" } else { "`reshape` or `unique`" };
                 return Err(StoreError::Unavailable(format!(
-                    "the active {what} of {entity_type} differs from the local code"
+                    "the active {what} of {entity_type} {CODE_DIFFERS}"
                 )));
             }
             tokio::time::sleep(RULES_PAUSE).await;

@@ -28,6 +28,7 @@ use super::trace::{Phase, Step};
 use super::turns::Turn;
 use futures_util::FutureExt;
 use quokka_core::{EntityId, Event, Head, LoadedEntity};
+use quokka_platform::jobs::{Job, Supervisor};
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -84,6 +85,13 @@ impl Worker {
 
     /// Runs until the node shuts down and all accepted commands have completed.
     pub async fn run(mut self) {
+        let mut supervisor = Supervisor::new(Job::Commands);
+        while supervisor.attempt(self.serve()).await.is_err() {
+            self.head = None;
+        }
+    }
+
+    async fn serve(&mut self) {
         let mut prepared = Prepared::default();
         loop {
             if prepared.is_empty() {

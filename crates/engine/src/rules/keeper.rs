@@ -327,16 +327,15 @@ impl Keeper {
 
     /// Creates the tables of types again if a failover may have lost them.
     async fn keep_tables(&self, checked: &mut ServerPin) -> Result<(), StoreError> {
-        let now = ServerPin::now();
-        if self.store.has_server_changed(*checked) {
+        let create = async {
             let tables = self.store.tables().await?;
             for entity_type in self.partitions.handlers().keys().filter(|one| !tables.contains(one))
             {
                 self.store.create_type(entity_type).await?;
             }
-            *checked = now;
-        }
-        Ok(())
+            Ok(())
+        };
+        checked.redo_if_changed(&*self.store, create).await.map(drop)
     }
 
     async fn end_old_holds(&self, since: &mut HashMap<u64, Instant>) -> Result<(), StoreError> {

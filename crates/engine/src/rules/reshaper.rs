@@ -195,9 +195,7 @@ impl Reshaper {
     /// earlier rules.
     async fn step(&self, cleared: &mut HashMap<EntityType, Rules>) -> Result<bool, CommandError> {
         let (store, log) = (&*self.store, self.partitions().log());
-        let is_own = |name: &EntityType| {
-            self.cluster.handles(log.shards().shard_of(&EntityId::trusted(name.as_str())))
-        };
+        let is_own = |name: &EntityType| self.cluster.owns(name.as_str());
         if !log.catalog().rules.keys().any(is_own) {
             return Ok(false);
         }

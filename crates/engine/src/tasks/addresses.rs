@@ -5,6 +5,7 @@ use super::poller::TaskPoller;
 use super::runner::Tasks;
 use quokka_core::ShardId;
 use quokka_platform::calls::{self, Destination};
+use quokka_platform::jobs::Job;
 use quokka_platform::metrics::expect_calls;
 use quokka_storage::store::StoreError;
 use quokka_storage::store::tasks::{self, Due};
@@ -62,8 +63,11 @@ impl Tasks {
         loop {
             let known: Vec<String> = destinations.borrow_and_update().keys().cloned().collect();
             for address in known.iter().filter(|name| with_poller.insert(String::clone(name))) {
-                let work = Calls::new(self.clone(), address.clone());
-                pollers.spawn(TaskPoller::new(self.clone(), address).run(work));
+                let (tasks, address) = (self.clone(), address.clone());
+                pollers.spawn(Job::Tasks.run(move || {
+                    let work = Calls::new(tasks.clone(), address.clone());
+                    TaskPoller::new(tasks.clone(), &address).run(work)
+                }));
             }
             let own = self.own_shards();
             let polled = async {

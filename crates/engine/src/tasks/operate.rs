@@ -2,17 +2,16 @@
 
 use super::runner::Tasks;
 use crate::cluster::Asker;
-use crate::partition::{Command, CommandError, TASK_IS_GONE, WhenFull};
+use crate::partition::{Command, CommandError, Overload, TASK_IS_GONE, WhenFull};
 use quokka_core::tasks::{CANCELLED, Cause, TaskKey};
 use quokka_core::{CommandName, Json, Version};
 use quokka_storage::store::StoreError;
 use quokka_storage::store::tasks::{self, Filter, Page, Place, Row};
-use std::time::Duration;
 
 /// The maximum number of attempts on a task that keeps changing concurrently.
 const ATTEMPTS_MAX: usize = 20;
 /// The error returned when those attempts are exhausted.
-const CONTENDED: CommandError = CommandError::Overloaded { retry_after: Duration::from_secs(1) };
+const CONTENDED: CommandError = Overload::Contended.error();
 
 impl Tasks {
     /// Lists at most `limit` tasks, starting after the cursor of an earlier page.

@@ -3,6 +3,7 @@
 use super::poller::TaskPoller;
 use super::runner::Tasks;
 use super::timers::Timers;
+use quokka_platform::jobs::Job;
 use quokka_storage::store::tasks::{self, TIMERS};
 use quokka_storage::store::{ServerPin, StoreError};
 use std::sync::atomic::Ordering;
@@ -36,7 +37,9 @@ impl Tasks {
         }
         let tasks = self.clone();
         let is_widened = self.has_tables() && self.widen_names().await;
-        tokio::spawn(async move { stop.run_until_cancelled(tasks.run(is_widened)).await });
+        tokio::spawn(async move {
+            stop.run_until_cancelled(Job::Tasks.run(|| tasks.run(is_widened))).await
+        });
     }
 
     /// Whether the table now takes names of full length.
@@ -65,9 +68,8 @@ impl Tasks {
         let mut widen_at = (!is_widened).then(|| Instant::now() + WIDEN_EVERY);
         loop {
             sleep(CHECK_EVERY).await;
-            let now = ServerPin::now();
-            if self.store().has_server_changed(pin) && self.make_tables().await.is_ok() {
-                (pin, widen_at) = (now, Some(Instant::now()));
+            if let Ok(true) = pin.redo_if_changed(self.store(), self.make_tables()).await {
+                widen_at = Some(Instant::now());
             }
             if widen_at.is_some_and(|time| time <= Instant::now()) {
                 widen_at = (!self.widen_names().await).then(|| Instant::now() + WIDEN_EVERY);

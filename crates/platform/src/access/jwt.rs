@@ -18,6 +18,7 @@ use super::refusal::{Reason, Refusal};
 use super::role::Roles;
 use super::settings::Jwt;
 use super::token::{self, Hash};
+use crate::jobs::Job;
 use key::{Identity, Key};
 use keys::{Change, Keys};
 use parking_lot::Mutex;
@@ -112,7 +113,7 @@ impl JwtCallers {
         if self.is_followed.swap(true, Relaxed) {
             return;
         }
-        let follow = async {
+        let follow = || async {
             loop {
                 match self.keys.read().await {
                     Ok(Change::Withdrawn) => self.end_withdrawn(),
@@ -124,7 +125,7 @@ impl JwtCallers {
                 self.keys.pause().await;
             }
         };
-        self.retired.run_until_cancelled(follow).await;
+        self.retired.run_until_cancelled(Job::JwtKeys.run(follow)).await;
     }
 
     /// Authenticates a token. Returns `None` if it is invalid.

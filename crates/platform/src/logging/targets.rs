@@ -14,6 +14,7 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("feed", "quokka_engine::feed"),
     ("handler", "quokka_handler"),
     ("http", "quokka_server::http"),
+    ("jobs", "quokka_platform::jobs"),
     ("log", "quokka_storage::log"),
     ("logging", "quokka_platform::logging"),
     ("metrics", "quokka_platform::metrics"),

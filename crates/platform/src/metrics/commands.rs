@@ -28,7 +28,8 @@ pub enum CommandOutcome {
     Refused,
     /// The handler failed, or its result is invalid.
     HandlerFailed,
-    /// The database is unavailable, the node is shutting down, or an internal error occurred.
+    /// It timed out, the database is unavailable, the node is shutting down, or an internal error
+    /// occurred.
     Unavailable,
     /// It may or may not have been committed.
     Unknown,

@@ -5,6 +5,7 @@ use super::names::{
     DELIVERY_STOPPED, LIVE_QUERY_RUNS_TOTAL,
 };
 use metrics::{Counter, Gauge, counter, gauge};
+use std::time::Duration;
 
 /// Counts one run of a live query.
 pub fn count_live_query_run() {
@@ -30,22 +31,29 @@ pub struct DeliveryMetrics {
 }
 
 impl DeliveryMetrics {
-    /// Registers them at 0.
+    /// Registers them at 0, with an unknown lag.
     pub fn new(name: &str) -> DeliveryMetrics {
         let labels = [("delivery", name.to_owned())];
-        DeliveryMetrics {
+        let metrics = DeliveryMetrics {
             events: counter!(DELIVERY_EVENTS_TOTAL, &labels),
             failures: counter!(DELIVERY_FAILURES_TOTAL, &labels),
             lag_events: gauge!(DELIVERY_LAG_EVENTS, &labels),
             lag_seconds: gauge!(DELIVERY_LAG_SECONDS, &labels),
             stopped: gauge!(DELIVERY_STOPPED, &labels),
-        }
+        };
+        metrics.set_lag(None, None);
+        metrics
+    }
+
+    /// Sets the lag. An unknown value is NaN, because 0 would say that nothing is left.
+    pub fn set_lag(&self, events: Option<u64>, age: Option<Duration>) {
+        self.lag_seconds.set(age.map_or(f64::NAN, |age| age.as_secs_f64()));
+        self.lag_events.set(events.map_or(f64::NAN, |events| events as f64));
     }
 
     /// Sets the lag to 0.
     pub fn clear_lag(&self) {
-        self.lag_events.set(0.0);
-        self.lag_seconds.set(0.0);
+        self.set_lag(Some(0), Some(Duration::ZERO));
     }
 }
 

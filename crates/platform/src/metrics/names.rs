@@ -92,9 +92,9 @@ names! {
     counter DELIVERY_FAILURES_TOTAL = "quokka_delivery_failures_total",
         "Failed attempts of a delivery on this node.";
     gauge DELIVERY_LAG_EVENTS = "quokka_delivery_lag_events",
-        "Events that a delivery has not passed yet.";
+        "Events that a delivery has not passed yet, or NaN if that is unknown.";
     gauge DELIVERY_LAG_SECONDS = "quokka_delivery_lag_seconds",
-        "The age of the next event that a delivery has to send.";
+        "The age of the next event that a delivery has to send, or NaN if that is unknown.";
     gauge DELIVERY_STOPPED = "quokka_delivery_stopped",
         "1 while a delivery waits for an operator.";
     counter HOOKS_TOTAL = "quokka_hooks_total",
@@ -106,5 +106,7 @@ names! {
         "Reads eligible for the replica, by the server that served them.";
     counter SPANS_SENT = "quokka_spans_sent_total", "Spans that the collector accepted.";
     counter SPANS_DROPPED = "quokka_spans_dropped_total", "Spans that were dropped, by reason.";
+    counter JOB_PANICS_TOTAL = "quokka_job_panics_total",
+        "Panics of background jobs. The job is restarted after each.";
     gauge BUILD_INFO = "quokka_build_info", "Always 1. The labels identify the build.";
 }

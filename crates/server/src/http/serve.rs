@@ -8,6 +8,7 @@ use super::{dispatch, routes};
 use crate::http::policy::{Audience, ListenAddress};
 use crate::http::state::{App, Components, Shared};
 use crate::http::transport::{connections_within, listener, raise_open_files, stop_linger};
+use quokka_platform::jobs::Job;
 use quokka_platform::metrics;
 use std::io;
 use std::sync::Arc;
@@ -43,7 +44,7 @@ pub async fn serve_with(
         connections_within(options.connections_max, raise_open_files(), options.files_reserved);
     let options = Options { connections_max, ..options.clone() };
     metrics::node::CONNECTIONS_MAX.set(connections_max as f64);
-    let _upkeep = AbortOnDropHandle::new(tokio::spawn(metrics::upkeep(app.metrics.clone())));
+    let _upkeep = Job::Upkeep.spawn(app.metrics.clone(), metrics::upkeep);
     let (stop, stop_reading) = (CancellationToken::new(), CancellationToken::new());
     let _stop_reading = AbortOnDropHandle::new(tokio::spawn(cancel_after(
         stop.clone(),
@@ -56,7 +57,7 @@ pub async fn serve_with(
     let requests = metrics::RequestMetrics::new(&routes::labels());
     let shared = Arc::new(Shared::new(app, components, requests, stop.clone(), stop_reading)?);
     let rates = shared.rates.clone();
-    let _forgetting = AbortOnDropHandle::new(tokio::spawn(async move { rates.forget().await }));
+    let _forgetting = Job::Upkeep.spawn(rates, |rates| async move { rates.forget().await });
     let service = |address: Arc<ListenAddress>| {
         let shared = shared.clone();
         move |request| {

@@ -3,6 +3,7 @@
 use super::error::ServeError;
 use super::storage::store_options;
 use crate::config::{Config, StorageUrl};
+use quokka_platform::jobs::Job;
 use quokka_storage::log::{Log, Replica, ReplicaError, open_replica, refuse_vitess};
 use quokka_storage::store::{self, Inspection, OpenError, Options, Store};
 use std::sync::Arc;
@@ -26,9 +27,11 @@ impl Watched {
         let Some(options) = replica_options(config, &primary.engine())? else { return Ok(None) };
         let replica = Arc::new(Replica::new(log.clone(), config.storage.replica_lag_max));
         let (options, receiver) = watch::channel(options);
-        let (watched, primary) = (replica.clone(), primary.clone());
-        let task = tokio::spawn(async move { watched.watch(&*primary, receiver).await });
-        Ok(Some(Watched { replica, options, _task: AbortOnDropHandle::new(task) }))
+        let state = (replica.clone(), primary.clone(), receiver);
+        let task = Job::Replica.spawn(state, |(replica, primary, options)| async move {
+            replica.watch(&*primary, options).await
+        });
+        Ok(Some(Watched { replica, options, _task: task }))
     }
 
     /// Reconnects to the replica at this URL.

@@ -5,7 +5,7 @@ use super::deployment::Code;
 use crate::config::{self, Config};
 use crate::http;
 use async_trait::async_trait;
-use quokka_core::{EntityId, EntityType, Member, NodeId, Partition, ShardCount, ShardId};
+use quokka_core::{EntityType, Member, NodeId, Partition, ShardId};
 use quokka_engine::cluster::election::{DatabaseElection, Election};
 use quokka_engine::cluster::{self, Cluster};
 use quokka_engine::feed::Feed;
@@ -62,19 +62,18 @@ impl archive::ArchivePolicy for ArchivePolicy {
 
 struct ViewOwners {
     cluster: Cluster,
-    shards: ShardCount,
 }
 
 impl ViewOwners {
     fn shard(&self, view: &EntityType) -> ShardId {
-        self.shards.shard_of(&EntityId::trusted(view.as_str()))
+        self.cluster.shard_of_job(view.as_str())
     }
 }
 
 #[async_trait]
 impl quokka_views::Owners for ViewOwners {
     fn is_own(&self, view: &EntityType) -> bool {
-        self.cluster.handles(self.shard(view))
+        self.cluster.owns(view.as_str())
     }
 
     async fn ask(&self, question: &quokka_views::Question) -> Option<bool> {
@@ -97,7 +96,7 @@ pub(super) fn start_views(
     code: Code,
     arrival: Arrival,
 ) -> Views {
-    let owners = Arc::new(ViewOwners { cluster: cluster.clone(), shards: store.shards() });
+    let owners = Arc::new(ViewOwners { cluster: cluster.clone() });
     Views::start_with(
         quokka_views::Parts {
             store: store.clone(),

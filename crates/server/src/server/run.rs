@@ -32,6 +32,7 @@ use quokka_maintenance::archive::{self, Archiver};
 use quokka_maintenance::erasure::{CallerEraser, Eraser};
 use quokka_platform::access::Callers;
 use quokka_platform::calls::Hooks;
+use quokka_platform::jobs::{self, Job};
 use quokka_platform::metrics;
 use quokka_platform::program::{self, Program};
 use quokka_platform::tls::{Certificates, install_provider};
@@ -51,7 +52,6 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 
 /// How long startup waits for views.
 const VIEWS_MAX: Duration = Duration::from_secs(10);
@@ -298,13 +298,10 @@ async fn run(
     hooks::activate(&hooks, &extended)?;
     hooks::report(&hooks, &partitions.handlers());
     tasks.start(background.clone()).await;
-    tokio::spawn(background.clone().run_until_cancelled_owned(tasks.clone().keep_gauges()));
     let deliveries =
         Arc::new(Deliveries::new(store.clone(), feed.clone(), cluster.clone(), tasks.clone()));
     deliveries.configure(super::deliveries::build(&config, &extended)?);
     deliveries.prepare().await;
-    let running = deliveries.clone();
-    tokio::spawn(background.clone().run_until_cancelled_owned(async move { running.run().await }));
     let reshaper = Reshaper { store: store.clone(), cluster: cluster.clone() };
     let parts = deployment::Parts {
         loader,
@@ -316,7 +313,12 @@ async fn run(
         is_compiled,
     };
     let serving = Arc::new(Serving::new(parts, pointer, digest));
-    let _following = follow_code(keeper, serving.clone(), reshaper.clone(), background.clone());
+    // These stop before the accepted commands are drained.
+    let mut jobs = vec![
+        Job::Upkeep.spawn(tasks.clone(), Tasks::keep_gauges),
+        Job::Deliveries.spawn(deliveries.clone(), |it| async move { it.run().await }),
+        Job::Migrations.spawn(reshaper.clone(), |it| async move { it.follow().await }),
+    ];
     let archiver = archive.folder.as_ref().map(|_| {
         let options = archive::Options { after: config.archive.after, every: config.archive.every };
         let policy = Arc::new(ArchivePolicy { cluster: cluster.clone(), views: views.clone() });
@@ -329,10 +331,26 @@ async fn run(
         ))
     });
     if let Some(archiver) = archiver.clone() {
-        let stop = background.clone();
-        tokio::spawn(async move { archiver.follow(stop).await });
+        let state = (archiver, background.clone());
+        jobs.push(Job::Archive.spawn(state, |(it, stop)| async move { it.follow(stop).await }));
     }
-    let eraser = start_eraser(&store, &partitions, &feed, &archive, archiver.as_ref(), &views);
+    let eraser = Arc::new(Eraser {
+        store: store.clone(),
+        partitions: partitions.clone(),
+        tail: feed.tail().clone(),
+        archive: archive.clone(),
+        archiver: archiver.clone(),
+        views: views.clone(),
+    });
+    let caller_eraser = Arc::new(CallerEraser::new(store.clone(), &eraser));
+    // These run until the end: commands that drain during shutdown may still need new code.
+    let _lasting_jobs = [
+        Job::Code.spawn(keeper, |it| async move { it.follow().await }),
+        Job::Code.spawn(serving.clone(), |it| async move { it.follow().await }),
+        Job::Erasure.spawn(eraser.clone(), |it| async move { it.follow().await }),
+        Job::Erasure.spawn(caller_eraser, |it| async move { it.follow().await }),
+        Job::Certificates.spawn(certificates.clone(), Certificates::follow),
+    ];
     let reloadable = (!is_compiled).then(|| serving.clone());
     let reload = reloadable.clone().map(reload);
     let ready = ready.zip(reload.clone());
@@ -357,7 +375,6 @@ async fn run(
     };
     http::catch_up_clock(&app).await;
     let (stopping, stopped) = oneshot::channel();
-    let _renewal = AbortOnDropHandle::new(tokio::spawn(certificates.clone().follow()));
     let reloader = Reloader {
         config: config.clone(),
         extended,
@@ -385,6 +402,7 @@ async fn run(
     let grace_left = config.shutdown.grace.saturating_sub(since.elapsed());
     tasks.finish_calls(grace_left / 2).await;
     background.cancel();
+    drop(jobs);
     finish(&cluster, &partitions, &views, since, config.shutdown.grace).await;
     tracing::info!("stopped");
     refused.map_or(Ok(()), |error| Err(ServeError::Cluster(error)))
@@ -424,19 +442,6 @@ async fn start_keeper(
     Ok(Arc::new(keeper))
 }
 
-/// Following outlives `stop`, because commands that drain during shutdown may still need new code.
-fn follow_code(
-    keeper: Arc<Keeper>,
-    serving: Arc<Serving>,
-    reshaper: Reshaper,
-    stop: CancellationToken,
-) -> AbortOnDropHandle<((), ())> {
-    tokio::spawn(async move { stop.run_until_cancelled(reshaper.follow()).await });
-    AbortOnDropHandle::new(tokio::spawn(
-        async move { tokio::join!(keeper.follow(), serving.follow()) },
-    ))
-}
-
 fn reload(serving: Arc<Serving>) -> Reload {
     Arc::new(move || {
         let serving = serving.clone();
@@ -447,6 +452,7 @@ fn reload(serving: Arc<Serving>) -> Reload {
 /// Installs the metrics recorder and sets the constant metrics.
 fn install_metrics(config: &Config) -> Result<PrometheusHandle, ServeError> {
     let handle = metrics::install()?;
+    jobs::register_metrics();
     let Program { version, commit, schema } = Program::this();
     metrics::node::build(version, commit, schema);
     metrics::node::QUEUE_MAX.set(config.commands.queue_max as f64);
@@ -462,28 +468,6 @@ async fn listen_for_operators(config: &Config) -> Result<Option<TcpListener>, Se
         .map_err(|source| ServeError::Listen { address: address.clone(), source })?;
     tracing::info!(address = %listener.local_addr()?, "admin listener started");
     Ok(Some(listener))
-}
-
-fn start_eraser(
-    store: &Arc<dyn Store>,
-    partitions: &Partitions,
-    feed: &Feed,
-    archive: &Arc<Archive>,
-    archiver: Option<&Arc<Archiver>>,
-    views: &Views,
-) -> Arc<Eraser> {
-    let eraser = Arc::new(Eraser {
-        store: store.clone(),
-        partitions: partitions.clone(),
-        tail: feed.tail().clone(),
-        archive: archive.clone(),
-        archiver: archiver.cloned(),
-        views: views.clone(),
-    });
-    let follower = eraser.clone();
-    let callers = CallerEraser::new(store.clone(), &eraser);
-    tokio::spawn(async move { tokio::join!(follower.follow(), callers.follow()) });
-    eraser
 }
 
 /// Announces that the server is ready, once its node is reachable.

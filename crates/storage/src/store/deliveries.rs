@@ -1,13 +1,20 @@
-//! The positions of the deliveries of the feed: `quokka_deliveries`.
+//! The stored state of the deliveries of the feed: `quokka_deliveries` and
+//! `quokka_delivery_claims`.
 
+use super::mysql::history_id;
 use super::scan::Reader;
 use super::table::{self, IfExists, number, text};
-use super::{Sql, SqlStore, StoreError};
+use super::{Dialect, Sql, SqlStore, StoreError};
 use sea_query::Value;
 
 const TABLE: &str = "quokka_deliveries";
 const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_deliveries.sql");
 const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_deliveries.sql");
+const CLAIMS: &str = "quokka_delivery_claims";
+const CLAIMS_ON_SERVERS: &str =
+    include_str!("../../assets/schema/mysql/quokka_delivery_claims.sql");
+const CLAIMS_ON_SQLITE: &str =
+    include_str!("../../assets/schema/sqlite/quokka_delivery_claims.sql");
 
 /// The row of a delivery.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,9 +29,48 @@ pub struct Position {
     pub reason: Option<String>,
 }
 
-/// Creates the table if it is missing. The other functions need it.
+/// Who sends a delivery, and from which database servers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Claim {
+    /// The [`servers`] that are known to have every event that was sent.
+    pub servers: String,
+    /// A number that identifies the sender.
+    pub sender: u64,
+}
+
+/// Creates the tables if they are missing. The other functions need them.
 pub async fn prepare(store: &dyn SqlStore) -> Result<(), StoreError> {
-    table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await
+    table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await?;
+    table::create(store, CLAIMS, CLAIMS_ON_SERVERS, &[CLAIMS_ON_SQLITE]).await
+}
+
+/// Identifies the database servers. While this stays the same, they have lost no commit.
+pub async fn servers(store: &dyn SqlStore) -> Result<String, StoreError> {
+    if store.dialect() == Dialect::Sqlite {
+        return Ok(String::new());
+    }
+    let select = format!("SELECT {}", history_id(store.dialect() == Dialect::MariaDb));
+    let rows = store.select_everywhere(Sql::plain(select), usize::MAX).await?.into_iter().flatten();
+    let ids: Result<Vec<String>, _> =
+        rows.map(|cells| Reader(cells.into_iter()).text("server")).collect();
+    Ok(ids?.join(","))
+}
+
+/// The claim of a delivery that has had a sender.
+pub async fn claim(store: &dyn SqlStore, name: &str) -> Result<Option<Claim>, StoreError> {
+    let select = format!("SELECT servers, sender FROM {CLAIMS} WHERE name = ?");
+    let mut rows = store.select(Sql { text: select, values: vec![text(name)] }, usize::MAX).await?;
+    let Some(mut cells) = rows.pop().map(|cells| Reader(cells.into_iter())) else {
+        return Ok(None);
+    };
+    Ok(Some(Claim { servers: cells.text("servers")?, sender: cells.number("sender")? }))
+}
+
+/// Sets the claim, whatever it was.
+pub async fn set_claim(store: &dyn SqlStore, name: &str, claim: &Claim) -> Result<(), StoreError> {
+    let row = vec![text(name), text(&claim.servers), number(claim.sender)];
+    let others = ["servers", "sender"];
+    table::insert(store, CLAIMS, &["name"], &others, vec![row], IfExists::Update).await
 }
 
 /// The position of a delivery that has started.

@@ -13,6 +13,7 @@
 //! Appends do not need this, because each one identifies the events that it depends on
 //! ([`quokka_core::Needs`]).
 
+use super::{SqlStore, StoreError};
 use std::time::Instant;
 
 tokio::task_local! {
@@ -37,5 +38,21 @@ impl ServerPin {
     /// Runs `job` so that its writes fail if the database server has changed since this pin.
     pub fn scope<F: Future>(self, job: F) -> impl Future<Output = F::Output> {
         PIN.scope(self, job)
+    }
+
+    /// If the server has changed since this pin, runs `redo` to restore what may have been lost,
+    /// and then moves the pin to the new server. Returns whether it did.
+    pub async fn redo_if_changed(
+        &mut self,
+        store: &dyn SqlStore,
+        redo: impl Future<Output = Result<(), StoreError>>,
+    ) -> Result<bool, StoreError> {
+        let now = ServerPin::now();
+        if !store.has_server_changed(*self) {
+            return Ok(false);
+        }
+        now.scope(redo).await?;
+        *self = now;
+        Ok(true)
     }
 }

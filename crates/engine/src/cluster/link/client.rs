@@ -21,6 +21,7 @@ use hyper::Response;
 use hyper::body::Incoming;
 use quokka_core::Member;
 use quokka_platform::backoff::Backoff;
+use quokka_platform::jobs::Job;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -57,7 +58,7 @@ impl Link {
         let reconnector =
             Reconnector { owner: owner.clone(), context, state: state.clone(), stop: stop.clone() };
         // Detached, so that requests in flight can complete after the link is dropped.
-        tokio::spawn(reconnector.run(first));
+        tokio::spawn(async move { Job::Forwarding.run(|| reconnector.run(&first)).await });
         Link { owner, state, stop }
     }
 
@@ -95,7 +96,7 @@ struct Reconnector {
 }
 
 impl Reconnector {
-    async fn run(self, first: CancellationToken) {
+    async fn run(&self, first: &CancellationToken) {
         let (mut backoff, mut was_logged) = (Backoff::between(PAUSE_MIN, PAUSE_MAX), false);
         while !self.stop.is_cancelled() {
             let connecting = tokio::time::timeout(self.context.silence_max, self.open());
@@ -107,7 +108,7 @@ impl Reconnector {
                         was_logged = false;
                     }
                     let since = Instant::now();
-                    let ended = self.run_session(out, response, &first).await;
+                    let ended = self.run_session(out, response, first).await;
                     if since.elapsed() > PAUSE_MAX {
                         backoff.reset();
                     }
@@ -152,11 +153,13 @@ impl Reconnector {
     ) -> Ended {
         let (sender, requests) = mpsc::channel::<Forwarded>(QUEUE_MAX);
         let drained = CancellationToken::new();
+        // A guard, so that a panic releases the commands that wait for the session's end too.
+        let _drained = drained.clone().drop_guard();
         self.state.store(Arc::new(State::Open(SessionHandle {
             requests: sender,
             takes_bundles: response.headers().contains_key(TAKES_BUNDLES),
             takes_callers: response.headers().contains_key(TAKES_CALLERS),
-            drained: drained.clone(),
+            drained,
         })));
         first.cancel();
         let owner = &self.owner.id;
@@ -165,7 +168,6 @@ impl Reconnector {
         let ended = session.run(&self.stop).await;
         session.drain().await;
         self.state.store(Arc::new(State::Down));
-        drained.cancel();
         ended
     }
 }

@@ -43,6 +43,8 @@ const GROUP_WAIT_MAX: Duration = Duration::from_secs(1);
 const ALONE_WAIT_MAX: Duration = Duration::from_millis(300);
 /// The minimum time that a group gets to send its append, even if a bundle's deadline is sooner.
 const ATTEMPT_MIN: Duration = Duration::from_millis(500);
+/// How long a read must have taken, or half of a short timeout, to count as a database failure.
+const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(1);
 /// The maximum total size of the states that a group reads before it runs.
 const STATES_BYTES_MAX: usize = 16 << 20;
 
@@ -238,23 +240,18 @@ impl Group {
         &mut self,
         left_out: &mut BTreeMap<usize, LeftOut>,
     ) -> Result<ControlFlow<(), Option<Vec<LoadedEntity>>>, StoreError> {
-        // An unresponsive database is reported as `storage-unavailable`, not as a bundle timeout.
-        // Its previous error, if any, is more informative.
-        let trouble = self.bundles[0].trouble.clone();
-        let silent = |_| {
-            Err(StoreError::Unavailable(
-                trouble.unwrap_or_else(|| "no response within the bundle timeout".into()),
-            ))
-        };
+        let began = Instant::now();
         let reading = async {
             let lookup_first = self.lookup_first().await?;
             let hopeless = self.hopeless(&lookup_first).await?;
             let found =
                 try_join(self.look_up(|bundle| lookup_first[bundle]), self.read(true)).await?;
-            Ok((hopeless, found))
+            Ok::<_, StoreError>((hopeless, found))
         };
-        let (hopeless, (recorded, found)) =
-            timeout_at(self.limit(), reading).await.unwrap_or_else(silent)?;
+        let Ok(read) = timeout_at(self.limit(), reading).await else {
+            return self.outage_after(began.elapsed()).map_or(Ok(Break(())), Err);
+        };
+        let (hopeless, (recorded, found)) = read?;
         self.bundles.iter_mut().for_each(|bundle| bundle.lookup_first = true);
         for (bundle, recorded) in recorded {
             if !self.take_recorded(bundle, recorded, found.as_deref(), left_out).await? {
@@ -266,6 +263,17 @@ impl Group {
             left_out.insert(bundle, LeftOut::Responded);
         }
         Ok(Continue(found))
+    }
+
+    /// The error for a read that the deadline cut short, if the database is to blame. It is not if
+    /// the bundle had used up its time before the read began.
+    fn outage_after(&self, waited: Duration) -> Option<StoreError> {
+        let Bundle { trouble, began, deadline, .. } = &self.bundles[0];
+        let is_unresponsive = waited >= UNRESPONSIVE_AFTER.min((*deadline - *began) / 2);
+        // An earlier error is more informative.
+        let earlier = trouble.clone().or_else(|| self.context.queue.trouble());
+        let silence = is_unresponsive.then(|| "no response within the bundle timeout".to_owned());
+        earlier.or(silence).map(StoreError::Unavailable)
     }
 
     /// Runs the handlers again while the turns are held.

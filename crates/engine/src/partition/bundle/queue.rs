@@ -67,6 +67,11 @@ impl BundleQueue {
         waiting.failures
     }
 
+    /// Why the last group could not be attempted.
+    pub fn trouble(&self) -> Option<String> {
+        self.0.lock().trouble.clone()
+    }
+
     /// Records that an append conflicted on a key, which suggests that more retries will arrive.
     pub fn note_taken(&self) {
         self.0.lock().eager_lookups = EAGER_LOOKUPS;

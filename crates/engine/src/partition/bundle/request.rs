@@ -6,6 +6,7 @@
 
 use super::id;
 use super::references::{BUNDLE_BYTES_MAX, Filler};
+use crate::partition::cause::Overload;
 use crate::partition::command::{
     BundleError, BundleResult, Bundled, CommandError, CommandResult, Refusal, handler_time,
 };
@@ -180,11 +181,10 @@ impl Bundle {
                 {
                     Err(CommandError::Failed(failure.clone()))
                 }
-                Err(
-                    BundleError::Refused { .. }
-                    | BundleError::TooLarge
-                    | BundleError::TimedOut { .. },
-                ) => Err(CommandError::Overloaded { retry_after: RETRY_AFTER }),
+                Err(BundleError::Refused { .. } | BundleError::TooLarge) => {
+                    Err(CommandError::Overloaded { retry_after: RETRY_AFTER })
+                }
+                Err(BundleError::TimedOut { .. }) => Err(Overload::TimedOutRunning.error()),
             };
             count(bundled, &command_result);
         }
@@ -205,7 +205,7 @@ impl Bundle {
             }
             Some(reason) => BundleError::Whole(CommandError::Unavailable(reason.clone())),
             None if self.was_tried => BundleError::TimedOut { limit },
-            None => BundleError::Whole(CommandError::Overloaded { retry_after: RETRY_AFTER }),
+            None => BundleError::Whole(Overload::TimedOutWaiting.error()),
         }
     }
 
@@ -276,7 +276,7 @@ fn result_of_root(result: BundleResult) -> CommandResult {
             return answers.pop().map(|root| (root, replay)).ok_or(CommandError::OutcomeUnknown);
         }
         Err(BundleError::Whole(error)) => error,
-        Err(BundleError::TimedOut { .. }) => CommandError::Overloaded { retry_after: RETRY_AFTER },
+        Err(BundleError::TimedOut { .. }) => Overload::TimedOutRunning.error(),
         Err(BundleError::TooLarge) => {
             let message = "the transaction is too large: the states that it uses, or its events, exceed the limit";
             let fault = HandlerFault::new(HandlerFaultKind::Exception, message);

@@ -14,6 +14,7 @@ use crate::partition::queue::{Envelope, RETRY_AFTER};
 use crate::partition::trace::{Sampled, Trace};
 use quokka_core::{CommandName, EntityKey, EntityType, Partition};
 use quokka_platform::backoff::Backoff;
+use quokka_platform::jobs::Job;
 use quokka_storage::store::StoreError;
 use std::future::pending;
 use std::sync::Arc;
@@ -121,7 +122,8 @@ impl BundleContext {
 
     fn serve(self: &Arc<Self>, must_serve: bool) {
         if must_serve {
-            self.shared.workers.spawn(self.clone().serve_queue());
+            let context = self.clone();
+            self.shared.workers.spawn(Job::Bundles.run(move || context.clone().serve_queue()));
         }
     }
 

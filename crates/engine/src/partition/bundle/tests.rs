@@ -302,6 +302,30 @@ async fn the_database_error_is_reported_whenever_the_deadline_passes() {
     }
 }
 
+/// A bundle that loses every race reads again and again, so its deadline can pass during a read.
+#[tokio::test(start_paused = true)]
+async fn a_healthy_database_is_not_blamed_whenever_the_deadline_passes() {
+    for limit_ms in (1_000..2_000).step_by(25) {
+        let store = MemoryStore::simulated(13, 1, NO_FAULTS);
+        let node = node_with(&store, Slow::set(&Arc::default()), |options| {
+            options.bundle_timeout = Duration::from_millis(limit_ms)
+        });
+        *store.read_takes.lock() = Duration::from_millis(50);
+        let compete = async {
+            for id in 0.. {
+                run_to_string(&node, "a", &format!("single{id}"), "add 1").await;
+            }
+        };
+        let commands = [("a", "1", "add 1"), ("b", "1", "add 1"), ("c", "1", "add 1")];
+        let result = tokio::select! {
+            biased;
+            () = compete => unreachable!(),
+            result = run(&node, &commands) => result,
+        };
+        assert!(matches!(result, Err(BundleError::TimedOut { .. })), "{limit_ms}: {result:?}");
+    }
+}
+
 /// An unavailable or unresponsive database is reported as such.
 #[tokio::test(start_paused = true)]
 async fn an_unavailable_database_is_not_reported_as_a_bundle_timeout() {

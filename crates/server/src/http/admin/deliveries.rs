@@ -9,6 +9,7 @@ fn problem(error: DeliveryError) -> Problem {
     match error {
         DeliveryError::Unknown => Problem::new(Code::NotFound, error.to_string()),
         DeliveryError::UnknownType(_) => Problem::new(Code::UnknownEntityType, error.to_string()),
+        DeliveryError::Failover => Problem::new(Code::InvalidToken, error.to_string()),
         DeliveryError::Feed(error) => Problem::feed(error),
     }
 }
@@ -27,20 +28,24 @@ pub async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
 pub async fn reset(shared: &Shared, name: &str, query: Option<&str>) -> HttpResult {
     let [since] = request::parameters(query, ["since"])?;
     let invalid = || {
-        let detail =
-            "since must be beginning, now, or a valid token of this database's feed of types";
+        let detail = "since must be beginning, now, stored, or a valid token of this database's \
+                      feed of types";
         Problem::invalid_query("since", detail)
     };
     let since = match since.as_deref() {
         None => return Err(invalid()),
-        Some("beginning") => Since::Start,
-        Some("now") => Since::Now,
-        Some(token) => Since::Token(token.to_owned()),
+        Some("stored") => None,
+        Some("beginning") => Some(Since::Start),
+        Some("now") => Some(Since::Now),
+        Some(token) => Some(Since::Token(token.to_owned())),
     };
     let deliveries = shared.deliveries.as_ref().ok_or(DeliveryError::Unknown).map_err(problem)?;
-    let lag = deliveries.reset(name, &since).await.map_err(|error| match error {
-        DeliveryError::Feed(FeedError::Token(_)) => invalid(),
-        error => problem(error),
-    })?;
+    let lag = match since {
+        None => deliveries.resume(name).await.map_err(problem)?,
+        Some(since) => deliveries.reset(name, &since).await.map_err(|error| match error {
+            DeliveryError::Feed(FeedError::Token(_)) => invalid(),
+            error => problem(error),
+        })?,
+    };
     json::respond(&serde_json::json!({"delivery": name, "lag_events": lag})).map(uncached)
 }

@@ -7,9 +7,11 @@ use hyper::Response;
 use hyper::header::CONTENT_TYPE;
 use quokka_core::EntityType;
 use quokka_platform::access::{Access, Area, Right};
+use quokka_platform::jobs::{self, Failure};
 use quokka_platform::metrics;
 use quokka_platform::program::Program;
 use serde::Serialize;
+use std::borrow::Cow;
 
 #[derive(Serialize)]
 struct Readiness {
@@ -27,7 +29,7 @@ struct Readiness {
 #[derive(Serialize)]
 struct Reason {
     code: &'static str,
-    detail: &'static str,
+    detail: Cow<'static, str>,
 }
 
 #[derive(Serialize)]
@@ -60,7 +62,9 @@ pub fn live() -> Response<Body> {
 /// `GET /health/ready`.
 pub async fn ready(shared: &Shared, access: &Access) -> HttpResult {
     let mut reasons = Vec::new();
-    let mut add = |code: Code, detail| reasons.push(Reason { code: code.as_str(), detail });
+    let mut add = |code: Code, detail: &'static str| {
+        reasons.push(Reason { code: code.as_str(), detail: detail.into() })
+    };
     if shared.stop.is_cancelled() || shared.app.health.is_draining() {
         add(Code::ShuttingDown, "the node is shutting down");
     }
@@ -85,31 +89,43 @@ pub async fn ready(shared: &Shared, access: &Access) -> HttpResult {
     let stopped = stopped.map(|(view, reason)| StoppedView { view, reason }).collect();
     let left_out = shared.app.cluster.is_left_out().then_some(Reason {
         code: "no-shards",
-        detail: "the leader does not accept this node, so it owns no shards; check its log",
+        detail: "the leader does not accept this node, so it owns no shards; check its log".into(),
     });
     let (code, mut warnings) = code.map_or((None, Vec::new()), |(code, all)| (Some(code), all));
     // A health check without a token may compare the whole body of a server that serves files.
     let code = code
         .filter(|code| access.name().is_some() || code.release.is_some() || !warnings.is_empty());
     warnings.extend(left_out);
+    report_jobs(&jobs::failing(), &mut reasons, &mut warnings);
     readiness(reasons, stopped, warnings, code)
+}
+
+fn report_jobs(failures: &[Failure], reasons: &mut Vec<Reason>, warnings: &mut Vec<Reason>) {
+    for failure in failures {
+        let name = failure.job.name();
+        let detail = format!("the background job {name} has panicked recently; check the log");
+        let list = if failure.prevents_readiness() { &mut *reasons } else { &mut *warnings };
+        list.push(Reason { code: "job-failing", detail: detail.into() });
+    }
 }
 
 async fn code_with_warnings(deployment: &dyn Deployment) -> (ServedCode, Vec<Reason>) {
     let (others, (code, files)) = (deployment.others().await, deployment.served());
     let differs = others.values().any(|other| other.digest != code.digest).then_some(Reason {
         code: "code-differs",
-        detail: "another node serves different code; `quokka cluster` shows which",
+        detail: "another node serves different code; `quokka cluster` shows which".into(),
     });
     let of_files = match files {
         OwnFiles::Served => None,
         OwnFiles::Behind => Some(Reason {
             code: "code-behind",
-            detail: "newer code has replaced some of this node's modules; update them and reload",
+            detail: "newer code has replaced some of this node's modules; update them and reload"
+                .into(),
         }),
         OwnFiles::Ignored => Some(Reason {
             code: "files-ignored",
-            detail: "this node's files differ from the active release, which is served instead",
+            detail: "this node's files differ from the active release, which is served instead"
+                .into(),
         }),
     };
     (code, differs.into_iter().chain(of_files).collect())
@@ -176,11 +192,30 @@ mod tests {
             (without_view.status().as_u16(), without_view.body().bytes()),
             (200, &expected[..])
         );
-        let reason = |code: Code, detail| Reason { code: code.as_str(), detail };
+        let reason = |code: Code, detail: &'static str| Reason {
+            code: code.as_str(),
+            detail: detail.into(),
+        };
         let reasons = vec![reason(Code::ShuttingDown, "a"), reason(Code::StorageUnavailable, "b")];
         let not_ready = readiness(reasons, Vec::new(), Vec::new(), None).unwrap();
         let expected = br#"{"status":"not ready","reasons":[{"code":"shutting-down","detail":"a"},{"code":"storage-unavailable","detail":"b"}]}"#;
         assert_eq!((not_ready.status().as_u16(), not_ready.body().bytes()), (503, &expected[..]));
+    }
+
+    #[test]
+    fn only_an_essential_job_that_keeps_panicking_makes_the_node_unready() {
+        use jobs::Job::{Archive, Code};
+        for (job, panics, status, list) in
+            [(Code, 1, 200, "warnings"), (Code, 3, 503, "reasons"), (Archive, 100, 200, "warnings")]
+        {
+            let (mut reasons, mut warnings) = (Vec::new(), Vec::new());
+            report_jobs(&[Failure { job, panics }], &mut reasons, &mut warnings);
+            let response = readiness(reasons, Vec::new(), warnings, None).unwrap();
+            let body: serde_json::Value = serde_json::from_slice(response.body().bytes()).unwrap();
+            assert_eq!(response.status().as_u16(), status, "{body}");
+            assert_eq!(body[list][0]["code"], "job-failing");
+            assert!(body[list][0]["detail"].as_str().unwrap().contains(job.name()));
+        }
     }
 
     #[test]

@@ -216,8 +216,8 @@ impl Problem {
                 "request failed"
             ),
             // These are expected under load and come in bursts. Each caller gets the problem, so
-            // debug level is enough.
-            Code::Overloaded | Code::ShuttingDown | Code::BundleTimeout | Code::ViewBehind => {
+            // debug level is enough. A timeout has a cause, and is logged below.
+            Code::Overloaded | Code::ShuttingDown | Code::ViewBehind if cause.is_none() => {
                 tracing::debug!(code, request_id, trace_id, "request refused")
             }
             // Any client can cause this, so `access` has already logged it with a rate limit.

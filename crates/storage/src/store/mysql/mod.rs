@@ -40,4 +40,5 @@ mod tasks;
 mod vitess;
 
 pub(in crate::store) use connect::{inspect, open_store, open_store_as_it_is};
+pub(in crate::store) use server::history_id;
 pub use store::{MysqlStore, check_url};

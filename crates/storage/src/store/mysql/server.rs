@@ -30,6 +30,19 @@ pub(super) struct Server {
 /// which looks like a restart and only makes background jobs reload their state.
 pub(super) const INCARNATION: &str = "((UUID_SHORT() >> 24) \
     ^ (CRC32(CONCAT_WS(' ', @@server_id, @@port, @@hostname)) << 31))";
+/// An expression that changes whenever commits may have been lost. It identifies the server, which
+/// differs from each of its replicas. It also identifies the run, unless every commit is synced, in
+/// which case a restart loses nothing.
+pub(in crate::store) fn history_id(is_mariadb: bool) -> String {
+    let uuid = if is_mariadb { "NULL" } else { "@@global.server_uuid" };
+    format!(
+        "CONCAT_WS(' ', @@global.server_id, {uuid}, \
+         IF(@@global.innodb_flush_log_at_trx_commit IN (1, 3) \
+         AND (CONCAT(@@global.log_bin) IN ('0', 'OFF') OR @@global.sync_binlog = 1), \
+         NULL, {INCARNATION}))"
+    )
+}
+
 /// 1 if the server is read-only. Some versions show the setting as a number, others as a word.
 pub(super) const IS_READ_ONLY: &str = "(CONCAT(@@global.read_only) NOT IN ('0', 'OFF'))";
 

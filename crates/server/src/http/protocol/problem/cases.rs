@@ -5,7 +5,7 @@ use super::{Code, Problem};
 use quokka_core::batch::{HandlerFaultKind, SchemaError, Trace};
 use quokka_core::{Answer, EntityType, Failure, IdError, Json, JsonError, LogIdentity, Version};
 use quokka_engine::feed::FeedError;
-use quokka_engine::partition::CommandError;
+use quokka_engine::partition::{CommandError, Outage, Overload};
 use quokka_platform::access::Reason;
 use quokka_storage::store::StoreError;
 use quokka_views::sink::SinkError;
@@ -159,6 +159,7 @@ impl Problem {
                       make it smaller";
         Problem::new(Code::BundleTimeout, detail)
             .with_number("limit_ms", u64::try_from(limit.as_millis()).unwrap_or(u64::MAX))
+            .with_cause("the bundle timed out")
             .with_retry_after(RETRY_SOON)
     }
 
@@ -175,9 +176,7 @@ impl Problem {
                 Problem::new(Code::UnknownEntityType, "this server has no entity type of that name")
             }
             CommandError::Overloaded { retry_after } => {
-                let detail =
-                    "the command queue is full, so this attempt changed nothing; retry later";
-                Problem::new(Code::Overloaded, detail).with_retry_after(retry_after)
+                Problem::overload(Overload::of(retry_after)).with_retry_after(retry_after)
             }
             CommandError::ShuttingDown => Problem::shutting_down(),
             CommandError::Unavailable(cause) => Problem::unavailable(cause),
@@ -188,6 +187,21 @@ impl Problem {
             }
             CommandError::Internal(cause) => Problem::internal(cause),
         }
+    }
+
+    fn overload(cause: Overload) -> Problem {
+        let what = match cause {
+            Overload::QueueFull => "the command queue is full",
+            Overload::TimedOutWaiting => "the command timed out while it waited for other commands",
+            Overload::TimedOutRunning => {
+                "the transaction timed out: its handlers are too slow, or it had to wait for other \
+                 writers of its entities"
+            }
+            Overload::Contended => "other writers keep changing the same data",
+        };
+        let detail = format!("{what}, so this attempt changed nothing; retry later");
+        let problem = Problem::new(Code::Overloaded, detail);
+        if cause.is_timeout() { problem.with_cause(what) } else { problem }
     }
 
     fn failure(failure: Failure) -> Problem {
@@ -251,10 +265,16 @@ impl Problem {
         Problem::new(Code::VersionMismatch, detail).with_number("version", version)
     }
 
-    /// The database or the handler processes are unavailable.
+    /// Something that the request needs is unavailable. The detail names it, but not the cause.
     pub fn unavailable(cause: impl Into<String>) -> Problem {
-        let detail = "the database or the archive is unavailable; nothing was changed; retry \
-                      later, or check the server log";
+        let cause = cause.into();
+        let what = match Outage::of(&cause) {
+            Outage::Storage => "the database or the archive is unavailable",
+            Outage::Handlers => "the handler processes are unavailable",
+            Outage::OutdatedCode => "this node has not loaded the active code",
+            Outage::Overtaken => "the entity changed before the result could be confirmed",
+        };
+        let detail = format!("{what}; nothing was changed; retry later, or check the server log");
         Problem::new(Code::StorageUnavailable, detail)
             .with_retry_after(RETRY_SOON)
             .with_cause(cause)

@@ -211,3 +211,26 @@ fn malformed_json_reports_the_offset() {
     assert_eq!(status, 400);
     assert!(body.ends_with(r#""detail":"unexpected character at byte 5","offset":5}"#), "{body}");
 }
+
+#[test]
+fn a_command_that_can_be_retried_names_its_cause_and_a_timeout_is_logged() {
+    use quokka_engine::partition::Overload;
+    let unavailable = |reason: &str| CommandError::Unavailable(reason.into());
+    let no_process = quokka_handler::HandlersUnavailable("SECRET".into()).to_string();
+    for (error, detail, is_logged) in [
+        (Overload::QueueFull.error(), "the command queue is full", false),
+        (Overload::TimedOutWaiting.error(), "the command timed out", true),
+        (Overload::TimedOutRunning.error(), "the transaction timed out", true),
+        (Overload::Contended.error(), "other writers", false),
+        (unavailable("SECRET"), "the database", true),
+        (unavailable(&no_process), "the handler processes", true),
+    ] {
+        let problem = Problem::command(error);
+        assert!(problem.detail().starts_with(detail), "{problem:?}");
+        assert_eq!(problem.0.cause.is_some(), is_logged, "{problem:?}");
+        let (_, body, response) = respond(problem);
+        assert_eq!(response.status(), 503);
+        assert_eq!(response.headers()["retry-after"], "1");
+        assert!(!body.contains("SECRET"), "{body}");
+    }
+}

@@ -17,6 +17,7 @@ use quokka_core::{
     CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
     StoredEvent, Version,
 };
+use quokka_platform::jobs::Job;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use tokio_util::task::AbortOnDropHandle;
@@ -37,8 +38,8 @@ pub(in crate::store::mysql) struct VitessStore {
 impl VitessStore {
     pub(super) fn new(shards: Shards, changes_nothing: bool) -> VitessStore {
         let shards = Arc::new(shards);
-        let watched = shards.clone();
-        let watching = AbortOnDropHandle::new(tokio::spawn(async move { watched.watch().await }));
+        let watching =
+            Job::DatabaseShards.spawn(shards.clone(), |shards| async move { shards.watch().await });
         VitessStore {
             shards,
             spread_edition: Mutex::default(),
