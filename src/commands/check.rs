@@ -5,8 +5,7 @@ use crate::tools::settings::{self, Folders, Settings};
 use crate::tools::terminal::print;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use quokka_codegen::Declared;
-use quokka_codegen::changes::{self, Change, Verdict};
+use quokka_codegen::changes::{Change, Described, Verdict};
 use quokka_engine::cluster::peer::PeerError;
 use quokka_server::config::Config;
 use quokka_server::server;
@@ -70,14 +69,14 @@ pub(super) async fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
 
 /// Compares the local modules with those that a server runs, from the point of view of callers.
 async fn compare(config: &Config, client: &Client) -> anyhow::Result<ExitCode> {
-    let response = timeout(QUICK_RESPONSE_WITHIN, client.get::<Declared>("/v1/schemas")).await;
+    let response = timeout(QUICK_RESPONSE_WITHIN, client.get::<Described>("/v1/schemas")).await;
     let served = response.context("the request timed out")?.map_err(|error| match error.cause {
         PeerError::Refused { status, .. } if status == 404 => anyhow!(
             "{client} has no /v1/schemas: it is quokka 0.3 or older, or the admin.listen address"
         ),
         _ => error.into(),
     })?;
-    let changes = changes::between(&served, &server::declared(config, &served).await?);
+    let changes = served.changes_to(&server::described(config, &served.declared).await?);
     for Change { words, verdict } in &changes {
         print(format!("{verdict:14}  {words}"))?;
     }

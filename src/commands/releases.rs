@@ -11,7 +11,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use quokka_engine::cluster::peer::PeerError;
 use quokka_handler::js::{LoadError, Problem, Sources};
 use quokka_server::config::Overrides;
-use quokka_server::http::deployment::{Check, DeployRequest, Deployed, Releases};
+use quokka_server::http::deployment::{Deployed, Override, ReleaseRequest, Releases};
 use quokka_server::server::code::in_folder;
 use quokka_views::module::read_beside;
 use serde_json::Value;
@@ -23,9 +23,9 @@ const NO_RELEASE: &str = "no release is active: each node serves its own files";
 const PASSED: &str = "the checks passed; nothing was changed";
 
 const DEPLOY_EXAMPLES: &str = "\
-The server checks the code against callers, stored documents and pending tasks. It then switches all
-nodes at once. The command exits with 0 only if the release is active, or if a dry run found no
-error. It is safe to repeat. The server needs handlers.deploy = true.
+The server checks the code against callers, hooks, stored documents and pending tasks. It then
+switches all nodes at once. The command exits with 0 only if the release is active, or if a dry run
+found no error. It is safe to repeat. The server needs handlers.deploy = true.
 
 Examples:
   # Deploy the project in the current directory to the local server
@@ -105,13 +105,13 @@ pub struct Options {
     documents: bool,
     /// Checks whose findings are only warnings, separated by commas
     #[arg(long, value_name = "CHECKS", value_delimiter = ',', value_parser = check())]
-    allow: Vec<Check>,
+    allow: Vec<Override>,
     #[command(flatten)]
     server: ClusterArgs,
 }
 
-fn check() -> impl TypedValueParser<Value = Check> {
-    PossibleValuesParser::new([Check::Callers, Check::Tasks].map(Check::name))
+fn check() -> impl TypedValueParser<Value = Override> {
+    PossibleValuesParser::new(Override::ALL.iter().map(|check| check.name()))
         .try_map(|name| serde_json::from_value(Value::String(name)))
 }
 
@@ -119,7 +119,7 @@ pub(super) async fn run(command: ReleaseCommand) -> anyhow::Result<()> {
     match command {
         ReleaseCommand::Deploy { folders, options } => deploy(read(&folders)?, options).await,
         ReleaseCommand::Rollback { release, options } => {
-            deploy(DeployRequest { rollback: Some(release), ..Default::default() }, options).await
+            deploy(ReleaseRequest { rollback: Some(release), ..Default::default() }, options).await
         }
         ReleaseCommand::Releases { action: None, limit, server, .. } => {
             let client = server.trust.client(&server.url)?;
@@ -136,7 +136,7 @@ pub(super) async fn run(command: ReleaseCommand) -> anyhow::Result<()> {
     }
 }
 
-fn read(folders: &Folders) -> anyhow::Result<DeployRequest> {
+fn read(folders: &Folders) -> anyhow::Result<ReleaseRequest> {
     let config = settings::find(folders, Overrides::default())?;
     let entities = config.entities.path.as_deref();
     let entities =
@@ -150,16 +150,16 @@ fn read(folders: &Folders) -> anyhow::Result<DeployRequest> {
         eprintln!("warning: ./views is not included: set views.path, or pass --views views");
     }
     let views = views.map(|views| files(views, read_beside(views, Some(entities))));
-    Ok(DeployRequest {
+    Ok(ReleaseRequest {
         entities: files(entities, Sources::read(entities))?,
         views: views.transpose()?.unwrap_or_default(),
-        ..DeployRequest::default()
+        ..ReleaseRequest::default()
     })
 }
 
-async fn deploy(code: DeployRequest, options: Options) -> anyhow::Result<()> {
+async fn deploy(code: ReleaseRequest, options: Options) -> anyhow::Result<()> {
     let Options { note, dry_run, documents, allow, server } = options;
-    let request = DeployRequest { note, dry_run, documents, allow, ..code };
+    let request = ReleaseRequest { note, dry_run, documents, allow, ..code };
     let client = server.trust.client(&server.url)?;
     let result: Deployed = client.post(PATH, &request).await.map_err(with_errors)?;
     let number = result.release.unwrap_or_default();

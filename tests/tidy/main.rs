@@ -5,6 +5,7 @@
 mod documents;
 mod imports;
 mod layout;
+mod parsers;
 
 use std::path::{Path, PathBuf};
 

@@ -1,13 +1,26 @@
 //! Checks that the command of a hook can receive deliveries.
 
+mod schema;
+
 use quokka_core::Creates;
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_handler::HandlerSet;
-use quokka_platform::calls::Hook;
+use quokka_platform::calls::{Hook, Scheme};
 
 /// Why deliveries would fail under this code, if any would.
 pub fn fault(hook: &Hook, handlers: &HandlerSet) -> Option<String> {
-    fault_for_id(hook, handlers, ENTITY_ID_LIMIT)
+    fault_for_id(hook, handlers, ENTITY_ID_LIMIT).or_else(|| {
+        let Hook { name, entity_type, command, expose, .. } = hook;
+        let schemas = handlers.get(entity_type)?.description().schemas.commands.get(command)?;
+        let request = schemas.request.as_ref()?.parse().ok()?;
+        let has_object = matches!(hook.scheme(), Scheme::Stripe);
+        schema::excludes_all(&request, expose, has_object).then(|| {
+            format!(
+                "hooks.{name} runs {entity_type}.{command}, whose request schema no webhook can \
+                 match: the request is {{ body, headers }}, with only the headers in expose"
+            )
+        })
+    })
 }
 
 /// Why a delivery with an id of this length would fail.
@@ -25,15 +38,19 @@ pub fn fault_for_id(hook: &Hook, handlers: &HandlerSet, length: usize) -> Option
     Some(format!("hooks.{name} runs {entity_type}.{command}, which {reason}"))
 }
 
-/// The fault, if there is one, and what is unsafe.
-pub fn warnings(hook: &Hook, handlers: &HandlerSet) -> Vec<String> {
+/// A warning if clients can send the command.
+pub fn exposure(hook: &Hook, handlers: &HandlerSet) -> Option<String> {
     let Hook { name, entity_type, command, .. } = hook;
     let code = handlers.get(entity_type).filter(|code| code.commands().contains_key(command));
-    let public = code.filter(|code| !code.is_internal(command)).map(|_| {
+    code.filter(|code| !code.is_internal(command)).map(|_| {
         format!(
             "hooks.{name} runs {entity_type}.{command}, which is not internal, so clients can send \
              it without a signature"
         )
-    });
-    fault(hook, handlers).into_iter().chain(public).collect()
+    })
+}
+
+/// The fault, if there is one, and what is unsafe.
+pub fn warnings(hook: &Hook, handlers: &HandlerSet) -> Vec<String> {
+    fault(hook, handlers).into_iter().chain(exposure(hook, handlers)).collect()
 }

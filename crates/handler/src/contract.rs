@@ -105,9 +105,34 @@ pub trait Handlers: Any + Send + Sync {
         self.description().entity_id_max
     }
 
-    /// The source of the module and all its imports, by path. `None` for Rust handlers.
+    /// As [`Handlers::texts`].
+    #[deprecated = "use `texts`, which does not keep a copy of the files that types share"]
     fn files(&self) -> Option<&BTreeMap<String, String>> {
         None
+    }
+
+    /// The source of the module and all its imports. `None` for Rust handlers.
+    fn texts(&self) -> Option<Texts<'_>> {
+        #[expect(deprecated, reason = "programs may implement only `files`")]
+        let files = self.files()?;
+        Some(files.iter().map(|(file, text)| (file.as_str(), text.as_str())).collect())
+    }
+
+    /// A copy of [`Handlers::texts`], to store it.
+    fn copy_files(&self) -> Option<BTreeMap<String, String>> {
+        Some(self.texts()?.into_iter().map(|(file, text)| (file.into(), text.into())).collect())
+    }
+
+    /// The path and the source of the module itself. `None` for Rust handlers.
+    fn module_source(&self) -> Option<(&str, &str)> {
+        let (texts, name) = (self.texts()?, self.entity_type());
+        let find = |extension| texts.get_key_value(format!("{name}.{extension}").as_str());
+        find("js").or_else(|| find("ts")).map(|(file, text)| (*file, *text))
+    }
+
+    /// For the wrapper of a view, the fields that the view's source names in `set`.
+    fn set_fields(&self) -> Vec<&str> {
+        Vec::new()
     }
 
     /// The names of the functions of `reshape`, in order; empty if they are an unnamed list.
@@ -143,6 +168,9 @@ pub trait Handlers: Any + Send + Sync {
         Ok(Progress::Finished(self.run(work).await?.outcomes.pop().unwrap_or(Outcome::NoRoom)))
     }
 }
+
+/// The contents of source files, by path.
+pub type Texts<'t> = BTreeMap<&'t str, &'t str>;
 
 /// The result of running a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -20,7 +20,8 @@ pub mod transactions;
 pub mod uses;
 
 pub use contract::{
-    CommandSchemas, Description, Functions, HandlerSet, Handlers, HandlersUnavailable, Ran, Schemas,
+    CommandSchemas, Description, Functions, HandlerSet, Handlers, HandlersUnavailable, Ran,
+    Schemas, Texts,
 };
 pub use random::RandomKey;
 pub use targets::Targets;

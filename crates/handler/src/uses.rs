@@ -31,6 +31,7 @@ pub fn reach(handlers: &HandlerSet, entity_type: &EntityType, command: &CommandN
 }
 
 /// The types whose entities the transactions of a type can change, in addition to their roots.
+#[deprecated = "a recorded transaction may have run under other code"]
 pub fn written_by(handlers: &HandlerSet, entity_type: &EntityType) -> Vec<EntityType> {
     let commands = handlers.get(entity_type).into_iter().flat_map(|code| code.commands().keys());
     let callees = commands.flat_map(|command| reach(handlers, entity_type, command).commands);

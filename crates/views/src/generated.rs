@@ -102,12 +102,10 @@ pub fn warnings(code: &dyn Handlers) -> Vec<String> {
 
 fn problem(code: &dyn Handlers, message: String) -> Problem {
     let (name, message) = (code.entity_type().as_str(), format!("query: {message}"));
-    let Some(files) = code.files() else {
+    let Some((file, source)) = code.module_source() else {
         return Problem { file: name.to_owned(), place: None, message };
     };
-    let file = js::module_file(files, name);
-    let place = files.get(&file).and_then(|source| js::locate(source, &["const query"]));
-    Problem { file, place, message }
+    Problem { file: file.to_owned(), place: js::locate(source, &["const query"]), message }
 }
 
 fn define(code: &dyn Handlers, query: &Json) -> Result<(Definition, Options), Vec<String>> {

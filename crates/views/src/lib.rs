@@ -28,7 +28,6 @@ mod imports;
 mod journal;
 mod lag;
 mod mapper;
-mod members;
 pub mod module;
 mod native;
 mod news;

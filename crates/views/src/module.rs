@@ -10,14 +10,14 @@ use super::catalog::Code;
 use super::change::{self, Change};
 use super::definition::{self, Definition, KnownNames};
 use super::options::Options as ViewOptions;
-use super::{documents, imports, members};
+use super::{documents, imports};
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use quokka_core::{
     AfterRefusal, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, Failure,
     Invocation, Json, LoadedEntity, Outcome, Work,
 };
-use quokka_handler::js::{self, LoadError, Options, Problem, Sources};
+use quokka_handler::js::{self, LoadError, Options, Problem, Sources, VIEWS_FOLDER as FOLDER};
 use quokka_handler::{HandlerSet, Handlers, HandlersUnavailable};
 use quokka_storage::log::Entry;
 use serde_json::value::RawValue;
@@ -27,8 +27,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The directory from which wrappers import the modules.
-const FOLDER: &str = "views/";
 /// The most events that one command maps, and their approximate maximum size in bytes.
 const EVENTS_MAX: usize = 100;
 const EVENTS_BYTES_MAX: usize = 1 << 20;
@@ -66,6 +64,16 @@ pub trait Map: Send + Sync + 'static {
     fn options(&self) -> &ViewOptions {
         ViewOptions::NONE
     }
+
+    /// The source files of its directory, which all views that were loaded together share.
+    fn files(&self) -> Option<&Code> {
+        None
+    }
+
+    /// As [`Module::problems`].
+    fn problems(&self) -> &[Problem] {
+        &[]
+    }
 }
 
 /// A loaded view module.
@@ -76,13 +84,18 @@ pub struct Module {
     pub definition: Arc<Definition>,
     /// Changes whenever the code does.
     pub version: String,
-    /// Its source files, or `None` for a view written in Rust.
+    /// A copy of its source files, unless they are shared. Read [`Module::files`] instead.
     pub code: Option<Code>,
     /// Maps events to changes.
     pub map: Arc<dyn Map>,
 }
 
 impl Module {
+    /// Its source files, or `None` for a view that is generated or written in Rust.
+    pub fn files(&self) -> Option<&Code> {
+        self.code.as_ref().or_else(|| self.map.files())
+    }
+
     /// Whether it is the generated view of a queryable type. Each event then replaces or deletes
     /// the row with its entity's id, so earlier events never matter.
     pub fn is_generated(&self) -> bool {
@@ -118,10 +131,7 @@ impl Module {
     /// Errors in its source that would otherwise appear only when events arrive. Each names its
     /// file.
     pub fn problems(&self) -> Vec<Problem> {
-        let Some(files) = &self.code else { return Vec::new() };
-        let file = js::module_file(files, self.name.as_str());
-        let source = files.get(&file);
-        source.map(|source| members::check(&file, source, &self.definition)).unwrap_or_default()
+        self.map.problems().to_vec()
     }
 }
 
@@ -179,14 +189,18 @@ pub async fn load_beside(
     known: &KnownNames,
     options: &Options,
 ) -> Result<Vec<Module>, LoadError> {
-    let (path, entities) = (folder.to_owned(), entities.map(Path::to_owned));
-    let read = tokio::task::spawn_blocking(move || read_beside(&path, entities.as_deref())).await;
-    let sources =
-        read.map_err(|error| LoadError::Process(error.to_string()))?.map_err(LoadError::Sources)?;
+    let sources = read_sources(folder, entities).await?;
     load_sources(&sources, &folder.display().to_string(), Some(known), options).await
 }
 
-/// Reads the sources that [`load_beside`] loads, with blocking I/O.
+/// Reads the sources that [`load_beside`] loads.
+pub async fn read_sources(folder: &Path, entities: Option<&Path>) -> Result<Sources, LoadError> {
+    let (path, entities) = (folder.to_owned(), entities.map(Path::to_owned));
+    let read = tokio::task::spawn_blocking(move || read_beside(&path, entities.as_deref())).await;
+    read.map_err(|error| LoadError::Process(error.to_string()))?.map_err(LoadError::Sources)
+}
+
+/// Like [`read_sources`], with blocking I/O.
 pub fn read_beside(folder: &Path, entities: Option<&Path>) -> Result<Sources, Vec<Problem>> {
     let mut sources = Sources::read(folder)?;
     if let Some(entities) = entities {
@@ -195,9 +209,20 @@ pub fn read_beside(folder: &Path, entities: Option<&Path>) -> Result<Sources, Ve
     Ok(sources)
 }
 
+/// Like [`load_shared`], but each module has a copy of all files in [`Module::code`].
+pub async fn load_sources(
+    own: &Sources,
+    label: &str,
+    known: Option<&KnownNames>,
+    options: &Options,
+) -> Result<Vec<Module>, LoadError> {
+    let with_copy = |module: Module| Module { code: module.files().cloned(), ..module };
+    Ok(load_shared(own, label, known, options).await?.into_iter().map(with_copy).collect())
+}
+
 /// Loads modules from their sources. `label` names their processes. The entity types and sinks that
 /// they refer to are checked if `known` is given.
-pub async fn load_sources(
+pub async fn load_shared(
     own: &Sources,
     label: &str,
     known: Option<&KnownNames>,
@@ -214,16 +239,16 @@ pub async fn load_sources(
     let (mut modules, mut problems) = (Vec::new(), Vec::new());
     let folder = format!("{}/", label.trim_end_matches('/'));
     let wrapped_folder = format!("{folder}{FOLDER}");
-    let code = stored_files(own, &loaded);
+    let files = Arc::new(stored_files(own, &loaded));
     for (name, handlers) in loaded {
         let file = js::module_file(&own.files, name.as_str());
+        let source = own.files.get(&file).map(String::as_str).unwrap_or_default();
         let defined = define(&*handlers, known)
             .await
             .map_err(|error| LoadError::Process(error.to_string()))?;
         let (definition, options) = match defined {
             Ok((definition, options)) => (Arc::new(definition), options),
             Err(faults) => {
-                let source = own.files.get(&file).map(String::as_str).unwrap_or_default();
                 problems.extend(faults.into_iter().map(|(words, message)| {
                     let words: Vec<&str> = words.iter().map(String::as_str).collect();
                     Problem { file: file.clone(), place: js::locate(source, &words), message }
@@ -236,23 +261,40 @@ pub async fn load_sources(
         let warnings: Vec<String> = handlers.warnings().iter().map(unwrapped).collect();
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let map = Arc::new(JsMap {
+            problems: unknown_columns(&handlers.set_fields(), &definition, &file, source),
+            files: files.clone(),
             handlers,
             definition: definition.clone(),
             options,
             warnings,
             chunk_events_max: EVENTS_MAX.into(),
         });
-        modules.push(Module { name, definition, version, code: Some(code.clone()), map });
+        modules.push(Module { name, definition, version, code: None, map });
     }
     if problems.is_empty() { Ok(modules) } else { Err(LoadError::Sources(problems)) }
+}
+
+/// One problem for each field of `set` that is not a column.
+fn unknown_columns(
+    fields: &[&str],
+    definition: &Definition,
+    file: &str,
+    source: &str,
+) -> Vec<Problem> {
+    let problem = |name: &&str| Problem {
+        file: file.to_owned(),
+        place: js::locate(source, &["set", name]),
+        message: definition.no_column(name),
+    };
+    fields.iter().filter(|name| definition.column(name).is_none()).map(problem).collect()
 }
 
 /// The files to store with the views. They are part of a release's digest, which an `.mjs` file
 /// must not change unless it is imported.
 fn stored_files(own: &Sources, loaded: &HandlerSet) -> Code {
     let is_imported = |file: &str| {
-        let mut imports = loaded.values().filter_map(|handlers| handlers.files());
-        imports.any(|files| files.contains_key(&js::beside(FOLDER, file)))
+        let mut imports = loaded.values().filter_map(|handlers| handlers.texts());
+        imports.any(|texts| texts.contains_key(js::beside(FOLDER, file).as_str()))
     };
     let mut own = own.clone();
     own.files.retain(|file, _| !file.ends_with(".mjs") || is_imported(file));
@@ -332,19 +374,23 @@ fn read<T: serde::de::DeserializeOwned>(declared: serde_json::Value) -> Result<T
 }
 
 fn in_folder(own: &Sources, problem: Problem) -> Problem {
-    let file = own.files.keys().find(|name| js::beside(FOLDER, name) == problem.file);
+    let file = own.files.keys().find(|name| js::beside(FOLDER, name) == problem.file).cloned();
+    let wrapped = own.modules.iter().find(|name| format!("{name}.js") == problem.file);
+    let file = file.or_else(|| Some(js::module_file(&own.files, wrapped?.as_str())));
     let mut message = problem.message.replace(FOLDER, "");
     if message.contains("cannot import \"../") {
         message.push_str(" (views can import only from their own directory and from --entities)");
     }
-    Problem { file: file.unwrap_or(&problem.file).clone(), message, ..problem }
+    Problem { file: file.unwrap_or(problem.file), message, place: problem.place }
 }
 
 struct JsMap {
     handlers: Arc<dyn Handlers>,
     definition: Arc<Definition>,
     options: ViewOptions,
+    files: Arc<Code>,
     warnings: Vec<String>,
+    problems: Vec<Problem>,
     /// Lowered while changes are large, so that little mapping work is discarded.
     chunk_events_max: AtomicUsize,
 }
@@ -395,6 +441,14 @@ impl Map for JsMap {
 
     fn options(&self) -> &ViewOptions {
         &self.options
+    }
+
+    fn files(&self) -> Option<&Code> {
+        Some(&self.files)
+    }
+
+    fn problems(&self) -> &[Problem] {
+        &self.problems
     }
 }
 

@@ -7,7 +7,7 @@ use super::sink::{Sink, SinkError};
 use super::updater::types_of;
 use super::views::{LiveView, Views};
 use futures_util::future::join_all;
-use quokka_core::{EntityType, Partition, Position, ShardId};
+use quokka_core::{EntityType, Event, Partition, Position, ShardId};
 use quokka_storage::store::StoreError;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -259,6 +259,36 @@ impl Views {
         if !is_known {
             let _ = timeout_at(until, tail.refresh()).await;
         }
+    }
+
+    /// Positions that include the events of a view's types that were committed together with the
+    /// event of a token. The stored event decides, because the code may have changed since.
+    pub async fn committed_with(
+        &self,
+        view: &LiveView,
+        event: &Position,
+        until: Instant,
+    ) -> Result<Vec<Position>, StoreError> {
+        let read = timeout_at(until.max(Instant::now() + SYNC_MAX), self.is_alone(event)).await;
+        if matches!(read, Ok(Ok(true))) {
+            return Ok(Vec::new());
+        }
+        self.current_heads(&types_of(&view.definition), until).await
+    }
+
+    /// Whether an event is known to be the only one of its command.
+    async fn is_alone(&self, position: &Position) -> Result<bool, StoreError> {
+        let (tail, Position { partition, event_id }) = (&self.0.parts.tail, position);
+        let Some(after) = event_id.checked_sub(1) else { return Ok(true) };
+        let is_alone = |event: &Event| {
+            !event.is_erased() && event.bundle.as_ref().is_none_or(|part| part.size == 1)
+        };
+        let cached = tail.recent().after(partition, after, 1);
+        if let Some(entry) = cached.unwrap_or_default().first() {
+            return Ok(is_alone(entry.event()));
+        }
+        let stored = tail.log().rows_seen(partition, after, 1, 1).await?;
+        Ok(stored.first().is_some_and(|stored| is_alone(&stored.event)))
     }
 
     /// The current end of each partition of these types. The response to a transaction names only

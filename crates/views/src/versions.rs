@@ -150,7 +150,7 @@ impl Views {
             let _ = self.0.catalog.delete_orphaned_offsets(&module.name).await;
         }
         self.0.catalog.declare(&module.name, &module.version, &module.map.options().totals);
-        self.0.catalog.insert_generation(&module.name, &generation, module.code.as_ref()).await?;
+        self.0.catalog.insert_generation(&module.name, &generation, module.files()).await?;
         self.0.own_generations.lock().insert(module.name.clone(), number);
         Ok(true)
     }
@@ -210,13 +210,13 @@ impl Views {
 
 /// The file of a generated view is that of its type, so that any edit there makes it new code.
 fn file_of(module: &Module, handlers: &HandlerSet) -> Option<HandlerVersion> {
-    let Module { name, version, code, .. } = module;
+    let Module { name, version, .. } = module;
     let of_type = match documents::type_of(name.as_str()) {
         Some(entity_type) => {
             let handlers = handlers.get(entity_type)?;
-            handlers.files().map(|_| handlers.version().to_string())?
+            handlers.module_source().map(|_| handlers.version().to_string())?
         }
-        None => code.as_ref().map(|_| String::new())?,
+        None => module.files().map(|_| String::new())?,
     };
     let hash = Sha256::digest(format!("{name} {version} {of_type}"));
     Some(HandlerVersion(format!("view-{}", data_encoding::HEXLOWER.encode(&hash[..16])).into()))

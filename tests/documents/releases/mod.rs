@@ -1,13 +1,27 @@
 //! Releases, and the code of nodes that serve files.
 
 mod access;
+mod checks;
 mod files;
+mod late_node;
 mod lifecycle;
+mod loading;
 mod nodes;
 
 use super::*;
 use crate::support::cluster::Nodes;
 use crate::support::place::on_each_engine;
+
+const SECRET: &str = "a-secret-for-this-test";
+/// The type that [`with_hook`] delivers to.
+const PAYMENT: &str = "export const id = { maxLength: 64 }; \
+    export const commands = { receive: { creates: true, internal: true, handle() {} } };";
+
+fn with_hook(setup: Setup) -> Setup {
+    let hook =
+        format!("{{verify='hmac',header='x-signature',secret='{SECRET}',run='payment.receive'}}");
+    setup.set("hooks.pay", &hook)
+}
 
 /// A type whose command `price` records and returns this number.
 fn shop(price: u32, exports: &str) -> String {
@@ -55,6 +69,20 @@ async fn elected(setups: impl IntoIterator<Item = Setup>) -> (Nodes, Vec<Api>) {
 impl Api {
     async fn deploy(&self, body: Value) -> Reply {
         self.post("admin/releases", body).await
+    }
+
+    /// Deploys these types, and overrides these checks.
+    async fn deploy_types(&self, entities: Value, allow: &[&str]) -> Reply {
+        self.deploy(json!({"entities": entities, "allow": allow})).await
+    }
+
+    /// Delivers a webhook to a hook of [`with_hook`].
+    async fn deliver(&self, body: &str) -> Reply {
+        let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, SECRET.as_bytes());
+        let signed = ring::hmac::sign(&key, body.as_bytes());
+        let request = self.0.post(format!("{}/v1/hooks/pay", self.1)).body(body.to_owned());
+        let signature = data_encoding::HEXLOWER.encode(signed.as_ref());
+        send(request.header("x-signature", signature)).await.unwrap()
     }
 
     async fn turn_off(&self) -> Reply {

@@ -11,5 +11,7 @@ mod same;
 mod schemas;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 pub use judge::{Change, Verdict, between};
+pub use usage::{Described, Usage};

@@ -102,7 +102,7 @@ impl Shared {
             let (handlers, entity_type) = (&*found.handlers, found.handlers.entity_type());
             // Compiled-in handlers cannot be replaced by another node's code.
             let has_release = self.log.catalog().release.id.is_some();
-            let is_hopeless = handlers.files().is_none()
+            let is_hopeless = handlers.module_source().is_none()
                 && (has_release || !keeps(handlers, &self.log.rules(entity_type)));
             if is_hopeless || Instant::now() >= deadline {
                 let what = if has_release { "release" } else { "`reshape` or `unique`" };

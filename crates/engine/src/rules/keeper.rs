@@ -186,9 +186,14 @@ impl Keeper {
                 }
             }
             if noted != Some(rules.revision)
-                && let Err(error) =
-                    sources::keep(store, entity_type, version, rules.revision, handlers.files())
-                        .await
+                && let Err(error) = sources::keep(
+                    store,
+                    entity_type,
+                    version,
+                    rules.revision,
+                    handlers.copy_files().as_ref(),
+                )
+                .await
             {
                 // The database user may lack the permission to create tables, which is optional.
                 tracing::warn!(%entity_type, %error, "cannot store the code in quokka_handlers");
@@ -276,7 +281,7 @@ impl Keeper {
         rules: &Rules,
     ) -> Result<Arc<dyn Handlers>, StoreError> {
         let (entity_type, version) = (own.entity_type(), &rules.handler_version);
-        let loaded = if own.files().is_some() {
+        let loaded = if own.module_source().is_some() {
             in_force::code(&*self.store, entity_type, rules, &self.js).await?
         } else {
             None
@@ -370,7 +375,7 @@ impl Keeper {
                 continue;
             } else if matches_rules(&own.handlers) {
                 self.serve_if_matching(own.handlers.clone(), &rules);
-            } else if own.handlers.files().is_some() {
+            } else if own.handlers.module_source().is_some() {
                 self.serve_if_matching(self.instead_of(&own.handlers, &rules).await?, &rules);
             }
         }
@@ -389,7 +394,7 @@ impl Keeper {
                     "the database has lost this node's reshape or unique, which cannot be \
                      reactivated yet; serving the earlier code"
                 );
-                for own in lost.iter().filter(|own| own.files().is_some()) {
+                for own in lost.iter().filter(|own| own.module_source().is_some()) {
                     self.serve_earlier_code(own.entity_type()).await?;
                 }
                 let pause = backoff.as_ref().map_or(POLL_INTERVAL, |last| last.pause * 2);

@@ -113,7 +113,7 @@ impl Keeper {
 async fn record(store: &dyn Store, code: &dyn Handlers, revision: u64) -> Result<(), StoreError> {
     let (entity_type, version) = (code.entity_type(), code.version());
     if sources::revision(store, entity_type, version).await? != Some(revision) {
-        sources::keep(store, entity_type, version, revision, code.files()).await?;
+        sources::keep(store, entity_type, version, revision, code.copy_files().as_ref()).await?;
     }
     Ok(())
 }

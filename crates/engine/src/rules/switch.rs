@@ -97,7 +97,8 @@ impl<'s> Switch<'s> {
     async fn next_rules(&mut self) -> Result<Rules, StoreError> {
         let (Stored { store, entity_type, .. }, code) = (self.stored, self.handlers.description());
         let revision = self.rules.revision + 1;
-        sources::keep(store, entity_type, &code.version, revision, self.handlers.files()).await?;
+        let files = self.handlers.copy_files();
+        sources::keep(store, entity_type, &code.version, revision, files.as_ref()).await?;
         let index = self.building.as_ref().map(|building| building.index.clone());
         let (handler_version, shape, unique) =
             (code.version.clone(), code.shape, code.unique.clone());

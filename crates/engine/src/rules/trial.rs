@@ -97,8 +97,11 @@ pub async fn on_newest(
     let (ids, mut misfits) = (stored.changed_last().await?, BTreeMap::new());
     let mut ids = ids.as_slice();
     let (mut unseen, mut tried) = (handlers.description().functions.unique.clone(), 0);
+    let (id_max, mut long_id) = (handlers.entity_id_max(), None);
     while !ids.is_empty() {
         let events = stored.read(&mut ids).await?;
+        let is_long = |id: &&EntityId| id.as_str().len() > id_max;
+        long_id = long_id.or(events.iter().map(|event| &event.entity_id).find(is_long).cloned());
         let earlier = match before {
             Some(before) => run(before, SystemCommand::Check, &events).await?,
             None => Vec::new(),
@@ -127,5 +130,16 @@ pub async fn on_newest(
     let entity_type = stored.entity_type;
     let warning =
         |name| format!("{entity_type}: no recently changed document has a value for unique.{name}");
-    Ok(unseen.into_iter().filter(|_| tried > 0 && !keeps_index).map(warning).collect())
+    let of_ids = long_id.map(|id| {
+        format!(
+            "{entity_type}: stored ids such as {id} have more than {id_max} characters: these \
+             entities remain usable, but transactions and the target of a timer cannot name them"
+        )
+    });
+    Ok(unseen
+        .into_iter()
+        .filter(|_| tried > 0 && !keeps_index)
+        .map(warning)
+        .chain(of_ids)
+        .collect())
 }

@@ -90,7 +90,10 @@ impl Tasks {
             return Err(format!("unknown-command: {entity_type} has no command {name}").into());
         }
         let most = code.entity_id_max();
-        if entity_id.as_str().len() > most {
+        // The limit is for new entities, and the task's own one is stored.
+        let own = &firing.task.entity;
+        let is_own = (entity_type, entity_id) == (&own.entity_type, &own.entity_id);
+        if entity_id.as_str().len() > most && !is_own {
             return Err(format!("ids of {entity_type} have at most {most} characters").into());
         }
         let command = Command {

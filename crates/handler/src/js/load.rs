@@ -4,16 +4,16 @@ use super::engine;
 use super::language::sources::{Sources, locate, module_file};
 use super::large::residents;
 use super::options::Options;
-use super::process::pool::{Pool, Start, Worker};
+use super::process::pool::{Pool, Start, StartError, Worker};
 use super::process::protocol::Problem;
-use super::process::protocol::{self, End, Load, Message};
-use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, uses};
+use super::process::protocol::{self, End, Load, Manifest, Message, Report};
+use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, Texts, uses};
 use async_trait::async_trait;
 use quokka_core::transaction::{Entry, Progress, Uses};
 use quokka_core::{CommandName, EntityId, EntityType, HandlerVersion, Json, Work};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tracing::warn;
 
 /// Why a directory of modules cannot be loaded.
@@ -30,9 +30,7 @@ pub enum LoadError {
 /// Loads a directory of modules. On error, no process is left running.
 pub async fn load(folder: &Path, options: &Options) -> Result<HandlerSet, LoadError> {
     let path = folder.to_owned();
-    let read = tokio::task::spawn_blocking(move || Sources::read(&path)).await;
-    let sources =
-        read.map_err(|error| LoadError::Process(error.to_string()))?.map_err(LoadError::Sources)?;
+    let sources = blocking(move || Sources::read(&path)).await?.map_err(LoadError::Sources)?;
     load_sources(&sources, &folder.display().to_string(), options).await
 }
 
@@ -82,10 +80,10 @@ async fn start(
     options: &Options,
     are_views: bool,
 ) -> Result<HandlerSet, LoadError> {
-    let sources = &sources.clone().with_built_in();
-    let needed = sources.needed();
-    let mut ignored_files = ignored_files(sources, &needed);
-    let message = Message::Load(Load {
+    let sources = sources.clone().with_built_in();
+    let (needed, sources) = blocking(move || (sources.needed(), sources)).await?;
+    let ignored_files = ignored_files(&sources, &needed);
+    let load = Load {
         parent: std::process::id(),
         files: needed,
         modules: sources.modules.clone(),
@@ -97,7 +95,7 @@ async fn start(
         are_views,
         resident_min: options.resident_min,
         plain_after_useless: options.plain_after_useless,
-    });
+    };
     // Processes start in a different directory, so make a relative path absolute. A bare name is
     // looked up in PATH as usual.
     let is_path = options.program.components().nth(1).is_some();
@@ -106,17 +104,15 @@ async fn start(
     let start = Start {
         program: program.map_err(|error| LoadError::Process(error.to_string()))?,
         label: label.to_owned(),
-        load: protocol::frame(&message).map_err(|error| LoadError::Process(error.to_string()))?,
-        modules: sources.modules.len(),
+        steps: load.steps(),
+        load: protocol::frame(&Message::Load(load))
+            .map_err(|error| LoadError::Process(error.to_string()))?,
         stall_limit: options.stall_limit,
         is_quiet: options.is_quiet,
         resident_min: options.resident_min,
         resident_bytes_max: residents::bytes_max(options.memory_limit),
     };
-    let (worker, reports, end) = Worker::start(&start)
-        .await
-        .map_err(super::worker_hook::explain)
-        .map_err(LoadError::Process)?;
+    let (worker, reports, end) = first_worker(&start).await?;
     let mut manifests = Vec::new();
     let mut problems = Vec::new();
     let told = reports.len();
@@ -145,15 +141,56 @@ async fn start(
             "this module needs a new JavaScript engine for every command, which is slow"
         );
     }
-    let pool = Pool::new(start, options.processes.get(), worker);
+    let (pool, label) = (Pool::new(start, options.processes.get(), worker), label.to_owned());
+    blocking(move || describe(&sources, manifests, ignored_files, &label, &pool)).await
+}
+
+/// Runs work that grows with the size of the sources.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, LoadError> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| LoadError::Process(error.to_string()))
+}
+
+/// Starts the first process. One death may have any cause, but a file at which two processes in a
+/// row die is at fault.
+async fn first_worker(start: &Start) -> Result<(Worker, Vec<Report>, End), LoadError> {
+    let unavailable = |reason| LoadError::Process(super::worker_hook::explain(reason));
+    let suspect = match Worker::start(start).await {
+        Ok(started) => return Ok(started),
+        Err(StartError { file: None, reason }) => return Err(unavailable(reason)),
+        Err(StartError { file: Some(file), .. }) => file,
+    };
+    Worker::start(start).await.map_err(|StartError { file, reason }| {
+        if file.as_ref() != Some(&suspect) {
+            return unavailable(reason);
+        }
+        warn!(file, reason, "a file ends the process that loads it");
+        let message = "loading this file ends the handler process: its code, or code that it \
+                       imports, is nested too deeply or needs too much memory";
+        LoadError::Sources(vec![Problem { file: suspect, place: None, message: message.into() }])
+    })
+}
+
+/// Creates the handlers of the modules that a pool has loaded. They share the texts of their files.
+fn describe(
+    sources: &Sources,
+    manifests: Vec<Manifest>,
+    mut ignored_files: Vec<Problem>,
+    label: &str,
+    pool: &Arc<Pool>,
+) -> HandlerSet {
+    let texts: BTreeMap<&String, Arc<str>> =
+        sources.files.iter().map(|(file, text)| (file, text.as_str().into())).collect();
     let modules = sources.modules.iter().zip(manifests).enumerate().map(
         |(place, (entity_type, manifest))| {
             let version = HandlerVersion(sources.version(entity_type, &manifest.imports).into());
             let (mut imports, mut mistakes) = (manifest.imports, manifest.mistakes);
-            imports.insert(module_file(&sources.files, entity_type.as_str()));
+            let file = module_file(&sources.files, entity_type.as_str());
+            imports.insert(file.clone());
             mistakes.append(&mut ignored_files);
-            let files = imports.iter().filter_map(|file| sources.files.get_key_value(file));
-            let files = files.map(|(file, text)| (file.clone(), text.clone())).collect();
+            let shared = |file: &String| Some((file.clone(), texts.get(file)?.clone()));
+            let texts = imports.iter().filter_map(shared).collect();
             let folder = label.trim_end_matches('/');
             let warnings: Vec<String> =
                 mistakes.iter().map(|found| format!("{folder}/{found}")).collect();
@@ -170,7 +207,10 @@ async fn start(
             };
             let handlers = JsHandlers {
                 description,
-                files,
+                file,
+                texts,
+                copied_files: OnceLock::new(),
+                set_fields: manifest.set_fields,
                 internal: manifest.internal,
                 uses: manifest.uses,
                 query: manifest.query,
@@ -182,7 +222,7 @@ async fn start(
             (entity_type.clone(), Arc::new(handlers) as Arc<dyn Handlers>)
         },
     );
-    Ok(modules.collect())
+    modules.collect()
 }
 
 /// Warnings for top-level TypeScript files that are not served.
@@ -202,7 +242,12 @@ fn ignored_files(sources: &Sources, needed: &BTreeMap<String, String>) -> Vec<Pr
 /// The handlers of one entity type.
 pub(crate) struct JsHandlers {
     description: Description,
-    files: BTreeMap<String, String>,
+    /// The module's own file.
+    file: String,
+    texts: BTreeMap<String, Arc<str>>,
+    /// Filled only if a program calls the deprecated [`Handlers::files`].
+    copied_files: OnceLock<BTreeMap<String, String>>,
+    set_fields: BTreeSet<String>,
     internal: BTreeSet<CommandName>,
     uses: BTreeMap<CommandName, Uses>,
     query: Option<Json>,
@@ -231,7 +276,20 @@ impl Handlers for JsHandlers {
     }
 
     fn files(&self) -> Option<&BTreeMap<String, String>> {
-        Some(&self.files)
+        let copy = |(file, text): (&String, &Arc<str>)| (file.clone(), text.to_string());
+        Some(self.copied_files.get_or_init(|| self.texts.iter().map(copy).collect()))
+    }
+
+    fn texts(&self) -> Option<Texts<'_>> {
+        Some(self.texts.iter().map(|(file, text)| (file.as_str(), &**text)).collect())
+    }
+
+    fn module_source(&self) -> Option<(&str, &str)> {
+        Some((&self.file, self.texts.get(&self.file)?))
+    }
+
+    fn set_fields(&self) -> Vec<&str> {
+        self.set_fields.iter().map(String::as_str).collect()
     }
 
     fn reshape_names(&self) -> &[String] {

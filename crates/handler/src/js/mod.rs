@@ -1,7 +1,7 @@
 //! JavaScript handlers: a directory of modules that run in sandboxed child processes.
 //!
-//! The server reads the sources, starts the processes and sends them batches. It never runs
-//! JavaScript itself. The entry point of a child process is [`child_main`].
+//! The server reads the sources, starts the processes and sends them batches. It never runs or
+//! parses JavaScript itself. The entry point of a child process is [`child_main`].
 //!
 //! These guarantees hold for any handler:
 //!
@@ -33,5 +33,5 @@ pub(crate) use load::JsHandlers;
 pub use load::{LoadError, load, load_sources};
 pub use load::{load_view_wrappers, load_without_logging};
 pub use options::Options;
-pub use process::protocol::{Problem, SUBCOMMAND};
+pub use process::protocol::{Problem, SUBCOMMAND, VIEWS_FOLDER};
 pub use worker_hook::{exit_if_worker, run_worker_if_asked};

@@ -139,7 +139,18 @@ async fn dispatch(
     if found.endpoint != Endpoint::MethodNotAllowed && found.route.has(Flag::Json) {
         request::check_accept(&parts.headers, Media::Json)?;
     }
-    call(shared, address, &access, &found, parts, body, request_id).await
+    let (mut body, mut is_confirmed) = (Some(body), false);
+    let since = tokio::time::Instant::now();
+    loop {
+        match call(shared, address, &access, &found, parts, (&mut body, since), request_id).await {
+            // An endpoint that has taken the body must confirm such a problem itself.
+            Err(problem)
+                if Shared::depends_on_code(&problem) && body.is_some() && !is_confirmed => {}
+            response => return response,
+        }
+        shared.confirm_code(since).boxed().await?;
+        is_confirmed = true;
+    }
 }
 
 /// Calls the endpoint of an authorized request.
@@ -152,47 +163,52 @@ async fn call(
     access: &Access,
     found: &Match<'_>,
     parts: &Parts,
-    body: impl RequestBody,
+    (body, since): (&mut Option<impl RequestBody>, tokio::time::Instant),
     request_id: &RequestId,
 ) -> HttpResult {
     use Endpoint::*;
+    let mut body = || body.take().ok_or_else(|| Problem::internal("the body was read twice"));
     let (app, query) = (&shared.app, parts.uri.query());
     let parameters @ [entity_type, id, _] = found.parameters();
-    let entity = |right: fn(_) -> _| app.types(access).entity(entity_type, id, right(entity_type));
+    let entity = |right: fn(_) -> _| {
+        let right: Right<'_> = right(entity_type);
+        shared.resolve(access, since, move |types| types.entity(entity_type, id, right)).boxed()
+    };
     let response = match (found.endpoint, parameters) {
         (Command, [.., command]) => {
             let target = Target { entity_type, entity_id: Some(id), command };
-            return commands::run(shared, access, target, parts, body, request_id).await;
+            return commands::run(shared, access, target, parts, body()?, request_id).await;
         }
         (CreateEntity, [_, command, _]) => {
             let target = Target { entity_type, entity_id: None, command };
-            return commands::run(shared, access, target, parts, body, request_id).await;
+            return commands::run(shared, access, target, parts, body()?, request_id).await;
         }
         (CommandResult, [.., command_id]) => {
-            let entity = entity(Right::SomeCommand)?;
+            let entity = entity(Right::SomeCommand).await?;
             commands::look_up(app, access, entity, command_id, parts, request_id).boxed()
         }
         (ListEntities, _) => read_type(shared, access, entity_type, parts).boxed(),
-        (ReadEntity, _) => documents::one(app, entity(Right::Read)?, parts).boxed(),
+        (ReadEntity, _) => documents::one(app, entity(Right::Read).await?, parts).boxed(),
         (EraseEntity, _) => {
-            erase::run(shared, access, entity(Right::Erase)?, query, request_id).boxed()
+            erase::run(shared, access, entity(Right::Erase).await?, query, request_id).boxed()
         }
         (EraseCaller, [name, ..]) => erase::caller(shared, access, name, query, request_id).boxed(),
-        (EntityEvents, _) => reads::events(shared, entity(Right::History)?, parts).boxed(),
+        (EntityEvents, _) => reads::events(shared, entity(Right::History).await?, parts).boxed(),
         (BundleEvents, [.., version]) => {
-            bundle_events::list(shared, access, entity(Right::History)?, version, query).boxed()
+            bundle_events::list(shared, access, entity(Right::History).await?, version, query)
+                .boxed()
         }
         (EntityTasks, _) => {
-            tasks::of_entity(shared, access, entity(Right::History)?, parts).boxed()
+            tasks::of_entity(shared, access, entity(Right::History).await?, parts).boxed()
         }
         (BulkCommands, _) => {
-            bulk::run(shared.clone(), access.clone(), body, request_id.clone(), parts).boxed()
+            bulk::run(shared.clone(), access.clone(), body()?, request_id.clone(), parts).boxed()
         }
-        (Bundle, _) => bundles::run(shared, access, parts, body, request_id).boxed(),
-        (Hook, [name, ..]) => hooks::receive(shared, name, parts, body, request_id).boxed(),
-        (ReadEntities, _) => documents::many(shared, access, parts, body).boxed(),
+        (Bundle, _) => bundles::run(shared, access, parts, body()?, request_id).boxed(),
+        (Hook, [name, ..]) => hooks::receive(shared, name, parts, body()?, request_id).boxed(),
+        (ReadEntities, _) => documents::many(shared, access, parts, body()?).boxed(),
         (Feed, _) => feed::run(shared, access, parts, request_id).boxed(),
-        (Watch, _) => watch(shared, access, parts, body, request_id).boxed(),
+        (Watch, _) => watch(shared, access, parts, body()?, request_id).boxed(),
         (QueryView, [view, ..]) => read_view(shared, access, view, None, parts).boxed(),
         (ViewRow, [view, key, _]) => read_view(shared, access, view, Some(key), parts).boxed(),
         (ListViews, _) => views::list(app, query).boxed(),
@@ -219,11 +235,11 @@ async fn call(
         (RestoreArchive, _) => archive::act(shared, Task::Restore, query).boxed(),
         (Reload, _) => handlers::reload(shared, query).boxed(),
         (ListReleases, _) => releases::list(shared, query).boxed(),
-        (Deploy, _) => releases::deploy(shared, address, access, parts, body).boxed(),
-        (EndReleases, _) => releases::turn_off(shared, address, access, query).boxed(),
+        (Deploy, _) => releases::deploy(shared, address, access, parts, body()?).boxed(),
+        (EndReleases, _) => releases::turn_off(shared, address, access, parts).boxed(),
         (MigrationStatus | RetryMigration, _) => handlers::reshape(app, parts).boxed(),
         (ReadClock, _) => return clock::show(query),
-        (MoveClock, _) => clock::change(shared, parts, body).boxed(),
+        (MoveClock, _) => clock::change(shared, parts, body()?).boxed(),
         (Index, _) => return Ok(monitoring::index(access)),
         (OpenApi, _) => openapi::openapi(app, address.audience, access, parts).boxed(),
         (Schemas, _) => return openapi::schemas(app, access, parts),
@@ -233,12 +249,12 @@ async fn call(
         (Live, _) => return Ok(monitoring::live()),
         (Ready, _) => monitoring::ready(shared, access).boxed(),
         (Metrics, _) => monitoring::metrics(shared).map(Ok).boxed(),
-        (Heartbeat, _) => cluster::heartbeat(shared, parts, body).boxed(),
-        (ViewQuestion, _) => cluster::answer_view_question(shared, parts, body).boxed(),
-        (ChangesQuestion, _) => cluster::answer_changes_question(shared, parts, body).boxed(),
-        (ArchiveQuestion, _) => cluster::answer_archive_question(shared, parts, body).boxed(),
-        (CodeQuestion, _) => cluster::answer_code_question(shared, parts, body).boxed(),
-        (Link, _) => cluster::link(app, parts, body).boxed(),
+        (Heartbeat, _) => cluster::heartbeat(shared, parts, body()?).boxed(),
+        (ViewQuestion, _) => cluster::answer_view_question(shared, parts, body()?).boxed(),
+        (ChangesQuestion, _) => cluster::answer_changes_question(shared, parts, body()?).boxed(),
+        (ArchiveQuestion, _) => cluster::answer_archive_question(shared, parts, body()?).boxed(),
+        (CodeQuestion, _) => cluster::answer_code_question(shared, parts, body()?).boxed(),
+        (Link, _) => cluster::link(app, parts, body()?).boxed(),
         (MethodNotAllowed, _) => {
             return Err(Problem::method_not_allowed(&routes::allow(parts.uri.path())));
         }

@@ -11,6 +11,7 @@ use super::useless_rules::useless_rules;
 use super::warnings::{lacking_privileges, warnings};
 use crate::config::{Config, Extended};
 use quokka_codegen::Declared;
+use quokka_codegen::changes::Described;
 use quokka_core::EntityType;
 use quokka_engine::rules::trial::{self, Report};
 use quokka_engine::rules::{RulesError, in_force};
@@ -149,6 +150,11 @@ async fn active_release(
 /// The declarations of the configured modules. It does not query the database: the other entity
 /// types that views may refer to come from `served`.
 pub async fn declared(config: &Config, served: &Declared) -> Result<Declared, ServeError> {
+    Ok(described(config, served).await?.declared)
+}
+
+/// Like [`declared`], with everything that `GET /v1/schemas` reports.
+pub async fn described(config: &Config, served: &Declared) -> Result<Described, ServeError> {
     let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
     let handlers = load(config, &options)
         .await
@@ -158,7 +164,8 @@ pub async fn declared(config: &Config, served: &Declared) -> Result<Declared, Se
     let views = faultless_views(config, &handlers, &there, &options)
         .await
         .map_err(|error| in_folder(config.views.path.as_deref(), error))?;
-    Ok(Declared::of(&handlers, views.iter().map(|view| (&view.name, &*view.definition))))
+    let views = Vec::from_iter(views.iter().map(|view| (&view.name, &*view.definition)));
+    Ok(Described::of(&handlers, &views))
 }
 
 /// Checks all stored documents against the code. Returns a human-readable report and the number of

@@ -8,6 +8,7 @@ use quokka_handler::retired::Retired;
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_storage::store::{self, Store, imports};
 use quokka_views::definition::KnownNames;
+use quokka_views::module::{load_shared, read_sources};
 use quokka_views::{Module, generated};
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -47,7 +48,9 @@ pub(super) async fn load_views(
     if let Some(folder) = &config.views.path {
         let (entities, known) =
             (config.entities.path.as_deref(), known(config, handlers.keys().chain(others)));
-        modules.extend(quokka_views::module::load_beside(folder, entities, &known, options).await?);
+        let (sources, label) =
+            (read_sources(folder, entities).await?, folder.display().to_string());
+        modules.extend(load_shared(&sources, &label, Some(&known), options).await?);
     }
     Ok(modules)
 }

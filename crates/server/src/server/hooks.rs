@@ -24,9 +24,9 @@ pub(super) fn activate(active: &Hooks, extended: &Extended) -> Result<(), ServeE
     Ok(())
 }
 
-/// Logs and returns what is wrong with the commands of the active hooks.
-pub(super) fn report(active: &Hooks, handlers: &HandlerSet) -> Vec<String> {
-    let found = Vec::from_iter(active.all().iter().flat_map(|hook| warnings(hook, handlers)));
-    found.iter().for_each(|warning| tracing::warn!("{warning}"));
-    found
+/// Logs what is wrong with the commands of the active hooks.
+pub(super) fn report(active: &Hooks, handlers: &HandlerSet) {
+    for warning in active.all().iter().flat_map(|hook| warnings(hook, handlers)) {
+        tracing::warn!("{warning}");
+    }
 }

@@ -25,7 +25,7 @@ mod verify;
 mod warnings;
 
 pub use callers::{Reread, RereadExtended};
-pub use check::{check, check_documents, check_extended, declared};
+pub use check::{check, check_documents, check_extended, declared, described};
 pub use error::ServeError;
 pub use local::Ready;
 pub use options::destinations;

@@ -285,6 +285,9 @@ async fn run(
     let replica = watched.as_ref().map(|watched| watched.replica.clone());
     let feed = Feed::start_with(&feed_options(&config), partitions.log().clone(), replica);
     let sinks = if ready.is_some() { local::sinks(&config, &store) } else { sinks(&config)? };
+    let hooks = Arc::new(Hooks::default());
+    hooks::activate(&hooks, &extended)?;
+    deployment::report_at_startup(&partitions.handlers(), &code.views, &hooks);
     let arrival = pointer.id.map_or(at_start(&config).1, Arrival::Release);
     let views = start_views(&feed, &cluster, &store, sinks, &js, code, arrival);
     views.set_scan_max(extended.scan_max);
@@ -294,9 +297,6 @@ async fn run(
     let task_options = tasks::Options { running_max: config.tasks.running_max };
     let tasks = Tasks::new(task_options, store.clone(), cluster.clone());
     tasks.set_destinations(destinations(&config, &extended)?);
-    let hooks = Arc::new(Hooks::default());
-    hooks::activate(&hooks, &extended)?;
-    hooks::report(&hooks, &partitions.handlers());
     tasks.start(background.clone()).await;
     tokio::spawn(background.clone().run_until_cancelled_owned(tasks.clone().keep_gauges()));
     let deliveries =

@@ -50,7 +50,7 @@ async fn insert(
     if_exists: IfExists,
 ) -> Result<(), StoreError> {
     table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await?;
-    let files = Value::String(files.map(|files| serde_json::json!(files).to_string()));
+    let files = Value::String(files.and_then(|files| serde_json::to_string(files).ok()));
     let row = vec![text(entity_type.as_str()), text(&version.0), number(revision), files];
     let (keys, others) = (["entity_type", "handler_version"], ["revision", "files"]);
     table::insert(store, TABLE, &keys, &others, vec![row], if_exists).await

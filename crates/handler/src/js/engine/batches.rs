@@ -4,10 +4,10 @@ use super::recorded;
 use super::schema_cache::SchemaCache;
 use super::session::{Limits, Session, Stop};
 use crate::js::language::context::LoadContext;
-use crate::js::language::mistakes;
 use crate::js::language::module::Module;
 use crate::js::language::sources::module_file;
-use crate::js::process::protocol::{End, Flush, Keep, Load, Problem, Report};
+use crate::js::language::{mistakes, set_fields};
+use crate::js::process::protocol::{End, Flush, Keep, Load, Loading, Problem, VIEWS_FOLDER};
 use crate::js::process::watch::Shared;
 use quokka_core::Work;
 use quokka_core::transaction::{Cursor, Entry};
@@ -36,22 +36,28 @@ impl Engine {
         };
         shared.limit(LOAD_TIME_LIMIT);
         for entity_type in &load.modules {
+            let file = module_file(&load.files, entity_type.as_str());
+            shared.begin_file(&file);
             shared.begin();
             let loaded = Module::load(entity_type, &engine.load);
             let is_overrun = shared.is_overrun();
             shared.idle();
-            let (module, report): (_, Report) = match loaded {
+            let (module, report) = match loaded {
                 Ok((module, mut manifest)) => {
                     manifest.mistakes = mistakes::find(&module, &manifest, engine.load.files());
+                    if load.are_views {
+                        let view =
+                            module_file(&load.files, &format!("{VIEWS_FOLDER}{entity_type}"));
+                        let source = engine.load.files().get(&view);
+                        manifest.set_fields = set_fields::find(source.map_or("", String::as_str));
+                    }
                     (Some(module), Ok(manifest))
                 }
-                Err(_) if is_overrun => {
-                    (None, Err(vec![too_slow(module_file(&load.files, entity_type.as_str()))]))
-                }
+                Err(_) if is_overrun => (None, Err(vec![too_slow(file)])),
                 Err(problems) => (None, Err(problems)),
             };
             engine.modules.push(module);
-            shared.output().push(&report)?;
+            shared.output().push(&Loading::Ends(Box::new(report)))?;
         }
         shared.limit(load.time_limit);
         shared.output().flush(End::Done);

@@ -36,7 +36,7 @@ impl LoadContext {
     /// Creates the context from the server's message.
     pub fn new(load: &Load, shared: &Arc<Shared>) -> LoadContext {
         LoadContext {
-            scripts: Scripts::new(load.files.clone()),
+            scripts: Scripts::new(load.files.clone(), |file| shared.begin_file(file)),
             memory_limit: load.memory_limit,
             random: load.random,
             are_views: load.are_views,

@@ -20,9 +20,11 @@ pub struct Scripts {
 }
 
 impl Scripts {
-    pub fn new(mut files: BTreeMap<String, String>) -> Scripts {
+    /// Calls `begin` with the name of each file before it is parsed.
+    pub fn new(mut files: BTreeMap<String, String>, mut begin: impl FnMut(&str)) -> Scripts {
         let mut problems = Vec::new();
         for (file, text) in files.iter_mut().filter(|(file, _)| file.ends_with(".ts")) {
+            begin(file);
             match typescript::strip(text) {
                 Ok(stripped) => *text = stripped,
                 Err((at, message)) => problems.push(Problem {

@@ -19,6 +19,7 @@ pub mod prelude;
 mod reshape;
 mod scratch;
 mod script;
+pub mod set_fields;
 pub mod sources;
 pub mod test_file;
 mod typescript;

@@ -23,7 +23,7 @@ use quokka_core::{CommandName, EntityType, HandlerFault};
 use rquickjs::context::intrinsic;
 use rquickjs::{Array, Context, Ctx, Error, Function, Object, Persistent, Runtime, Value};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// The JavaScript stack limit, in bytes.
@@ -152,6 +152,7 @@ impl Module {
             imports: imports.found.borrow().clone(),
             slow: forms.as_ref().as_ref().err().cloned(),
             mistakes: Vec::new(),
+            set_fields: BTreeSet::new(),
         };
         let (entity_type, files) = (entity_type.clone(), from.files().clone());
         let (residents, recorder) = Default::default();

@@ -13,7 +13,8 @@
 
 use super::places::{Place, Places};
 use super::protocol::{
-    ERROR_PREFIX, End, Flush, HEADER, Keep, LOG_PREFIX, Message, Named, Report, SUBCOMMAND, frame,
+    ERROR_PREFIX, End, Flush, HEADER, Keep, LOG_PREFIX, Loading, Message, Named, Report,
+    SUBCOMMAND, frame,
 };
 use super::shared_calls::{CALL_MAX, SharedCalls};
 use crate::js::large::held::Held;
@@ -53,8 +54,8 @@ pub struct Start {
     pub label: String,
     /// The message that loads the modules.
     pub load: Vec<u8>,
-    /// How many modules it loads.
-    pub modules: usize,
+    /// How many items the response to it has.
+    pub steps: usize,
     /// How long a process may be silent before it is considered dead.
     pub stall_limit: Duration,
     /// Whether the console output of handlers is discarded.
@@ -81,9 +82,22 @@ pub(super) enum Ended {
     Died(String),
 }
 
+/// Why a process has not loaded its modules.
+pub struct StartError {
+    /// The file that it was loading when it died, if it got that far.
+    pub file: Option<String>,
+    pub reason: String,
+}
+
+impl From<String> for StartError {
+    fn from(reason: String) -> StartError {
+        StartError { file: None, reason }
+    }
+}
+
 impl Worker {
     /// Starts a process and loads the modules. Returns its reports and how loading ended.
-    pub async fn start(start: &Start) -> Result<(Worker, Vec<Report>, End), String> {
+    pub async fn start(start: &Start) -> Result<(Worker, Vec<Report>, End), StartError> {
         let mut command = Command::new(&start.program);
         command
             .arg(SUBCOMMAND)
@@ -104,7 +118,7 @@ impl Worker {
             .map_err(|error| format!("cannot start {}: {error}", start.program.display()))?;
         let pipes = (process.stdin.take(), process.stdout.take(), process.stderr.take());
         let (Some(input), Some(output), Some(errors)) = pipes else {
-            return Err("the process has no pipes".into());
+            return Err("the process has no pipes".to_owned().into());
         };
         tokio::spawn(log(errors, start.is_quiet));
         let mut worker = Worker {
@@ -115,11 +129,19 @@ impl Worker {
             stall_limit: start.stall_limit,
             held: Held::default(),
         };
-        let mut reports = Vec::with_capacity(start.modules);
-        match worker.exchange(&start.load, &mut reports, start.modules).await {
+        let (mut steps, mut reports, mut file) = (Vec::new(), Vec::new(), None);
+        let ended = worker.exchange(&start.load, &mut steps, start.steps).await;
+        for step in steps {
+            match step {
+                Loading::Begins(next) => file = Some(next),
+                Loading::Ends(report) => reports.push(*report),
+            }
+        }
+        match ended {
             Ended::Reported(end) => Ok((worker, reports, end)),
             Ended::Died(error) => {
-                Err(format!("the process died while loading the modules: {error}"))
+                let reason = format!("the process died while loading the modules: {error}");
+                Err(StartError { file, reason })
             }
         }
     }
@@ -276,7 +298,7 @@ impl Pool {
                     return Ok(worker);
                 }
                 Ok(_) => last = "the modules no longer load".to_owned(),
-                Err(error) => last = error,
+                Err(error) => last = error.reason,
             }
             warn!(error = last, "cannot start a handler process");
         }

@@ -1,7 +1,7 @@
 //! The protocol between the server and a handler process, over standard input and output.
 //!
 //! The server sends one [`Message`] at a time: first [`Message::Load`], then batches. The process
-//! responds with length-prefixed frames of items, in order: one [`Report`] per module, one
+//! responds with length-prefixed frames of items, in order: the steps of [`Loading`], one
 //! [`quokka_core::Outcome`] per command, or one result per step or transaction. The last frame says
 //! how the response ended. Both sides are the same build, so the format is not versioned.
 
@@ -17,6 +17,9 @@ use std::time::Duration;
 
 /// The first argument that starts the binary as a handler process.
 pub const SUBCOMMAND: &str = "handler-process";
+
+/// The directory from which the wrappers of views import their modules.
+pub const VIEWS_FOLDER: &str = "views/";
 
 /// The prefix of each line of a handler's console output.
 pub const LOG_PREFIX: &str = "console";
@@ -109,6 +112,22 @@ pub struct Load {
     pub are_views: bool,
 }
 
+impl Load {
+    /// The number of items in a complete response.
+    pub fn steps(&self) -> usize {
+        self.files.keys().filter(|file| file.ends_with(".ts")).count() + 2 * self.modules.len()
+    }
+}
+
+/// An item of the response to [`Message::Load`].
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Loading {
+    /// The process begins to strip the types of this file, or to load it as a module.
+    Begins(String),
+    /// The next module was loaded.
+    Ends(Box<Report>),
+}
+
 /// The result of loading a module.
 pub type Report = Result<Manifest, Vec<Problem>>;
 
@@ -143,6 +162,8 @@ pub struct Manifest {
     pub slow: Option<Problem>,
     /// Lint warnings.
     pub mistakes: Vec<Problem>,
+    /// As [`crate::Handlers::set_fields`].
+    pub set_fields: BTreeSet<String>,
 }
 
 /// An error or warning in the handler sources.

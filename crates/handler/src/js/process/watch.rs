@@ -1,6 +1,6 @@
 //! The watchdog thread that enforces CPU time limits, and the buffer of outcomes for the server.
 
-use super::protocol::{End, HEADER};
+use super::protocol::{End, HEADER, Loading};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Signal, getpid, getppid, kill_process};
 use rustix::time::{ClockId, clock_gettime};
@@ -70,6 +70,15 @@ impl Shared {
     /// Stops timing.
     pub fn idle(&self) {
         self.current.store(IDLE, SeqCst);
+    }
+
+    /// Notifies the server that a file is loaded next, so that it knows the cause of a crash.
+    pub fn begin_file(&self, file: &str) {
+        let mut output = self.output();
+        if output.push(&Loading::Begins(file.to_owned())).is_err() {
+            end_process();
+        }
+        output.flush(End::More);
     }
 
     /// Locks the buffer of outcomes.

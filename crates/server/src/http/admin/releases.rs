@@ -2,15 +2,19 @@
 
 use crate::http::policy::ListenAddress;
 use crate::http::protocol::{Code, HttpResult, Media, Problem, RequestBody, json, request};
-use crate::http::state::deployment::{DeployRequest, Deployed, Deployment};
+use crate::http::state::deployment::{Deployed, Deployment, ReleaseRequest};
 use crate::http::state::{ReloadError, Shared};
+use crate::http::transport::Client;
 use hyper::http::request::Parts;
 use quokka_platform::access::Access;
 use std::sync::Arc;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// The maximum size of an upload: two directories of 8 MiB each, escaped as JSON.
 const BODY_BYTES_MAX: usize = 20 << 20;
+/// A body of up to this size, such as that of a rollback, does not wait for other uploads.
+const SMALL_BYTES_MAX: u64 = 16 << 10;
 /// The maximum length of a note, in characters.
 const NOTE_MAX: usize = 500;
 
@@ -32,12 +36,21 @@ pub async fn deploy(
     request::parameters(parts.uri.query(), [])?;
     let deployment = enabled(shared, address, access)?;
     request::check_content(&parts.headers, Media::Json)?;
-    let turn = shared.deploys.clone().lock_owned().await;
-    let request = parse(&shared.read_body(body, BODY_BYTES_MAX).await?)?;
+    let is_small = body.size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BYTES_MAX);
+    let upload = if is_small { None } else { Some(shared.deploys.upload.lock().await) };
+    let text = shared.read_body(body, BODY_BYTES_MAX).await?;
+    let (request, bytes) = (parse(&text)?, text.len());
+    drop(text);
     let caller = access.name().map(str::to_owned);
+    if request.dry_run {
+        drop(upload);
+        return run_dry(shared, parts, bytes, deployment.publish(request, caller.as_deref())).await;
+    }
+    let turn = shared.deploys.change.clone().lock_owned().await;
+    drop(upload);
     respond(tokio::spawn(async move {
         let _turn = turn;
-        deployment.deploy(request, caller.as_deref()).await
+        deployment.publish(request, caller.as_deref()).await
     }))
     .await
 }
@@ -47,18 +60,21 @@ pub async fn turn_off(
     shared: &Shared,
     address: &ListenAddress,
     access: &Access,
-    query: Option<&str>,
+    parts: &Parts,
 ) -> HttpResult {
-    let dry_run = match request::parameters(query, ["dry_run"])?[0].as_deref() {
+    let dry_run = match request::parameters(parts.uri.query(), ["dry_run"])?[0].as_deref() {
         None | Some("false") => false,
         Some("true") => true,
         Some(_) => return Err(Problem::invalid_query("dry_run", "dry_run must be true or false")),
     };
     let deployment = enabled(shared, address, access)?;
-    let turn = shared.deploys.clone().lock_owned().await;
+    if dry_run {
+        return run_dry(shared, parts, 0, deployment.turn_off(true)).await;
+    }
+    let turn = shared.deploys.change.clone().lock_owned().await;
     respond(tokio::spawn(async move {
         let _turn = turn;
-        deployment.turn_off(dry_run).await
+        deployment.turn_off(false).await
     }))
     .await
 }
@@ -88,10 +104,10 @@ fn enabled(
     Err(Problem::new(Code::Forbidden, detail))
 }
 
-fn parse(body: &[u8]) -> Result<DeployRequest, Problem> {
-    let request: DeployRequest = serde_json::from_slice(body)
+fn parse(body: &[u8]) -> Result<ReleaseRequest, Problem> {
+    let request: ReleaseRequest = serde_json::from_slice(body)
         .map_err(|error| Problem::wrong_fields("the body is not a release", &error))?;
-    let DeployRequest { entities, views, rollback, note, .. } = &request;
+    let ReleaseRequest { entities, views, rollback, note, .. } = &request;
     let is_line =
         |note: &String| note.chars().count() <= NOTE_MAX && !note.contains(char::is_control);
     if rollback.is_some() != entities.is_empty() || (rollback.is_some() && !views.is_empty()) {
@@ -105,9 +121,40 @@ fn parse(body: &[u8]) -> Result<DeployRequest, Problem> {
     }
 }
 
+/// Runs the checks for an upload of this size, after earlier dry runs, until the client leaves.
+async fn run_dry(
+    shared: &Shared,
+    parts: &Parts,
+    bytes: usize,
+    checks: impl Future<Output = Result<Deployed, ReloadError>>,
+) -> HttpResult {
+    let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
+    let _share = shared.deploys.dry_run_bytes.try_acquire_many(permits).map_err(|_| {
+        Problem::new(Code::Overloaded, "too many large dry runs are waiting; retry later")
+    })?;
+    let client = Client::of(parts).watch();
+    let checked = async {
+        let _turn = shared.deploys.dry_run.lock().await;
+        // Code can be checked even if this node cannot load the active release.
+        let _ = shared.confirm_code(Instant::now()).await;
+        checks.await
+    };
+    tokio::select! {
+        result = checked => render(result),
+        () = client.left() => {
+            tracing::info!("a dry run was cancelled, because its client has left");
+            Err(Problem::invalid_request("the connection was closed during the dry run"))
+        }
+    }
+}
+
 /// The work is a task of its own, so that it continues if the client disconnects.
 async fn respond(work: JoinHandle<Result<Deployed, ReloadError>>) -> HttpResult {
-    match work.await.map_err(|_| Problem::internal("the deploy ended unexpectedly"))? {
+    render(work.await.map_err(|_| Problem::internal("the deploy ended unexpectedly"))?)
+}
+
+fn render(result: Result<Deployed, ReloadError>) -> HttpResult {
+    match result {
         Ok(deployed) => json::respond(&deployed),
         Err(ReloadError::Unavailable(cause)) => Err(Problem::unavailable(cause)),
         Err(ReloadError::Invalid(errors)) => {

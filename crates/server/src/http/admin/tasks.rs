@@ -4,6 +4,7 @@
 //! them. Failure reasons quote exceptions, so only operators see them.
 
 use crate::http::endpoints::reads;
+use crate::http::policy::LongIds;
 use crate::http::protocol::{Code, HttpResult, Problem, RequestId, json, request, uncached};
 use crate::http::state::{App, Shared};
 use crate::http::transport::Outgoing;
@@ -47,7 +48,10 @@ pub async fn list(app: &App, access: &Access, query: Option<&str>) -> HttpResult
         filter.entity_type = Some(app.types(access).find(&name, OPERATOR)?.0.clone());
     }
     if let Some(entity) = entity {
-        filter.entity = Some(reads::entity_parameter(&app.types(access), &entity, |_| OPERATOR)?);
+        filter.entity =
+            Some(reads::entity_parameter(&app.types(access).with(LongIds::Any), &entity, |_| {
+                OPERATOR
+            })?);
     }
     if let Some(time) = before {
         if filter.state == Some(State::Stuck) {
@@ -96,7 +100,7 @@ fn named(
     query: Option<&str>,
 ) -> Result<TaskKey, Problem> {
     request::parameters(query, [])?;
-    let entity = app.types(access).entity(entity_type, entity_id, OPERATOR)?;
+    let entity = app.types(access).with(LongIds::Any).entity(entity_type, entity_id, OPERATOR)?;
     let name = task_name(name).map_err(|_| not_found(&entity))?;
     Ok(TaskKey { entity, name })
 }

@@ -1,6 +1,7 @@
 //! Administration of views: status, dead letters, rebuilds and removal.
 
 use crate::http::endpoints::{find_view, reads};
+use crate::http::policy::LongIds;
 use crate::http::protocol::{Code, HttpResult, Problem, body, json, request, uncached};
 use crate::http::routes::VIEW_QUESTION;
 use crate::http::state::App;
@@ -73,7 +74,7 @@ pub async fn settle(
     let entity = entity
         .map(|entity| {
             let right = |_| Right::Admin(Area::Views);
-            reads::entity_parameter(&app.types(access), &entity, right)
+            reads::entity_parameter(&app.types(access).with(LongIds::Any), &entity, right)
         })
         .transpose()?;
     let left =

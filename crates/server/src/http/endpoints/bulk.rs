@@ -24,7 +24,7 @@ mod order;
 pub mod outbox;
 
 use super::commands;
-use crate::http::policy::{BulkThrottle, ClientAddress, SingleCommands};
+use crate::http::policy::{BulkThrottle, ClientAddress, SingleCommands, Types};
 use crate::http::protocol::{
     Code, Gone, HttpResult, Media, Problem, RequestBody, RequestId, command_response, request,
     streamed,
@@ -48,8 +48,11 @@ use quokka_platform::access::{Access, Reason};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The maximum number of commands in flight per request.
@@ -62,6 +65,9 @@ const CHUNK_BYTES: usize = 32 * 1024;
 const CHUNKS: usize = 4;
 /// How many lines of a sampled request get spans. A body may have millions of lines.
 const TRACED_LINES_MAX: u64 = 100;
+/// How long the lines of a request share one confirmation of the active release. Otherwise each
+/// line with an unknown type would wait for a read of its own.
+const CONFIRMED_FOR: Duration = Duration::from_secs(1);
 
 /// `POST /v1/commands`.
 pub async fn run(
@@ -110,6 +116,7 @@ pub async fn run(
             slots,
             window,
             order: Order::default(),
+            missed_at: None,
             seen: &seen,
             is_full: &is_full,
             begun: Some(begun),
@@ -223,6 +230,8 @@ struct Reader<'a> {
     slots: mpsc::UnboundedSender<Slot>,
     window: Window,
     order: Order,
+    /// When a line last made the node confirm the active release.
+    missed_at: Option<Instant>,
     seen: &'a LastSeen,
     /// Cancelled when no more results can be buffered.
     is_full: &'a CancellationToken,
@@ -315,7 +324,7 @@ impl Reader<'_> {
             () = self.shared.stop.cancelled() => {}
         }
         let asker = if number <= TRACED_LINES_MAX { self.asker } else { self.untraced };
-        let outcome = match line.and_then(|line| self.prepare(&line)) {
+        let outcome = match self.prepare(line).await {
             Ok((entity_type, command)) => {
                 let is_transaction =
                     self.shared.app.partitions.is_transaction(&entity_type, &command.name);
@@ -352,14 +361,31 @@ impl Reader<'_> {
         while let Next::Data(_) = self.next(&mut body).await {}
     }
 
-    fn prepare(&self, line: &[u8]) -> Result<(EntityType, Command), Problem> {
+    async fn prepare(
+        &mut self,
+        line: Result<Bytes, Problem>,
+    ) -> Result<(EntityType, Command), Problem> {
+        let line = line?;
         if self.shared.stop.is_cancelled() {
             return Err(Problem::shutting_down());
         }
         if self.access.has_ended() {
             return Err(Problem::unauthenticated(Reason::Ended));
         }
-        parse_line(line)?.prepare(&self.shared.app, self.access, self.headers)
+        let (shared, access, headers, now) =
+            (self.shared, self.access, self.headers, Instant::now());
+        let since = self.missed_at.filter(|at| now - *at < CONFIRMED_FOR).unwrap_or(now);
+        let has_missed = AtomicBool::new(false);
+        let find = |types: &Types<'_>| {
+            let prepared = parse_line(&line)?.prepare(&shared.app, types, access, headers);
+            has_missed.fetch_or(types.has_missed(), Ordering::Relaxed);
+            prepared
+        };
+        let prepared = shared.resolve(access, since, find).await;
+        if has_missed.into_inner() {
+            self.missed_at = Some(since);
+        }
+        prepared
     }
 
     async fn submit(&self, entity_type: EntityType, command: Command, asker: Asker<'_>) -> Outcome {

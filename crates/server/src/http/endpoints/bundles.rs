@@ -2,7 +2,7 @@
 
 use super::bulk::{ParsedCommand, parse_command};
 use super::{commands, reads};
-use crate::http::policy::ClientAddress;
+use crate::http::policy::{ClientAddress, Types};
 use crate::http::protocol::{
     Code, HttpResult, Media, Problem, RequestBody, RequestId, body, command_response, request,
 };
@@ -20,6 +20,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::HashSet;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// The nesting depth of a command's request: inside the body, the list and the command.
 const ENVELOPE_DEPTH: usize = 3;
@@ -44,7 +45,8 @@ pub async fn run(
     request::parameters(parts.uri.query(), [])?;
     request::check_content(&parts.headers, Media::Json)?;
     let text = shared.read_body(body, app.options.body_max).await?;
-    let bundle = prepare(app, access, &text, &parts.headers, request_id)?;
+    let find = |types: &Types<'_>| prepare(app, types, access, &text, &parts.headers, request_id);
+    let bundle = shared.resolve(access, Instant::now(), find).await?;
     // The request itself has already been counted as one.
     shared.rates.take_content(access, ClientAddress::of(parts), bundle.len() - 1)?;
     // Read the identity first, so that the token is invalid if a log rollback loses the bundle.
@@ -110,6 +112,7 @@ fn results_json(answers: &[Arc<Answer>], token: &str, identity: &LogIdentity) ->
 /// Parses a bundle, and validates each command and the bundle as a whole.
 fn prepare(
     app: &App,
+    types: &Types<'_>,
     access: &Access,
     body: &[u8],
     headers: &HeaderMap,
@@ -123,12 +126,11 @@ fn prepare(
         let prepared = command.and_then(|mut command| {
             let from = std::mem::take(&mut command.from);
             check_references(index, &command.request, &from)?;
-            let (entity_type, command) = command.prepare(app, access, headers)?;
+            let (entity_type, command) = command.prepare(app, types, access, headers)?;
             Ok(Bundled { entity_type, command, from })
         });
         bundle.push(prepared.map_err(|problem| problem.in_bundle(index, request_id))?);
     }
-    let types = app.types(access);
     let writes =
         |(_, one): &(usize, &Bundled)| !types.only_reads(&one.entity_type, &one.command.name);
     check_command_ids(&bundle.iter().enumerate().filter(writes).collect::<Vec<_>>())?;

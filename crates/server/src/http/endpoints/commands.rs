@@ -18,6 +18,7 @@ use quokka_handler::uses;
 use quokka_platform::access::{Access, Right};
 use quokka_storage::log::{Found, When};
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// The target of a command, as the caller sent it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,15 +41,8 @@ pub fn prepare(
     precondition: Option<Precondition>,
 ) -> Result<(EntityType, Command), Problem> {
     let right = Right::Command { entity_type: target.entity_type, name: target.command };
-    let (entity_type, handler) = types.find(target.entity_type, right)?;
-    if handler.is_retired() {
-        return Err(Problem::entity_type_retired(entity_type));
-    }
-    let given_id = target
-        .entity_id
-        .map(|id| EntityId::new(id, handler.entity_id_max()))
-        .transpose()
-        .map_err(|error| Problem::invalid_entity_id(&error))?;
+    let (entity_type, handler) = types.find_active(target.entity_type, right)?;
+    let given_id = target.entity_id.map(|id| types.entity_id(&**handler, id, right)).transpose()?;
     // An invalid name is treated like any unknown command, because the command id may already have
     // a recorded response.
     let name =
@@ -107,8 +101,9 @@ pub async fn run(
     request::parameters(parts.uri.query(), [])?;
     let command_id = request::command_id(&parts.headers)?;
     let precondition = request::precondition(&parts.headers)?;
-    let (entity_type, mut command) =
-        prepare(&app.types(access), &app.identity, target, command_id, precondition)?;
+    let find =
+        |types: &Types<'_>| prepare(types, &app.identity, target, command_id.clone(), precondition);
+    let (entity_type, mut command) = shared.resolve(access, Instant::now(), find).await?;
     command.caller = access.caller().cloned();
     shared.singles.note();
     command.request = read_request(shared, parts, body).await?;

@@ -3,7 +3,7 @@
 
 use super::reads::{self, PAGE_BYTES};
 use super::{listing, min_token};
-use crate::http::policy::ClientAddress;
+use crate::http::policy::{ClientAddress, Types};
 use crate::http::protocol::{Code, HttpResult, Media, Problem, RequestBody, body, request};
 use crate::http::state::{App, Shared};
 use crate::http::transport::Outgoing;
@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde_json::json;
 use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
+use tokio::time::Instant;
 
 /// The maximum number of documents in a batch read.
 const ENTITIES_MAX: usize = 1000;
@@ -106,7 +107,8 @@ pub async fn many(
     let app = &shared.app;
     let source = min_token::source(app, parts.uri.query(), ["min"])?;
     request::check_content(&parts.headers, Media::Json)?;
-    let wanted = parse(app, access, &shared.read_body(body, app.options.body_max).await?)?;
+    let text = shared.read_body(body, app.options.body_max).await?;
+    let wanted = shared.resolve(access, Instant::now(), |types| parse(types, &text)).await?;
     // The request itself has already been counted as one.
     shared.rates.take_content(access, ClientAddress::of(parts), wanted.len().saturating_sub(1))?;
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;
@@ -162,7 +164,7 @@ fn write_found(out: &mut String, entity: &EntityKey, newest: Option<&StoredEvent
 }
 
 /// Parses the entities in a body. The caller must be allowed to read all of them.
-fn parse(app: &App, access: &Access, body: &[u8]) -> Result<Vec<EntityKey>, Problem> {
+fn parse(types: &Types<'_>, body: &[u8]) -> Result<Vec<EntityKey>, Problem> {
     let invalid = || Problem::invalid_request(r#"the body must be {"entities":["type/id", …]}"#);
     let text = Json::canonical(body).map_err(|error| Problem::malformed_json(&error))?;
     let wanted = text.parse().ok().filter(|_| text.as_str().starts_with('{'));
@@ -174,7 +176,6 @@ fn parse(app: &App, access: &Access, body: &[u8]) -> Result<Vec<EntityKey>, Prob
         );
         return Err(Problem::new(Code::RequestTooLarge, detail));
     }
-    let types = app.types(access);
     let entity = |(index, name): (usize, &String)| {
         let parts = name.split_once('/').ok_or_else(invalid);
         let found = parts.and_then(|(name, id)| types.entity(name, id, Right::Read(name)));

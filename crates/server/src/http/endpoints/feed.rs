@@ -7,7 +7,7 @@
 //! event, and the client resumes from the last id it received.
 
 use super::reads;
-use crate::http::policy::Types;
+use crate::http::policy::{LongIds, Types};
 use crate::http::protocol::{
     Body, CHUNK_BYTES, EventStream, Gone, HEARTBEAT, HttpResult, Media, Problem, RequestId, body,
     request, uncached,
@@ -65,7 +65,7 @@ pub async fn run(
     request_id: &RequestId,
 ) -> HttpResult {
     let feed = &shared.app.feed;
-    let mut query = query(&shared.app.types(access), access, parts.uri.query())?;
+    let mut query = query(&shared.app.types(access).with(LongIds::Any), access, parts.uri.query())?;
     if let Some(own) = only_entity(access, &query.scope) {
         query.scope = Scope::Entity(own);
     }

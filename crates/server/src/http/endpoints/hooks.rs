@@ -7,7 +7,7 @@ use crate::http::policy::ClientAddress;
 use crate::http::protocol::{
     Body, Code, HttpResult, Problem, RequestBody, RequestId, read_raw_body, request,
 };
-use crate::http::state::{App, Shared};
+use crate::http::state::Shared;
 use bytes::Bytes;
 use hyper::Response;
 use hyper::http::request::Parts;
@@ -20,7 +20,7 @@ use quokka_platform::calls::{Delivery, Hook, Unverified};
 use quokka_platform::metrics::HookOutcome;
 use std::time::SystemTime;
 use tokio::sync::SemaphorePermit;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// How much of a body is not counted against the budget for unverified bodies, so that small
 /// deliveries arrive even while it is used up.
@@ -81,7 +81,7 @@ pub async fn receive(
         Ok(body) => body,
         Err(refusal) => return refuse(name, refusal),
     };
-    let outcome = deliver(&shared.app, &hook, parts, &body, request_id).await;
+    let outcome = deliver(shared, &hook, parts, &body, request_id).await;
     outcome.as_ref().map_or(HookOutcome::Failed, |outcome| *outcome).count(name);
     outcome.map(|_| Response::new(Body::empty()))
 }
@@ -125,12 +125,13 @@ async fn read_verified(
 }
 
 async fn deliver(
-    app: &App,
+    shared: &Shared,
     hook: &Hook,
     parts: &Parts,
     body: &[u8],
     request_id: &RequestId,
 ) -> Result<HookOutcome, Problem> {
+    let app = &shared.app;
     request::check_encoding(&parts.headers)?;
     let Hook { name, entity_type, command, .. } = hook;
     let Some(Delivery { entity_id, command_id, request }) = hook.delivery(&parts.headers, body)
@@ -142,10 +143,10 @@ async fn deliver(
     let misconfigured = |reason: String| {
         failed(CommandError::Internal(reason), entity_type, &entity_id, &command_id)
     };
-    if let Some(fault) =
-        hooks::fault_for_id(hook, &app.partitions.handlers(), entity_id.as_str().len())
-    {
-        return Err(misconfigured(fault));
+    let fault = || hooks::fault_for_id(hook, &app.partitions.handlers(), entity_id.as_str().len());
+    if fault().is_some() {
+        shared.confirm_code(Instant::now()).await?;
+        fault().map_or(Ok(()), |fault| Err(misconfigured(fault)))?;
     }
     let sent = Command {
         entity_id: entity_id.clone(),

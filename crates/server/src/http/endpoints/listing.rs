@@ -35,10 +35,10 @@ pub async fn find(
     query: Option<&str>,
 ) -> Result<(EntityType, Listing, bool), Problem> {
     let right = Right::Read(entity_type);
-    let (entity_type, handler) = types.find(entity_type, right)?;
+    let (entity_type, _) = types.find(entity_type, right)?;
     let [after, limit, include, _] = request::parameters(query, PARAMETERS)?;
     let shows_states = reads::includes_state(include.as_deref())?;
-    let after = after.map(|after| EntityId::new(&after, handler.entity_id_max())).transpose();
+    let after = after.map(|after| EntityId::new(&after, ENTITY_ID_LIMIT)).transpose();
     let after = after.map_err(|error| Problem::invalid_query("after", error.to_string()))?;
     let limit = request::limit(limit.as_deref())?;
     let listing = match access.reach(right) {

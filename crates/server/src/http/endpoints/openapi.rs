@@ -13,6 +13,7 @@ use hyper::Response;
 use hyper::header::{CACHE_CONTROL, ETAG, HeaderValue};
 use hyper::http::request::Parts;
 use quokka_codegen::Declared;
+use quokka_codegen::changes::Described;
 use quokka_codegen::declared::DeclaredEntity;
 use quokka_codegen::openapi::{self, ProblemKind, Reader};
 use quokka_platform::access::{Access, Reach, Right};
@@ -26,7 +27,7 @@ const ANY: &str = "*";
 /// `GET /v1/openapi.json`.
 pub async fn openapi(app: &App, audience: Audience, access: &Access, parts: &Parts) -> HttpResult {
     request::parameters(parts.uri.query(), [])?;
-    let (declared, access) = (active_modules(app), access.clone());
+    let (declared, access) = (active_modules(app).declared, access.clone());
     let has_console = app.options.has_console;
     // With hundreds of commands, this takes too long to run on an async worker thread.
     let made = tokio::task::spawn_blocking(move || {
@@ -54,15 +55,15 @@ fn knows_all(access: &Access) -> bool {
 }
 
 /// The entity types and the live views. Retired types are included without commands.
-fn active_modules(app: &App) -> Declared {
+fn active_modules(app: &App) -> Described {
     let (handlers, views) = (app.partitions.handlers(), app.views.live());
-    let views = views.iter().map(|(name, view)| (name, &*view.definition));
-    let mut declared = Declared::of(&handlers, views);
+    let views = Vec::from_iter(views.iter().map(|(name, view)| (name, &*view.definition)));
+    let mut described = Described::of(&handlers, &views);
     for (name, retired) in handlers.iter().filter(|(_, handlers)| handlers.is_retired()) {
         let entity = DeclaredEntity { id_max: retired.entity_id_max(), ..Default::default() };
-        declared.entities.insert(name.to_string(), entity);
+        described.declared.entities.insert(name.to_string(), entity);
     }
-    declared
+    described
 }
 
 fn describe(declared: &Declared, audience: Audience, access: &Access, has_console: bool) -> Value {

@@ -13,4 +13,4 @@ pub use authorization::{ClientCertificate, Needs, authorize};
 pub use bulk_throttle::{BulkThrottle, SingleCommands};
 pub use listen_address::{Audience, ListenAddress};
 pub use rate_limit::{ClientAddress, Rates};
-pub use visible_types::Types;
+pub use visible_types::{LongIds, Types};

@@ -2,12 +2,19 @@
 //!
 //! Every entity type that a request names is resolved here. A caller without the permission gets
 //! the same response whether or not the type exists.
+//!
+//! A type's limit on the length of ids applies to new entities. Those that are stored remain usable
+//! if a deploy lowers it. `Shared::resolve` looks them up.
 
 use crate::http::protocol::Problem;
+use parking_lot::Mutex;
+use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::{CommandName, EntityId, EntityKey, EntityType};
 use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::access::{Access, Right};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The entity types that are visible to a caller.
 ///
@@ -15,12 +22,47 @@ use std::sync::Arc;
 pub struct Types<'a> {
     handlers: Arc<HandlerSet>,
     access: &'a Access,
+    long_ids: LongIds,
+    /// Whether a lookup has failed that may succeed with newer code, or for a stored entity.
+    has_missed: AtomicBool,
+    /// The entities that were requested with a longer id than their type allows.
+    requested_long_ids: Mutex<BTreeSet<EntityKey>>,
+}
+
+/// Which ids are accepted although they are longer than their type allows.
+pub enum LongIds {
+    /// All. For a request that cannot create an entity.
+    Any,
+    /// Those of these entities.
+    Of(BTreeSet<EntityKey>),
 }
 
 impl Types<'_> {
     /// Restricts `handlers` to the types that are visible to the caller.
     pub fn new(handlers: Arc<HandlerSet>, access: &Access) -> Types<'_> {
-        Types { handlers, access }
+        let (has_missed, requested_long_ids) = Default::default();
+        let long_ids = LongIds::Of(BTreeSet::new());
+        Types { handlers, access, long_ids, has_missed, requested_long_ids }
+    }
+
+    /// Accepts these ids too.
+    pub fn with(self, long_ids: LongIds) -> Self {
+        Types { long_ids, ..self }
+    }
+
+    /// Whether a lookup has failed that may succeed with newer code, or for a stored entity.
+    pub fn has_missed(&self) -> bool {
+        self.has_missed.load(Relaxed)
+    }
+
+    /// The entities that were requested with a longer id than their type allows.
+    pub fn into_long_ids(self) -> BTreeSet<EntityKey> {
+        self.requested_long_ids.into_inner()
+    }
+
+    fn miss(&self, problem: Problem) -> Problem {
+        self.has_missed.store(true, Relaxed);
+        problem
     }
 
     /// Looks up a type, if the caller has the permission on at least some of its entities.
@@ -33,9 +75,44 @@ impl Types<'_> {
         if !self.access.allows(right) {
             return Err(Problem::forbidden());
         }
-        self.handlers
-            .get_key_value(name)
-            .ok_or_else(|| Problem::unknown_entity_type(name, self.all().map(EntityType::as_str)))
+        self.handlers.get_key_value(name).ok_or_else(|| {
+            self.miss(Problem::unknown_entity_type(name, self.all().map(EntityType::as_str)))
+        })
+    }
+
+    /// Like [`Types::find`], but fails if the type no longer accepts commands.
+    pub fn find_active(
+        &self,
+        name: &str,
+        right: Right<'_>,
+    ) -> Result<(&EntityType, &Arc<dyn Handlers>), Problem> {
+        let (entity_type, handlers) = self.find(name, right)?;
+        if handlers.is_retired() {
+            return Err(self.miss(Problem::entity_type_retired(entity_type)));
+        }
+        Ok((entity_type, handlers))
+    }
+
+    /// Validates the id of an entity of this type.
+    pub fn entity_id(
+        &self,
+        handlers: &dyn Handlers,
+        id: &str,
+        right: Right<'_>,
+    ) -> Result<EntityId, Problem> {
+        EntityId::new(id, handlers.entity_id_max()).or_else(|error| {
+            let invalid = || Problem::invalid_entity_id(&error);
+            // An unauthorized caller must not learn whether the entity exists.
+            let entity_id = EntityId::new(id, ENTITY_ID_LIMIT).ok();
+            let entity_id = entity_id.filter(|_| self.access.allows_on(right, id));
+            let entity_id = entity_id.ok_or_else(invalid)?;
+            let entity = EntityKey { entity_type: handlers.entity_type().clone(), entity_id };
+            self.requested_long_ids.lock().insert(entity.clone());
+            match &self.long_ids {
+                LongIds::Of(stored) if !stored.contains(&entity) => Err(self.miss(invalid())),
+                LongIds::Of(_) | LongIds::Any => Ok(entity.entity_id),
+            }
+        })
     }
 
     /// Resolves an entity, if the caller has the permission on it.
@@ -44,8 +121,7 @@ impl Types<'_> {
         if !self.access.allows_on(right, id) {
             return Err(Problem::forbidden());
         }
-        let entity_id = EntityId::new(id, handlers.entity_id_max())
-            .map_err(|error| Problem::invalid_entity_id(&error))?;
+        let entity_id = self.entity_id(&**handlers, id, right)?;
         Ok(EntityKey { entity_type: entity_type.clone(), entity_id })
     }
 

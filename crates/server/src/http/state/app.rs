@@ -1,10 +1,12 @@
 //! The components and shared state that endpoints use.
 
 use super::coalesced::Coalesced;
+use super::deploy_turns::DeployTurns;
 use super::deployment::Deployment;
 use super::disk_budget::DiskBudget;
 use super::health::Health;
 use super::reload::{Reload, Reloaded};
+use super::spaced_reads::SpacedReads;
 use super::subscriptions::Subscriptions;
 use crate::http::options::Options;
 use crate::http::policy::{Rates, SingleCommands, Types};
@@ -136,8 +138,9 @@ pub struct Shared {
     pub deliveries: Option<Arc<Deliveries>>,
     /// Has a permit for each byte.
     pub unverified_bytes: Semaphore,
-    /// Held during a deploy, including its upload.
-    pub deploys: Arc<tokio::sync::Mutex<()>>,
+    pub deploys: DeployTurns,
+    /// Confirms the active release.
+    pub catalog_reads: SpacedReads,
     /// Cancelled when shutdown begins.
     pub stop: CancellationToken,
     /// Cancelled shortly afterwards, to abandon request bodies that are still incomplete.
@@ -173,7 +176,8 @@ impl Shared {
             hooks,
             deliveries,
             unverified_bytes: Semaphore::new(UNVERIFIED_BYTES_MAX),
-            deploys: Arc::default(),
+            deploys: DeployTurns::default(),
+            catalog_reads: SpacedReads::default(),
             stop,
             stop_reading,
             app,

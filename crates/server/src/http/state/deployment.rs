@@ -10,10 +10,15 @@ use quokka_storage::store::sources::Files;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The body of `POST /v1/admin/releases`. It has either `entities` or `rollback`.
-#[derive(Debug, Default, Serialize, Deserialize)]
+/// The body of `POST /v1/admin/releases`.
+pub type ReleaseRequest = Request<Override>;
+/// A [`ReleaseRequest`] that cannot override the check of hooks.
+pub type DeployRequest = Request<Check>;
+
+/// A deploy or a rollback. It has either `entities` or `rollback`.
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct DeployRequest {
+pub struct Request<C> {
     /// The files of the entities directory.
     pub entities: Files,
     /// The files of the views directory, and those that they import from outside it.
@@ -27,10 +32,62 @@ pub struct DeployRequest {
     /// Whether to check all documents, and not only the most recently changed ones.
     pub documents: bool,
     /// The checks whose findings are only warnings.
-    pub allow: Vec<Check>,
+    pub allow: Vec<C>,
+}
+
+impl<C> Default for Request<C> {
+    fn default() -> Request<C> {
+        let (entities, views, rollback, note, dry_run, documents, allow) = Default::default();
+        Request { entities, views, rollback, note, dry_run, documents, allow }
+    }
+}
+
+impl<C> Request<C> {
+    /// The same request with the checks that `convert` returns.
+    pub(crate) fn convert<D>(self, convert: impl Fn(C) -> Option<D>) -> Request<D> {
+        let Request { entities, views, rollback, note, dry_run, documents, allow } = self;
+        let allow = allow.into_iter().filter_map(convert).collect();
+        Request { entities, views, rollback, note, dry_run, documents, allow }
+    }
 }
 
 /// A check that a caller may override.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Override {
+    /// No change breaks callers.
+    Callers,
+    /// The internal commands of hooks stay internal.
+    Hooks,
+    /// The code can run all pending timers and calls.
+    Tasks,
+}
+
+impl Override {
+    /// All of them.
+    pub const ALL: &[Override] = &[Override::Callers, Override::Hooks, Override::Tasks];
+
+    /// The name in requests and on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Override::Callers => "callers",
+            Override::Hooks => "hooks",
+            Override::Tasks => "tasks",
+        }
+    }
+}
+
+impl From<Check> for Override {
+    fn from(check: Check) -> Override {
+        match check {
+            Check::Callers => Override::Callers,
+            Check::Tasks => Override::Tasks,
+        }
+    }
+}
+
+/// The [`Override`]s of a [`DeployRequest`]. Programs match it exhaustively, so it cannot grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Check {
@@ -43,10 +100,7 @@ pub enum Check {
 impl Check {
     /// The name in requests and on the command line.
     pub fn name(self) -> &'static str {
-        match self {
-            Check::Callers => "callers",
-            Check::Tasks => "tasks",
-        }
+        Override::from(self).name()
     }
 }
 
@@ -164,6 +218,19 @@ pub trait Deployment: Send + Sync {
         request: DeployRequest,
         caller: Option<&str>,
     ) -> Result<Deployed, ReloadError>;
+
+    /// Like `deploy`, with all overrides. A dry run may be cancelled, and may run concurrently
+    /// with a deploy.
+    async fn publish(
+        &self,
+        request: ReleaseRequest,
+        caller: Option<&str>,
+    ) -> Result<Deployed, ReloadError> {
+        let known = |allowed: Override| {
+            [Check::Callers, Check::Tasks].into_iter().find(|check| allowed == (*check).into())
+        };
+        self.deploy(request.convert(known), caller).await
+    }
 
     /// Returns all nodes to their files. It fails like `deploy`.
     async fn turn_off(&self, dry_run: bool) -> Result<Deployed, ReloadError>;

@@ -3,12 +3,15 @@
 //! [`App`] holds the components that the server was built from. [`Shared`] adds the state that
 //! only HTTP needs.
 
+mod active_code;
 mod app;
 mod coalesced;
+mod deploy_turns;
 pub mod deployment;
 mod disk_budget;
 mod health;
 mod reload;
+mod spaced_reads;
 mod subscriptions;
 
 pub use app::{App, Components, Shared};

@@ -2,17 +2,18 @@
 
 use super::checks::FOLDER;
 use super::error::CodeError;
+use super::findings::messages;
 use super::loader::Code;
 use super::peers::{REPORT_WITHIN, Reply};
 use super::serving::Serving;
-use crate::http::deployment::{CodeQuestion, DeployRequest, Deployed};
-use futures_util::future::{join_all, try_join_all};
+use crate::http::deployment::{CodeQuestion, Deployed, ReleaseRequest};
+use futures_util::future::join_all;
 use quokka_core::{Member, NodeId};
 use quokka_engine::rules::Checked;
 use quokka_handler::HandlerSet;
 use quokka_platform::clock::now_micros;
 use quokka_storage::store::releases::{self, Pointer, Release};
-use quokka_storage::store::{ServerPin, format, sources};
+use quokka_storage::store::{ServerPin, format};
 use std::time::Duration;
 
 /// How long a node may take to load a draft, and to confirm that it serves a release.
@@ -21,8 +22,6 @@ const LOAD_WITHIN: Duration = Duration::from_secs(10);
 const VIEWS_WITHIN: Duration = Duration::from_secs(3);
 /// How often a change is tried if other nodes make theirs first.
 const ATTEMPTS_MAX: usize = 5;
-/// How many sources are stored concurrently.
-const STATEMENTS_MAX: usize = 8;
 
 impl Serving {
     /// Runs `attempt` until no other change, and no failover, interrupts it.
@@ -42,19 +41,22 @@ impl Serving {
     }
 
     /// The pointer, whose code this node then serves. If that code does not load, a deploy must
-    /// still be able to replace it.
-    async fn current_pointer(&self) -> Result<Pointer, CodeError> {
+    /// still be able to replace it. A dry run may be cancelled at any point, so it switches nothing.
+    async fn current_pointer(&self, dry_run: bool) -> Result<Pointer, CodeError> {
         self.partitions().log().refresh_catalog().await?;
+        if dry_run {
+            return Ok(self.known_pointer());
+        }
         Ok(Box::pin(self.catch_up()).await.unwrap_or_else(|_| self.known_pointer()))
     }
 
     pub(super) async fn try_deploy(
         &self,
-        request: &DeployRequest,
+        request: &ReleaseRequest,
         caller: Option<&str>,
     ) -> Result<Deployed, CodeError> {
         let (loader, log) = (&self.parts.loader, self.partitions().log());
-        let (read_start, seen) = (log.read_start(), self.current_pointer().await?);
+        let (read_start, seen) = (log.read_start(), self.current_pointer(request.dry_run).await?);
         let code = async {
             match request.rollback {
                 Some(number) => {
@@ -77,18 +79,17 @@ impl Serving {
             if !log.is_durable_since(read_start).await? {
                 return Err(CodeError::Overtaken);
             }
-            return Ok(self.announce(deployed, &reachable(reports).unwrap_or_default()).await);
+            let nodes = reachable(reports).unwrap_or_default();
+            return Ok(match request.dry_run {
+                true => self.without_switch(deployed, &nodes),
+                false => self.announce(deployed, &nodes).await,
+            });
         }
         let nodes = reachable(reports)?;
         let mut checked = self.check(&code, request).await?;
         deployed.warnings = std::mem::take(&mut checked.warnings);
         if request.dry_run {
-            let missing =
-                self.parts.cluster.others().into_iter().filter(|node| !nodes.contains(node));
-            return Ok(Deployed {
-                missing_nodes: missing.map(|node| node.id).collect(),
-                ..deployed
-            });
+            return Ok(self.without_switch(deployed, &nodes));
         }
         let draft = draft(&code, request, caller);
         let (digest, allowed) = (draft.digest.clone(), draft.allowed.join(","));
@@ -110,6 +111,12 @@ impl Serving {
         Ok(deployed)
     }
 
+    /// Completes the result of a dry run, in which these nodes have responded.
+    fn without_switch(&self, deployed: Deployed, nodes: &[Member]) -> Deployed {
+        let missing = self.parts.cluster.others().into_iter().filter(|node| !nodes.contains(node));
+        Deployed { missing_nodes: missing.map(|node| node.id).collect(), ..deployed }
+    }
+
     /// Stores the code, has the nodes load it, and moves the pointer. Returns the release's number.
     async fn activate(
         &self,
@@ -120,13 +127,7 @@ impl Serving {
         nodes: &[Member],
     ) -> Result<u64, CodeError> {
         let (loader, store) = (&self.parts.loader, &*self.parts.loader.store);
-        for rows in loader.rows(&code)?.chunks(STATEMENTS_MAX) {
-            try_join_all(
-                rows.iter()
-                    .map(|(name, version, files)| sources::add(store, name, version, Some(files))),
-            )
-            .await?;
-        }
+        loader.store_sources(&code).await?;
         let id = releases::insert_draft(store, draft).await?;
         let (next, handlers) = (seen.next(Some(id)), code.handlers.clone());
         let activated = async {
@@ -147,7 +148,7 @@ impl Serving {
     }
 
     pub(super) async fn try_turn_off(&self, dry_run: bool) -> Result<Deployed, CodeError> {
-        let (seen, mut nodes) = (self.current_pointer().await?, self.parts.cluster.others());
+        let (seen, mut nodes) = (self.current_pointer(dry_run).await?, self.parts.cluster.others());
         let changed = seen.id.is_some();
         let mut deployed = Deployed { release: seen.active(), changed, ..Deployed::default() };
         if changed {
@@ -160,7 +161,7 @@ impl Serving {
             let (files, warnings) = own?;
             nodes = reachable(replies)?;
             deployed.changes = files.manifest().changes(&self.manifest());
-            deployed.warnings = [self.changes_for_callers(&files).0, warnings].concat();
+            deployed.warnings = [messages(self.findings(&files)), warnings].concat();
         }
         if dry_run {
             return Ok(deployed);
@@ -200,7 +201,7 @@ impl Serving {
     }
 }
 
-fn draft(code: &Code, request: &DeployRequest, caller: Option<&str>) -> Release {
+fn draft(code: &Code, request: &ReleaseRequest, caller: Option<&str>) -> Release {
     let manifest = code.manifest();
     let of_rollback = request.rollback.map(|number| format!("rollback to release {number}"));
     let mut allowed = Vec::from_iter(request.allow.iter().map(|check| check.name().to_owned()));

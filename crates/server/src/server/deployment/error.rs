@@ -42,9 +42,8 @@ impl CodeError {
     pub fn of_rules(error: RulesError, handlers: &HandlerSet, folder: &str) -> CodeError {
         match error {
             RulesError::Refused(entity_type, reasons) => {
-                let files = handlers.get(&entity_type).and_then(|handlers| handlers.files());
-                let file = files.map(|files| js::module_file(files, entity_type.as_str()));
-                let file = file.map(|file| format!("{folder}{file}"));
+                let source = handlers.get(&entity_type).and_then(|code| code.module_source());
+                let file = source.map(|(file, _)| format!("{folder}{file}"));
                 let named = |message| HandlerError { file: file.clone(), line: None, message };
                 CodeError::Refused(reasons.into_iter().map(named).collect())
             }

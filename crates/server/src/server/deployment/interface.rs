@@ -4,7 +4,8 @@ use super::error::CodeError;
 use super::serving::Serving;
 use crate::http::ReloadError;
 use crate::http::deployment::{
-    CodeAnswer, CodeQuestion, DeployRequest, Deployed, Deployment, OwnFiles, Releases, ServedCode,
+    CodeAnswer, CodeQuestion, DeployRequest, Deployed, Deployment, OwnFiles, ReleaseRequest,
+    Releases, ServedCode,
 };
 use async_trait::async_trait;
 use quokka_core::NodeId;
@@ -20,6 +21,14 @@ impl Deployment for Serving {
     async fn deploy(
         &self,
         request: DeployRequest,
+        caller: Option<&str>,
+    ) -> Result<Deployed, ReloadError> {
+        self.publish(request.convert(|check| Some(check.into())), caller).await
+    }
+
+    async fn publish(
+        &self,
+        request: ReleaseRequest,
         caller: Option<&str>,
     ) -> Result<Deployed, ReloadError> {
         Ok(self.retrying(|| self.try_deploy(&request, caller)).await?)

@@ -4,13 +4,15 @@ use super::error::CodeError;
 use super::manifest::{Manifest, hash};
 use crate::config::Config;
 use crate::server::code::{in_folder, known, load, load_views, prepare_types, refuse_imports};
+use futures_util::future::try_join_all;
 use quokka_core::{EntityType, HandlerVersion};
-use quokka_handler::HandlerSet;
 use quokka_handler::js::{self, LoadError, Sources};
+use quokka_handler::{HandlerSet, Texts};
 use quokka_storage::store::releases::{self, ReleaseId};
 use quokka_storage::store::sources::{self, Files};
 use quokka_storage::store::{Store, StoreError};
 use quokka_views::{Module, documents, generated, module};
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -20,6 +22,9 @@ const VIEWS: &str = "views";
 /// The name under which `quokka_handlers` stores the sources of views. They share one row, because
 /// a view's generation is stored with the whole directory.
 const VIEW_SOURCES: &str = "quokka_views";
+/// How many sources are stored concurrently, and their approximate maximum size in bytes.
+const STATEMENTS_MAX: usize = 8;
+const STATEMENTS_BYTES_MAX: usize = 4 << 20;
 
 /// Loaded types and views.
 pub struct Code {
@@ -35,7 +40,7 @@ impl Code {
     }
 
     fn view_files(&self) -> Option<&Files> {
-        self.views.iter().find_map(|view| view.code.as_ref())
+        self.views.iter().find_map(Module::files)
     }
 }
 
@@ -128,7 +133,7 @@ impl Loader {
         let written = async {
             match views.modules.is_empty() {
                 true => Ok(Vec::new()),
-                false => module::load_sources(&views, VIEWS, known.as_ref(), &self.options).await,
+                false => module::load_shared(&views, VIEWS, known.as_ref(), &self.options).await,
             }
         };
         let handlers = js::load_sources(&entities, ENTITIES, &self.options);
@@ -156,14 +161,20 @@ impl Loader {
     pub fn rows<'c>(&self, code: &'c Code) -> Result<Vec<SourceRow<'c>>, CodeError> {
         let of_views = code.manifest().view_sources.zip(code.view_files());
         let of_views = of_views.map(|(version, files)| {
-            (EntityType::trusted(VIEW_SOURCES), HandlerVersion(version.into()), files)
+            let texts = files.iter().map(|(file, text)| (file.as_str(), text.as_str())).collect();
+            (EntityType::trusted(VIEW_SOURCES), HandlerVersion(version.into()), texts)
         });
         let of_types = (code.handlers.iter())
-            .filter_map(|(name, code)| Some((name.clone(), code.version().clone(), code.files()?)));
-        let rows = Vec::from_iter(of_types.chain(of_views));
-        let bytes_max = self.store.write_bytes_max();
-        for (name, _, files) in &rows {
-            let bytes = serde_json::json!(files).to_string().len();
+            .filter_map(|(name, code)| Some((name.clone(), code.version().clone(), code.texts()?)));
+        let (mut rows, bytes_max) = (Vec::new(), self.store.write_bytes_max());
+        // By the address of the text, so that a file that many types import is measured once.
+        let mut sizes = HashMap::new();
+        for (name, version, texts) in of_types.chain(of_views) {
+            let field_bytes = |(file, text): (&&str, &&str)| {
+                let size = sizes.entry((text.as_ptr().addr(), text.len()));
+                json_bytes(file) + *size.or_insert_with(|| json_bytes(text)) + ":,".len()
+            };
+            let bytes = texts.iter().map(field_bytes).sum::<usize>() + 1;
             if bytes > bytes_max {
                 let what = if name.as_str() == VIEW_SOURCES { "the views" } else { name.as_str() };
                 return Err(CodeError::refused([format!(
@@ -171,13 +182,44 @@ impl Loader {
                      {bytes_max} in a row (8 MiB, or half of max_allowed_packet)"
                 )]));
             }
+            rows.push(SourceRow { name, version, texts, bytes });
         }
         Ok(rows)
     }
+
+    /// Stores the sources of the code.
+    pub async fn store_sources(&self, code: &Code) -> Result<(), CodeError> {
+        let rows = self.rows(code)?;
+        let largest = rows.iter().map(|row| row.bytes).max().unwrap_or(1);
+        for rows in rows.chunks((STATEMENTS_BYTES_MAX / largest).clamp(1, STATEMENTS_MAX)) {
+            try_join_all(rows.iter().map(|row| row.store(&*self.store))).await?;
+        }
+        Ok(())
+    }
 }
 
-/// The name, the version and the files of a row of `quokka_handlers`.
-pub type SourceRow<'c> = (EntityType, HandlerVersion, &'c Files);
+/// A row of `quokka_handlers`.
+pub struct SourceRow<'c> {
+    name: EntityType,
+    version: HandlerVersion,
+    texts: Texts<'c>,
+    /// The size of the texts as a JSON object.
+    bytes: usize,
+}
+
+impl SourceRow<'_> {
+    async fn store(&self, store: &dyn Store) -> Result<(), StoreError> {
+        let mut files = Files::new();
+        for (file, text) in &self.texts {
+            files.insert((*file).to_owned(), (*text).to_owned());
+        }
+        sources::add(store, &self.name, &self.version, Some(&files)).await
+    }
+}
+
+fn json_bytes(text: &str) -> usize {
+    serde_json::to_string(text).map_or(0, |json| json.len())
+}
 
 fn within(folder: &str) -> impl Fn(LoadError) -> CodeError {
     move |error| CodeError::Load(None, in_folder(Some(Path::new(folder)), error))

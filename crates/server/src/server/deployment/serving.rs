@@ -1,12 +1,12 @@
 //! Serves the code that the pointer names: a release, or else the node's own files.
 
 use super::error::CodeError;
+use super::findings::{self, Finding, Served};
 use super::loader::{Code, Loader};
 use super::manifest::Manifest;
 use super::peers::Peers;
 use crate::config::Config;
 use crate::http::deployment::{OwnFiles, ServedCode};
-use crate::server::hooks;
 use parking_lot::Mutex;
 use quokka_core::{EntityType, HandlerVersion};
 use quokka_engine::cluster::Cluster;
@@ -157,8 +157,10 @@ impl Serving {
                     Some((.., code)) => code,
                     None => self.load_release(id, false).await?,
                 };
+                let found = self.findings(&code);
                 keeper.serve_release(code.handlers.clone(), id).await;
                 views.serve(code.views, &code.handlers, Arrival::Release(id));
+                findings::report(found);
             } else if *self.requested_off.lock() == Some(pointer) {
                 self.serve_files(Occasion::Reload { old_nodes: vec![] }, Arrival::Reload).await?;
                 *self.requested_off.lock() = None;
@@ -182,6 +184,14 @@ impl Serving {
             tokio::spawn(async move { tasks.retry_stuck().await });
         }
         Ok(pointer)
+    }
+
+    /// Compares code with the hooks, and with the code that is served.
+    pub(super) fn findings(&self, code: &Code) -> Vec<Finding> {
+        let (handlers, views) = (self.partitions().handlers(), self.parts.views.live());
+        let views = views.iter().map(|(name, view)| (name, &*view.definition)).collect();
+        let served = Served { handlers: &handlers, views };
+        findings::find(&code.handlers, &code.views, &self.parts.hooks, Some(&served))
     }
 
     /// Why this node cannot serve any release.
@@ -219,16 +229,18 @@ impl Serving {
     ) -> Result<Vec<String>, CodeError> {
         let Parts { loader, keeper, views, .. } = &self.parts;
         let code = loader.with_tables(self.load_files().await?).await?;
+        // In `quokka dev`, most saves change what callers see, and lints are shown with the tests.
+        let (found, lints) = match loader.options.dev {
+            true => (findings::find(&code.handlers, &[], &self.parts.hooks, None), Vec::new()),
+            false => (self.findings(&code), findings::lints(&code).collect()),
+        };
         // Boxed, or the futures that contain it would exceed the compiler's recursion limit.
         let served = Box::pin(keeper.serve(&code.handlers, &occasion)).await;
         let mut warnings =
             served.map_err(|error| CodeError::of_rules(error, &code.handlers, ""))?;
         *self.files.lock() = Some(code.manifest().digest());
         views.serve(code.views, &code.handlers, arrival);
-        // Loading has logged these, and `quokka dev` has printed them with its tests.
-        if !loader.options.dev {
-            warnings.extend(code.handlers.values().flat_map(|one| one.warnings()).cloned());
-        }
+        warnings.extend(findings::report(found).into_iter().chain(lints));
         Ok(warnings)
     }
 
@@ -258,7 +270,6 @@ impl Serving {
         }
         let mut warnings = served?;
         warnings.extend(self.pending_warnings().await);
-        warnings.extend(hooks::report(&self.parts.hooks, &self.partitions().handlers()));
         self.parts.tasks.retry_stuck().await;
         let handlers = self.partitions().handlers();
         let with_code = handlers.iter().filter(|(_, code)| !code.is_retired());

@@ -1,6 +1,7 @@
 //! Splits a bulk request into lines, and parses the commands of bulk requests and bundles.
 
 use crate::http::endpoints::commands::{self, Target};
+use crate::http::policy::Types;
 use crate::http::protocol::{Code, IDEMPOTENCY_KEY, Problem, without_mark};
 use crate::http::state::App;
 use bytes::{Buf, Bytes};
@@ -99,6 +100,7 @@ impl ParsedCommand {
     pub fn prepare(
         self,
         app: &App,
+        types: &Types<'_>,
         access: &Access,
         headers: &HeaderMap,
     ) -> Result<(EntityType, Command), Problem> {
@@ -115,13 +117,8 @@ impl ParsedCommand {
             command: &self.command,
         };
         let precondition = self.if_version.map(Precondition::Version);
-        let (entity_type, command) = commands::prepare(
-            &app.types(access),
-            &app.identity,
-            target,
-            self.command_id,
-            precondition,
-        )?;
+        let (entity_type, command) =
+            commands::prepare(types, &app.identity, target, self.command_id, precondition)?;
         let caller = access.caller().cloned();
         Ok((entity_type, Command { request: self.request, caller, ..command }))
     }

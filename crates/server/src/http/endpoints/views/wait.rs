@@ -5,7 +5,6 @@ use crate::http::protocol::{Code, Problem};
 use crate::http::state::App;
 use humantime_serde::re::humantime::parse_duration;
 use quokka_core::feed_token::Cut;
-use quokka_handler::uses;
 use quokka_platform::access::{Access, Reach, Right};
 use quokka_views::documents::type_of;
 use quokka_views::sink::SinkError;
@@ -88,15 +87,12 @@ impl Wait {
         }
         let Some(token) = self.token else { return Ok(view) };
         let cut = min_token::read(app.partitions.log(), &token)?;
-        // A token does not say whether its command was a transaction.
-        let mut callees = match &cut {
+        let heads = match &cut {
             Cut::Answer(root) => {
-                uses::written_by(&app.partitions.handlers(), &root.partition.entity_type)
+                app.views.committed_with(&view, root, until).await.map_err(Problem::store)?
             }
             Cut::Entity(_) | Cut::Types(_) => Vec::new(),
         };
-        callees.retain(|name| view.definition.is_from(name));
-        let heads = app.views.current_heads(&callees, until).await.map_err(Problem::store)?;
         let mut places = min_token::places(app.partitions.log(), cut);
         places.extend(heads.into_iter().map(|head| (head.partition, head.event_id)));
         let waited = app.views.wait(&view.name, &places, until).await;

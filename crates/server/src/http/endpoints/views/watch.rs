@@ -6,7 +6,7 @@ use super::live_query::LiveQuery;
 use super::read::queryable;
 use super::subscribe::{Subscriber, results};
 use super::wait::unknown_view;
-use crate::http::policy::ClientAddress;
+use crate::http::policy::{ClientAddress, Types};
 use crate::http::protocol::{
     Code, EventStream, HttpResult, Media, Problem, RequestBody, RequestId, request,
 };
@@ -23,6 +23,7 @@ use quokka_views::documents::type_of;
 use serde::Deserialize;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 /// The most queries in one request.
 const PATHS_MAX: usize = 100;
@@ -41,6 +42,8 @@ struct Request {
     access: Access,
     id: RequestId,
     starting: Semaphore,
+    /// When it arrived.
+    since: Instant,
 }
 
 /// Each event has the index of its query as its id. A query that fails ends with a problem, and
@@ -63,6 +66,7 @@ pub async fn watch(
         access: access.clone(),
         id: request_id.clone(),
         starting: Semaphore::new(STARTING_MAX),
+        since: Instant::now(),
     });
     let each = paths
         .into_iter()
@@ -117,7 +121,13 @@ impl Request {
 
     async fn start(&self, path: &str) -> Result<BoxStream<'static, Bytes>, Problem> {
         let place = self.shared.app.feed.place().map_err(Problem::feed)?;
-        let query = self.query(path).await?;
+        let query = match self.query(path).await {
+            Err(problem) if Shared::depends_on_code(&problem) => {
+                self.shared.confirm_code(self.since).await?;
+                self.query(path).await?
+            }
+            query => query?,
+        };
         let _turn = self.starting.acquire().await;
         results(&self.shared, query, place).await
     }
@@ -144,7 +154,8 @@ impl Request {
             ReadEntity => {
                 // It is read from the primary, which has every event.
                 request::parameters(query, ["min"])?;
-                let entity = app.types(access).entity(name, id, Right::Read(name))?;
+                let find = |types: &Types<'_>| types.entity(name, id, Right::Read(name));
+                let entity = shared.resolve(access, self.since, find).await?;
                 Ok(LiveQuery::of_document(shared, access, entity))
             }
             ListEntities => {

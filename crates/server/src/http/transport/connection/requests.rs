@@ -79,6 +79,8 @@ where
         answer_to: AnswerTo,
     ) -> (Request<IncomingBody>, Arc<AtomicBool>) {
         let version = request.version();
+        // A dry run of a deploy ends when its client leaves.
+        let is_admin = request.uri().path().starts_with("/v1/admin/");
         let (head, body) = request.into_parts();
         let (body, was_left) = IncomingBody::new(body, version);
         let mut request = Request::from_parts(head, body);
@@ -94,9 +96,9 @@ where
         }
         if answer_to == AnswerTo::Read {
             request.extensions_mut().insert(self.outgoing.clone());
-            if version <= Version::HTTP_11 {
-                request.extensions_mut().insert(self.client.clone());
-            }
+        }
+        if version <= Version::HTTP_11 && (answer_to == AnswerTo::Read || is_admin) {
+            request.extensions_mut().insert(self.client.clone());
         }
         (request, was_left)
     }

@@ -1,0 +1,93 @@
+//! Confirms that this node serves the active release, before it reports a name as unknown.
+//!
+//! A node learns of a deploy from the deploying node, or from the fence when it appends. If both
+//! miss, only the database can tell it. Concurrent requests share one read, and reads are spaced,
+//! so any number of unknown names costs the database a constant rate of small queries. Unknown
+//! commands are confirmed by the engine, like all failures that depend on the code.
+
+use super::app::Shared;
+use crate::http::policy::{LongIds, Types};
+use crate::http::protocol::{Code, Problem};
+use quokka_core::{EntityId, EntityKey};
+use quokka_platform::access::Access;
+use quokka_storage::store::StoreError;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How often a request checks whether the node has loaded the active release.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+impl Shared {
+    /// Whether a request that has this problem may succeed under newer code.
+    pub fn depends_on_code(problem: &Problem) -> bool {
+        matches!(
+            problem.code(),
+            Code::UnknownEntityType | Code::EntityTypeRetired | Code::UnknownView
+        )
+    }
+
+    /// Waits until this node serves the release that was active at `since`, or a later one.
+    pub async fn confirm_code(&self, since: Instant) -> Result<(), Problem> {
+        let (partitions, views) = (&self.app.partitions, &self.app.views);
+        let is_served = || {
+            let active = partitions.log().catalog().release.id;
+            partitions.release() == active && views.release() == active
+        };
+        let confirmed = async {
+            self.catalog_reads.after(since, partitions.log().refresh_catalog()).await?;
+            while !is_served() {
+                sleep(POLL_INTERVAL).await;
+            }
+            Ok(())
+        };
+        match timeout(partitions.timeout(), confirmed).await {
+            Ok(confirmed) => confirmed.map_err(Problem::store),
+            Err(_) => Err(Problem::unavailable("cannot confirm that the active release is served")),
+        }
+    }
+
+    /// Resolves the types and entities of a request that had arrived at `since`. If one is unknown
+    /// or its id is too long, `find` runs again, with the active release and the stored entities.
+    pub async fn resolve<T>(
+        &self,
+        access: &Access,
+        since: Instant,
+        find: impl Fn(&Types<'_>) -> Result<T, Problem> + Sync,
+    ) -> Result<T, Problem> {
+        {
+            let types = self.app.types(access);
+            let found = find(&types);
+            if found.is_ok() || !types.has_missed() {
+                return found;
+            }
+        }
+        // Boxed, because every command would otherwise pay for their size.
+        Box::pin(self.confirm_code(since)).await?;
+        let long_ids = {
+            let types = self.app.types(access).with(LongIds::Any);
+            let found = find(&types);
+            let long_ids = types.into_long_ids();
+            if long_ids.is_empty() {
+                return found;
+            }
+            long_ids
+        };
+        let stored = Box::pin(self.stored(long_ids)).await.map_err(Problem::store)?;
+        find(&self.app.types(access).with(LongIds::Of(stored)))
+    }
+
+    /// Those of the entities that have events.
+    async fn stored(&self, all: BTreeSet<EntityKey>) -> Result<BTreeSet<EntityKey>, StoreError> {
+        let (all, mut stored) = (Vec::from_iter(all), BTreeSet::new());
+        let by_type = Vec::from_iter(all.chunk_by(|a, b| a.entity_type == b.entity_type));
+        for entities in by_type {
+            let ids: Vec<EntityId> = entities.iter().map(|one| one.entity_id.clone()).collect();
+            let log = self.app.partitions.log();
+            let newest = log.newest_places_seen(&entities[0].entity_type, &ids).await?;
+            let found = entities.iter().zip(newest).filter(|(_, newest)| newest.is_some());
+            stored.extend(found.map(|(entity, _)| entity.clone()));
+        }
+        Ok(stored)
+    }
+}
