@@ -41,7 +41,7 @@ impl Serving {
     }
 
     /// The pointer, whose code this node then serves. If that code does not load, a deploy must
-    /// still be able to replace it. A dry run may be cancelled at any point, so it switches nothing.
+    /// still be able to replace it. A dry run may be cancelled, so it switches nothing.
     async fn current_pointer(&self, dry_run: bool) -> Result<Pointer, CodeError> {
         self.partitions().log().refresh_catalog().await?;
         if dry_run {
