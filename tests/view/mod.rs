@@ -7,6 +7,7 @@ pub mod served;
 mod sinks;
 mod totals;
 mod watch;
+mod watch_limits;
 
 use crate::support::front::Front;
 use crate::support::server::{Database, Engine};

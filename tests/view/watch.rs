@@ -13,26 +13,26 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-fn request(server: &Server, body: Value) -> RequestBuilder {
+pub(super) fn request(server: &Server, body: Value) -> RequestBuilder {
     // As `curl --json` does.
     let request =
         client().post(format!("{}/v1/watch", server.base)).header("accept", "application/json");
     request.json(&body).timeout(Duration::from_secs(120))
 }
 
-struct Watch {
+pub(super) struct Watch {
     stream: Stream,
     /// The last event of each path.
-    newest: BTreeMap<usize, Value>,
+    pub newest: BTreeMap<usize, Value>,
 }
 
 impl Watch {
-    async fn of(request: RequestBuilder) -> Watch {
+    pub async fn of(request: RequestBuilder) -> Watch {
         Watch { stream: Stream::of(request).await, newest: BTreeMap::new() }
     }
 
     /// Reads events until the last one of a path meets a condition.
-    async fn until(&mut self, index: usize, holds: impl Fn(&Value) -> bool) {
+    pub async fn until(&mut self, index: usize, holds: impl Fn(&Value) -> bool) {
         // Sooner than a query runs without a reason. Heartbeats make the loop check it.
         let give_up = Instant::now() + Duration::from_secs(45);
         while !self.newest.get(&index).is_some_and(&holds) {
@@ -168,7 +168,7 @@ async fn outlasts_a_drop() -> bool {
     admin(Method::DELETE, "views/owners").await;
     declare("id: 'string', owner: 'string'", "id: entity_id, owner: state.owner");
     admin(Method::POST, "handlers/reload").await;
-    let has_ended = |event: &Value| event["status"] == 503;
+    let has_ended = |event: &Value| event["code"] == "unknown-view" || event["status"] == 503;
     for (id, expected) in [("b", 2), ("c", 3), ("d", 4)] {
         open(id, "bob").await;
         old.until(0, |it| has_ended(it) || keys(it).len() == expected).await;

@@ -6,8 +6,9 @@
 
 use super::definition::{Definition, KEY};
 use super::document::Document;
+use super::paths::Paths;
 use super::value::{Kind, Value};
-use quokka_core::{EntityType, json_text};
+use quokka_core::EntityType;
 
 /// Another name for the key in queries.
 pub const ID: &str = "entity_id";
@@ -71,18 +72,7 @@ pub fn check_path(name: &str) -> Result<(), String> {
 
 /// The JSON of a field in a canonical state. A missing field is `null`.
 pub fn extract<'s>(state: &'s str, name: &str) -> &'s str {
-    let field = |object: &'s str, step: &str| {
-        let mut at = usize::from(object.starts_with('{'));
-        while at > 0 {
-            let (key, value) = json_text::member(object, at)?;
-            if json_text::compare_key(&object[key], step).is_eq() {
-                return Some(&object[value]);
-            }
-            at = value.end + 1;
-        }
-        None
-    };
-    steps(name).try_fold(state, field).unwrap_or("null")
+    Paths::new([steps(name)]).extract(state)[0]
 }
 
 /// Converts JSON to a value of whatever type it has. Objects, arrays and integers above `i64::MAX`
@@ -136,24 +126,6 @@ pub fn sql_name(column: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn fields_are_found_by_path() {
-        let state = r#"{"a":{"b":[1,{"c":2}],"c":"x\",}"},"a\"":3,"key":4,"z":{}}"#;
-        for (name, expected) in [
-            ("a.b", r#"[1,{"c":2}]"#),
-            ("a.c", r#""x\",}""#),
-            ("a\"", "3"),
-            ("$.key", "4"),
-            ("a.b.c", "null"),
-            ("a.c.x", "null"),
-            ("z.a", "null"),
-            ("c", "null"),
-        ] {
-            assert_eq!(extract(state, name), expected, "{name}");
-        }
-        assert_eq!(extract("[1]", "0"), "null");
-    }
 
     #[test]
     fn values_that_a_schema_accepts_fit_if_possible() {

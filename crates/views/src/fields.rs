@@ -8,13 +8,14 @@ use super::change::INDEXED_MAX;
 use super::definition::{Definition, KEY};
 use super::document::Document;
 use super::documents;
+use super::paths::Paths;
 use super::query::Field;
 use super::state_schema::{Allowed, StateSchema};
 use super::value::{Kind, Value};
 use quokka_core::Json;
 use std::sync::{Arc, OnceLock};
 
-/// The most virtual columns of a query. Each one is searched for in every scanned state.
+/// The most virtual columns of a query.
 const PATHS_MAX: usize = 32;
 
 /// The fields that a query can name, and the paths that it has named so far.
@@ -159,18 +160,54 @@ impl Fields {
         &self.paths
     }
 
-    /// The values of the virtual columns in a row.
-    pub(super) fn computed(&self, row: &Document) -> Vec<Value> {
-        let state = self.definition.column(documents::STATE).map(|(column, _)| &row.values[column]);
+    /// Prepares to compute the virtual columns. Only those in `compared` need to tell one object or
+    /// array from another.
+    pub(super) fn virtual_columns(&self, compared: &[Field]) -> VirtualColumns {
+        let first = self.definition.columns.len();
+        let column = |(at, (_, kind)): (usize, &(String, Kind))| {
+            (*kind, compared.contains(&Field::Column(first + at)))
+        };
+        VirtualColumns {
+            state: self.definition.column(documents::STATE).map(|(column, _)| column),
+            paths: Paths::new(self.paths.iter().map(|(name, _)| documents::steps(name))),
+            columns: self.paths.iter().enumerate().map(column).collect(),
+        }
+    }
+}
+
+/// Computes the virtual columns of rows.
+pub(super) struct VirtualColumns {
+    /// The column of the state.
+    state: Option<usize>,
+    paths: Paths,
+    /// The type of each, and whether it needs the contents of an object or array.
+    columns: Vec<(Kind, bool)>,
+}
+
+impl VirtualColumns {
+    /// Appends them to a row, and returns the size of their JSON. Nested fields overlap, so that
+    /// can be many times the size of the state. Returns `None` if it would exceed `bytes_max`.
+    pub fn append(&self, row: &mut Document, bytes_max: usize) -> Option<usize> {
+        let state = self.state.map(|column| &row.values[column]);
         let state = if let Some(Value::Json(state)) = state { state } else { "null" };
-        let value = |(name, kind): &(String, Kind)| match (documents::extract(state, name), kind) {
-            (json, Kind::Time) => documents::typed(*kind, json).unwrap_or(Value::Null),
+        let mut fields = self.paths.extract(state);
+        for (json, (_, needs_contents)) in fields.iter_mut().zip(&self.columns) {
+            if !needs_contents && json.starts_with(['{', '[']) {
+                *json = "{}";
+            }
+        }
+        let bytes =
+            Some(fields.iter().map(|json| json.len()).sum()).filter(|it| *it <= bytes_max)?;
+        let value = |(json, (kind, _)): (&str, &(Kind, bool))| match kind {
+            Kind::Time => documents::typed(*kind, json).unwrap_or(Value::Null),
             // Convert as a column would, so that an index changes no result.
-            (json, Kind::Integer | Kind::Number) => {
+            Kind::Integer | Kind::Number => {
                 documents::typed(*kind, json).unwrap_or_else(|| documents::untyped(json))
             }
-            (json, _) => documents::untyped(json),
+            _ => documents::untyped(json),
         };
-        self.paths.iter().map(value).collect()
+        let values: Vec<Value> = fields.into_iter().zip(&self.columns).map(value).collect();
+        row.values.extend(values);
+        Some(bytes)
     }
 }

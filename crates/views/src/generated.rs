@@ -8,7 +8,9 @@ use super::change::{Change, INDEXED_MAX};
 use super::definition::{COLUMN_MAX, DATABASE, Definition, KEY};
 use super::documents::{self, COMMITTED_AT, ID, METADATA, SHAPE, STATE, VERSION};
 use super::module::{Map, Mapped, Module, version_of};
+use super::offload::offload;
 use super::options::{Options, Total};
+use super::paths::Paths;
 use super::state_schema::{Allowed, StateSchema};
 use super::value::{Kind, Value};
 use async_trait::async_trait;
@@ -63,7 +65,11 @@ pub fn module(entity_type: &str, definition: Arc<Definition>) -> Module {
 fn with_options(entity_type: &str, definition: Arc<Definition>, options: Options) -> Module {
     let (name, version) =
         (documents::view_of(entity_type), version_of(MAPPER_VERSION, &definition, &options));
-    let map = Arc::new(Extractor { view: name.clone(), definition: definition.clone(), options });
+    let fields =
+        definition.columns.keys().filter(|name| !METADATA.iter().any(|(known, _)| known == name));
+    let paths = Paths::new(fields.map(|name| documents::steps(name)));
+    let map =
+        Arc::new(Extractor { view: name.clone(), definition: definition.clone(), paths, options });
     Module { name, version, definition, code: None, map }
 }
 
@@ -216,21 +222,23 @@ fn name_errors(definition: &Definition) -> Vec<String> {
 struct Extractor {
     view: EntityType,
     definition: Arc<Definition>,
+    /// The columns that are not metadata.
+    paths: Paths,
     options: Options,
 }
 
 impl Extractor {
     fn change(&self, StoredEvent { event, committed_at }: &StoredEvent) -> Change {
-        let value = |state: &Json, name: &str, kind: Kind| match name {
-            VERSION => Value::Integer(event.version as i64),
-            COMMITTED_AT => Value::Time(*committed_at),
-            STATE => Value::Json(state.as_str().to_owned()),
-            SHAPE => Value::Integer(event.shape.into()),
-            _ => self.fitting(name, kind, documents::extract(state.as_str(), name)),
-        };
         let set = event.state.as_ref().map(|state| {
-            let columns = self.definition.columns.iter();
-            columns.map(|(name, kind)| value(state, name, *kind)).enumerate().collect()
+            let mut fields = self.paths.extract(state.as_str()).into_iter();
+            let value = |(name, kind): (&String, &Kind)| match name.as_str() {
+                VERSION => Value::Integer(event.version as i64),
+                COMMITTED_AT => Value::Time(*committed_at),
+                STATE => Value::Json(state.as_str().to_owned()),
+                SHAPE => Value::Integer(event.shape.into()),
+                _ => self.fitting(name, *kind, fields.next().unwrap_or("null")),
+            };
+            self.definition.columns.iter().map(value).enumerate().collect()
         });
         Change { key: event.entity_id.to_string(), set }
     }
@@ -256,6 +264,8 @@ impl Map for Extractor {
     }
 
     async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable> {
-        Ok(entries.iter().map(|entry| Ok(vec![self.change(&entry.stored)])).collect())
+        let bytes = entries.iter().map(|entry| entry.event().weight()).sum();
+        let changes = entries.iter().map(|entry| Ok(vec![self.change(&entry.stored)]));
+        Ok(offload(bytes, || changes.collect()).await)
     }
 }

@@ -32,8 +32,12 @@ mod members;
 pub mod module;
 mod native;
 mod news;
+#[doc(hidden)]
+pub mod offload;
 pub mod options;
 mod owners;
+#[doc(hidden)]
+pub mod paths;
 mod places;
 mod position;
 mod progress;

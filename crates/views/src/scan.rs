@@ -12,6 +12,7 @@ mod plan;
 
 use super::document::Document;
 use super::fields::Fields;
+use super::offload::offload;
 use super::query::{Field, Filter, Group, GroupQuery, Index, Ordering, Plan, Query, Test};
 use super::sink::{Sink, SinkError};
 use super::value::Value;
@@ -22,12 +23,14 @@ use tokio::time::{Instant, sleep};
 
 /// The default of `views.scan_max`.
 pub const ROWS_DEFAULT_MAX: usize = 50_000;
-/// The most bytes that one scan reads.
+/// The most bytes that one scan examines.
 const BYTES_MAX: usize = 32 << 20;
 /// How many rows are read at once.
 const PAGE: usize = 500;
 /// A result ends with the row that reaches this size.
 const RESULT_BYTES_MAX: usize = 8 << 20;
+/// The work for one comparison or virtual column of one row, as a number of bytes.
+const STEP_BYTES: usize = 16;
 /// While commands are running, a scan pauses for this multiple of its working time.
 const REST_FACTOR: u32 = 5;
 
@@ -51,6 +54,20 @@ pub struct Found<T> {
     pub scanned: Option<usize>,
 }
 
+impl Found<Document> {
+    /// The approximate size of its values in bytes.
+    pub fn weight(&self) -> usize {
+        self.items.iter().map(|row| row.key.len() + weight_of(&row.values)).sum()
+    }
+}
+
+impl Found<Group> {
+    /// The approximate size of its values in bytes.
+    pub fn weight(&self) -> usize {
+        self.items.iter().map(|group| weight_of(&group.by) + weight_of(&group.figures)).sum()
+    }
+}
+
 /// A planned scan.
 pub(super) struct Scan {
     /// The part of the query that the sink evaluates, and the order in which it returns candidates.
@@ -59,6 +76,8 @@ pub(super) struct Scan {
     conditions: Vec<Condition>,
     /// The order of the result, or `None` if it is that of the source.
     sorted: Option<Vec<Ordering>>,
+    /// The fields by which the result is sorted or grouped.
+    keys: Vec<Field>,
     advice: String,
 }
 
@@ -72,7 +91,11 @@ pub(super) fn place(row: &Document, order: &[Ordering]) -> Vec<Value> {
 }
 
 fn weight(row: &Document) -> usize {
-    row.key.len() + row.origin.weight() + row.values.iter().map(compare::weight).sum::<usize>()
+    row.key.len() + row.origin.weight() + weight_of(&row.values)
+}
+
+fn weight_of(values: &[Value]) -> usize {
+    values.iter().map(compare::weight).sum()
 }
 
 impl Scan {
@@ -86,12 +109,14 @@ impl Scan {
         groups: Option<&GroupQuery>,
     ) -> Scan {
         let advice = plan::advice(fields, &filter.tests, &excluded, order, groups);
+        let keys = order.iter().map(|ordering| ordering.field).collect();
         let order = if groups.is_some() { &[] } else { order };
         let plan::Source { filter, plan, rest, sorted } =
             plan::choose(fields, filter, visible, order);
         let tests = rest.into_iter().map(|(field, test)| Condition::passes(field, test));
         let excluded = excluded.into_iter().map(|(field, value)| Condition::differs(field, value));
-        Scan { source: (filter, plan), conditions: tests.chain(excluded).collect(), sorted, advice }
+        let conditions = tests.chain(excluded).collect();
+        Scan { source: (filter, plan), conditions, sorted, keys, advice }
     }
 
     pub fn order(&self) -> &[Ordering] {
@@ -171,12 +196,15 @@ impl Scan {
         let directions = || query.order.iter().map(|ordering| ordering.is_descending);
         let after = query.after.clone().map(|after| SortKey::at(after, directions()));
         let mut first = First::new(after, query.limit);
-        for group in totals.finish() {
-            let group = group?;
-            let bytes = group.by.iter().chain(&group.figures).map(compare::weight).sum();
-            first.offer(SortKey::of(group.place(&query.order), directions()), bytes, group);
-        }
-        Ok(first.finish(scanned))
+        offload(totals.bytes(), || {
+            for group in totals.finish() {
+                let group = group?;
+                let bytes = weight_of(&group.by) + weight_of(&group.figures);
+                first.offer(SortKey::of(group.place(&query.order), directions()), bytes, group);
+            }
+            Ok(first.finish(scanned))
+        })
+        .await
     }
 
     /// Like [`Scan::each`], but fails unless it reaches the last candidate.
@@ -214,21 +242,32 @@ impl Scan {
         let (filter, plan) = self.source.clone();
         let mut query = Query { filter, plan, after, limit: 0 };
         let (mut scanned, mut bytes) = (0, 0);
+        let virtual_columns = fields.virtual_columns(&self.keys);
+        let steps = self.conditions.len() + fields.paths().len();
         loop {
             query.limit = PAGE.min(budget.rows_max - scanned);
             let began = Instant::now();
             let page = sink.find(&query).await?;
             let has_more = page.has_more && !page.documents.is_empty();
+            let work = page.documents.iter().map(|row| weight(row) + steps * STEP_BYTES).sum();
             let mut rows = page.documents.into_iter();
-            while let Some(mut row) = rows.next() {
-                (scanned, bytes) = (scanned + 1, bytes + weight(&row));
-                query.after = Some(place(&row, &query.plan.order));
-                row.values.extend(fields.computed(&row));
-                let wants_more = !self.conditions.iter().all(|it| it.holds(&row)) || visit(row);
-                if !wants_more || scanned >= budget.rows_max || bytes >= BYTES_MAX {
-                    return Ok((scanned, query.after.filter(|_| has_more || rows.len() > 0)));
+            let examine = || -> Result<bool, SinkError> {
+                for mut row in rows.by_ref() {
+                    query.after = Some(place(&row, &query.plan.order));
+                    let stored = weight(&row);
+                    let extracted = virtual_columns.append(&mut row, RESULT_BYTES_MAX);
+                    let examined = stored.max(extracted.ok_or_else(keys_too_large)?);
+                    (scanned, bytes) = (scanned + 1, bytes + examined);
+                    let wants_more = !self.conditions.iter().all(|it| it.holds(&row)) || visit(row);
+                    if !wants_more || scanned >= budget.rows_max || bytes >= BYTES_MAX {
+                        return Ok(true);
+                    }
                 }
-                tokio::task::consume_budget().await;
+                Ok(false)
+            };
+            let is_stopped = offload(work, examine).await?;
+            if is_stopped {
+                return Ok((scanned, query.after.filter(|_| has_more || rows.len() > 0)));
             }
             if !has_more {
                 return Ok((scanned, None));
@@ -239,6 +278,13 @@ impl Scan {
             }
         }
     }
+}
+
+fn keys_too_large() -> SinkError {
+    SinkError::Refused(format!(
+        "the fields in order or by exceed {} MiB in one document: sort or group by smaller fields",
+        RESULT_BYTES_MAX >> 20
+    ))
 }
 
 /// Keeps the first page after a cursor, of items that arrive in any order.

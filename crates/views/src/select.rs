@@ -4,7 +4,7 @@ use super::document::Document;
 use super::fields::Fields;
 use super::places::Reads;
 use super::query::{
-    self, Field, Filter, Group, GroupField, GroupQuery, Ordering, Plan, Query, Test,
+    self, Field, Filter, Group, GroupField, GroupOrdering, GroupQuery, Ordering, Plan, Query, Test,
 };
 use super::scan::{self, Budget, Found, Scan};
 use super::sink::{Sink, SinkError};
@@ -56,7 +56,10 @@ impl Select {
             let sink = without(sink.clone(), excluded.clone());
             if let Some(sink) = sink.ok().filter(|sink| sink.has_total_for(&query)) {
                 let method = Method::Sink(query.filter, Plan { order: Vec::new(), index: None });
-                let reads = if query.by.is_empty() { Reads::Page } else { Reads::Many };
+                // Only sorting by an aggregate needs all groups of a total.
+                let is_by_column = |it: &GroupOrdering| matches!(it.field, GroupField::Common(_));
+                let is_page = query.by.is_empty() || query.order.iter().all(is_by_column);
+                let reads = if is_page { Reads::Page } else { Reads::Many };
                 return Ok(Select { fields, sink, groups: Some(groups.clone()), method, reads });
             }
         }

@@ -69,6 +69,27 @@ async fn bounded_scans_of_large_documents_stop_at_their_bytes() {
     has(&node.get("entities/item?n=99").await, 200, r#""scanned":33"#);
 }
 
+#[tokio::test]
+async fn bounded_scans_count_each_copy_of_nested_fields() {
+    let (place, code) = (Place::sqlite().unwrap(), items("export const query = {};"));
+    let server = code.on(&place).start();
+    let node = Api::at(&server.base);
+    let nested = (0..9).fold(json!("x".repeat(1_000_000)), |inner, _| json!({"a": inner}));
+    node.put_items((0..5).map(|n| (format!("i{n}"), nested.clone()))).await;
+    let paths = Vec::from_iter((0..8).map(|depth| format!("{}a", "a.".repeat(depth))));
+    // A filter needs no copy of an object.
+    let filters = paths.join("[not]=null&");
+    has(
+        &node.get(&format!("entities/item?{filters}[not]=null&count")).await,
+        200,
+        r#"{"count":5}"#,
+    );
+    let sorted = format!("entities/item?limit=1&order={}", paths.join(","));
+    has(&node.get(&format!("{sorted}&key[lt]=i4")).await, 200, r#""scanned":4"#);
+    node.put_items([("i5".into(), nested)]).await;
+    has(&node.get(&sorted).await, 400, "32 MiB");
+}
+
 on_each_engine!(every_field_can_be_named_and_every_document_is_accepted, fields);
 async fn fields(place: Place) {
     let code = items(

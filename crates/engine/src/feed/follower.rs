@@ -159,6 +159,11 @@ impl Feed {
         let since = if *since == Since::Start { &Since::Now } else { since };
         self.follow(scope, since, selection, Freshness::Now).await
     }
+
+    /// The number of follower slots that clients can still take.
+    pub fn free_slots(&self) -> usize {
+        self.0.places.available_permits()
+    }
 }
 
 impl Follower {

@@ -11,6 +11,7 @@ use quokka_engine::cluster::{heartbeat, link};
 use quokka_platform::access::{Area, Right};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 /// The path at which nodes query each other about views.
 pub const VIEW_QUESTION: &str = "/v1/cluster/view";
@@ -51,6 +52,8 @@ pub enum Flag {
     NotEmpty,
     /// Parameters are not percent-decoded.
     Raw,
+    /// It changes nothing, although its method is POST. Its path has no parameters.
+    ReadOnly,
     /// A 404 does not list the path.
     Unlisted,
     /// Monitors or other nodes request it constantly, so it never starts a trace.
@@ -110,9 +113,9 @@ routes! {
     BulkCommands: [POST] "/v1/commands", "commands", [], |_| Needs::Caller;
     Bundle: [POST] "/v1/bundles", "bundle", [Json], |_| Needs::Caller;
     Hook: [POST] "/v1/hooks/{name}", "hook", [NotEmpty], |_| Needs::Signature;
-    ReadEntities: [POST] "/v1/reads", "list", [Json], |_| Needs::Caller;
+    ReadEntities: [POST] "/v1/reads", "list", [Json ReadOnly], |_| Needs::Caller;
     Feed: [GET HEAD] "/v1/feed", "feed", [], |_| Needs::Caller;
-    Watch: [POST] "/v1/watch", "view", [], |_| Needs::Caller;
+    Watch: [POST] "/v1/watch", "view", [ReadOnly], |_| Needs::Caller;
 
     ListViews: [GET HEAD] "/v1/views", "admin", [Json], |_| admin(Area::Views);
     QueryView: [GET HEAD] "/v1/views/{view}", "view", [], view;
@@ -165,6 +168,10 @@ routes! {
     CodeQuestion: [POST] CODE_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
     Link: [POST] link::PATH, "link", [Unlisted Untraced], |_| Needs::Node;
 }
+
+static READ_ONLY_PATHS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    ROUTES.iter().filter(|route| route.has(Flag::ReadOnly)).map(|route| route.template).collect()
+});
 
 fn history([entity_type, id, _]: Parameters<'_>) -> Needs<'_> {
     Needs::On(Right::History(entity_type), id)
@@ -248,6 +255,11 @@ impl<'p> Match<'p> {
     pub fn needs(&self) -> Needs<'_> {
         (self.route.needs)(self.parameters())
     }
+}
+
+/// Whether a request only reads, so that it can safely fail, or end when its client leaves.
+pub fn is_read(method: &Method, path: &str) -> bool {
+    matches!(*method, Method::GET | Method::HEAD) || READ_ONLY_PATHS.contains(&path)
 }
 
 /// The methods that a path supports, as the value of `Allow`.

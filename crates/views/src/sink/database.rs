@@ -15,6 +15,7 @@ use super::{Documents, Groups, Offset, Read, Sink, SinkError, Written};
 use crate::definition::{Definition, KEY};
 use crate::document::Document;
 use crate::documents;
+use crate::offload::offload;
 use crate::query::{Field, Filter, GroupQuery, Index, Ordering, Plan, Query, Test};
 use crate::value::{Kind, Value};
 use async_trait::async_trait;
@@ -210,8 +211,10 @@ impl Database {
         }
         let unreadable = || SinkError::new(format!("a row of {} cannot be read", self.table));
         let (rows, is_cut) = self.select(self.forced(select, plan.index)).await?;
+        // Of the large cells, only the origin is parsed.
+        let bytes = rows.iter().filter_map(|cells| cells.get(2)?.as_ref()).map(String::len).sum();
         let documents = rows.into_iter().map(|cells| self.read_row(cells).ok_or_else(unreadable));
-        Ok((documents.collect::<Result<_, _>>()?, is_cut))
+        Ok((offload(bytes, || documents.collect::<Result<_, _>>()).await?, is_cut))
     }
 
     fn read_row(&self, cells: Cells) -> Option<Document> {

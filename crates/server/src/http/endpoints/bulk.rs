@@ -45,6 +45,7 @@ use quokka_core::{CommandId, CommandName, EntityId, EntityType};
 use quokka_engine::cluster::{Asker, Pending};
 use quokka_engine::partition::{Command, WhenFull};
 use quokka_platform::access::{Access, Reason};
+use quokka_views::offload::offload;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -315,7 +316,8 @@ impl Reader<'_> {
             () = self.shared.stop.cancelled() => {}
         }
         let asker = if number <= TRACED_LINES_MAX { self.asker } else { self.untraced };
-        let outcome = match line.and_then(|line| self.prepare(&line)) {
+        let prepared = offload(bytes, || line.and_then(|line| self.prepare(&line))).await;
+        let outcome = match prepared {
             Ok((entity_type, command)) => {
                 let is_transaction =
                     self.shared.app.partitions.is_transaction(&entity_type, &command.name);

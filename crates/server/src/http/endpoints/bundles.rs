@@ -16,6 +16,7 @@ use quokka_engine::partition::{
     BundleError, Bundled, Command, CommandError, Reference, Refusal, fill,
 };
 use quokka_platform::access::Access;
+use quokka_views::offload::offload;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::HashSet;
@@ -44,7 +45,8 @@ pub async fn run(
     request::parameters(parts.uri.query(), [])?;
     request::check_content(&parts.headers, Media::Json)?;
     let text = shared.read_body(body, app.options.body_max).await?;
-    let bundle = prepare(app, access, &text, &parts.headers, request_id)?;
+    let bundle =
+        offload(text.len(), || prepare(app, access, &text, &parts.headers, request_id)).await?;
     // The request itself has already been counted as one.
     shared.rates.take_content(access, ClientAddress::of(parts), bundle.len() - 1)?;
     // Read the identity first, so that the token is invalid if a log rollback loses the bundle.

@@ -17,6 +17,7 @@ use quokka_engine::partition::{Command, CommandError, WhenFull};
 use quokka_handler::uses;
 use quokka_platform::access::{Access, Right};
 use quokka_storage::log::{Found, When};
+use quokka_views::offload::offload;
 use std::sync::Arc;
 
 /// The target of a command, as the caller sent it.
@@ -183,7 +184,8 @@ async fn read_request(
         return Ok(Json::null());
     }
     request::check_content(&parts.headers, Media::Json)?;
-    Json::canonical(&text).map_err(|error| Problem::malformed_json(&error))
+    let request = offload(text.len(), || Json::canonical(&text)).await;
+    request.map_err(|error| Problem::malformed_json(&error))
 }
 
 /// `GET /v1/entities/{type}/{id}/commands/{command_id}`.

@@ -12,6 +12,7 @@ use quokka_core::{EntityId, EntityKey, EntityType, Json, StoredEvent};
 use quokka_platform::access::{Access, Right};
 use quokka_storage::log::{Source, When};
 use quokka_storage::store::StoreError;
+use quokka_views::offload::offload;
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::{HashMap, HashSet};
@@ -87,11 +88,15 @@ pub async fn list(
     let next =
         if found.len() < ids.len() { ids[..found.len()].last() } else { listing.next.as_ref() };
     let mut out = String::from("{\"entities\":[");
+    let bytes = found.iter().flatten().map(|stored| stored.event.weight()).sum();
     let existing = found.into_iter().flatten().filter(|stored| stored.event.state.is_some());
-    for (number, stored) in existing.enumerate() {
-        out.push_str(if number > 0 { "," } else { "" });
-        reads::write_entity(&mut out, &entity_type, &stored);
-    }
+    offload(bytes, || {
+        for (number, stored) in existing.enumerate() {
+            out.push_str(if number > 0 { "," } else { "" });
+            reads::write_entity(&mut out, &entity_type, &stored);
+        }
+    })
+    .await;
     let _ = write!(out, "],\"next\":{}}}", json!(next));
     Ok(turn.with(body::response(out)))
 }
@@ -106,7 +111,8 @@ pub async fn many(
     let app = &shared.app;
     let source = min_token::source(app, parts.uri.query(), ["min"])?;
     request::check_content(&parts.headers, Media::Json)?;
-    let wanted = parse(app, access, &shared.read_body(body, app.options.body_max).await?)?;
+    let body = shared.read_body(body, app.options.body_max).await?;
+    let wanted = offload(body.len(), || parse(app, access, &body)).await?;
     // The request itself has already been counted as one.
     shared.rates.take_content(access, ClientAddress::of(parts), wanted.len().saturating_sub(1))?;
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;

@@ -12,7 +12,7 @@ use crate::http::protocol::{
     Body, CHUNK_BYTES, EventStream, Gone, HEARTBEAT, HttpResult, Media, Problem, RequestId, body,
     request, uncached,
 };
-use crate::http::state::Shared;
+use crate::http::state::{CallerSlot, Shared};
 use crate::http::transport::{Client, Outgoing, Watch};
 use humantime_serde::re::humantime::parse_duration;
 use hyper::Response;
@@ -29,6 +29,7 @@ use quokka_platform::access::bound::Bound;
 use quokka_platform::access::{Access, Reach, Reason, Right};
 use quokka_storage::log::Order;
 use quokka_storage::store::StoreError;
+use quokka_views::offload::offload;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +72,7 @@ pub async fn run(
     }
     let selection =
         Selection { rejected: query.rejected, entities: entities(access, &query.scope) };
-    let watch = Client::of(parts).watch();
+    let (watch, slot) = (Client::of(parts).watch(), shared.caller_slot(access)?);
     if request::wants_events(&parts.headers) {
         if query.order == Order::Descending {
             return Err(Problem::invalid_query(
@@ -87,7 +88,7 @@ pub async fn run(
             .await
             .map_err(Problem::feed)?
             .with_erasures(query.erased);
-        let stream = Stream { shared: shared.clone(), access: access.clone(), watch };
+        let stream = Stream { shared: shared.clone(), access: access.clone(), watch, _slot: slot };
         return Ok(stream.begin(follower, request_id.clone()));
     }
     request::check_accept(&parts.headers, Media::Json)?;
@@ -267,7 +268,7 @@ async fn page(
             }
         }
     }
-    let mut out = events_json(&events);
+    let mut out = events_json(&events).await;
     out.push_str(",\"next_batch\":");
     write_string(&mut out, &follower.token());
     out.push('}');
@@ -279,7 +280,7 @@ async fn page_back(feed: &Feed, query: Query, selection: Selection) -> HttpResul
     let follower = feed.follow_back(query.scope, &query.since, selection).await;
     let follower = follower.map_err(Problem::feed)?.with_erasures(query.erased);
     let page = follower.back(query.limit).await.map_err(Problem::feed)?;
-    let mut out = events_json(&page.events);
+    let mut out = events_json(&page.events).await;
     out.push_str(",\"next_batch\":");
     match &page.next {
         Some(token) => write_string(&mut out, token),
@@ -292,16 +293,19 @@ async fn page_back(feed: &Feed, query: Query, selection: Selection) -> HttpResul
 }
 
 /// Starts a response object with its `events` field, and leaves it open.
-fn events_json(events: &[Delivered]) -> String {
-    let mut out =
-        String::with_capacity(64 + events.iter().map(|given| given.entry.weight()).sum::<usize>());
+async fn events_json(events: &[Delivered]) -> String {
+    let bytes = events.iter().map(|given| given.entry.weight()).sum::<usize>();
+    let mut out = String::with_capacity(64 + bytes);
     out.push_str("{\"events\":[");
-    for (number, given) in events.iter().enumerate() {
-        if number > 0 {
-            out.push(',');
+    offload(bytes, || {
+        for (number, given) in events.iter().enumerate() {
+            if number > 0 {
+                out.push(',');
+            }
+            given.entry.write(&mut out);
         }
-        given.entry.write(&mut out);
-    }
+    })
+    .await;
     out.push(']');
     out
 }
@@ -311,6 +315,7 @@ struct Stream {
     shared: Arc<Shared>,
     access: Access,
     watch: Watch,
+    _slot: CallerSlot,
 }
 
 /// Why a stream ends.
@@ -341,7 +346,7 @@ impl Stream {
     }
 
     async fn send_all(&self, mut follower: Follower, client: &EventStream) -> Result<(), Ended> {
-        let Stream { shared, access, watch } = self;
+        let Stream { shared, access, watch, .. } = self;
         // Confirm the connection and the starting position immediately.
         let mut sent_token = follower.token();
         let mut out = format!("id: {sent_token}\n: connected\n\n");

@@ -18,6 +18,7 @@ use quokka_engine::partition::{Command, CommandError, WhenFull};
 use quokka_platform::access::Access;
 use quokka_platform::calls::{Delivery, Hook, Unverified};
 use quokka_platform::metrics::HookOutcome;
+use quokka_views::offload::offload;
 use std::time::SystemTime;
 use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
@@ -133,8 +134,8 @@ async fn deliver(
 ) -> Result<HookOutcome, Problem> {
     request::check_encoding(&parts.headers)?;
     let Hook { name, entity_type, command, .. } = hook;
-    let Some(Delivery { entity_id, command_id, request }) = hook.delivery(&parts.headers, body)
-    else {
+    let delivery = offload(body.len(), || hook.delivery(&parts.headers, body)).await;
+    let Some(Delivery { entity_id, command_id, request }) = delivery else {
         let detail = "the delivery has no id: a Stripe event must be JSON with a string as its id";
         tracing::warn!(hook = name, "a webhook failed: {detail}");
         return Err(Problem::invalid_request(detail));

@@ -21,6 +21,7 @@ use quokka_core::{EntityId, EntityKey, EntityType, Json, StoredEvent, Version, e
 use quokka_platform::access::Right;
 use quokka_storage::log::{Found, History, Order, Source, When};
 use quokka_storage::store::Content;
+use quokka_views::offload::offload;
 use std::fmt::Write;
 
 /// A page of history ends with the event that reaches this many bytes.
@@ -226,12 +227,15 @@ pub async fn history(source: &Source, entity: &EntityKey, query: Option<&str>) -
         next = events.last().map(|last| last.event.version);
     }
     let mut out = String::from("{\"events\":[");
-    for (number, stored) in events.into_iter().enumerate() {
-        if number > 0 {
-            out.push(',');
+    offload(events.iter().map(|stored| stored.event.weight()).sum(), || {
+        for (number, stored) in events.into_iter().enumerate() {
+            if number > 0 {
+                out.push(',');
+            }
+            write_event(&mut out, &stored, shows_state);
         }
-        write_event(&mut out, &stored, shows_state);
-    }
+    })
+    .await;
     let _ = write!(out, "],\"next\":{}}}", serde_json::json!(next));
     Ok(body::response(out.into_bytes()))
 }

@@ -4,6 +4,7 @@ use super::coalesced::Coalesced;
 use super::deployment::Deployment;
 use super::disk_budget::DiskBudget;
 use super::health::Health;
+use super::quotas::{CallerSlot, Quotas};
 use super::reload::{Reload, Reloaded};
 use super::subscriptions::Subscriptions;
 use crate::http::options::Options;
@@ -121,6 +122,7 @@ pub struct Shared {
     pub singles: SingleCommands,
     pub rates: Arc<Rates>,
     pub subscriptions: Subscriptions,
+    pub quotas: Arc<Quotas>,
     /// The archive jobs, indexed by task.
     pub archive_tasks: [Arc<Coalesced<Result<Job, Stopped>>>; 3],
     /// Limits concurrent erasures.
@@ -163,7 +165,8 @@ impl Shared {
             disk_budget: Arc::new(DiskBudget::new(options.bulk_spill_max)),
             singles: SingleCommands::default(),
             rates: Arc::new(Rates::new(options.caller_rate)),
-            subscriptions: Subscriptions::new(options.unread_max),
+            subscriptions: Subscriptions::default(),
+            quotas: Quotas::new(options.unread_max),
             archive_tasks: Default::default(),
             erasures: Arc::new(Semaphore::new(ERASURES_MAX)),
             downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)),
@@ -178,6 +181,11 @@ impl Shared {
             stop_reading,
             app,
         })
+    }
+
+    /// Admits a feed request or live query, if its caller has not reached its share.
+    pub fn caller_slot(&self, access: &Access) -> Result<CallerSlot, Problem> {
+        self.quotas.slot(access, self.app.feed.free_slots())
     }
 
     /// Reads a whole body of at most `bytes_max` bytes.

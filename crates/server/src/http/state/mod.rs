@@ -8,11 +8,13 @@ mod coalesced;
 pub mod deployment;
 mod disk_budget;
 mod health;
+mod quotas;
 mod reload;
 mod subscriptions;
 
 pub use app::{App, Components, Shared};
 pub use disk_budget::DiskBudget;
 pub use health::Health;
+pub use quotas::{Account, CallerSlot, Charge, Purpose, RequestCharge};
 pub use reload::{HandlerError, Reload, ReloadError};
-pub use subscriptions::{Answer, Turn};
+pub use subscriptions::{Answer, Signature, Turn};

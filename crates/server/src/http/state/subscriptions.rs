@@ -1,84 +1,49 @@
-//! The state that subscribers to views share: one task for each distinct query, and their
-//! limits on database load and memory.
+//! The state that subscribers to views share: one task for each distinct query, and their limit on
+//! database load.
 
+use crate::http::protocol::Problem;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quokka_views::Reads;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// Smaller results are not counted, because the number of subscribers is already limited.
-const COUNTED_MIN: usize = 64 * 1024;
-
 /// The view subscriptions of a node.
+#[derive(Default)]
 pub struct Subscriptions {
     /// The latest result of each query.
     pub questions: Tasks<Option<Answer>>,
     turns: Mutex<HashMap<(String, Reads), Turn>>,
-    /// One permit per byte of large results.
-    memory: Arc<Semaphore>,
-    bytes_max: usize,
 }
+
+/// A cryptographic hash of everything that the results of a query depend on.
+pub type Signature = [u8; 32];
 
 /// Lets queries run one at a time, in order of arrival. It holds the time at which a query last
 /// failed after a long wait for the sink.
 pub type Turn = Arc<tokio::sync::Mutex<Option<Instant>>>;
 
-/// A query result as a server-sent event.
+/// The outcome of one run of a query.
 #[derive(Clone)]
 pub struct Answer {
     pub asked_at: Instant,
-    pub event: Bytes,
-}
-
-struct CountedEvent {
-    text: String,
-    _memory: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for CountedEvent {
-    fn as_ref(&self) -> &[u8] {
-        self.text.as_bytes()
-    }
+    /// The result as a server-sent event, or the error with which the query has ended.
+    pub event: Result<Bytes, Arc<Problem>>,
 }
 
 impl Subscriptions {
-    /// Limits the total size of large results to `bytes_max`.
-    pub fn new(bytes_max: usize) -> Subscriptions {
-        Subscriptions {
-            questions: Tasks::default(),
-            turns: Mutex::default(),
-            memory: Arc::new(Semaphore::new(bytes_max.min(Semaphore::MAX_PERMITS))),
-            bytes_max,
-        }
-    }
-
     /// Each sink reruns one small and one large query at a time, so neither large queries nor a
     /// hung sink block the others.
     pub fn turn(&self, sink: &str, reads: Reads) -> Turn {
         self.turns.lock().entry((sink.to_owned(), reads)).or_default().clone()
     }
-
-    /// Whether a new subscriber may start with this event. Half of the memory is reserved for
-    /// updates to existing subscribers.
-    pub fn admits(&self, first: &Bytes) -> bool {
-        first.len() < COUNTED_MIN || self.memory.available_permits() >= self.bytes_max / 2
-    }
-
-    /// Wraps a single-line result in an event. Returns `None` if it exceeds the memory limit.
-    pub fn event(&self, answer: &str) -> Option<Bytes> {
-        let text = ["data: ", answer, "\n\n"].concat();
-        let counted = if text.len() < COUNTED_MIN { 0 } else { u32::try_from(text.len()).ok()? };
-        let _memory = self.memory.clone().try_acquire_many_owned(counted).ok()?;
-        Some(Bytes::from_owner(CountedEvent { text, _memory }))
-    }
 }
 
 /// Named tasks, each of which broadcasts values to its holders.
 #[derive(Default)]
-pub struct Tasks<V>(Arc<Mutex<HashMap<String, Weak<Task<V>>>>>);
+pub struct Tasks<V>(Arc<Mutex<HashMap<Signature, Weak<Task<V>>>>>);
 
 /// A handle to a task. Its channel closes when the last handle is dropped or the task ends.
 pub struct Task<V> {
@@ -90,7 +55,7 @@ impl<V: Default + Send + Sync + 'static> Tasks<V> {
     /// Joins the task with this name, or starts it with `run`. The task is notified of later joins.
     pub fn join<F: Future<Output = ()> + Send + 'static>(
         &self,
-        name: String,
+        name: Signature,
         run: impl FnOnce(watch::Sender<V>, Arc<Notify>) -> F,
     ) -> Arc<Task<V>> {
         let mut tasks = self.0.lock();
@@ -102,7 +67,7 @@ impl<V: Default + Send + Sync + 'static> Tasks<V> {
         let (sender, values) = watch::channel(V::default());
         let task = Arc::new(Task { values, joined: Arc::default() });
         let (entry, all) = (Arc::downgrade(&task), self.0.clone());
-        tasks.insert(name.clone(), entry.clone());
+        tasks.insert(name, entry.clone());
         let running = run(sender, task.joined.clone());
         tokio::spawn(async move {
             running.await;
@@ -123,30 +88,19 @@ mod tests {
     async fn one_task_serves_all_and_ends_with_the_last() {
         let tasks = Tasks::<()>::default();
         let join =
-            |name: &str| tasks.join(name.into(), |values, _| async move { values.closed().await });
+            |name: u8| tasks.join([name; 32], |values, _| async move { values.closed().await });
         let running = async || {
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
             tasks.0.lock().len()
         };
-        let (first, second, other) = (join("a"), join("a"), join("b"));
+        let (first, second, other) = (join(1), join(1), join(2));
         assert!(Arc::ptr_eq(&first, &second) && !Arc::ptr_eq(&first, &other));
         drop((first, other));
         assert_eq!(running().await, 1);
         drop(second);
-        let just_after = join("a");
+        let just_after = join(1);
         assert_eq!(running().await, 1, "the ending task does not remove its successor");
         drop(just_after);
         assert_eq!(running().await, 0);
-    }
-
-    #[test]
-    fn large_results_are_bounded_and_do_not_block_small_ones() {
-        let (subscriptions, large) = (Subscriptions::new(2 * COUNTED_MIN), "x".repeat(COUNTED_MIN));
-        let kept = subscriptions.event(&large).unwrap();
-        assert_eq!(subscriptions.event(&large), None);
-        assert_eq!(subscriptions.event("{}").unwrap(), "data: {}\n\n");
-        assert!(!subscriptions.admits(&kept) && subscriptions.admits(&Bytes::new()));
-        drop(kept);
-        assert!(subscriptions.event(&large).is_some());
     }
 }

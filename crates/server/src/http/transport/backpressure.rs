@@ -6,6 +6,7 @@
 //! earlier ones ([`Outgoing::page_turn`]). A client that keeps reading does not notice this.
 
 use crate::http::protocol::{Body, HANDLED_BY, Problem, REQUEST_ID, RequestId};
+use crate::http::routes;
 use bytes::Bytes;
 use hyper::http::request::Parts;
 use hyper::{Method, Response};
@@ -31,13 +32,9 @@ pub enum AnswerTo {
 }
 
 impl AnswerTo {
-    /// Classifies a request by its method.
-    pub fn of(method: &Method) -> AnswerTo {
-        if matches!(*method, Method::GET | Method::HEAD) {
-            AnswerTo::Read
-        } else {
-            AnswerTo::Command
-        }
+    /// Classifies a request by its route.
+    pub fn of(method: &Method, path: &str) -> AnswerTo {
+        if routes::is_read(method, path) { AnswerTo::Read } else { AnswerTo::Command }
     }
 }
 

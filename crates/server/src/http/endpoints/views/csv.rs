@@ -15,6 +15,8 @@ use quokka_platform::access::Access;
 use quokka_views::definition::KEY;
 use quokka_views::document::Document;
 use quokka_views::documents::{self, IN_STATE};
+use quokka_views::offload::offload;
+use quokka_views::paths::key_at;
 use quokka_views::query::{Field, GroupQuery};
 use quokka_views::value::Value;
 use std::collections::BTreeSet;
@@ -100,12 +102,18 @@ impl Export {
             self.page.find(self.after.take(), self.left.min(PAGE), &app.views.budget()).await?;
         self.left -= results.len();
         self.after = results.take_next().filter(|_| self.left > 0);
+        // Each row has a cell in each column, even if it has no such field.
+        let bytes = results.weight() + results.len() * FIELDS_MAX;
+        Ok(Some(offload(bytes, || self.lines(&results)).await))
+    }
+
+    fn lines(&mut self, results: &Results) -> String {
         let mut out = String::new();
         // The columns of documents are taken from the first page that has any.
         if self.columns.is_none() && (results.len() > 0 || self.after.is_none()) {
-            self.columns = Some(self.write_header(&mut out, &results));
+            self.columns = Some(self.write_header(&mut out, results));
         }
-        match (&results, self.page.select.grouping(), &self.columns) {
+        match (results, self.page.select.grouping(), &self.columns) {
             (Results::Groups(found), Some(query), _) => {
                 let figures = figures(query);
                 for group in &found.items {
@@ -129,7 +137,7 @@ impl Export {
             }
             (Results::Groups(_), None, _) => {}
         }
-        Ok(Some(out))
+        out
     }
 
     fn write_header(&self, out: &mut String, first: &Results) -> StateColumns {
@@ -177,29 +185,58 @@ fn figures(query: &GroupQuery) -> Vec<(&'static str, usize)> {
     FUNCTIONS.into_iter().flat_map(of_function).collect()
 }
 
-/// The fields of an object: each key as a literal, its path, and its value.
-fn fields<'j>(prefix: &str, json: &'j str) -> impl Iterator<Item = (&'j str, String, &'j str)> {
-    let fields = json.starts_with('{').then(|| json_text::members(json, 0)).flatten();
-    fields.into_iter().flatten().map(move |(key, value)| {
-        let name: String = serde_json::from_str(&json[key.clone()]).unwrap_or_default();
-        (&json[key], format!("{prefix}{name}"), &json[value])
-    })
+/// Visits the fields of a state in one pass.
+struct Walk<'j, F> {
+    json: &'j str,
+    /// Gets the path and value of each field that has no fields itself, and returns whether it
+    /// takes that field.
+    take: F,
+    /// The path of the current field.
+    path: String,
+    /// An object of the fields that were not taken, or empty if there are none.
+    rest: String,
 }
 
-fn has_fields(json: &str) -> bool {
-    json.starts_with("{\"")
+/// Offers each field of a state to `take`, and returns what remains of the state.
+fn take_fields(json: &str, take: impl FnMut(&str, &str) -> bool) -> Option<String> {
+    // The state of a Rust type need not be an object.
+    if !json.starts_with('{') {
+        return Some(json.to_owned());
+    }
+    let mut walk = Walk { json, take, path: String::new(), rest: String::new() };
+    walk.object(0)?;
+    Some(walk.rest).filter(|rest| !rest.is_empty())
 }
 
-/// Adds the path of each field that has no fields itself.
-fn add_paths(paths: &mut BTreeSet<String>, prefix: &str, object: &str) {
-    for (_, path, json) in fields(prefix, object).filter(|(_, path, _)| path.len() <= PATH_MAX) {
-        if paths.len() == FIELDS_MAX {
-            return;
-        } else if has_fields(json) {
-            add_paths(paths, &(path + "."), json);
-        } else {
-            paths.insert(path);
+impl<F: FnMut(&str, &str) -> bool> Walk<'_, F> {
+    /// Visits the object that starts at `at`, and returns its end, or `None` if it has no fields.
+    fn object(&mut self, mut at: usize) -> Option<usize> {
+        let (json, prefix_length, rest_start) = (self.json, self.path.len(), self.rest.len());
+        while *json.as_bytes().get(at)? != b'}' {
+            let (key, start) = key_at(json, at + 1)?;
+            self.path.truncate(prefix_length);
+            self.path.push_str(&key);
+            let field_start = self.rest.len();
+            self.rest.push(if field_start == rest_start { '{' } else { ',' });
+            self.rest.push_str(&json[at + 1..start]);
+            let (value_start, is_short) = (self.rest.len(), self.path.len() <= PATH_MAX);
+            if is_short && json[start..].starts_with("{\"") {
+                self.path.push('.');
+                at = self.object(start)?;
+            } else {
+                at = json_text::value_end(json, start)?;
+                if !(is_short && (self.take)(&self.path, &json[start..at])) {
+                    self.rest.push_str(&json[start..at]);
+                }
+            }
+            if self.rest.len() == value_start {
+                self.rest.truncate(field_start);
+            }
         }
+        if self.rest.len() > rest_start {
+            self.rest.push('}');
+        }
+        Some(at + 1)
     }
 }
 
@@ -207,7 +244,14 @@ impl StateColumns {
     /// A column for each field of these states, and one for the rest if there may be any.
     fn of(states: &[&str], has_more: bool) -> StateColumns {
         let mut paths = BTreeSet::new();
-        states.iter().for_each(|state| add_paths(&mut paths, "", state));
+        for state in states {
+            take_fields(state, |path, _| {
+                if paths.len() < FIELDS_MAX && !paths.contains(path) {
+                    paths.insert(path.to_owned());
+                }
+                true
+            });
+        }
         let mut columns = StateColumns { paths: paths.into_iter().collect(), has_other: true };
         let has_other = |state: &&str| columns.cells(state).last() != Some(&Value::Null);
         columns.has_other = has_more || states.iter().any(has_other);
@@ -224,36 +268,14 @@ impl StateColumns {
 
     fn cells(&self, state: &str) -> Vec<Value> {
         let mut cells = vec![Value::Null; self.paths.len()];
-        // The state of a Rust type need not be an object.
-        let other = if state.starts_with('{') {
-            self.fill(&mut cells, "", state)
-        } else {
-            Some(state.into())
-        };
+        let other = take_fields(state, |path, json| {
+            // A key with a dot can have the same path as a nested field.
+            let column = self.paths.binary_search_by(|known| known.as_str().cmp(path)).ok();
+            let free = column.filter(|at| cells[*at] == Value::Null);
+            free.inspect(|at| cells[*at] = documents::untyped(json)).is_some()
+        });
         cells.extend(self.has_other.then(|| other.map_or(Value::Null, Value::Json)));
         cells
-    }
-
-    /// Puts the fields of an object into their cells. Returns an object of those that have none.
-    fn fill(&self, cells: &mut [Value], prefix: &str, object: &str) -> Option<String> {
-        let mut rest = String::new();
-        for (key, path, json) in fields(prefix, object) {
-            let left = match self.paths.binary_search(&path) {
-                _ if has_fields(json) && path.len() <= PATH_MAX => {
-                    self.fill(cells, &(path + "."), json)
-                }
-                // A key with a dot can have the same path as a nested field.
-                Ok(at) if cells[at] == Value::Null => {
-                    cells[at] = documents::untyped(json);
-                    None
-                }
-                _ => Some(json.to_owned()),
-            };
-            if let Some(left) = left {
-                rest.extend([if rest.is_empty() { "{" } else { "," }, key, ":", &left]);
-            }
-        }
-        (!rest.is_empty()).then(|| rest + "}")
     }
 }
 

@@ -1,21 +1,29 @@
 //! Runs a query again whenever its result may have changed, once for all of its subscribers.
 
 use super::document::{self, view_for_document};
-use super::page::{self, Page};
-use super::parameters::Parameters;
+use super::page::{self, Page, too_many_queries};
+use super::parameters::{self, Parameters};
+use super::read::queryable;
 use super::row_filter::RowFilter;
 use super::wait::{find_view, naming};
 use crate::http::endpoints::documents;
 use crate::http::protocol::{Code, Problem};
-use crate::http::state::{Answer, Shared, Turn};
+use crate::http::state::{
+    Account, Answer, Charge, Purpose, RequestCharge, Shared, Signature, Turn,
+};
 use bytes::Bytes;
 use quokka_core::EntityKey;
 use quokka_engine::feed::EntityChanges;
 use quokka_platform::access::Access;
 use quokka_platform::metrics::count_live_query_run;
+use quokka_views::documents::type_of;
+use quokka_views::offload::offload;
 use quokka_views::query::{Field, Test};
+use quokka_views::sink::SinkError;
 use quokka_views::value::Value;
 use quokka_views::{LiveView, Reads};
+use sha2::{Digest, Sha256};
+use std::fmt::{self, Debug, Write};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -50,10 +58,48 @@ pub(super) struct LiveQuery {
     /// The access of the first subscriber. All others may see the same rows.
     access: Access,
     subject: Subject,
-    /// Everything that the results depend on.
-    pub signature: String,
+    pub signature: Signature,
     /// Held during each rerun.
     turn: Turn,
+    /// The request of the first subscriber, which is charged for the results.
+    account: Arc<Account>,
+    /// For the caller's restriction, which is kept as a part of the query.
+    _restriction: Option<Charge>,
+}
+
+/// A server-sent event, which counts as long as any subscriber holds it.
+struct ChargedEvent {
+    text: String,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for ChargedEvent {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
+fn signature(parts: impl Debug) -> Signature {
+    struct Hasher(Sha256);
+    impl Write for Hasher {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            self.0.update(text);
+            Ok(())
+        }
+    }
+    let mut hasher = Hasher(Sha256::new());
+    let _ = write!(hasher, "{parts:?}");
+    hasher.0.finalize().into()
+}
+
+/// Removes the lists of names from a problem, because other subscribers may not see all of them.
+fn for_all_subscribers(problem: Problem) -> Problem {
+    match problem.code() {
+        code @ (Code::UnknownView | Code::UnknownEntityType) => {
+            Problem::new(code, problem.detail().to_owned())
+        }
+        _ => problem,
+    }
 }
 
 /// Prepares a live query. Those run one after another, so a scan would delay all others.
@@ -64,17 +110,11 @@ fn followed(view: Arc<LiveView>, access: &Access, parameters: Parameters) -> Res
     Err(naming(Problem::new(Code::InvalidQuery, detail), page.view.name.as_str()))
 }
 
-pub(super) fn no_room() -> Problem {
-    let detail =
-        "subscription results exceed the memory limit (limits.unread_max); request less data";
-    Problem::overloaded(detail)
-}
-
 impl LiveQuery {
     /// Validates a query or the read of a row, and waits for its `min`.
     pub async fn of_view(
         shared: &Arc<Shared>,
-        access: &Access,
+        (access, account): (&Access, &Arc<Account>),
         (name, key): (&str, Option<&str>),
         query: Option<&str>,
     ) -> Result<LiveQuery, Problem> {
@@ -86,52 +126,93 @@ impl LiveQuery {
             (view, Some(parameters))
         };
         let own = RowFilter::of(access, name, &view.definition)?;
-        let asked = parameters
-            .as_ref()
-            .map(|it| (&it.selection, it.fields.paths(), it.shows_count, it.limit, &it.cursor));
-        // Tests identify a column by its index, and a dropped view's generations are reused.
-        let columns = &view.definition.columns;
-        let signature = format!("{:?}", (name, view.generation, columns, own, key, asked));
-        let page = parameters.map(|it| followed(view.clone(), access, it)).transpose()?;
+        let charge = |own: &RowFilter| account.charge(Purpose::Start, own.weight());
+        let _restriction = own.as_ref().map(charge).transpose()?;
+        let (signature, page) = offload(parameters::weight(query), || {
+            let selected = parameters
+                .as_ref()
+                .map(|it| (&it.selection, it.fields.paths(), it.shows_count, it.limit, &it.cursor));
+            // Tests identify a column by its index, and a dropped view's generations are reused.
+            let columns = &view.definition.columns;
+            let signature = signature((name, view.generation, columns, own, key, selected));
+            (signature, parameters.map(|it| followed(view.clone(), access, it)))
+        })
+        .await;
+        let page = page.transpose()?;
         let reads = page.map_or(Reads::Page, |page| page.select.reads());
         let turn = shared.subscriptions.turn(&view.definition.sink, reads);
         let subject = match key {
             Some(key) => Subject::Row(view, key.to_owned()),
             None => Subject::Query(view, query.map(str::to_owned)),
         };
-        Ok(LiveQuery { shared: shared.clone(), access: access.clone(), subject, signature, turn })
+        let (shared, access, account) = (shared.clone(), access.clone(), account.clone());
+        Ok(LiveQuery { shared, access, subject, signature, turn, account, _restriction })
     }
 
     /// The caller must be allowed to read the entity.
-    pub fn of_document(shared: &Arc<Shared>, access: &Access, entity: EntityKey) -> LiveQuery {
-        // No sink has this name.
-        let (signature, turn) = (entity.to_string(), shared.subscriptions.turn("", Reads::Page));
-        let subject = Subject::Document(entity);
-        LiveQuery { shared: shared.clone(), access: access.clone(), subject, signature, turn }
+    pub fn of_document(
+        shared: &Arc<Shared>,
+        (access, account): (&Access, &Arc<Account>),
+        entity: EntityKey,
+    ) -> LiveQuery {
+        LiveQuery {
+            shared: shared.clone(),
+            access: access.clone(),
+            signature: signature(entity.to_string()),
+            subject: Subject::Document(entity),
+            // No sink has this name.
+            turn: shared.subscriptions.turn("", Reads::Page),
+            account: account.clone(),
+            _restriction: None,
+        }
     }
 
-    /// Returns the result as a server-sent event.
-    pub async fn run(&self) -> Result<Bytes, Problem> {
+    /// Returns the result as a server-sent event. Drop the charge once it is outdated, because the
+    /// slow clients that still hold it then may belong to other requests.
+    pub async fn run(&self, purpose: Purpose) -> Result<(Bytes, RequestCharge), Problem> {
         count_live_query_run();
-        let answer = match &self.subject {
-            Subject::Query(view, query) => self.page(view, query)?.read(&self.shared.app).await?,
+        let (app, mut charge) = (&self.shared.app, self.account.charge(purpose, 0)?);
+        let mut text = match &self.subject {
+            Subject::Query(view, query) => {
+                let page = self.page(view, query).await?;
+                // Updates are limited by their turns, so they never wait for the queries of clients.
+                let _slot = match purpose {
+                    Purpose::Start => {
+                        let slot = app.views.query_place(page.select.reads()).await;
+                        Some(slot.ok_or_else(too_many_queries)?)
+                    }
+                    Purpose::Update => None,
+                };
+                let results = page.first(&app.identity, &app.views.budget()).await?;
+                charge.raise_to(results.weight())?;
+                page.render(&app.identity, results).await
+            }
             Subject::Row(view, key) => {
                 let found = document::find(view, &self.access, key).await?;
                 document::answer(view, key, found.as_ref(), None)
             }
-            Subject::Document(entity) => documents::current(&self.shared.app, entity).await?,
+            Subject::Document(entity) => documents::current(app, entity).await?,
         };
-        self.shared.subscriptions.event(&answer).ok_or_else(no_room)
+        text.insert_str(0, "data: ");
+        text.push_str("\n\n");
+        text.shrink_to_fit();
+        charge.raise_to(text.len())?;
+        let of_request = charge.split();
+        Ok((Bytes::from_owner(ChargedEvent { text, _charge: charge }), of_request))
     }
 
-    fn page(&self, view: &Arc<LiveView>, query: &Option<String>) -> Result<Page, Problem> {
-        followed(view.clone(), &self.access, page::parse(&self.shared.app, view, query.as_deref())?)
+    async fn page(&self, view: &Arc<LiveView>, query: &Option<String>) -> Result<Page, Problem> {
+        let parameters = page::parse(&self.shared.app, view, query.as_deref()).await?;
+        followed(view.clone(), &self.access, parameters)
     }
 
     /// Switches to the current generation, and makes `news` report the changes from now on.
     async fn renew(&mut self, news: &mut Option<News>) -> Result<(), Problem> {
         let app = &self.shared.app;
         if let Subject::Query(view, _) | Subject::Row(view, _) = &mut self.subject {
+            if let Some(entity_type) = type_of(view.name.as_str()) {
+                queryable(app, &self.access, entity_type)?;
+            }
             let current = find_view(app, &self.access, view.name.as_str()).await?;
             if !current.is_same_generation(view) {
                 *news = None;
@@ -142,7 +223,7 @@ impl LiveQuery {
         let news = match (news, &self.subject) {
             (Some(news), _) => news,
             (none, Subject::Query(view, query)) => {
-                none.insert(rows(view, self.page(view, query)?.select.tests()))
+                none.insert(rows(view, self.page(view, query).await?.select.tests()))
             }
             (none, Subject::Row(view, key)) => {
                 none.insert(rows(view, &[(Field::Key, Test::Equal(Value::Text(key.clone())))]))
@@ -159,10 +240,11 @@ impl LiveQuery {
     }
 
     /// Reruns the query when its result may have changed or a subscriber joins. Ends when no
-    /// subscribers are left, or after failing for [`FAILING_MAX`].
+    /// subscribers are left, or with its error after failing for [`FAILING_MAX`].
     pub async fn rerun(mut self, answers: watch::Sender<Option<Answer>>, joined: Arc<Notify>) {
         let (turns, mut news, mut failing_since) = (self.turn.clone(), None, None);
-        loop {
+        let mut current = None;
+        let (asked_at, problem) = loop {
             let waits_since = Instant::now();
             let mut turn = tokio::select! {
                 biased;
@@ -171,33 +253,39 @@ impl LiveQuery {
             };
             // Otherwise each query would wait in turn for a hung sink, the last one for hours.
             if turn.is_some_and(|given_up| given_up > waits_since) {
-                return;
+                let cause = SinkError::new("another live query timed out on the same sink");
+                break (Instant::now(), Problem::sink(cause));
             }
             let asked_at = Instant::now();
             let asked = async {
                 self.renew(&mut news).await?;
-                self.run().await
+                self.run(Purpose::Update).await
             };
             let asked = asked.await;
-            if asked.is_err() && asked_at.elapsed() >= FAILING_MAX {
+            let is_unavailable = |problem: &Problem| problem.code() == Code::StorageUnavailable;
+            if asked.as_ref().is_err_and(is_unavailable) && asked_at.elapsed() >= FAILING_MAX {
                 *turn = Some(Instant::now());
             }
             drop(turn);
-            let (Ok(event), Some(news)) = (asked, &mut news) else {
-                // Clients get the error when they reconnect.
-                if failing_since.get_or_insert(asked_at).elapsed() >= FAILING_MAX {
-                    return;
+            let (event, charge) = match asked {
+                Ok(result) => result,
+                Err(problem) if failing_since.get_or_insert(asked_at).elapsed() >= FAILING_MAX => {
+                    break (asked_at, problem);
                 }
-                sleep(RETRY_EVERY).await;
-                continue;
+                Err(_) => {
+                    sleep(RETRY_EVERY).await;
+                    continue;
+                }
             };
             failing_since = None;
-            answers.send_replace(Some(Answer { asked_at, event }));
+            current.replace(charge);
+            answers.send_replace(Some(Answer { asked_at, event: Ok(event) }));
             sleep(PAUSE_MIN.max(asked_at.elapsed() * REST_FACTOR)).await;
             let changed = async {
-                match news {
-                    News::Rows(rows) => drop(rows.changed().await),
-                    News::Entity(entity) => entity.changed().await,
+                match &mut news {
+                    Some(News::Rows(rows)) => drop(rows.changed().await),
+                    Some(News::Entity(entity)) => entity.changed().await,
+                    None => {}
                 }
             };
             tokio::select! {
@@ -206,6 +294,8 @@ impl LiveQuery {
                 () = sleep(PAUSE_MAX) => {}
                 () = answers.closed() => return,
             }
-        }
+        };
+        let event = Err(Arc::new(for_all_subscribers(problem)));
+        answers.send_replace(Some(Answer { asked_at, event }));
     }
 }

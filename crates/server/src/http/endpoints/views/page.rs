@@ -1,7 +1,7 @@
 //! Prepares a caller's query on a view or a queryable type, and runs it for one page.
 
 use super::cursor::{Signature, cursor, of_documents, of_groups, read_cursor};
-use super::parameters::Parameters;
+use super::parameters::{self, Parameters};
 use super::render;
 use super::row_filter::RowFilter;
 use super::wait::{Wait, find_view, naming};
@@ -11,6 +11,7 @@ use quokka_core::{Json, LogIdentity};
 use quokka_platform::access::Access;
 use quokka_views::document::Document;
 use quokka_views::fields::Fields;
+use quokka_views::offload::offload;
 use quokka_views::query::Group;
 use quokka_views::scan::{self, Budget, Found};
 use quokka_views::select::Select;
@@ -29,7 +30,8 @@ pub async fn page_of(
     let answer = async {
         let parameters = Parameters::read(fields_of(&view, |_| schema), Some(query))?;
         let budget = Budget { rows_max: scan::ROWS_DEFAULT_MAX, partitions: None };
-        Page::new(view, &Access::open(), parameters)?.json(log, &budget).await
+        let page = Page::new(view, &Access::open(), parameters)?;
+        Ok::<_, Problem>(page.render(log, page.first(log, &budget).await?).await)
     };
     answer.await.map_err(|problem| problem.detail().to_owned())
 }
@@ -42,7 +44,7 @@ fn fields_of(view: &LiveView, schema_of: impl FnOnce(&str) -> Option<Json>) -> F
 }
 
 /// Parses a query on this generation of a view.
-pub(super) fn parse(
+pub(super) async fn parse(
     app: &App,
     view: &LiveView,
     query: Option<&str>,
@@ -50,7 +52,7 @@ pub(super) fn parse(
     let schema_of = |name: &str| {
         app.partitions.handlers().get(name).and_then(|it| it.description().schemas.state.clone())
     };
-    Parameters::read(fields_of(view, schema_of), query)
+    offload(parameters::weight(query), || Parameters::read(fields_of(view, schema_of), query)).await
 }
 
 /// Finds the view, parses the query, and waits until it would see the events up to `min`.
@@ -61,7 +63,7 @@ pub(super) async fn prepare(
     query: Option<&str>,
 ) -> Result<(Arc<LiveView>, Parameters), Problem> {
     let before = find_view(app, access, name).await?;
-    let mut parameters = parse(app, &before, query)?;
+    let mut parameters = parse(app, &before, query).await?;
     let wait = Wait::new(parameters.token.take(), parameters.wait.as_deref())?;
     let has_token = wait.token.is_some();
     let view = wait.finish(app, access, before.clone()).await?;
@@ -69,7 +71,7 @@ pub(super) async fn prepare(
         view.sink.refresh().await.map_err(Problem::sink)?;
     }
     if view.definition != before.definition {
-        parameters = parse(app, &view, query)?;
+        parameters = parse(app, &view, query).await?;
     }
     Ok((view, parameters))
 }
@@ -94,6 +96,14 @@ impl Results {
         match self {
             Results::Rows(found) => found.items.len(),
             Results::Groups(found) => found.items.len(),
+        }
+    }
+
+    /// The approximate size of its values in bytes.
+    pub fn weight(&self) -> usize {
+        match self {
+            Results::Rows(found) => found.weight(),
+            Results::Groups(found) => found.weight(),
         }
     }
 
@@ -147,7 +157,7 @@ impl Page {
         read_cursor(log, &self.signature(), self.cursor.as_deref())
     }
 
-    /// Runs the query. On a server, the caller must hold a query slot.
+    /// Runs the query. On a server, the caller must hold a query slot or the turn of live queries.
     pub async fn find(
         &self,
         after: Option<Vec<Value>>,
@@ -165,16 +175,27 @@ impl Page {
     pub async fn read(&self, app: &App) -> Result<String, Problem> {
         let _place =
             app.views.query_place(self.select.reads()).await.ok_or_else(too_many_queries)?;
-        self.json(&app.identity, &app.views.budget()).await
+        let results = self.first(&app.identity, &app.views.budget()).await?;
+        Ok(self.render(&app.identity, results).await)
     }
 
-    async fn json(&self, log: &LogIdentity, budget: &Budget) -> Result<String, Problem> {
+    /// Like [`Page::find`], for the page that the parameters select.
+    pub async fn first(&self, log: &LogIdentity, budget: &Budget) -> Result<Results, Problem> {
         let limit = self.limit.map_or_else(|| request::limit(None), Ok)?;
-        let mut results = self.find(self.start(log)?, limit, budget).await?;
-        let next = results.take_next().map(|place| cursor(log, self.signature(), place));
-        Ok(match &results {
-            Results::Rows(found) => render::rows(&self.view, found, next),
-            Results::Groups(found) => render::groups(&self.select, self.shows_count, found, next),
+        self.find(self.start(log)?, limit, budget).await
+    }
+
+    /// Returns the response as JSON.
+    pub async fn render(&self, log: &LogIdentity, mut results: Results) -> String {
+        offload(results.weight(), || {
+            let next = results.take_next().map(|place| cursor(log, self.signature(), place));
+            match results {
+                Results::Rows(found) => render::rows(&self.view, found, next),
+                Results::Groups(found) => {
+                    render::groups(&self.select, self.shows_count, found, next)
+                }
+            }
         })
+        .await
     }
 }

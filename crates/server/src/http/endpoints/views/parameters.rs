@@ -25,6 +25,18 @@ const EXCLUDED_MAX: usize = 50;
 const VALUES_MAX: usize = 10_000;
 const WORDS_MAX: usize = 100;
 
+/// The approximate memory of a parsed value, comparison or key of a path, excluding its text.
+const PART_BYTES: usize = 64;
+
+/// An upper estimate of the memory of a query and its parsed form, in bytes. It also measures the
+/// work of parsing it.
+pub(super) fn weight(query: Option<&str>) -> usize {
+    let query = query.unwrap_or_default();
+    // A separator may be percent-encoded.
+    let parts = query.bytes().filter(|byte| matches!(byte, b',' | b'&' | b'.' | b'%')).count();
+    2 * query.len() + PART_BYTES * (parts + 1)
+}
+
 /// A parsed query.
 pub(super) struct Parameters {
     pub fields: Fields,

@@ -21,10 +21,14 @@ pub(super) const FUNCTIONS: [(Figure, &str); 4] = [
     (Figure::Largest, "max"),
 ];
 
+/// The typical size of the field names and punctuation of an item.
+const ITEM_BYTES: usize = 128;
+
 /// A page of a view's rows, or of a type's documents.
-pub(super) fn rows(view: &LiveView, found: &Found<Document>, next: Option<String>) -> String {
+pub(super) fn rows(view: &LiveView, found: Found<Document>, next: Option<String>) -> String {
+    let bytes = found.weight();
     let Some(entity_type) = documents::type_of(view.name.as_str()) else {
-        return page("documents", found, next, |out, row| {
+        return page("documents", found, bytes, next, |out, row| {
             out.push_str("{\"key\":");
             write_string(out, &row.key);
             if !row.values.is_empty() {
@@ -35,7 +39,7 @@ pub(super) fn rows(view: &LiveView, found: &Found<Document>, next: Option<String
         });
     };
     let (entity_type, metadata) = (EntityType::trusted(entity_type), metadata(&view.definition));
-    page("entities", found, next, |out, row| {
+    page("entities", found, bytes, next, |out, row| {
         let [version, committed_at, state, shape] = metadata(row);
         reads::write_name(out, &entity_type, &EntityId::trusted(&row.key));
         out.push(',');
@@ -56,12 +60,13 @@ pub(super) fn common_name(select: &Select, column: usize) -> String {
 pub(super) fn groups(
     select: &Select,
     shows_count: bool,
-    found: &Found<Group>,
+    found: Found<Group>,
     next: Option<String>,
 ) -> String {
     let (by, figures) = select.grouping().map_or((&[][..], &[][..]), |it| (&it.by, &it.figures));
     let by: Vec<String> = by.iter().map(|column| common_name(select, *column)).collect();
-    page("groups", found, next, |out, group| {
+    let bytes = found.weight();
+    page("groups", found, bytes, next, |out, group| {
         out.push('{');
         let count = Value::Json(group.count.to_string());
         let common = by.iter().map(String::as_str).zip(&group.by);
@@ -83,16 +88,19 @@ pub(super) fn groups(
     })
 }
 
+/// Frees each item once it is written. `bytes` is the size of their values.
 fn page<T>(
     name: &str,
-    found: &Found<T>,
+    found: Found<T>,
+    bytes: usize,
     next: Option<String>,
     write: impl Fn(&mut String, &T),
 ) -> String {
     let mut out = format!("{{\"{name}\":[");
-    for (number, item) in found.items.iter().enumerate() {
+    out.reserve(bytes + ITEM_BYTES * (found.items.len() + 1));
+    for (number, item) in found.items.into_iter().enumerate() {
         out.push_str(if number > 0 { "," } else { "" });
-        write(&mut out, item);
+        write(&mut out, &item);
     }
     out.push_str("],\"next\":");
     next.map_or(Value::Null, Value::Text).write(&mut out);

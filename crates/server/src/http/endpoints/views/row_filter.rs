@@ -98,6 +98,11 @@ impl RowFilter {
         Ok(sink.clone())
     }
 
+    /// The approximate memory of its conditions in a query, in bytes.
+    pub(super) fn weight(&self) -> usize {
+        self.bounds.iter().map(|bound| size_of::<Value>() + bound.start().len()).sum()
+    }
+
     /// Whether the caller may see a row.
     pub(super) fn holds(&self, document: &Document) -> bool {
         let holds = |id: &str| self.bounds.iter().any(|bound| bound.holds(id));

@@ -3,15 +3,18 @@
 //! Each event holds the complete result. Order, limits, aggregates and permissions therefore work
 //! as in any query, a slow client skips outdated results, and a client needs no token to reconnect.
 
-use super::live_query::{LiveQuery, no_room};
+use super::live_query::LiveQuery;
+use super::parameters;
 use crate::http::protocol::{EventStream, Gone, HEARTBEAT, HttpResult, Problem};
-use crate::http::state::Shared;
+use crate::http::state::{Account, Charge, Purpose, Shared};
 use crate::http::transport::{Client, Outgoing, Watch};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use hyper::http::request::Parts;
 use quokka_platform::access::Access;
+use std::any::Any;
+use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep};
@@ -24,10 +27,13 @@ pub async fn follow(
     key: Option<&str>,
     parts: &Parts,
 ) -> HttpResult {
-    let place = shared.app.feed.place().map_err(Problem::feed)?;
-    let query = LiveQuery::of_view(shared, access, (name, key), parts.uri.query()).await?;
+    let (account, query) = (shared.quotas.account(access), parts.uri.query());
+    let admission = Admission::new(shared, (access, &account), parts.uri.path(), query)?;
+    let query = LiveQuery::of_view(shared, (access, &account), (name, key), query).await?;
     let _turn = Outgoing::page_turn(parts, &shared.stop).await?;
-    let events = results(shared, query, place).await?.map(|event| [Bytes::new(), event]);
+    // The client gets the error of a query when it reconnects.
+    let events = results(shared, query, admission).await?;
+    let events = events.filter_map(|event| ready(event.ok().map(|event| [Bytes::new(), event])));
     let subscriber = Subscriber::new(shared, access, parts);
     let (stop, idle_timeout) = (shared.stop.clone(), shared.app.options.idle_timeout);
     Ok(EventStream::respond(stop, idle_timeout, |client| async move {
@@ -38,35 +44,65 @@ pub async fn follow(
     }))
 }
 
-/// Runs a query, and returns its result followed by each different one. The stream ends if the
-/// query keeps failing. It holds the subscriber's `place`.
+/// What a subscription needs before its query is parsed.
+pub(super) struct Admission {
+    /// Held as long as the subscriber stays.
+    slots: Box<dyn Any + Send + Sync>,
+    /// For the path and its parsed form. Held as long as the query runs.
+    charge: Charge,
+}
+
+impl Admission {
+    pub fn new(
+        shared: &Shared,
+        (access, account): (&Access, &Arc<Account>),
+        path: &str,
+        query: Option<&str>,
+    ) -> Result<Admission, Problem> {
+        let slots = (shared.caller_slot(access)?, shared.app.feed.place().map_err(Problem::feed)?);
+        let charge = account.charge(Purpose::Start, 2 * path.len() + parameters::weight(query))?;
+        Ok(Admission { slots: Box::new(slots), charge })
+    }
+}
+
+/// The results of a live query as server-sent events. It ends only with an error.
+pub(super) type Results = BoxStream<'static, Result<Bytes, Arc<Problem>>>;
+
+/// Runs a query, and returns its result followed by each different one.
 pub(super) async fn results(
     shared: &Shared,
     query: LiveQuery,
-    place: impl Send + 'static,
-) -> Result<BoxStream<'static, Bytes>, Problem> {
-    let first = query.run().await?;
-    if !shared.subscriptions.admits(&first) {
-        return Err(no_room());
-    }
-    // A run that started earlier may have an older result.
+    Admission { slots, charge }: Admission,
+) -> Result<Results, Problem> {
+    let (first, first_charge) = query.run(Purpose::Start).await?;
+    // A run that started earlier may have an older result, or an error that no longer applies.
     let since = Instant::now();
-    let task = (shared.subscriptions.questions)
-        .join(query.signature.clone(), |answers, joined| query.rerun(answers, joined));
-    let start = (task.values.clone(), first.clone(), (task, place));
-    let changes = stream::unfold(start, move |(mut answers, mut sent, held)| async move {
-        loop {
-            answers.changed().await.ok()?;
+    let task = shared.subscriptions.questions.join(query.signature, |answers, joined| async move {
+        query.rerun(answers, joined).await;
+        drop(charge);
+    });
+    let start = Some((task.values.clone(), (first.clone(), Some(first_charge)), (task, slots)));
+    let changes = stream::unfold(start, move |state| async move {
+        let (mut answers, mut sent, held) = state?;
+        while answers.changed().await.is_ok() {
             let newest = answers.borrow_and_update().clone();
-            // Replace even an equal result, so that all subscribers share one copy.
-            if let Some(answer) = newest.filter(|answer| answer.asked_at >= since)
-                && std::mem::replace(&mut sent, answer.event) != sent
-            {
-                return Some((sent.clone(), (answers, sent, held)));
+            match newest.filter(|answer| answer.asked_at >= since).map(|answer| answer.event) {
+                Some(Err(problem)) => return Some((Err(problem), None)),
+                Some(Ok(event)) => {
+                    // Replace even an equal result, so that all subscribers share one copy.
+                    let is_changed = event != sent.0;
+                    sent = (event, None);
+                    if is_changed {
+                        return Some((Ok(sent.0.clone()), Some((answers, sent, held))));
+                    }
+                }
+                None => {}
             }
         }
+        let problem = Problem::unavailable("the live query ended while a subscriber joined it");
+        Some((Err(Arc::new(problem)), None))
     });
-    Ok(stream::iter([first]).chain(changes).boxed())
+    Ok(stream::iter([Ok(first)]).chain(changes).boxed())
 }
 
 /// Why nothing more is sent.

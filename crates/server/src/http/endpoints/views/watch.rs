@@ -4,14 +4,14 @@
 
 use super::live_query::LiveQuery;
 use super::read::queryable;
-use super::subscribe::{Subscriber, results};
+use super::subscribe::{Admission, Results, Subscriber, results};
 use super::wait::unknown_view;
 use crate::http::policy::ClientAddress;
 use crate::http::protocol::{
     Code, EventStream, HttpResult, Media, Problem, RequestBody, RequestId, request,
 };
 use crate::http::routes::{Endpoint, Match};
-use crate::http::state::Shared;
+use crate::http::state::{Account, Shared};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
@@ -20,14 +20,14 @@ use hyper::http::request::Parts;
 use quokka_core::Json;
 use quokka_platform::access::{Access, Right};
 use quokka_views::documents::type_of;
+use quokka_views::offload::offload;
 use serde::Deserialize;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
+use tokio::sync::Mutex;
+use tokio_util::task::AbortOnDropHandle;
 
 /// The most queries in one request.
 const PATHS_MAX: usize = 100;
-/// How many of them get their first result at once.
-const STARTING_MAX: usize = 4;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -40,7 +40,9 @@ struct Request {
     shared: Arc<Shared>,
     access: Access,
     id: RequestId,
-    starting: Semaphore,
+    account: Arc<Account>,
+    /// Held while a query gets its first result, whose size is unknown until it has been read.
+    starting: Mutex<()>,
 }
 
 /// Each event has the index of its query as its id. A query that fails ends with a problem, and
@@ -55,19 +57,22 @@ pub async fn watch(
     request::parameters(parts.uri.query(), [])?;
     request::check_content(&parts.headers, Media::Json)?;
     // `Accept` is ignored, because `curl --json` and many libraries send `application/json`.
-    let paths = parse(&shared.read_body(body, shared.app.options.body_max).await?)?;
+    let body = shared.read_body(body, shared.app.options.body_max).await?;
+    let paths = offload(body.len(), || parse(&body)).await?;
     // The request itself has already been counted as one.
     shared.rates.take_content(access, ClientAddress::of(parts), paths.len() - 1)?;
     let request = Arc::new(Request {
         shared: shared.clone(),
         access: access.clone(),
         id: request_id.clone(),
-        starting: Semaphore::new(STARTING_MAX),
+        account: shared.quotas.account(access),
+        starting: Mutex::default(),
     });
-    let each = paths
-        .into_iter()
-        .enumerate()
-        .map(|(index, path)| request.clone().events(index, path).flatten_stream().boxed());
+    // The paths are admitted at once, because a slow client may delay their start.
+    let each = paths.into_iter().enumerate().map(|(index, path)| {
+        let admitted = request.admit(&path).map(|admission| (path, admission));
+        request.clone().events(index, admitted).flatten_stream().boxed()
+    });
     let connected = [Bytes::new(), Bytes::from_static(b": connected\n\n")];
     let events = stream::iter([connected]).chain(stream::select_all(each));
     let subscriber = Subscriber::new(shared, access, parts);
@@ -89,45 +94,58 @@ fn parse(body: &[u8]) -> Result<Vec<String>, Problem> {
     })
 }
 
+fn split_query(path: &str) -> (&str, Option<&str>) {
+    path.split_once('?').map_or((path, None), |(path, query)| (path, Some(query)))
+}
+
 impl Request {
+    fn admit(&self, path: &str) -> Result<Admission, Problem> {
+        if path.len() > self.shared.app.options.header_bytes_max {
+            let detail = "the path and query exceed the server's size limit";
+            return Err(Problem::new(Code::UriTooLong, detail));
+        }
+        let (path, query) = split_query(path);
+        Admission::new(&self.shared, (&self.access, &self.account), path, query)
+    }
+
     async fn events(
         self: Arc<Request>,
         index: usize,
-        path: String,
+        admitted: Result<(String, Admission), Problem>,
     ) -> BoxStream<'static, [Bytes; 2]> {
         let head = move |name| Bytes::from(format!("id: {index}\nevent: {name}\n"));
         // In a task of its own, because it holds slots that a slow client must not block.
         let (request, result) = (self.clone(), head("result"));
-        let starting = tokio::spawn(async move { request.start(&path).await });
-        let started = tokio_util::task::AbortOnDropHandle::new(starting).await;
-        let (results, problem) =
-            match started.unwrap_or_else(|it| Err(Problem::internal(it.to_string()))) {
-                Ok(results) => {
-                    (results, Problem::unavailable("the query keeps failing; watch it again"))
-                }
-                Err(problem) => (stream::empty().boxed(), problem),
-            };
-        let last = stream::once(async move {
-            let mut data = String::from("data: ");
-            problem.write_line(&mut data, &self.id);
-            [head("problem"), Bytes::from(data + "}\n\n")]
+        let starting = tokio::spawn(async move {
+            let (path, admission) = admitted?;
+            request.start(&path, admission).await
         });
-        results.map(move |event| [result.clone(), event]).chain(last).boxed()
+        let started = AbortOnDropHandle::new(starting).await;
+        let results = started
+            .unwrap_or_else(|error| Err(Problem::internal(error.to_string())))
+            .unwrap_or_else(|problem| stream::iter([Err(Arc::new(problem))]).boxed());
+        let event = move |outcome: Result<Bytes, Arc<Problem>>| match outcome {
+            Ok(event) => [result.clone(), event],
+            Err(problem) => {
+                let mut data = String::from("data: ");
+                problem.write_line(&mut data, &self.id);
+                [head("problem"), Bytes::from(data + "}\n\n")]
+            }
+        };
+        results.map(event).boxed()
     }
 
-    async fn start(&self, path: &str) -> Result<BoxStream<'static, Bytes>, Problem> {
-        let place = self.shared.app.feed.place().map_err(Problem::feed)?;
+    async fn start(&self, path: &str, admission: Admission) -> Result<Results, Problem> {
         let query = self.query(path).await?;
-        let _turn = self.starting.acquire().await;
-        results(&self.shared, query, place).await
+        let _turn = self.starting.lock().await;
+        results(&self.shared, query, admission).await
     }
 
     /// Authorizes and validates a path as a `GET` of it would.
     async fn query(&self, path: &str) -> Result<LiveQuery, Problem> {
         use Endpoint::{ListEntities, QueryView, ReadEntity, ViewRow};
-        let (Request { shared, access, .. }, app) = (self, &self.shared.app);
-        let (path, query) =
-            path.split_once('?').map_or((path, None), |(path, it)| (path, Some(it)));
+        let (Request { shared, access, account, .. }, app) = (self, &self.shared.app);
+        let ((path, query), subscriber) = (split_query(path), (access, account));
         let found = Match::find(&Method::GET, path)
             .filter(|it| [ListEntities, ReadEntity, QueryView, ViewRow].contains(&it.endpoint));
         let found = found.ok_or_else(|| {
@@ -145,16 +163,16 @@ impl Request {
                 // It is read from the primary, which has every event.
                 request::parameters(query, ["min"])?;
                 let entity = app.types(access).entity(name, id, Right::Read(name))?;
-                Ok(LiveQuery::of_document(shared, access, entity))
+                Ok(LiveQuery::of_document(shared, subscriber, entity))
             }
             ListEntities => {
                 let view = queryable(app, access, name)?;
-                LiveQuery::of_view(shared, access, (view.as_str(), None), query).await
+                LiveQuery::of_view(shared, subscriber, (view.as_str(), None), query).await
             }
             _ if type_of(name).is_some() => Err(unknown_view(app, access, name)),
             endpoint => {
                 let key = (endpoint == ViewRow).then_some(id);
-                LiveQuery::of_view(shared, access, (name, key), query).await
+                LiveQuery::of_view(shared, subscriber, (name, key), query).await
             }
         }
     }

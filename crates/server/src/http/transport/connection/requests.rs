@@ -45,7 +45,7 @@ where
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response<Body>, Infallible>> + Send + 'static + use<S, F> {
         let mut in_flight = InFlight::new(self.activity);
-        let answer_to = AnswerTo::of(request.method());
+        let answer_to = AnswerTo::of(request.method(), request.uri().path());
         let is_http1 = request.version() <= Version::HTTP_11;
         let (request, was_left) = self.equip(request, answer_to);
         let answering = match self.check(&request) {
