@@ -18,6 +18,7 @@ use super::{Documents, Groups, Offset, Read, Sink, SinkError, SourceIndex, Writt
 use crate::definition::{Definition, KEY};
 use crate::document::Document;
 use crate::documents;
+use crate::offload::offload;
 use crate::query::{Field, Filter, GroupQuery, Index, Ordering, Plan, Query, Test};
 use crate::value::{Kind, Value};
 use async_trait::async_trait;
@@ -212,8 +213,11 @@ impl Database {
             select.limit(limit as u64);
         }
         let (rows, is_cut) = self.select(self.forced(select, plan.index)).await?;
+        // Of the large cells, only the origin is parsed.
+        let bytes = rows.iter().filter_map(|cells| cells.get(2)?.as_ref()).map(String::len).sum();
         let documents = rows.into_iter().map(|cells| self.read_row(cells));
-        Ok((documents.collect::<Option<_>>().ok_or_else(|| self.unreadable())?, is_cut))
+        let documents = offload(bytes, || documents.collect::<Option<_>>()).await;
+        Ok((documents.ok_or_else(|| self.unreadable())?, is_cut))
     }
 
     fn unreadable(&self) -> SinkError {

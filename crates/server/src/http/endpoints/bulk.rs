@@ -381,7 +381,7 @@ impl Reader<'_> {
             has_missed.fetch_or(types.has_missed(), Ordering::Relaxed);
             prepared
         };
-        let prepared = shared.resolve(access, since, find).await;
+        let prepared = shared.resolve_in_body(access, since, line.len(), find).await;
         if has_missed.into_inner() {
             self.missed_at = Some(since);
         }

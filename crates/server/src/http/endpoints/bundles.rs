@@ -46,7 +46,7 @@ pub async fn run(
     request::check_content(&parts.headers, Media::Json)?;
     let text = shared.read_body(body, app.options.body_max).await?;
     let find = |types: &Types<'_>| prepare(app, types, access, &text, &parts.headers, request_id);
-    let bundle = shared.resolve(access, Instant::now(), find).await?;
+    let bundle = shared.resolve_in_body(access, Instant::now(), text.len(), find).await?;
     // The request itself has already been counted as one.
     shared.rates.take_content(access, ClientAddress::of(parts), bundle.len() - 1)?;
     // Read the identity first, so that the token is invalid if a log rollback loses the bundle.

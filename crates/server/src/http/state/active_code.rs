@@ -11,6 +11,7 @@ use crate::http::protocol::{Code, Problem};
 use quokka_core::{EntityId, EntityKey};
 use quokka_platform::access::Access;
 use quokka_storage::store::StoreError;
+use quokka_views::offload::offload;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -55,9 +56,20 @@ impl Shared {
         since: Instant,
         find: impl Fn(&Types<'_>) -> Result<T, Problem> + Sync,
     ) -> Result<T, Problem> {
+        self.resolve_in_body(access, since, 0, find).await
+    }
+
+    /// Like [`Shared::resolve`], if `find` parses a body of this size.
+    pub async fn resolve_in_body<T>(
+        &self,
+        access: &Access,
+        since: Instant,
+        bytes: usize,
+        find: impl Fn(&Types<'_>) -> Result<T, Problem> + Sync,
+    ) -> Result<T, Problem> {
         {
             let types = self.app.types(access);
-            let found = find(&types);
+            let found = offload(bytes, || find(&types)).await;
             if found.is_ok() || !types.has_missed() {
                 return found;
             }
@@ -66,7 +78,7 @@ impl Shared {
         Box::pin(self.confirm_code(since)).await?;
         let long_ids = {
             let types = self.app.types(access).with(LongIds::Any);
-            let found = find(&types);
+            let found = offload(bytes, || find(&types)).await;
             let long_ids = types.into_long_ids();
             if long_ids.is_empty() {
                 return found;
@@ -74,7 +86,8 @@ impl Shared {
             long_ids
         };
         let stored = Box::pin(self.stored(long_ids)).await.map_err(Problem::store)?;
-        find(&self.app.types(access).with(LongIds::Of(stored)))
+        let types = self.app.types(access).with(LongIds::Of(stored));
+        offload(bytes, || find(&types)).await
     }
 
     /// Those of the entities that have events.
