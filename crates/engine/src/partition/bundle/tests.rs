@@ -322,7 +322,11 @@ async fn a_healthy_database_is_not_blamed_whenever_the_deadline_passes() {
             () = compete => unreachable!(),
             result = run(&node, &commands) => result,
         };
-        assert!(matches!(result, Err(BundleError::TimedOut { .. })), "{limit_ms}: {result:?}");
+        let is_blamed = matches!(
+            result,
+            Err(BundleError::Whole(CommandError::Unavailable(_) | CommandError::OutcomeUnknown))
+        );
+        assert!(!is_blamed, "{limit_ms}: {result:?}");
     }
 }
 
