@@ -335,7 +335,10 @@ impl Keeper {
             }
             Ok(())
         };
-        checked.redo_if_changed(&*self.store, create).await.map(drop)
+        checked
+            .redo_if_changed(|since| self.store.has_server_changed(since), create)
+            .await
+            .map(drop)
     }
 
     async fn end_old_holds(&self, since: &mut HashMap<u64, Instant>) -> Result<(), StoreError> {

@@ -68,7 +68,8 @@ impl Tasks {
         let mut widen_at = (!is_widened).then(|| Instant::now() + WIDEN_EVERY);
         loop {
             sleep(CHECK_EVERY).await;
-            if let Ok(true) = pin.redo_if_changed(self.store(), self.make_tables()).await {
+            let has_changed = |since| self.store().has_server_changed(since);
+            if let Ok(true) = pin.redo_if_changed(has_changed, self.make_tables()).await {
                 widen_at = Some(Instant::now());
             }
             if widen_at.is_some_and(|time| time <= Instant::now()) {

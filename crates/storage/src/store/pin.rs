@@ -13,7 +13,7 @@
 //! Appends do not need this, because each one identifies the events that it depends on
 //! ([`quokka_core::Needs`]).
 
-use super::{SqlStore, StoreError};
+use super::error::StoreError;
 use std::time::Instant;
 
 tokio::task_local! {
@@ -44,11 +44,11 @@ impl ServerPin {
     /// and then moves the pin to the new server. Returns whether it did.
     pub async fn redo_if_changed(
         &mut self,
-        store: &dyn SqlStore,
+        has_server_changed: impl FnOnce(ServerPin) -> bool,
         redo: impl Future<Output = Result<(), StoreError>>,
     ) -> Result<bool, StoreError> {
         let now = ServerPin::now();
-        if !store.has_server_changed(*self) {
+        if !has_server_changed(*self) {
             return Ok(false);
         }
         now.scope(redo).await?;
