@@ -26,6 +26,7 @@ mod memory;
 mod on_sale;
 mod operations;
 mod retired;
+mod route_costs;
 mod secrets;
 mod send;
 mod stop;
