@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 const SLOTS_PER_FREE: usize = 9;
 /// The most memory of one request's subscriptions. It holds two versions of the largest page.
 const REQUEST_BYTES_MAX: usize = 40 << 20;
-/// A request whose subscriptions hold half of that can still start those that are smaller than this.
+/// A request whose subscriptions hold half of that can still start ones below this size.
 const LARGE_MIN: usize = 64 << 10;
 
 /// How much of one resource is in use.

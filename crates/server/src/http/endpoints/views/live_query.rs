@@ -1,9 +1,8 @@
 //! Runs a query again whenever its result may have changed, once for all of its subscribers.
 
 use super::document::{self, view_for_document};
-use super::page::{self, Page, too_many_queries};
+use super::page::{self, Page, queryable, too_many_queries};
 use super::parameters::{self, Parameters};
-use super::read::queryable;
 use super::row_filter::RowFilter;
 use super::wait::{find_view, naming};
 use crate::http::endpoints::documents;
@@ -175,7 +174,7 @@ impl LiveQuery {
         let mut text = match &self.subject {
             Subject::Query(view, query) => {
                 let page = self.page(view, query).await?;
-                // Updates are limited by their turns, so they never wait for the queries of clients.
+                // Updates are limited by their turns, so they never wait for other queries.
                 let _slot = match purpose {
                     Purpose::Start => {
                         let slot = app.views.query_place(page.select.reads()).await;

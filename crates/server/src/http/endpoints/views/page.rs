@@ -7,8 +7,8 @@ use super::row_filter::RowFilter;
 use super::wait::{Wait, find_view, naming};
 use crate::http::protocol::{Code, Problem, request};
 use crate::http::state::App;
-use quokka_core::{Json, LogIdentity};
-use quokka_platform::access::Access;
+use quokka_core::{EntityType, Json, LogIdentity};
+use quokka_platform::access::{Access, Right};
 use quokka_views::document::Document;
 use quokka_views::fields::Fields;
 use quokka_views::offload::offload;
@@ -41,6 +41,19 @@ fn fields_of(view: &LiveView, schema_of: impl FnOnce(&str) -> Option<Json>) -> F
         Some(entity_type) => Fields::of_type(view.definition.clone(), schema_of(entity_type)),
         None => Fields::of_view(view.definition.clone()),
     }
+}
+
+/// The view of a type that the caller may read.
+pub(super) fn queryable(app: &App, access: &Access, name: &str) -> Result<EntityType, Problem> {
+    app.types(access).find(name, Right::Read(name))?;
+    let view = Some(documents::view_of(name)).filter(|view| app.views.has_code(view.as_str()));
+    view.ok_or_else(|| Problem::new(Code::InvalidQuery, how_to_query(name)))
+}
+
+pub(super) fn how_to_query(name: &str) -> String {
+    format!(
+        "to query {name}, add `export const query = {{}};` to its module (in Rust, Entity::query)"
+    )
 }
 
 /// Parses a query on this generation of a view.

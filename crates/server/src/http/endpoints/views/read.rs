@@ -1,16 +1,15 @@
 //! Routes a read of a view or a type, by its parameters and its `Accept` header.
 
-use super::page::{self, Page};
+use super::page::{self, Page, how_to_query};
 use super::parameters::TOKEN;
 use super::wait::unknown_view;
 use super::{csv, document, subscribe};
 use crate::http::endpoints::{documents, listing, unique};
 use crate::http::protocol::{Code, HttpResult, Media, Problem, body, request, uncached};
-use crate::http::state::{App, Shared};
+use crate::http::state::Shared;
 use crate::http::transport::Outgoing;
 use hyper::Method;
 use hyper::http::request::Parts;
-use quokka_core::EntityType;
 use quokka_platform::access::{Access, Right};
 use quokka_views::documents::{type_of, view_of};
 use std::sync::Arc;
@@ -80,19 +79,6 @@ pub async fn read_type(
         _ => Problem::new(Code::NotAcceptable, format!("{}; {advice}", problem.detail())),
     })?;
     documents::list(shared, access, name, parts).await
-}
-
-/// The view of a type that the caller may read.
-pub(super) fn queryable(app: &App, access: &Access, name: &str) -> Result<EntityType, Problem> {
-    app.types(access).find(name, Right::Read(name))?;
-    let view = Some(view_of(name)).filter(|view| app.views.has_code(view.as_str()));
-    view.ok_or_else(|| Problem::new(Code::InvalidQuery, how_to_query(name)))
-}
-
-fn how_to_query(name: &str) -> String {
-    format!(
-        "to query {name}, add `export const query = {{}};` to its module (in Rust, Entity::query)"
-    )
 }
 
 fn preferred(parts: &Parts) -> Media {

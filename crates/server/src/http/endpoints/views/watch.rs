@@ -3,7 +3,7 @@
 //! The server keeps nothing between requests. To change the queries, a client sends a new request.
 
 use super::live_query::LiveQuery;
-use super::read::queryable;
+use super::page::queryable;
 use super::subscribe::{Admission, Results, Subscriber, results};
 use super::wait::unknown_view;
 use crate::http::policy::ClientAddress;
