@@ -1,7 +1,6 @@
 //! Applies changes to any sink: read the rows, merge, and write them back with optimistic locking.
 
-use super::contract::{Read, Sink, SinkError, Written};
-use super::source_index::Contribution;
+use super::contract::{Contribution, Read, Sink, SinkError, Written};
 use crate::document::{Document, Origin, Sourced};
 use crate::journal::Recording;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};

@@ -1,6 +1,5 @@
 //! The `Sink` trait and its contract.
 
-use super::source_index::SourceIndex;
 use crate::definition::Definition;
 use crate::document::Document;
 use crate::query::{Field, Group, GroupQuery, Query, Test};
@@ -181,4 +180,49 @@ pub trait Sink: Send + Sync + 'static {
 
     /// Removes all rows of this generation.
     async fn remove(&self) -> Result<(), SinkError>;
+}
+
+/// An entry of a [`SourceIndex`].
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Contribution {
+    /// The row.
+    pub key: String,
+    /// The entity, as `type/id`.
+    pub source: String,
+}
+
+/// The entries that some consecutive rows need.
+pub struct Scanned {
+    /// Sorted by key.
+    pub entries: Vec<Contribution>,
+    /// The cursor of the next page, unless this is the last.
+    pub next: Option<String>,
+}
+
+/// A sink's record of which rows each entity has contributed to: see `source_index.rs`.
+#[async_trait]
+pub trait SourceIndex: Send + Sync {
+    /// Like [`Sink::write`], and adds entries, which must be sorted by key. They may also
+    /// belong to stored rows that are not written.
+    async fn write_indexed(
+        &self,
+        documents: &[Document],
+        added: &[Contribution],
+    ) -> Result<Written, SinkError>;
+
+    /// The entries of these sources. Their rows may no longer exist.
+    async fn entries(&self, sources: &[String]) -> Result<Vec<Contribution>, SinkError>;
+
+    /// Removes entries of a source that is no longer in those rows.
+    async fn remove_entries(&self, source: &str, keys: &[&str]) -> Result<(), SinkError>;
+
+    /// Reads a page of origins, including those of deleted rows. A scan visits every row that
+    /// exists from its start to its end.
+    async fn scan(&self, cursor: Option<&str>) -> Result<Scanned, SinkError>;
+
+    /// For each partition, the last event up to which the index is complete.
+    async fn indexed_offsets(&self) -> Result<HashMap<Partition, u64>, SinkError>;
+
+    /// Saves those offsets. The entries that they cover must have been written before.
+    async fn save_indexed_offsets(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError>;
 }

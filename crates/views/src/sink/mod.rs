@@ -19,4 +19,4 @@ pub use contract::{
 };
 
 pub(crate) use apply::apply_recording;
-pub(crate) use source_index::{Contribution, Scanned, SourceIndex};
+pub(crate) use contract::{Contribution, Scanned, SourceIndex};

@@ -15,8 +15,8 @@
 
 mod source_index;
 
-use super::contract::parse_partition;
-use super::source_index::{Contribution, SourceIndex, of_other_rows, of_row};
+use super::contract::{Contribution, SourceIndex, parse_partition};
+use super::source_index::{of_other_rows, of_row};
 use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
 use crate::definition::{Definition, KEY};
 use crate::document::Document;

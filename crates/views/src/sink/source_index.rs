@@ -8,20 +8,10 @@
 //! therefore has offsets of its own, up to which it is complete. If they are behind those of the
 //! view, an updater fills it from the origins of the rows, and an erasure searches those origins.
 
-use super::contract::{Offset, SinkError, Written};
+use super::contract::{Contribution, Scanned, SinkError, SourceIndex};
 use crate::document::{Document, Origin};
-use async_trait::async_trait;
 use quokka_core::Partition;
-use std::collections::{BTreeSet, HashMap};
-
-/// An entry of the index.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Contribution {
-    /// The row.
-    pub key: String,
-    /// The entity, as `type/id`.
-    pub source: String,
-}
+use std::collections::BTreeSet;
 
 impl Contribution {
     /// The entry for a source of a row, unless it needs none.
@@ -38,42 +28,6 @@ impl Contribution {
 
 fn id_of(source: &str) -> &str {
     source.split_once('/').map_or(source, |(_, id)| id)
-}
-
-/// The entries that some consecutive rows need.
-pub struct Scanned {
-    /// Sorted by key.
-    pub entries: Vec<Contribution>,
-    /// The cursor of the next page, unless this is the last.
-    pub next: Option<String>,
-}
-
-/// A sink's access to its source index.
-#[async_trait]
-pub trait SourceIndex: Send + Sync {
-    /// Like [`super::Sink::write`], and adds entries, which must be sorted by key. They may also
-    /// belong to stored rows that are not written.
-    async fn write_indexed(
-        &self,
-        documents: &[Document],
-        added: &[Contribution],
-    ) -> Result<Written, SinkError>;
-
-    /// The entries of these sources. Their rows may no longer exist.
-    async fn entries(&self, sources: &[String]) -> Result<Vec<Contribution>, SinkError>;
-
-    /// Removes entries of a source that is no longer in those rows.
-    async fn remove_entries(&self, source: &str, keys: &[&str]) -> Result<(), SinkError>;
-
-    /// Reads a page of origins, including those of deleted rows. A scan visits every row that
-    /// exists from its start to its end.
-    async fn scan(&self, cursor: Option<&str>) -> Result<Scanned, SinkError>;
-
-    /// For each partition, the last event up to which the index is complete.
-    async fn indexed_offsets(&self) -> Result<HashMap<Partition, u64>, SinkError>;
-
-    /// Saves those offsets. The entries that they cover must have been written before.
-    async fn save_indexed_offsets(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError>;
 }
 
 impl dyn SourceIndex + '_ {

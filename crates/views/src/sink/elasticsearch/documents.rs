@@ -1,11 +1,11 @@
 //! The index mappings, and the encoding of rows as documents.
 
 use super::long_texts::{self, COMPARED_MAX};
-use super::{DELETED, EXACT, OFFSETS, ORIGIN, SearchSink, WORDS, source_index};
+use super::{DELETED, EXACT, OFFSETS, ORIGIN, SearchSink, WORDS};
 use crate::definition::KEY;
 use crate::document::{Document, Origin};
 use crate::search;
-use crate::sink::SinkError;
+use crate::sink::{Contribution, SinkError};
 use crate::value::{Kind, Value};
 use quokka_core::json::write_string;
 use serde::Deserialize;
@@ -28,6 +28,16 @@ pub struct Hit<'a> {
     /// Why the server could not determine whether the document exists.
     #[serde(borrow, default)]
     pub error: Option<&'a RawValue>,
+}
+
+/// The search terms that put a row in the source index.
+pub(super) fn source_terms(document: &Document) -> impl Iterator<Item = String> {
+    Contribution::all(&document.key, &document.origin).map(|entry| source_term(&entry.source))
+}
+
+/// No word, and no marker of a long string, begins with `@`.
+pub(super) fn source_term(source: &str) -> String {
+    format!("@{source}")
 }
 
 impl SearchSink {
@@ -78,7 +88,7 @@ impl SearchSink {
         out.push_str(&format!(",\"{DELETED}\":{},\"{ORIGIN}\":", !document.exists()));
         write_string(out, &origin);
         let columns = || self.definition.columns.keys().zip(&document.values);
-        let mut words = BTreeSet::from_iter(source_index::terms(document));
+        let mut words = BTreeSet::from_iter(source_terms(document));
         if document.exists() {
             let texts = columns()
                 .filter(|(name, _)| self.definition.search.contains(name))

@@ -1,7 +1,7 @@
 //! The [source index](crate::sink::source_index) in a search server: each row has a search term for
 //! each of its entries.
 
-use super::documents::Hit;
+use super::documents::{Hit, source_term, source_terms};
 use super::server::{parse, unreadable};
 use super::{Action, Hits, INDEXED_OFFSETS_ID, SearchSink, WORDS, id};
 use crate::definition::KEY;
@@ -18,15 +18,6 @@ use std::collections::{HashMap, HashSet};
 const ROWS_MAX: usize = 500;
 /// The most attempts after write conflicts.
 const ATTEMPTS_MAX: usize = 100;
-
-/// The search terms of a row's entries. No word or marker of a long string begins with `@`.
-pub(super) fn terms(document: &Document) -> impl Iterator<Item = String> {
-    Contribution::all(&document.key, &document.origin).map(|entry| term(&entry.source))
-}
-
-fn term(source: &str) -> String {
-    format!("@{source}")
-}
 
 impl SearchSink {
     /// The entries that the next rows after a key need, if they match a condition.
@@ -98,7 +89,7 @@ impl SearchSink {
         let Some(source) = hit.source else { return Ok(None) };
         let document = self.read_document(hit).ok_or_else(unreadable)?;
         let Words { stored } = parse(source.get())?;
-        if terms(&document).all(|term| stored.contains(&term)) {
+        if source_terms(&document).all(|term| stored.contains(&term)) {
             return Ok(None);
         }
         let unchanged =
@@ -125,7 +116,7 @@ impl SourceIndex for SearchSink {
     async fn entries(&self, sources: &[String]) -> Result<Vec<Contribution>, SinkError> {
         let mut found = Vec::new();
         for sources in sources.chunks(ROWS_MAX) {
-            let terms: Vec<String> = sources.iter().map(|source| term(source)).collect();
+            let terms: Vec<String> = sources.iter().map(|source| source_term(source)).collect();
             let (condition, mut after) = (json!({ "terms": { WORDS: terms } }), None);
             let wanted: HashSet<&String> = sources.iter().collect();
             loop {

@@ -284,6 +284,7 @@ async fn a_page_of_large_events_ends_early_with_a_cursor() {
 
 #[tokio::test]
 async fn a_listing_names_existing_entities_in_pages() {
+    let [longest, too_long] = [64, 65].map(|length| format!("after={}", "c".repeat(length)));
     let access = Access::open();
     let types = Types::new(Arc::new(handlers()), &access);
     let list = async |query| {
@@ -306,7 +307,9 @@ async fn a_listing_names_existing_entities_in_pages() {
         r#"200 {"entities":[{"entity_id":"b1","version":2}],"next":null}"#
     );
     assert_eq!(list(Some("after=b1")).await, r#"200 {"entities":[],"next":null}"#);
-    for query in ["after=", "after=a%20b", "after=aaaaaaaaaaaaaaaaaaaaa", "limit=0", "order=asc"] {
+    // A stored id may be longer than its type allows now, but not longer than any type could allow.
+    assert_eq!(list(Some(&longest)).await, r#"200 {"entities":[],"next":null}"#);
+    for query in ["after=", "after=a%20b", &too_long, "limit=0", "order=asc"] {
         assert_eq!(list(Some(query)).await, "400 invalid-query", "{query}");
     }
     assert_eq!(
