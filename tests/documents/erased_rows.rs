@@ -6,7 +6,7 @@ use crate::support::sinks::SinkServer;
 use reqwest::Method;
 use std::sync::Arc;
 
-const VIEW: &str = include_str!("../samples/contacts.js");
+const VIEW: &str = include_str!("contacts.js");
 const MIGRATION: &str =
     "export const reshape = [(state) => { state.contact = { email: state.email }; }];";
 

@@ -1,4 +1,4 @@
--- What 0.18.0 (commit 8fd7a45) stored for three users and the view contacts.js, with one shard.
+-- What 0.18.0 (commit 8fd7a45) stored for three users and documents/contacts.js, with one shard.
 -- A migration was edited before cy was erased, so the row Cy@x/1 has remained.
 BEGIN TRANSACTION;
 CREATE TABLE quokka_archive_files ( entity_type TEXT NOT NULL, shard INTEGER NOT NULL, first_event INTEGER NOT NULL, last_event INTEGER NOT NULL, name TEXT NOT NULL, bytes INTEGER NOT NULL, is_cleared INTEGER NOT NULL, filter TEXT NOT NULL, PRIMARY KEY (entity_type, shard, first_event)) STRICT;
