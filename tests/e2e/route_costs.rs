@@ -17,8 +17,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const ADDRESS_SPACE_MAX: u64 = 4 << 30;
 const GROWTH_MAX: u64 = 64 << 20;
-/// Restoring the archive, which only an operator can do, is known to exceed that.
-const RESTORE_GROWTH_MAX: u64 = 128 << 20;
 /// The most CPU time that the server may use while another request waits, in ticks of 10 ms. Unlike
 /// elapsed time, that does not grow on a busy machine.
 const WAIT_TICKS_MAX: u64 = 100;
@@ -340,7 +338,7 @@ fn start_capped(setup: &Setup) -> Server {
 }
 
 /// Sends the requests one at a time, and describes those that exceed a limit or fail.
-async fn measure(server: &Server, cases: Vec<Case>, growth_max: u64) -> Vec<String> {
+async fn measure(server: &Server, cases: Vec<Case>) -> Vec<String> {
     let (pid, port, mut faults) = (server.pid(), server.port(), Vec::new());
     for case in cases {
         wait_for_views(server).await;
@@ -358,7 +356,7 @@ async fn measure(server: &Server, cases: Vec<Case>, growth_max: u64) -> Vec<Stri
             grown >> 20
         );
         println!("{report}");
-        if status != case.status || grown >= growth_max || waited >= WAIT_TICKS_MAX {
+        if status != case.status || grown >= GROWTH_MAX || waited >= WAIT_TICKS_MAX {
             faults.push(format!("{report}: {start}"));
         }
     }
@@ -382,10 +380,10 @@ async fn bounded_requests_of_every_route_neither_stall_nor_exhaust_a_node() {
     fill(&server).await;
     let mut faults = Vec::new();
     for cases in [reads, refusals, writes] {
-        faults.extend(measure(&server, cases(), GROWTH_MAX).await);
+        faults.extend(measure(&server, cases()).await);
     }
     assert!(server.stop().success());
     let server = start_capped(&setup.set("archive.after", "100years"));
-    faults.extend(measure(&server, restore(), RESTORE_GROWTH_MAX).await);
+    faults.extend(measure(&server, restore()).await);
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }

@@ -52,6 +52,29 @@ on_each_engine!(
     on_vitess
 );
 
+async fn listed_while_changing(place: Place) {
+    let code = Code::new();
+    let server = code.on(&place).start();
+    Bells::at(&server.base).ok("a/change", json!({"ring": {"in": "1h"}})).await;
+    let toggle = "UPDATE quokka_tasks SET due_at = CASE WHEN due_at IS NULL THEN planned_at END";
+    let changing = async {
+        for _ in 0..200 {
+            execute(&place, toggle).await;
+            tokio::task::yield_now().await;
+        }
+    };
+    let listing = async {
+        let client = client();
+        loop {
+            let page = get(&client, &server.base, "/v1/tasks").await.unwrap().json();
+            assert_eq!(page["tasks"].as_array().map(Vec::len), Some(1), "{page}");
+        }
+    };
+    tokio::select! { () = changing => {}, () = listing => {} }
+}
+
+on_each_engine!(a_task_is_listed_once_while_it_becomes_stuck_or_due, listed_while_changing);
+
 async fn deleted(place: Place) {
     let code = Code::new();
     let setup = code.on(&place);

@@ -1,4 +1,5 @@
-//! The supervisor of background jobs. Every task that outlives a request runs as a [`Job`].
+//! The supervisor of background jobs. Every task that runs for as long as its node or its
+//! ownership lasts is a [`Job`].
 //!
 //! A job handles its own errors. If it panics, the supervisor logs and counts that, and starts the
 //! job again after a pause, so a job must be able to start over from stored state. Until it has run

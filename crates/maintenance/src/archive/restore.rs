@@ -42,17 +42,7 @@ impl Archiver {
         files.sort_by_key(|file| (&file.partition, Reverse(file.first)));
         for file in files {
             self.archive.list.set(file, TableRows::Restoring).await?;
-            let events = self.archive.whole(file).await?;
-            // Newest first: readers assume that the table holds an entity's newest versions without
-            // gaps.
-            for events in events.rchunks(DELETE_MAX) {
-                let throttle = Throttle::start(&self.log);
-                restore::insert(&*self.store, &file.partition, events).await?;
-                self.erase_restored(&file.partition.entity_type, events).await?;
-                erased_callers::erase_in_restored(&*self.store, &file.partition, events).await?;
-                self.update_job(|job| job.events += events.len() as u64);
-                throttle.pause().await;
-            }
+            self.restore_events(file).await?;
             if !self.archive.list.remove(file).await? {
                 return Err(Stopped::Folder(format!(
                     "another server is archiving events of {} concurrently",
@@ -63,6 +53,25 @@ impl Archiver {
             self.archive.list.renew().await?;
         }
         self.archive.refresh_all().await?;
+        Ok(())
+    }
+
+    /// Restores the events of a file, decoding one block at a time.
+    async fn restore_events(&self, file: &File) -> Result<(), Stopped> {
+        let compressed = self.archive.download(file).await?;
+        // Newest first: readers assume that the table holds an entity's newest versions without
+        // gaps.
+        for block in (0..compressed.index().blocks.len()).rev() {
+            let events = self.archive.decode_block(file, compressed.clone(), block).await?;
+            for events in events.rchunks(DELETE_MAX) {
+                let throttle = Throttle::start(&self.log);
+                restore::insert(&*self.store, &file.partition, events).await?;
+                self.erase_restored(&file.partition.entity_type, events).await?;
+                erased_callers::erase_in_restored(&*self.store, &file.partition, events).await?;
+                self.update_job(|job| job.events += events.len() as u64);
+                throttle.pause().await;
+            }
+        }
         Ok(())
     }
 

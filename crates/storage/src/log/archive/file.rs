@@ -235,22 +235,53 @@ impl Block {
     }
 }
 
-/// Decodes all events of a file.
-pub fn decode(bytes: &[u8]) -> Result<Vec<StoredEvent>, Damage> {
-    let index = Index::decode(bytes)?.map_err(|_| Damage::Index)?;
-    let mut events = Vec::with_capacity(index.len());
-    for (number, block) in index.blocks.iter().enumerate() {
-        let frame = bytes
-            .get(block.at as usize..)
+/// A file in memory, whose blocks are still compressed.
+pub struct Compressed<B> {
+    bytes: B,
+    index: Index,
+}
+
+impl<B: AsRef<[u8]>> Compressed<B> {
+    /// Decodes the index of a file.
+    pub fn new(bytes: B) -> Result<Compressed<B>, Damage> {
+        let index = Index::decode(bytes.as_ref())?.map_err(|_| Damage::Index)?;
+        let events: usize = index.blocks.iter().map(|block| block.events as usize).sum();
+        if events == index.len() { Ok(Compressed { bytes, index }) } else { Err(Damage::Index) }
+    }
+
+    /// The index of the file.
+    pub fn index(&self) -> &Index {
+        &self.index
+    }
+
+    /// Decodes the events of block `number`.
+    pub fn block(&self, number: usize) -> Result<Vec<StoredEvent>, Damage> {
+        let block = self.index.blocks.get(number).ok_or(Damage::Block(number))?;
+        let frame = (self.bytes.as_ref().get(block.at as usize..))
             .and_then(|rest| rest.get(..block.bytes as usize))
             .ok_or(Damage::Block(number))?;
-        for line in block.decode(number, frame)?.lines() {
-            let stored = read_line(line)
-                .filter(|stored| stored.event.event_id == index.first + events.len() as u64);
-            events.push(stored.ok_or(Damage::Block(number))?);
-        }
+        let earlier = self.index.blocks[..number].iter().map(|block| u64::from(block.events));
+        let event_ids = self.index.first + earlier.sum::<u64>()..;
+        let read = |(line, event_id)| {
+            let stored = read_line(line).filter(|stored| stored.event.event_id == event_id);
+            stored.ok_or(Damage::Block(number))
+        };
+        block.decode(number, frame)?.lines().zip(event_ids).map(read).collect()
     }
-    if events.len() == index.len() { Ok(events) } else { Err(Damage::Index) }
+
+    /// Decodes all events.
+    pub fn events(&self) -> Result<Vec<StoredEvent>, Damage> {
+        let mut events = Vec::with_capacity(self.index.len());
+        for number in 0..self.index.blocks.len() {
+            events.extend(self.block(number)?);
+        }
+        Ok(events)
+    }
+}
+
+/// Decodes all events of a file.
+pub fn decode(bytes: &[u8]) -> Result<Vec<StoredEvent>, Damage> {
+    Compressed::new(bytes)?.events()
 }
 
 /// Appends the line of an event.

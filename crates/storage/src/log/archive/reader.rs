@@ -1,12 +1,12 @@
 //! Reads events from archived files.
 
-use super::file;
-use super::file::{Damage, Filter, Index, Key, Versions, read_line};
+use super::file::{Compressed, Damage, Filter, Index, Key, Versions, read_line};
 use super::folder::Folder;
 use super::list::{File, List};
 use crate::log::catalog::Catalog;
 use crate::store::{Content, Store, StoreError, rules};
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use quokka_core::{CommandId, EntityId, Partition, Place, StoredEvent, Version};
@@ -158,20 +158,44 @@ impl Archive {
         StoreError::Corrupt(format!("the archived file {}: {damage}", file.name))
     }
 
+    /// Decodes a part of a file outside the async workers.
+    async fn decode<T: Send + 'static>(
+        &self,
+        file: &File,
+        decode: impl FnOnce() -> Result<T, Damage> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let decoded = tokio::task::spawn_blocking(decode).await;
+        decoded
+            .map_err(|error| self.unreadable(file, &error))?
+            .map_err(|damage| self.damaged(file, &damage))
+    }
+
+    /// Reads a file, bypassing the cache.
+    pub async fn download(&self, file: &File) -> Result<Arc<Compressed<Bytes>>, StoreError> {
+        let bytes = self.folder(file)?.read_all(&file.name).await;
+        let bytes = bytes.map_err(|error| self.unreadable(file, &error))?;
+        let compressed = self.decode(file, move || Compressed::new(bytes)).await?;
+        let index = compressed.index();
+        if index.first != file.first || index.len() as u64 != file.events() {
+            return Err(self.damaged(file, &Damage::Index));
+        }
+        Ok(Arc::new(compressed))
+    }
+
+    /// Decodes and validates one block of a downloaded file.
+    pub async fn decode_block(
+        &self,
+        file: &File,
+        compressed: Arc<Compressed<Bytes>>,
+        number: usize,
+    ) -> Result<Vec<StoredEvent>, StoreError> {
+        self.decode(file, move || compressed.block(number)).await
+    }
+
     /// Reads and validates all events of a file, bypassing the cache.
     pub async fn whole(&self, file: &File) -> Result<Vec<StoredEvent>, StoreError> {
-        let bytes = self
-            .folder(file)?
-            .read_all(&file.name)
-            .await
-            .map_err(|error| self.unreadable(file, &error))?;
-        let decoded = tokio::task::spawn_blocking(move || file::decode(&bytes)).await;
-        let events = decoded
-            .map_err(|error| self.unreadable(file, &error))?
-            .map_err(|damage| self.damaged(file, &damage))?;
-        let is_as_listed = events.len() as u64 == file.events()
-            && events.first().is_some_and(|first| first.event.event_id == file.first);
-        if is_as_listed { Ok(events) } else { Err(self.damaged(file, &Damage::Index)) }
+        let compressed = self.download(file).await?;
+        self.decode(file, move || compressed.events()).await
     }
 
     /// Returns the membership filter of a file.
@@ -217,10 +241,7 @@ impl Archive {
                     .read_end(&file.name, length)
                     .await
                     .map_err(|error| self.unreadable(file, &error))?;
-                let decoded = tokio::task::spawn_blocking(move || Index::decode(&end))
-                    .await
-                    .map_err(|error| self.unreadable(file, &error))?;
-                match decoded.map_err(|damage| self.damaged(file, &damage))? {
+                match self.decode(file, move || Index::decode(&end)).await? {
                     Err(needed) if needed > length => length = needed,
                     index => break index.ok(),
                 }

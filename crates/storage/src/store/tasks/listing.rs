@@ -277,18 +277,21 @@ async fn by_time(
         due.text.push_str(" ORDER BY due_at, shard, entity_type, entity_id, name");
         pieces.push(due);
     }
+    if pieces.is_empty() {
+        return Ok(Vec::new());
+    }
+    // One statement reads one snapshot, so it finds a task that becomes stuck or due meanwhile.
+    let select = |piece: &Sql| {
+        let (by, piece) = (by(dialect), &piece.text);
+        format!("SELECT * FROM ({PLACES} {by} WHERE address = ? AND {piece} LIMIT {count}) AS part")
+    };
+    let select = Vec::from_iter(pieces.iter().map(select)).join(" UNION ALL ");
     let mut places = Vec::new();
     for address in all_addresses(store).await? {
-        for piece in &pieces {
-            let select = format!(
-                "{PLACES} {} WHERE address = ? AND {} LIMIT {count}",
-                by(dialect),
-                piece.text
-            );
-            let values = [vec![text(&address)], piece.values.clone()].concat();
-            for cells in select_all(store, select, values).await? {
-                places.push(Place::read(cells)?);
-            }
+        let values = |piece: &Sql| [vec![text(&address)], piece.values.clone()].concat();
+        let values = pieces.iter().flat_map(values).collect();
+        for cells in select_all(store, select.clone(), values).await? {
+            places.push(Place::read(cells)?);
         }
         places.sort();
         places.truncate(count);
