@@ -5,8 +5,8 @@
 //! ```
 
 use data_encoding::BASE64URL_NOPAD;
-use quokka::access::settings::{Auth, Jwt, Role, Token};
-use quokka::access::{Access, Callers, Credentials, Right, token};
+use quokka_platform::access::settings::{Auth, Jwt, Role, Token};
+use quokka_platform::access::{Access, Callers, Credentials, Right, token};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::json;

@@ -18,12 +18,12 @@ mod server;
 
 use clap::Parser;
 use mysql_async::prelude::Queryable;
-use quokka::core::{
+use quokka_core::{
     CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json, Needs,
     Partition, ShardCount,
 };
-use quokka::log::archive::Archive;
-use quokka::store::{self, Store};
+use quokka_storage::log::archive::Archive;
+use quokka_storage::store::{self, Store};
 use serde_json::Value;
 use server::Server;
 use std::collections::HashMap;

@@ -12,8 +12,8 @@
 mod server;
 
 use futures_util::{StreamExt, stream};
-use quokka::core::{EntityId, EntityType, ShardCount};
-use quokka::store::{self, KeptState};
+use quokka_core::{EntityId, EntityType, ShardCount};
+use quokka_storage::store::{self, KeptState};
 use serde_json::{Value, json};
 use server::Server;
 use std::path::Path;

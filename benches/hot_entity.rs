@@ -18,11 +18,11 @@ mod transactions;
 
 use clap::Parser;
 use mysql_async::prelude::Queryable;
-use quokka::core::{
+use quokka_core::{
     CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json,
     Partition, ShardCount, ShardId,
 };
-use quokka::store;
+use quokka_storage::store;
 use serde::Serialize;
 use server::Server;
 use std::path::{Path, PathBuf};

@@ -13,11 +13,11 @@
 
 mod server;
 
-use quokka::core::{
+use quokka_core::{
     CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json,
     Partition, ShardCount, ShardId,
 };
-use quokka::store::{self, Store};
+use quokka_storage::store::{self, Store};
 use server::Server;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -12,8 +12,8 @@
 mod server;
 
 use clap::Parser;
-use quokka::core::ShardCount;
-use quokka::store::{self, Dialect, Sql, Store};
+use quokka_core::ShardCount;
+use quokka_storage::store::{self, Dialect, Sql, Store};
 use serde_json::{Value, json};
 use server::Server;
 use std::cell::Cell;

@@ -11,10 +11,10 @@
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
 use clap::Parser;
-use quokka::core::{EntityKey, Event, EventOutcome};
-use quokka::log::{Log, Order, When};
-use quokka::store::conformance::{account, event, id, options, partition};
-use quokka::store::{self, Content, Store};
+use quokka_core::{EntityKey, Event, EventOutcome};
+use quokka_storage::log::{Log, Order, When};
+use quokka_storage::store::conformance::{account, event, id, options, partition};
+use quokka_storage::store::{self, Content, Store};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

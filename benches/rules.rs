@@ -45,7 +45,7 @@ struct Args {
 }
 
 fn main() {
-    quokka::tls::install_provider();
+    quokka_platform::tls::install_provider();
     let args = Args::parse();
     for url in &args.urls {
         let directory = tempfile::tempdir().unwrap();

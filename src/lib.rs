@@ -53,8 +53,8 @@
 //! | calculate with dates in time zones | [`time::local`], [`time::instant`], [`time::add`], [`time::Local`], [`time::TimeError`] |
 //! | write views (projections) | [`view::View`], [`view::RecordedEvent`], [`view::ViewError`] |
 //!
-//! Everything else, including the `quokka-*` crates, is internal and hidden from this
-//! documentation. Paths that an earlier release exported still compile.
+//! The paths that versions up to 0.7.0 exported also keep working, but are hidden from this
+//! documentation. Nothing else is exported, and the `quokka-*` crates can change in any release.
 
 #[doc(hidden)]
 pub mod commands;
@@ -65,36 +65,20 @@ mod tools;
 #[doc = include_str!("../docs/reference/rust-library.md")]
 struct ManualExampleCompiles;
 
+#[doc(inline)]
+pub use compat::config::Config;
 #[doc(hidden)]
-pub use compat::*;
+pub use compat::exports::{
+    access, api, archive, bench, calls, cli, cluster, core, develop, erasure, examples, feed,
+    handler, http, log, metrics, partition, program, rules, send, store, tasks, tls, transfer,
+    verify,
+};
+#[doc(inline)]
+pub use compat::exports::{config, logging, server, view};
 #[doc(inline)]
 pub use quokka_handler::native::{Call, Context, Entity, Fired, Rejection, Timer};
-#[doc(inline)]
-pub use quokka_server::config::Config;
-
-/// Loads settings from a file, the environment and overrides.
-pub mod config {
-    #[doc(hidden)]
-    pub use quokka_server::config::*;
-    #[doc(inline)]
-    pub use quokka_server::config::{ConfigError, Extended, Overrides, load, load_extended};
-}
-
-/// Writes the server's log to standard error.
-pub mod logging {
-    #[doc(hidden)]
-    pub use quokka_platform::logging::*;
-    #[doc(inline)]
-    pub use quokka_platform::logging::{Format, LoggingError, Options, init};
-}
-
-/// Builds and runs a server.
-pub mod server {
-    #[doc(hidden)]
-    pub use quokka_server::server::*;
-    #[doc(inline)]
-    pub use quokka_server::server::{Builder, Reread, RereadExtended, ServeError};
-}
+#[doc(hidden)]
+pub use quokka_storage::{log_conformance, store_conformance};
 
 /// Date arithmetic in time zones, with the same results as `quokka:time` in JavaScript.
 ///
@@ -112,14 +96,6 @@ pub mod server {
 pub mod time {
     #[doc(inline)]
     pub use quokka_core::calendar::{Local, TimeError, add, instant, local};
-}
-
-/// Views (projections) that are written in Rust.
-pub mod view {
-    #[doc(hidden)]
-    pub use crate::compat::view::*;
-    #[doc(inline)]
-    pub use quokka_views::{RecordedEvent, View, ViewError};
 }
 
 use quokka_handler::js;

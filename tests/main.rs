@@ -13,7 +13,6 @@ mod e2e;
 mod handler;
 mod http;
 mod on_vitess;
-mod released_paths;
 mod replica;
 mod running;
 mod store;

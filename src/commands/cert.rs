@@ -26,8 +26,8 @@ pub struct CertArgs {
     #[command(subcommand)]
     pub holder: CertHolder,
     /// Directory that contains the CA and receives all new files
-    #[arg(long, value_name = "DIR", default_value = ".", global = true)]
-    pub folder: PathBuf,
+    #[arg(long, alias = "folder", value_name = "DIR", default_value = ".", global = true)]
+    pub dir: PathBuf,
 }
 
 /// The kinds of certificates.
@@ -52,7 +52,7 @@ pub enum CertHolder {
     },
 }
 
-fn name(text: &str) -> Result<String, String> {
+pub(crate) fn name(text: &str) -> Result<String, String> {
     NodeId::new(text)
         .map(|name| name.as_str().to_owned())
         .map_err(|_| "expected 1 to 64 letters, digits, '.', '_' or '-'".to_owned())
@@ -60,7 +60,7 @@ fn name(text: &str) -> Result<String, String> {
 
 pub(super) fn run(args: &CertArgs) -> anyhow::Result<()> {
     // The printed settings must work from any directory.
-    let folder = &std::path::absolute(&args.folder)?;
+    let folder = &std::path::absolute(&args.dir)?;
     let issued = match &args.holder {
         CertHolder::Ca => issue::authority(folder),
         CertHolder::Node { name, hosts } => {

@@ -1,13 +1,13 @@
 //! `quokka check`: validates the configuration and the modules, or compares them with a server's.
 
 use crate::tools::client::{Client, QUICK_RESPONSE_WITHIN, Trust};
-use crate::tools::settings::{self, Folders, Settings};
+use crate::tools::settings::{self, Folders, ServerFlags};
 use crate::tools::terminal::print;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use quokka_codegen::changes::{Change, Described, Verdict};
 use quokka_engine::cluster::peer::PeerError;
-use quokka_server::config::Config;
+use quokka_server::config::Settings;
 use quokka_server::server;
 use std::process::ExitCode;
 use tokio::time::timeout;
@@ -34,7 +34,7 @@ Examples:
 pub struct CheckArgs {
     /// The configuration
     #[command(flatten)]
-    pub settings: Settings,
+    pub settings: ServerFlags,
     /// Run the migrations, schemas and unique constraints on all stored documents, without writing
     #[arg(long)]
     pub documents: bool,
@@ -48,14 +48,15 @@ pub struct CheckArgs {
 
 pub(super) async fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     if let Some(url) = &args.url {
-        let Settings { config, entities, views, .. } = args.settings.clone();
+        let ServerFlags { config, entities, views, .. } = args.settings.clone();
         let config =
             settings::find(&Folders { config, entities, views }, args.settings.overrides())?;
         return compare(&config, &args.trust.client(url)?).await;
     }
-    let (config, extended) = args.settings.load_extended()?;
-    print(server::check_extended(config.clone(), &extended).await?)?;
-    if let Some(warning) = settings::ignored_entities_warning(&config).filter(|_| !extended.deploy)
+    let config = args.settings.load()?;
+    print(server::check(config.clone()).await?)?;
+    if let Some(warning) =
+        settings::ignored_entities_warning(&config).filter(|_| !config.handlers.deploy)
     {
         print(format!("warning: {warning}"))?;
     }
@@ -68,7 +69,7 @@ pub(super) async fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Compares the local modules with those that a server runs, from the point of view of callers.
-async fn compare(config: &Config, client: &Client) -> anyhow::Result<ExitCode> {
+async fn compare(config: &Settings, client: &Client) -> anyhow::Result<ExitCode> {
     let response = timeout(QUICK_RESPONSE_WITHIN, client.get::<Described>("/v1/schemas")).await;
     let served = response.context("the request timed out")?.map_err(|error| match error.cause {
         PeerError::Refused { status, .. } if status == 404 => anyhow!(

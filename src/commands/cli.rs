@@ -3,16 +3,16 @@
 use super::releases::{self, ReleaseCommand};
 use super::{
     archive, bench, cert, check, client, cluster, config, delivery, dev, erase, explain, export,
-    import, new, replay, reshape, send, serve, tasks, test, token, types, verify, view,
+    import, migrate, new, replay, send, serve, tasks, test, token, types, verify, view,
 };
-use crate::tools::settings::Settings;
-use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
+use crate::tools::settings::ServerFlags;
+use clap::{Parser, Subcommand};
 use std::process::ExitCode;
 use std::sync::LazyLock;
 use tokio::runtime::Runtime;
 
 /// The build, and the time zone rules on which the results of handlers and timers depend.
-static VERSION: LazyLock<String> = LazyLock::new(|| {
+pub(crate) static VERSION: LazyLock<String> = LazyLock::new(|| {
     let tzdb = quokka_core::calendar::tzdb_version();
     format!("{}, tzdb {tzdb}", *quokka_platform::program::IN_WORDS)
 });
@@ -47,7 +47,7 @@ Examples:
 pub enum Command {
     /// Run the server until SIGTERM or Ctrl-C
     #[command(after_help = serve::EXAMPLES)]
-    Serve(Settings),
+    Serve(ServerFlags),
     /// Create a project with an entity type, tests, seed data and type declarations
     #[command(after_help = new::EXAMPLES)]
     New(new::NewArgs),
@@ -76,11 +76,11 @@ pub enum Command {
         code: Option<String>,
     },
     /// Wait until all documents are migrated, and retry those that failed
-    #[command(after_help = reshape::EXAMPLES)]
-    Reshape(cluster::ClusterArgs),
+    #[command(alias = "reshape", after_help = migrate::EXAMPLES)]
+    Migrate(cluster::ClusterArgs),
     /// Print the effective configuration, with defaults and without passwords
     #[command(after_help = config::EXAMPLES)]
-    Config(Settings),
+    Settings(ServerFlags),
     /// Run a load test and verify the final versions
     #[command(after_help = bench::EXAMPLES)]
     Bench(bench::BenchArgs),
@@ -95,7 +95,6 @@ pub enum Command {
     Archive(archive::ArchiveArgs),
     /// Check the event log and its derived data for holes and other damage
     #[command(after_help = verify::EXAMPLES)]
-    #[command(arg = verify::views_flag())]
     Verify(verify::VerifyArgs),
     /// Export all events, or those of some types or entities, to a file
     #[command(after_help = export::EXAMPLES)]
@@ -115,11 +114,6 @@ pub enum Command {
     /// Create TLS certificates for servers, cluster nodes and clients
     #[command(after_help = cert::EXAMPLES)]
     Cert(cert::CertArgs),
-}
-
-/// The subcommands that [`Command`] cannot gain a variant for.
-#[derive(Debug, Subcommand)]
-enum Added {
     #[command(flatten)]
     Release(ReleaseCommand),
     /// List the deliveries of the feed, or reset one
@@ -133,37 +127,14 @@ enum Added {
 /// Runs the subcommand on the command line. Call it before starting any thread, because `serve`
 /// sets environment variables.
 pub fn main() -> ExitCode {
-    run(&definition().get_matches()).unwrap_or_else(|error| {
+    run(Cli::parse().command).unwrap_or_else(|error| {
         eprintln!("quokka: {error:#}");
         ExitCode::FAILURE
     })
 }
 
-/// The whole command line. It has more than [`Cli`], whose enums must not gain variants.
-pub(super) fn definition() -> clap::Command {
-    let drop_view = |one: clap::Command| match one.get_name() {
-        "view" => one.subcommand(view::drop_action()),
-        _ => one,
-    };
-    let cli = Cli::command().mut_subcommands(drop_view);
-    let about = cli.get_about().cloned().unwrap_or_default();
-    Added::augment_subcommands(cli).about(about)
-}
-
-fn run(matches: &ArgMatches) -> anyhow::Result<ExitCode> {
-    let of_view = matches.subcommand_matches("view");
-    if let Some(flags) = of_view.and_then(|flags| flags.subcommand_matches("drop")) {
-        return block_on(view::run_drop(flags)).map(|()| ExitCode::SUCCESS);
-    }
-    if matches.subcommand_name().is_some_and(Added::has_subcommand) {
-        match Added::from_arg_matches(matches)? {
-            Added::Release(command) => block_on(releases::run(command)),
-            Added::Delivery(action) => block_on(delivery::run(action)),
-            Added::Erase(args) => block_on(erase::run(args)),
-        }?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    match Command::from_arg_matches(matches).unwrap_or_else(|error| error.exit()) {
+fn run(command: Command) -> anyhow::Result<ExitCode> {
+    match command {
         Command::Serve(settings) => serve::run(settings),
         Command::New(args) => block_on(new::run(&args)),
         Command::Dev(args) => block_on(dev::run(&args)),
@@ -173,19 +144,22 @@ fn run(matches: &ArgMatches) -> anyhow::Result<ExitCode> {
         Command::Replay(args) => block_on(replay::run(&args)),
         Command::Check(args) => return block_on(check::run(&args)),
         Command::Explain { code } => explain::run(code.as_deref()),
-        Command::Reshape(args) => block_on(reshape::run(&args)),
-        Command::Config(settings) => config::run(&settings),
+        Command::Migrate(args) => block_on(migrate::run(&args)),
+        Command::Settings(settings) => config::run(&settings),
         Command::Bench(args) => bench::run(&args),
         Command::Send(args) => block_on(send::run(&args)),
         Command::Cluster(args) => block_on(cluster::run(&args)),
         Command::Archive(args) => block_on(archive::run(&args)),
-        Command::Verify(args) => block_on(verify::run(&args, verify::has_views_flag(matches))),
+        Command::Verify(args) => block_on(verify::run(&args)),
         Command::Export(args) => block_on(export::run(&args)),
         Command::Import(args) => block_on(import::run(&args)),
         Command::Token(args) => token::run(&args),
         Command::View(args) => block_on(view::run(&args)),
         Command::Tasks(args) => block_on(tasks::run(&args)),
         Command::Cert(args) => cert::run(&args),
+        Command::Release(command) => block_on(releases::run(command)),
+        Command::Delivery(action) => block_on(delivery::run(action)),
+        Command::Erase(args) => block_on(erase::run(args)),
     }?;
     Ok(ExitCode::SUCCESS)
 }
@@ -201,7 +175,19 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        definition().debug_assert();
+        <Cli as clap::CommandFactory>::command().debug_assert();
+    }
+
+    #[test]
+    fn former_spellings_are_hidden_aliases() {
+        let parse = |line: &str| format!("{:?}", Cli::try_parse_from(line.split(' ')).unwrap());
+        for (former, current) in [
+            ("quokka reshape --json", "quokka migrate --json"),
+            ("quokka verify --mend --yes", "quokka verify --repair --yes"),
+            ("quokka cert ca --folder keys", "quokka cert ca --dir keys"),
+        ] {
+            assert_eq!(parse(former), parse(current));
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `quokka config`: prints the effective configuration.
 
-use crate::tools::settings::Settings;
+use crate::tools::settings::ServerFlags;
 use crate::tools::terminal::print;
 
 pub(super) const EXAMPLES: &str = "\
@@ -10,7 +10,6 @@ Examples:
   # Show the result of combining a file, the environment and the defaults
   quokka config --config quokka.toml";
 
-pub(super) fn run(settings: &Settings) -> anyhow::Result<()> {
-    let (config, extended) = settings.load_extended()?;
-    print(config.to_toml_with(&extended)?.trim_end())
+pub(super) fn run(settings: &ServerFlags) -> anyhow::Result<()> {
+    print(settings.load()?.to_toml()?.trim_end())
 }

@@ -8,7 +8,7 @@ use crate::tools::settings::{self, DATA, Folders};
 use crate::tools::terminal::say;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use quokka_server::config::{Config, Extended, Overrides};
+use quokka_server::config::{Overrides, Settings};
 use quokka_server::http::{HandlerError, ReloadError};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
@@ -51,11 +51,11 @@ pub struct DevArgs {
 /// Serves until the process gets a signal to stop.
 pub async fn run(args: &DevArgs) -> anyhow::Result<()> {
     let overrides = Overrides { listen: args.listen.clone(), ..Overrides::default() };
-    let (mut config, extended) = settings::find_extended(&args.folders, overrides)?;
+    let mut config = settings::find(&args.folders, overrides)?;
     // The configured address may be meant for production.
     let is_local = config.listen.parse().is_ok_and(|listen: SocketAddr| listen.ip().is_loopback());
     if args.listen.is_none() && !is_local {
-        config.listen = Config::default().listen;
+        config.listen = Settings::default().listen;
     }
     config.console.enabled = true;
     project::entities(&config)?;
@@ -63,7 +63,7 @@ pub async fn run(args: &DevArgs) -> anyhow::Result<()> {
     let _lock = lock_data(args)?;
     let settings = args.folders.config.clone().unwrap_or("quokka.toml".into());
     let watch = Watch::new(&config, vec![seeds::FILE.into(), settings.clone()]);
-    let mut dev = Dev { config: &config, extended: &extended, args, settings, watch };
+    let mut dev = Dev { config: &config, args, settings, watch };
     let report = loop {
         match dev.test().await {
             Ok(report) => break report,
@@ -72,8 +72,7 @@ pub async fn run(args: &DevArgs) -> anyhow::Result<()> {
         dev.watch.saved().await;
     };
     quokka_platform::clock::make_movable();
-    let (server, serving) =
-        local::start(&config, extended.clone(), Path::new(DATA)).await.map_err(with_advice)?;
+    let (server, serving) = local::start(&config, Path::new(DATA)).await.map_err(with_advice)?;
     let follow = async {
         let is_seeded = seed(&server).await;
         say(format!("quokka listens on {}", server.url));
@@ -123,8 +122,7 @@ async fn seed(server: &Server) -> bool {
 }
 
 struct Dev<'d> {
-    config: &'d Config,
-    extended: &'d Extended,
+    config: &'d Settings,
     args: &'d DevArgs,
     /// The configuration file.
     settings: PathBuf,
@@ -134,8 +132,7 @@ struct Dev<'d> {
 impl Dev<'_> {
     /// Loads the files, runs their tests and writes their types.
     async fn test(&self) -> anyhow::Result<Report> {
-        let (report, declared) =
-            testing::run(self.config, self.extended, &[], self.args.timeout).await?;
+        let (report, declared) = testing::run(self.config, &[], self.args.timeout).await?;
         generate::write(project::entities(self.config)?, generate::declarations(&declared))?;
         Ok(report)
     }

@@ -58,7 +58,7 @@ pub async fn run(NewArgs { name: folder, template }: &NewArgs) -> anyhow::Result
     }
     let (entities, views) = (folder.join("entities"), has_views.then(|| folder.join("views")));
     let folders = Overrides { entities: Some(entities.clone()), views, ..Overrides::default() };
-    let code = Code::load(&config::load_extended(None, &folders)?.0).await?;
+    let code = Code::load(&config::load(None, &folders)?).await?;
     for (path, _) in generate::write(&entities, generate::declarations(&code.declared()))? {
         say(path.display());
     }

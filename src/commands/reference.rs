@@ -1,7 +1,7 @@
 //! Generates `docs/reference/cli.md` from the clap definitions, and checks that it is current.
 
-use super::cli::definition;
-use clap::{Arg, Command};
+use super::cli::Cli;
+use clap::{Arg, Command, CommandFactory};
 
 const INTRODUCTION: &str = "\
 # Command line
@@ -16,7 +16,7 @@ Server settings are described under [configuration](configuration.md).
 ";
 
 fn page() -> String {
-    let mut cli = definition().disable_help_subcommand(true);
+    let mut cli = Cli::command().disable_help_subcommand(true);
     cli.build();
     let index = subcommands(&cli).map(|command| {
         let (name, about) = (command.get_name(), command.get_about().expect("a summary"));

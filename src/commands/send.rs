@@ -55,7 +55,7 @@ pub struct SendArgs {
     pub trust: Trust,
 }
 
-fn batch(text: &str) -> Result<String, &'static str> {
+pub(crate) fn batch(text: &str) -> Result<String, &'static str> {
     let fits = (1..=100).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
     fits.then(|| text.to_owned()).ok_or("allowed: 1 to 100 ASCII characters without spaces")
 }

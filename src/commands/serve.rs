@@ -1,7 +1,7 @@
 //! `quokka serve`: runs the server until it gets a signal to stop.
 
-use crate::tools::settings::{self, Settings};
-use quokka_server::server::{self, RereadExtended};
+use crate::tools::settings::{self, ServerFlags};
+use quokka_server::server::{self, Startup};
 use std::sync::Arc;
 use tokio::runtime::Runtime;
 
@@ -19,16 +19,17 @@ Examples:
   # Override one setting of a configuration file
   QUOKKA_COMMANDS__TIMEOUT=5s quokka serve --config quokka.toml";
 
-pub(super) fn run(settings: Settings) -> anyhow::Result<()> {
-    let (config, extended) = settings.load_extended()?;
+pub(super) fn run(settings: ServerFlags) -> anyhow::Result<()> {
+    let config = settings.load()?;
     bound_driver_memory();
     settings::start_log(&config)?;
-    if let Some(warning) = settings::ignored_entities_warning(&config).filter(|_| !extended.deploy)
+    if let Some(warning) =
+        settings::ignored_entities_warning(&config).filter(|_| !config.handlers.deploy)
     {
         tracing::warn!(target: "quokka", "{warning}");
     }
-    let reread: RereadExtended = Arc::new(move || settings.load_extended());
-    Ok(Runtime::new()?.block_on(server::serve_extended(config, extended, Some(reread), None))?)
+    let startup = Startup { reread: Some(Arc::new(move || settings.load())), ..Startup::default() };
+    Ok(Runtime::new()?.block_on(server::serve(config, startup))?)
 }
 
 /// The MySQL driver keeps 128 buffers, and each grows to the largest statement that it has held.

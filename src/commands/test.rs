@@ -7,7 +7,7 @@ use crate::tools::settings::{self, Folders};
 use crate::tools::terminal::{counted, say};
 use anyhow::{Context, ensure};
 use clap::Args;
-use quokka_server::config::{Config, Extended, Overrides};
+use quokka_server::config::{Overrides, Settings};
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
@@ -63,28 +63,28 @@ pub struct TestArgs {
 /// Runs the tests, or the program.
 pub async fn run(args: &TestArgs) -> anyhow::Result<ExitCode> {
     let overrides = Overrides { listen: Some("127.0.0.1:0".into()), ..Overrides::default() };
-    let (config, extended) = settings::find_extended(&args.folders, overrides)?;
+    let config = settings::find(&args.folders, overrides)?;
     settings::start_quiet_log(&config, "")?;
     if !args.program.is_empty() {
-        return with_server(&config, extended, args).await;
+        return with_server(&config, args).await;
     }
     ensure!(!args.seed, "--seed requires a program after `--`");
     project::entities(&config)?;
     if !args.watch {
-        return once(&config, &extended, args).await;
+        return once(&config, args).await;
     }
     let mut watch = Watch::new(&config, Vec::new());
     loop {
-        if let Err(error) = once(&config, &extended, args).await {
+        if let Err(error) = once(&config, args).await {
             say(format!("{error:#}"));
         }
         say(format!("\n{}", heading(&watch.saved().await)));
     }
 }
 
-async fn once(config: &Config, extended: &Extended, args: &TestArgs) -> anyhow::Result<ExitCode> {
+async fn once(config: &Settings, args: &TestArgs) -> anyhow::Result<ExitCode> {
     let began = Instant::now();
-    let ran = testing::run(config, extended, &args.filters, args.timeout).await;
+    let ran = testing::run(config, &args.filters, args.timeout).await;
     if let Some(file) = &args.junit {
         let text = match &ran {
             Ok((report, _)) => report.junit(),
@@ -99,29 +99,24 @@ async fn once(config: &Config, extended: &Extended, args: &TestArgs) -> anyhow::
     Ok(if report.failed() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn with_server(
-    config: &Config,
-    extended: Extended,
-    args: &TestArgs,
-) -> anyhow::Result<ExitCode> {
+async fn with_server(config: &Settings, args: &TestArgs) -> anyhow::Result<ExitCode> {
     if config.entities.path.is_none() {
         eprintln!("no ./entities and no --entities: the server has the built-in example types");
     }
     let folder = tempfile::Builder::new().prefix("quokka-test-").tempdir()?;
     quokka_platform::clock::make_movable();
-    let ended = run_program(config, extended, args, folder.path()).await;
+    let ended = run_program(config, args, folder.path()).await;
     // Remaining tasks of the server would log errors when its database is deleted.
     quokka_platform::logging::end();
     ended
 }
 
 async fn run_program(
-    config: &Config,
-    extended: Extended,
+    config: &Settings,
     args: &TestArgs,
     folder: &Path,
 ) -> anyhow::Result<ExitCode> {
-    let (server, mut serving) = local::start(config, extended, folder).await?;
+    let (server, mut serving) = local::start(config, folder).await?;
     if args.seed {
         tokio::select! {
             sent = seeds::send(&server) => drop(sent?),

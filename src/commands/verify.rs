@@ -1,9 +1,9 @@
 //! `quokka verify`: checks the log and the data derived from it, and repairs them on request.
 
-use crate::tools::settings::{Settings, start_log};
+use crate::tools::settings::{ServerFlags, start_log};
 use crate::tools::terminal::{PROGRESS_EVERY, print, progress_bar};
 use anyhow::{Context, ensure};
-use clap::{Arg, ArgAction, ArgMatches, Args};
+use clap::Args;
 use quokka_maintenance::verify::{
     self, DerivedOptions, DerivedReport, Options, Plan, Report, Saved,
 };
@@ -46,43 +46,36 @@ pub struct VerifyArgs {
     #[arg(long, value_name = "FILE")]
     pub against: Option<PathBuf>,
     /// Check only a random sample of the partitions, such as 1%
-    #[arg(long, value_name = "PERCENT", value_parser = share, conflicts_with_all = ["save", "mend"])]
+    #[arg(long, value_name = "PERCENT", value_parser = share, conflicts_with_all = ["save", "repair"])]
     pub sample: Option<f64>,
     /// Close holes in the log, and repair unique values and pending tasks, after confirmation
-    #[arg(long, conflicts_with_all = ["save", "against"])]
-    pub mend: bool,
+    #[arg(long, alias = "mend", conflicts_with_all = ["save", "against"])]
+    pub repair: bool,
     /// Repair without asking for confirmation
-    #[arg(long, requires = "mend")]
+    #[arg(long, requires = "repair")]
     pub yes: bool,
+    /// Also compare the rows of each view with the log
+    #[arg(long, conflicts_with = "sample")]
+    pub views: bool,
 }
 
-/// `--views` is not a field of [`VerifyArgs`], so that code which constructs one still compiles.
-pub(super) fn views_flag() -> Arg {
-    let flag = Arg::new("views").long("views").action(ArgAction::SetTrue);
-    flag.conflicts_with("sample").help("Also compare the rows of each view with the log")
-}
-
-pub(super) fn has_views_flag(matches: &ArgMatches) -> bool {
-    matches.subcommand_matches("verify").is_some_and(|flags| flags.get_flag("views"))
-}
-
-fn share(text: &str) -> Result<f64, &'static str> {
+pub(crate) fn share(text: &str) -> Result<f64, &'static str> {
     let percent = text.strip_suffix('%').and_then(|number| number.parse::<f64>().ok());
     let percent = percent.filter(|percent| *percent > 0.0 && *percent <= 100.0);
     Ok(percent.ok_or("allowed: more than 0%, up to 100%")? / 100.0)
 }
 
-pub(super) async fn run(args: &VerifyArgs, checks_views: bool) -> anyhow::Result<()> {
+pub(super) async fn run(args: &VerifyArgs) -> anyhow::Result<()> {
     let (config, storage) = (args.config.clone(), args.storage.clone());
-    let config = Settings { config, storage, ..Settings::default() }.load()?;
+    let config = ServerFlags { config, storage, ..ServerFlags::default() }.load()?;
     start_log(&config)?;
     let earlier = |path: &Path| Saved::read(path).with_context(|| path.display().to_string());
-    let checks = server::derived_options(&config, checks_views)?;
+    let checks = server::derived_options(&config, args.views)?;
     let options = Options {
         store: server::store_options(&config)?,
         archive: config.archive.url,
         saves: args.save.is_some(),
-        plans: args.mend,
+        plans: args.repair,
         against: args.against.as_deref().map(earlier).transpose()?,
         sample: args.sample,
         progress: Default::default(),
@@ -94,7 +87,7 @@ pub(super) async fn run(args: &VerifyArgs, checks_views: bool) -> anyhow::Result
         print("written; reading the log again")?;
         (report, derived) = read(&options, &checks).await?;
     }
-    if args.mend && derived.repairs() > 0 {
+    if args.repair && derived.repairs() > 0 {
         confirm_repairs(derived.repairs(), args)?;
         verify::mend_derived(&options, &checks, &derived).await?;
         print("repaired; reading the log again")?;

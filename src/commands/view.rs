@@ -4,7 +4,7 @@
 use crate::tools::client::{Client, Trust};
 use crate::tools::terminal::{PROGRESS_EVERY, print_response, progress_bar};
 use anyhow::{Context, ensure};
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, Subcommand};
+use clap::{Args, Subcommand};
 use quokka_views::status::ViewsStatus;
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -68,21 +68,11 @@ pub enum ViewAction {
         #[arg(long, value_name = "ENTITY")]
         entity: Option<String>,
     },
-}
-
-/// `drop` is not a variant of [`ViewAction`], so that code which matches on one still compiles.
-pub(super) fn drop_action() -> Command {
-    let name = Arg::new("name").value_name("NAME").required(true);
-    Command::new("drop")
-        .about("Permanently remove the rows and metadata of a view that no node serves any more")
-        .arg(name.help("Name of the view, or _TYPE for a queryable type"))
-}
-
-pub(super) async fn run_drop(flags: &ArgMatches) -> anyhow::Result<()> {
-    let [url, name] = ["url", "name"].map(|id| flags.get_one::<String>(id).context(id));
-    let (client, name) = (Trust::from_arg_matches(flags)?.client(url?)?, name?);
-    let response: Value = client.delete(&format!("/v1/admin/views/{name}")).await?;
-    print_response(flags.get_flag("json"), &response, format!("{name} was dropped"))
+    /// Permanently remove the rows and metadata of a view that no node serves any more
+    Drop {
+        /// Name of the view, or _TYPE for a queryable type
+        name: String,
+    },
 }
 
 pub(super) async fn run(args: &ViewArgs) -> anyhow::Result<()> {
@@ -95,6 +85,10 @@ pub(super) async fn run(args: &ViewArgs) -> anyhow::Result<()> {
         ViewAction::Rebuild { name } => rebuild(&client, name).await?,
         ViewAction::Retry { name, entity } => dead_letters(&client, name, "retry", entity).await?,
         ViewAction::Skip { name, entity } => dead_letters(&client, name, "skip", entity).await?,
+        ViewAction::Drop { name } => {
+            let response = client.delete(&format!("/v1/admin/views/{name}")).await?;
+            (response, format!("{name} was dropped"))
+        }
     };
     print_response(args.json, &response, text)
 }

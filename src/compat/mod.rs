@@ -1,26 +1,18 @@
-//! The paths that earlier releases exported, although they are not part of the stable API.
+//! Everything that Rust programs were offered, apart from the crates that implement it.
 //!
-//! If you rename or move such an item, restore its old path here, so that the other crates need
-//! no aliases. A module gets a file of its own once it needs more than a plain re-export.
-#![allow(missing_docs, reason = "hidden from the documentation")]
+//! Programs construct released structs and match on released enums, so those can never change.
+//! This module has frozen copies of them, and converts at the boundary. The internal types change
+//! freely. `CONTRIBUTING.md` says which types are still shared, and how to freeze one.
+#![allow(missing_docs, reason = "most of it is hidden from the documentation")]
 
-pub mod archive;
-pub mod cli;
-pub mod cluster;
-pub mod core;
-pub mod develop;
-pub mod handler;
-pub mod log;
-pub mod send;
-pub mod store;
-pub mod transfer;
-pub mod view;
-
-pub use crate::tools::bench;
-pub use quokka_codegen as api;
-pub use quokka_engine::{feed, partition, rules, tasks};
-pub use quokka_maintenance::{erasure, verify};
-pub use quokka_platform::{access, calls, metrics, program, tls};
-pub use quokka_server::{examples, http};
-pub use quokka_storage::{log_conformance, store_conformance};
-pub use quokka_views::sink_conformance;
+mod access;
+mod cli;
+pub(crate) mod config;
+mod convert;
+mod erasure;
+pub(crate) mod exports;
+mod http;
+mod peer;
+mod serve_error;
+mod server;
+mod view;

@@ -1,22 +1,13 @@
-//! Former paths of `quokka::view`.
+//! Views as programs see them. Their definition is frozen, and so is every type that contains one.
 
-pub use quokka_views::{DeadLetter as Letter, LiveView as Shown, *};
+mod catalog;
+mod definition;
+mod module;
+mod sink;
+mod views;
 
-pub mod definition {
-    pub use quokka_views::definition::{KnownNames as Known, *};
-}
-
-pub mod records {
-    pub use quokka_views::catalog::{
-        Catalog as Records, Code, DeadLetter as Letter, Generation, GenerationStatus as Status,
-        Settle,
-    };
-}
-
-pub mod sink {
-    pub use quokka_views::sink::{Documents as Found, SinkFactory as Place, *};
-}
-
-pub mod status {
-    pub use quokka_views::status::{ViewsStatus as Status, *};
-}
+pub use catalog::{Catalog, Generation};
+pub use definition::{Definition, plan, read, words};
+pub use module::{Map, Module, View, load, load_beside, load_sources};
+pub use sink::{Make, SinkFactory, Sinks, at, cases, in_database};
+pub use views::{LiveView, Parts, Views};

@@ -4,7 +4,7 @@ use super::settings::{self, DATA, Folders};
 use anyhow::{anyhow, ensure};
 use clap::Args;
 use quokka_core::EntityType;
-use quokka_server::config::{Config, Overrides, StorageUrl};
+use quokka_server::config::{Overrides, Settings, StorageUrl};
 use quokka_server::server::store_options;
 use quokka_storage::log::Log;
 use quokka_storage::log::archive::Archive;
@@ -26,22 +26,22 @@ pub struct Database {
 }
 
 /// The configuration, and whether it or `storage` names a database.
-fn load(folders: &Folders, storage: Option<String>) -> anyhow::Result<(Config, bool)> {
+fn load(folders: &Folders, storage: Option<String>) -> anyhow::Result<(Settings, bool)> {
     quokka_platform::tls::install_provider();
     let is_named = storage.is_some();
     let config = settings::find(folders, Overrides { storage, ..Overrides::default() })?;
-    let is_named = is_named || config.storage.url != Config::default().storage.url;
+    let is_named = is_named || config.storage.url != Settings::default().storage.url;
     Ok((config, is_named))
 }
 
-fn of_dev(mut config: Config) -> Config {
+fn of_dev(mut config: Settings) -> Settings {
     config.storage.url = StorageUrl::new(format!("sqlite:{DATA}/quokka.sqlite"));
     config.archive.url = None;
     config
 }
 
 /// Loads the configuration. If it names no database, that of `quokka dev` is used if it exists.
-pub fn find_in(folders: &Folders, storage: Option<String>) -> anyhow::Result<Config> {
+pub fn find_in(folders: &Folders, storage: Option<String>) -> anyhow::Result<Settings> {
     let (config, is_named) = load(folders, storage)?;
     Ok(if !is_named && Path::new(DATA).exists() { of_dev(config) } else { config })
 }
@@ -50,8 +50,8 @@ pub fn find_in(folders: &Folders, storage: Option<String>) -> anyhow::Result<Con
 /// selects the same database as for a server. If no database is named, `guess` decides.
 pub fn find(
     Database { config: file, storage }: &Database,
-    guess: fn(Config) -> anyhow::Result<Config>,
-) -> anyhow::Result<Config> {
+    guess: fn(Settings) -> anyhow::Result<Settings>,
+) -> anyhow::Result<Settings> {
     let folders = Folders { config: file.clone(), entities: None, views: None };
     let (config, is_named) = load(&folders, storage.clone())?;
     settings::start_quiet_log(&config, "")?;
@@ -59,7 +59,7 @@ pub fn find(
 }
 
 /// Selects the database of `quokka dev` or of `quokka serve`. Fails if this directory has both.
-pub fn the_one_here(config: Config) -> anyhow::Result<Config> {
+pub fn the_one_here(config: Settings) -> anyhow::Result<Settings> {
     if !Path::new(DATA).exists() {
         return Ok(config);
     }
@@ -73,7 +73,7 @@ pub fn the_one_here(config: Config) -> anyhow::Result<Config> {
 }
 
 /// Opens the database for reading, with its own number of shards instead of the configured one.
-pub async fn open(config: &mut Config) -> anyhow::Result<Arc<dyn Store>> {
+pub async fn open(config: &mut Settings) -> anyhow::Result<Arc<dyn Store>> {
     match store::open_as_it_is(&store_options(config)?).await {
         Err(OpenError::Shards { stored, .. }) => config.storage.shards = stored,
         opened => return Ok(opened?),
@@ -84,7 +84,7 @@ pub async fn open(config: &mut Config) -> anyhow::Result<Arc<dyn Store>> {
 /// Opens the log and its archive for reading these types.
 pub async fn log(
     store: &Arc<dyn Store>,
-    config: &Config,
+    config: &Settings,
     types: &[EntityType],
 ) -> anyhow::Result<Log> {
     for name in types {

@@ -1,11 +1,11 @@
 //! How subcommands find their configuration and start logging.
 //!
-//! [`Settings`] reads only what its flags name, as a server must. [`Folders`] also looks in the
+//! [`ServerFlags`] reads only what its flags name, as a server must. [`Folders`] also looks in the
 //! current directory, which is convenient during development.
 
 use clap::Args;
 use quokka_platform::logging;
-use quokka_server::config::{self, Config, ConfigError, Extended, Overrides};
+use quokka_server::config::{self, ConfigError, Overrides, Settings};
 use std::path::{Path, PathBuf};
 
 /// The directory in which `quokka dev` keeps its data.
@@ -13,7 +13,7 @@ pub const DATA: &str = ".quokka";
 
 /// The flags that configure a server.
 #[derive(Debug, Clone, Default, Args)]
-pub struct Settings {
+pub struct ServerFlags {
     /// Configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -32,7 +32,7 @@ pub struct Settings {
     pub views: Option<PathBuf>,
 }
 
-impl Settings {
+impl ServerFlags {
     /// The settings that the flags override.
     pub fn overrides(&self) -> Overrides {
         Overrides {
@@ -43,12 +43,8 @@ impl Settings {
         }
     }
 
-    pub(crate) fn load(&self) -> Result<Config, ConfigError> {
-        Ok(self.load_extended()?.0)
-    }
-
-    pub(crate) fn load_extended(&self) -> Result<(Config, Extended), ConfigError> {
-        config::load_extended(self.config.as_deref(), &self.overrides())
+    pub(crate) fn load(&self) -> Result<Settings, ConfigError> {
+        config::load(self.config.as_deref(), &self.overrides())
     }
 }
 
@@ -67,47 +63,39 @@ pub struct Folders {
 }
 
 /// Loads the configuration. Paths that are not specified default to the current directory.
-pub fn find(folders: &Folders, overrides: Overrides) -> anyhow::Result<Config> {
-    Ok(find_extended(folders, overrides)?.0)
-}
-
-/// Like [`find`], but also returns the extended settings.
-pub fn find_extended(
-    folders: &Folders,
-    overrides: Overrides,
-) -> anyhow::Result<(Config, Extended)> {
+pub fn find(folders: &Folders, overrides: Overrides) -> anyhow::Result<Settings> {
     let Folders { config, entities, views } = folders.clone();
     let here = |name: &str| Some(PathBuf::from(name)).filter(|path| path.exists());
     let file = config.or_else(|| here("quokka.toml"));
     let overrides = Overrides { entities, views, ..overrides };
-    let (mut config, extended) = config::load_extended(file.as_deref(), &overrides)?;
+    let mut config = config::load(file.as_deref(), &overrides)?;
     if config.entities.path.is_none()
         && let Some(entities) = here("entities")
     {
         config.entities.path = Some(entities);
         config.views.path = config.views.path.or_else(|| here("views"));
     }
-    Ok((config, extended))
+    Ok(config)
 }
 
 /// A warning if there is an `./entities` directory that the configuration does not use.
-pub fn ignored_entities_warning(config: &Config) -> Option<&'static str> {
+pub fn ignored_entities_warning(config: &Settings) -> Option<&'static str> {
     let warning = "using the built-in entity types: ./entities is ignored unless \
                    --config quokka.toml or --entities selects it";
     (config.entities.path.is_none() && Path::new("entities").is_dir()).then_some(warning)
 }
 
 /// Starts logging as configured.
-pub fn start_log(config: &Config) -> anyhow::Result<()> {
+pub fn start_log(config: &Settings) -> anyhow::Result<()> {
     let (format, level) = (config.log.format, config.log.level.clone());
     Ok(logging::init(&logging::Options { format, level })?)
 }
 
 /// Logs only warnings, the output of handlers and what the filter `more` selects, unless the
 /// configuration sets a level.
-pub fn start_quiet_log(config: &Config, more: &str) -> anyhow::Result<()> {
+pub fn start_quiet_log(config: &Settings, more: &str) -> anyhow::Result<()> {
     let mut level = config.log.level.clone();
-    if level == Config::default().log.level {
+    if level == Settings::default().log.level {
         // Modules are loaded several times, and their warnings are shown once.
         let loaders = "quokka::handler::js::load=off,quokka::view::module=off";
         level = format!("warn,quokka::handler::console=debug,{loaders}{more}");

@@ -9,8 +9,8 @@ use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Server, client, post};
 use crate::support::server::Engine;
 use mysql_async::prelude::Queryable;
-use quokka::store::conformance::store;
-use quokka::store::{Dialect, Sql, Store};
+use quokka_storage::store::conformance::store;
+use quokka_storage::store::{Dialect, Sql, Store};
 
 async fn deposit(server: &Server) {
     let told = post(&client(), &server.base, "account/a1/deposit", "", r#"{"amount":1}"#).await;

@@ -6,7 +6,7 @@ use crate::support::cluster::Nodes;
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Setup, client, get, post};
 use crate::support::server::Engine;
-use quokka::core::{EntityId, ShardCount};
+use quokka_core::{EntityId, ShardCount};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::time::Duration;

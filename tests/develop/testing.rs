@@ -1,7 +1,7 @@
 //! `quokka test`.
 
 use super::project::{Project, has};
-use quokka::examples::TEMPLATES;
+use quokka_server::examples::TEMPLATES;
 
 const THING: &str = include_str!("thing.js");
 const VIEW: &str = "export default {

@@ -1,13 +1,13 @@
 //! Migrations, unique constraints and deletion with Rust handlers.
 
 use super::*;
-use quokka::core::{CommandId, CommandName, EntityId, EntityType, Json};
-use quokka::handler::{HandlerSet, RandomKey, js};
-use quokka::log::Log;
-use quokka::log::archive::Archive;
-use quokka::partition::{self, Command, Partitions, WhenFull};
-use quokka::rules::{Keeper, Occasion};
 use quokka::{Context, Entity, Rejection};
+use quokka_core::{CommandId, CommandName, EntityId, EntityType, Json};
+use quokka_engine::partition::{self, Command, Partitions, WhenFull};
+use quokka_engine::rules::{Keeper, Occasion};
+use quokka_handler::{HandlerSet, RandomKey, js};
+use quokka_storage::log::Log;
+use quokka_storage::log::archive::Archive;
 use std::sync::Arc;
 
 fn user() -> Entity {

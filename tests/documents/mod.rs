@@ -13,7 +13,7 @@ mod week_two;
 
 use crate::support::place::Place;
 use crate::support::quokka::{Reply, Setup, client, get, post, send};
-use quokka::store;
+use quokka_storage::store;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -170,7 +170,7 @@ async fn execute(place: &Place, statement: &str) -> bool {
 }
 
 async fn open(place: &Place) -> std::sync::Arc<dyn store::Store> {
-    let shards = quokka::core::ShardCount::new(6).unwrap();
+    let shards = quokka_core::ShardCount::new(6).unwrap();
     let options = store::Options {
         url: place.url(),
         shards,

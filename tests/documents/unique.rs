@@ -7,7 +7,7 @@ use crate::support::proxy::{Fault, Proxy};
 use crate::support::server::Engine;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use quokka::core::unique::UniqueValue;
+use quokka_core::unique::UniqueValue;
 use rand::{RngExt, SeedableRng};
 use std::cell::Cell;
 use std::collections::BTreeMap;

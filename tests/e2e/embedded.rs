@@ -2,8 +2,8 @@
 //! binary is such a server. The stage `examples` of `tests/run` tests one that calls it.
 
 use quokka::config::{self, Overrides};
-use quokka::core::LogIdentity;
-use quokka::handler::{RandomKey, js};
+use quokka_core::LogIdentity;
+use quokka_handler::{RandomKey, js};
 use std::process::Command;
 use std::time::Duration;
 

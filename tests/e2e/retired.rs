@@ -118,7 +118,7 @@ async fn types_without_code_stay_readable(place: Place) {
     };
     std::fs::write(
         folder.path().join("account.js"),
-        quokka::examples::ENTITIES.iter().find(|(name, _)| *name == "account.js").unwrap().1,
+        quokka_server::examples::ENTITIES.iter().find(|(name, _)| *name == "account.js").unwrap().1,
     )
     .unwrap();
     reload().await;

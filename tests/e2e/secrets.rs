@@ -3,7 +3,7 @@
 use crate::support::quokka::{Setup, client, get, post, send};
 use crate::support::server::{Engine, PASSWORD};
 use mysql_async::prelude::Queryable;
-use quokka::core::LogIdentity;
+use quokka_core::LogIdentity;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;

@@ -4,9 +4,9 @@
 use super::load::history;
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post};
-use quokka::core::ShardId;
-use quokka::store::conformance::options;
-use quokka::store::{Sql, Store, Whereabouts, open};
+use quokka_core::ShardId;
+use quokka_storage::store::conformance::options;
+use quokka_storage::store::{Sql, Store, Whereabouts, open};
 use reqwest::Client;
 use std::sync::Arc;
 use std::time::Duration;

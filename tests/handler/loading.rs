@@ -1,7 +1,7 @@
 //! Loading a directory of modules, and the errors for modules that do not load.
 
 use super::*;
-use quokka::core::Creates;
+use quokka_core::Creates;
 
 const FINE: &str = "export const commands = { open: { creates: true, handle() {} } };";
 

@@ -12,14 +12,14 @@ mod scratch;
 mod semantics;
 mod web;
 
-use quokka::core::batch::HandlerFaultKind;
-use quokka::core::patch::Draft;
-use quokka::core::{
+use quokka_core::batch::HandlerFaultKind;
+use quokka_core::patch::Draft;
+use quokka_core::{
     Change, CommandId, CommandName, EntityId, EntityType, Failure, Invocation, Json, LoadedEntity,
     LogIdentity, Outcome, State, Work,
 };
-use quokka::handler::js::{LoadError, Options, load};
-use quokka::handler::{HandlerSet, Handlers, Ran, RandomKey};
+use quokka_handler::js::{LoadError, Options, load};
+use quokka_handler::{HandlerSet, Handlers, Ran, RandomKey};
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
@@ -180,14 +180,14 @@ pub fn work(state: Option<&str>, commands: &[(&str, &str)]) -> Work {
         done: 0,
         bytes_left: 64 << 20,
         row_bytes_max: 1 << 20,
-        after_refusal: quokka::core::AfterRefusal::GoOn,
+        after_refusal: quokka_core::AfterRefusal::GoOn,
         ended: None,
     }
 }
 
 /// An outcome in one line.
 pub fn show(outcome: &Outcome) -> String {
-    let errors = |name: &str, errors: &[quokka::core::batch::SchemaError]| {
+    let errors = |name: &str, errors: &[quokka_core::batch::SchemaError]| {
         let errors: Vec<String> =
             errors.iter().map(|error| format!("{}: {}", error.pointer, error.message)).collect();
         format!("{name} {}", errors.join("; "))

@@ -4,11 +4,11 @@ use crate::store::until;
 use crate::support::vitess::Keyspace;
 use futures_util::future::join_all;
 use mysql_async::prelude::Queryable;
-use quokka::core::{EntityId, EntityType, Event, Json, Partition};
-use quokka::log::archive::list::List;
-use quokka::store::conformance::{account, command, event, id, options, partition, store};
-use quokka::store::prune::{self, Versions};
-use quokka::store::{AppendError, Sql, Store, open};
+use quokka_core::{EntityId, EntityType, Event, Json, Partition};
+use quokka_storage::log::archive::list::List;
+use quokka_storage::store::conformance::{account, command, event, id, options, partition, store};
+use quokka_storage::store::prune::{self, Versions};
+use quokka_storage::store::{AppendError, Sql, Store, open};
 use sea_query::Expr;
 
 fn partition_of(name: &str) -> Partition {
@@ -171,8 +171,8 @@ async fn transparent_archive_each_shard_has_its_own_copy_of_the_fence() {
     // A node changed the fence and died before updating the copies. Reading the rules updates them.
     let mut first = keyspace.server("-80").await;
     first.query_drop("UPDATE quokka_log SET edition = 7").await.unwrap();
-    quokka::store::rules::prepare(&*store, &account()).await.unwrap();
-    quokka::store::rules::read(&*store).await.unwrap();
+    quokka_storage::store::rules::prepare(&*store, &account()).await.unwrap();
+    quokka_storage::store::rules::read(&*store).await.unwrap();
     assert!(matches!(append(&names[1], 2, edition).await, Err(AppendError::Outdated)));
 
     // If a shard has lost its copies, the first writer that misses them restores them.

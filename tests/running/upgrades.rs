@@ -10,8 +10,8 @@ use crate::support::quokka::{Server, Setup, client, post};
 use crate::support::server::Database;
 use axum::http::StatusCode;
 use mysql_async::prelude::Queryable;
-use quokka::cluster::link;
-use quokka::program::Program;
+use quokka_engine::cluster::link;
+use quokka_platform::program::Program;
 use serde_json::json;
 
 on_both_servers! { database:

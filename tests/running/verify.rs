@@ -5,7 +5,7 @@ use crate::archive::{archive, execute, feed, with_archive};
 use crate::store::until;
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Server, client, post, send};
-use quokka::verify::{Options, VerifyError, mend, verify};
+use quokka_maintenance::verify::{Options, VerifyError, mend, verify};
 use serde_json::json;
 use std::ops::RangeInclusive;
 
@@ -200,11 +200,11 @@ async fn a_partition_that_changed_since_the_plan_is_not_repaired() {
     execute(&place, "CREATE TABLE copy AS SELECT * FROM note WHERE event_id = 3").await;
     execute(&place, "ALTER TABLE copy RENAME COLUMN shard TO no_log").await;
     execute(&place, "DELETE FROM note WHERE event_id = 3").await;
-    let mut config = quokka::config::Config::default();
-    config.storage.url = quokka::config::StorageUrl::new(place.url());
+    let mut config = quokka_server::config::Settings::default();
+    config.storage.url = quokka_server::config::StorageUrl::new(place.url());
     config.storage.shards = 1;
     let options = Options {
-        store: quokka::server::store_options(&config).unwrap(),
+        store: quokka_server::server::store_options(&config).unwrap(),
         archive: None,
         saves: false,
         plans: true,

@@ -5,9 +5,9 @@ use super::{until, waiting_inserts};
 use crate::support::proxy::{Fault, Proxy};
 use crate::support::server::Database;
 use mysql_async::prelude::Queryable;
-use quokka::core::{Event, Json};
-use quokka::store::conformance::{account, command, event, id, options, partition, store};
-use quokka::store::{AppendError, Options, Store, StoreError, open};
+use quokka_core::{Event, Json};
+use quokka_storage::store::conformance::{account, command, event, id, options, partition, store};
+use quokka_storage::store::{AppendError, Options, Store, StoreError, open};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@ use crate::support::server::Database;
 use mysql_async::prelude::Queryable;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
-use quokka::core::{EntityType, Event, Json, Partition};
-use quokka::store::conformance::{account, event, id, partition, store};
+use quokka_core::{EntityType, Event, Json, Partition};
+use quokka_storage::store::conformance::{account, event, id, partition, store};
 use std::cell::Cell;
 
 super::on_both_servers! { database:

@@ -40,23 +40,23 @@ macro_rules! on_both_servers {
 pub(crate) use on_both_servers;
 
 mod mariadb {
-    quokka::store_conformance! { super::Engine::MariaDb.database().await }
-    quokka::store_conformance! { sql: super::Engine::MariaDb.database().await }
-    quokka::log_conformance! { super::Engine::MariaDb.database().await }
+    quokka_storage::store_conformance! { super::Engine::MariaDb.database().await }
+    quokka_storage::store_conformance! { sql: super::Engine::MariaDb.database().await }
+    quokka_storage::log_conformance! { super::Engine::MariaDb.database().await }
 }
 
 mod mysql {
-    quokka::store_conformance! { super::Engine::MySql.database().await }
-    quokka::store_conformance! { sql: super::Engine::MySql.database().await }
-    quokka::log_conformance! { super::Engine::MySql.database().await }
+    quokka_storage::store_conformance! { super::Engine::MySql.database().await }
+    quokka_storage::store_conformance! { sql: super::Engine::MySql.database().await }
+    quokka_storage::log_conformance! { super::Engine::MySql.database().await }
 }
 
 mod mariadb_with_defaults {
-    quokka::store_conformance! { super::Engine::MariaDb.database_with(super::Settings::Defaults).await }
+    quokka_storage::store_conformance! { super::Engine::MariaDb.database_with(super::Settings::Defaults).await }
 }
 
 mod mysql_with_defaults {
-    quokka::store_conformance! { super::Engine::MySql.database_with(super::Settings::Defaults).await }
+    quokka_storage::store_conformance! { super::Engine::MySql.database_with(super::Settings::Defaults).await }
 }
 
 /// Waits until a condition holds.

@@ -4,10 +4,10 @@
 use super::sqlite::File;
 use crate::support::server::{Database, Engine};
 use mysql_async::prelude::Queryable;
-use quokka::core::{BundleId, BundlePart, EntityKey, Event, Json, ShardCount, StatePatch};
-use quokka::log::{Log, Order};
-use quokka::store::conformance::{account, event, id, options, partition, store};
-use quokka::store::{Content, OpenError, Options, Sql, StoreError, open};
+use quokka_core::{BundleId, BundlePart, EntityKey, Event, Json, ShardCount, StatePatch};
+use quokka_storage::log::{Log, Order};
+use quokka_storage::store::conformance::{account, event, id, options, partition, store};
+use quokka_storage::store::{Content, OpenError, Options, Sql, StoreError, open};
 
 /// The table as schema 1 created it, without its comments.
 const MYSQL: &str = "CREATE TABLE `account` (

@@ -4,8 +4,8 @@ use crate::support::quokka::{Setup, client, post, send};
 use crate::support::server::{Database, Engine, PASSWORD};
 use mysql_async::prelude::Queryable;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use quokka::store::conformance::{event, options, partition, store};
-use quokka::store::{OpenError, open};
+use quokka_storage::store::conformance::{event, options, partition, store};
+use quokka_storage::store::{OpenError, open};
 
 super::on_both_servers! { database:
     a_missing_privilege_is_reported

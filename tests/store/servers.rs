@@ -3,9 +3,9 @@
 use super::until;
 use crate::support::server::{Database, Engine, PASSWORD};
 use mysql_async::prelude::Queryable;
-use quokka::core::{CommandId, EntityId, EntityType, Event, EventOutcome};
-use quokka::store::conformance::{account, event, id, options, partition, store};
-use quokka::store::{AppendError, OpenError, StoreError, open};
+use quokka_core::{CommandId, EntityId, EntityType, Event, EventOutcome};
+use quokka_storage::store::conformance::{account, event, id, options, partition, store};
+use quokka_storage::store::{AppendError, OpenError, StoreError, open};
 use std::collections::HashMap;
 
 super::on_both_servers! { database:
@@ -246,7 +246,7 @@ mod alone {
                     15_000,
                     100,
                     usize::MAX,
-                    quokka::store::Content::Whole
+                    quokka_storage::store::Content::Whole
                 )
             )
             .len(),

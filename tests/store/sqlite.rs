@@ -1,8 +1,8 @@
 //! The embedded store.
 
-use quokka::core::{EntityType, Event, Head, Needs};
-use quokka::store::conformance::{event, options, partition, store};
-use quokka::store::{AppendError, OpenError, Options, StoreError, open};
+use quokka_core::{EntityType, Event, Head, Needs};
+use quokka_storage::store::conformance::{event, options, partition, store};
+use quokka_storage::store::{AppendError, OpenError, Options, StoreError, open};
 use std::time::Duration;
 
 /// A file in a directory that does not exist yet.
@@ -29,9 +29,9 @@ impl File {
     }
 }
 
-quokka::store_conformance! { super::sqlite::File::fresh() }
-quokka::store_conformance! { sql: super::sqlite::File::fresh() }
-quokka::log_conformance! { super::sqlite::File::fresh() }
+quokka_storage::store_conformance! { super::sqlite::File::fresh() }
+quokka_storage::store_conformance! { sql: super::sqlite::File::fresh() }
+quokka_storage::log_conformance! { super::sqlite::File::fresh() }
 
 #[tokio::test]
 async fn new_directories_are_accessible_only_to_their_owner() {

@@ -1,8 +1,8 @@
 //! Certificates for tests, and clients that trust them.
 
 use super::quokka::Setup;
-use quokka::tls::Pair;
-use quokka::tls::issue::{self, Holder, Issued};
+use quokka_platform::tls::Pair;
+use quokka_platform::tls::issue::{self, Holder, Issued};
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@ use super::place::Place;
 use super::port;
 use super::quokka::{Server, Setup, get};
 use super::wire::Wire;
-use quokka::cluster::Status;
-use quokka::core::{EntityId, ShardCount};
+use quokka_core::{EntityId, ShardCount};
+use quokka_engine::cluster::Status;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -17,7 +17,7 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder};
-use quokka::tls::issue::{self, Holder};
+use quokka_platform::tls::issue::{self, Holder};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

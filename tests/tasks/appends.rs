@@ -1,11 +1,11 @@
 //! How each store applies the task changes of an append.
 
 use crate::support::place::{Place, on_each_engine};
-use quokka::core::tasks::{Cause, Effects, Firing, PendingTasks};
-use quokka::core::{EntityKey, Event, Json, Partition};
-use quokka::store::conformance::{account, event, id, store};
-use quokka::store::tasks::{self, Row};
-use quokka::store::{AppendError, Store};
+use quokka_core::tasks::{Cause, Effects, Firing, PendingTasks};
+use quokka_core::{EntityKey, Event, Json, Partition};
+use quokka_storage::store::conformance::{account, event, id, store};
+use quokka_storage::store::tasks::{self, Row};
+use quokka_storage::store::{AppendError, Store};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

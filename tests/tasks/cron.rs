@@ -2,8 +2,8 @@
 
 use super::timed::{Bells, Code, now, pending};
 use crate::support::place::{Place, on_each_engine};
-use quokka::core::tasks::Wanted;
-use quokka::core::{CommandName, EntityId, EntityKey, EntityType};
+use quokka_core::tasks::Wanted;
+use quokka_core::{CommandName, EntityId, EntityKey, EntityType};
 use serde_json::json;
 use std::process::Command;
 

@@ -4,7 +4,7 @@ use super::timed::*;
 use crate::archive::{archive, execute, rows, with_archive};
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{client, get, post, send};
-use quokka::store;
+use quokka_storage::store;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -113,7 +113,7 @@ async fn restored(place: Place) {
     server.kill();
     let options = store::Options {
         url: place.url(),
-        shards: quokka::core::ShardCount::new(6).unwrap(),
+        shards: quokka_core::ShardCount::new(6).unwrap(),
         pool: 2,
         statement_timeout: Duration::from_secs(30),
     };

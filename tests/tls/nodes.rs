@@ -5,11 +5,11 @@ use crate::support::cluster::Nodes;
 use crate::support::place::Place;
 use crate::support::quokka::{Setup, client, post};
 use crate::support::server::Engine;
-use quokka::cluster::peer::{Peer, PeerError};
-use quokka::cluster::{Question, heartbeat, link};
-use quokka::core::{LogIdentity, NodeId, ShardCount};
-use quokka::store;
-use quokka::tls::{Certificates, Connector, Files, Pair};
+use quokka_core::{LogIdentity, NodeId, ShardCount};
+use quokka_engine::cluster::peer::{Peer, PeerError};
+use quokka_engine::cluster::{Question, heartbeat, link};
+use quokka_platform::tls::{Certificates, Connector, Files, Pair};
+use quokka_storage::store;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -55,7 +55,7 @@ async fn refusals(url: &str, secret: &LogIdentity, connector: Connector) -> Vec<
     let peer = Peer::new(&NodeId::trusted("n9"), secret, connector);
     let beat = peer.post::<_, Value>(url, heartbeat::PATH, &Question::Identity).await;
     let question = json!({ "view": "v", "generation": 1, "places": [], "wait_ms": 0 });
-    let view = peer.post::<_, Value>(url, quokka::http::VIEW_QUESTION, &question).await;
+    let view = peer.post::<_, Value>(url, quokka_server::http::VIEW_QUESTION, &question).await;
     let link = peer.open(url, link::PATH, link::MEDIA_TYPE).await.map(|_| Value::Null);
     let refusal = |asked| match asked {
         Ok(_) => None,

@@ -3,7 +3,7 @@
 use crate::support::certificates::{Authority, identity, with_tls};
 use crate::support::place::Place;
 use crate::support::quokka::{Server, get, post};
-use quokka::tls::{Address, Connector, Pair, Stream};
+use quokka_platform::tls::{Address, Connector, Pair, Stream};
 use reqwest::Version;
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -137,7 +137,7 @@ async fn stalled_handshakes_do_not_delay_other_clients() {
 
 /// A TLS `ClientHello` message.
 fn hello() -> Vec<u8> {
-    quokka::tls::install_provider();
+    quokka_platform::tls::install_provider();
     let roots = rustls::RootCertStore::empty();
     let config =
         rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();

@@ -3,13 +3,13 @@
 use super::*;
 use crate::handler::small_and_large;
 use futures_util::future::join_all;
-use quokka::core::patch::Draft;
-use quokka::core::transaction::{Finished, Limits, Root, Setup as States};
-use quokka::core::{
+use quokka_core::patch::Draft;
+use quokka_core::transaction::{Finished, Limits, Root, Setup as States};
+use quokka_core::{
     Change, CommandId, CommandName, EntityId, EntityKey, EntityType, Invocation, Json,
     LoadedEntity, Outcome,
 };
-use quokka::handler::js::{Options, load};
+use quokka_handler::js::{Options, load};
 use quokka_handler::transactions::{self, Sequence};
 use quokka_handler::uses;
 use rand::rngs::StdRng;

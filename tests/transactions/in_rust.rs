@@ -1,10 +1,11 @@
 //! Transactions whose handlers are written in Rust, alone and together with JavaScript.
 
 use super::*;
-use quokka::core::{CommandId, CommandName, EntityId, EntityType, Json, ShardCount};
-use quokka::handler::RandomKey;
-use quokka::partition::{self, Command, Partitions, WhenFull};
-use quokka::{Context, Entity, Rejection, store};
+use quokka::{Context, Entity, Rejection};
+use quokka_core::{CommandId, CommandName, EntityId, EntityType, Json, ShardCount};
+use quokka_engine::partition::{self, Command, Partitions, WhenFull};
+use quokka_handler::RandomKey;
+use quokka_storage::store;
 use std::time::Duration;
 
 fn till() -> Entity {

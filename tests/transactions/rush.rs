@@ -65,8 +65,8 @@ async fn rush(place: Place) {
     };
     let is_spread = async || BTreeSet::from_iter(owners().await).len() == 3;
     crate::store::until("every node owns shards", is_spread).await;
-    let shard = quokka::core::ShardCount::new(6).unwrap();
-    let shard = shard.shard_of(&quokka::core::EntityId::trusted("jazz"));
+    let shard = quokka_core::ShardCount::new(6).unwrap();
+    let shard = shard.shard_of(&quokka_core::EntityId::trusted("jazz"));
     let victim = owners().await[usize::from(shard.0)];
 
     let request = |node: usize, path: &str, token: &str| {

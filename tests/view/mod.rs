@@ -12,10 +12,10 @@ mod watch_limits;
 use crate::support::front::Front;
 use crate::support::server::{Database, Engine};
 use crate::support::sinks::SinkServer;
-use quokka::store::conformance::store;
-use quokka::view::sink::conformance::{Make, at, in_database};
-use quokka::view::sink::elasticsearch::Elasticsearch;
-use quokka::view::sink::redis::Redis;
+use quokka_storage::store::conformance::store;
+use quokka_views::sink::conformance::{Make, at, in_database};
+use quokka_views::sink::elasticsearch::Elasticsearch;
+use quokka_views::sink::redis::Redis;
 use std::sync::Arc;
 
 async fn redis() -> Option<(Make, SinkServer)> {
@@ -40,27 +40,27 @@ async fn on(engine: Engine) -> Option<(Make, Database)> {
 }
 
 mod mariadb {
-    quokka::sink_conformance! { documents: super::on(super::Engine::MariaDb).await }
-    quokka::sink_conformance! { queries: super::on(super::Engine::MariaDb).await }
-    quokka::sink_conformance! { sums: super::on(super::Engine::MariaDb).await }
+    quokka_views::sink_conformance! { documents: super::on(super::Engine::MariaDb).await }
+    quokka_views::sink_conformance! { queries: super::on(super::Engine::MariaDb).await }
+    quokka_views::sink_conformance! { sums: super::on(super::Engine::MariaDb).await }
 }
 
 mod mysql {
-    quokka::sink_conformance! { documents: super::on(super::Engine::MySql).await }
-    quokka::sink_conformance! { queries: super::on(super::Engine::MySql).await }
-    quokka::sink_conformance! { sums: super::on(super::Engine::MySql).await }
+    quokka_views::sink_conformance! { documents: super::on(super::Engine::MySql).await }
+    quokka_views::sink_conformance! { queries: super::on(super::Engine::MySql).await }
+    quokka_views::sink_conformance! { sums: super::on(super::Engine::MySql).await }
 }
 
 mod in_redis {
-    quokka::sink_conformance! { documents: super::redis().await }
+    quokka_views::sink_conformance! { documents: super::redis().await }
 }
 
 mod in_opensearch {
-    quokka::sink_conformance! { documents: super::opensearch() }
-    quokka::sink_conformance! { queries: super::opensearch() }
+    quokka_views::sink_conformance! { documents: super::opensearch() }
+    quokka_views::sink_conformance! { queries: super::opensearch() }
 }
 
 mod in_stand_in {
-    quokka::sink_conformance! { documents: super::stand_in().await }
-    quokka::sink_conformance! { queries: super::stand_in().await }
+    quokka_views::sink_conformance! { documents: super::stand_in().await }
+    quokka_views::sink_conformance! { queries: super::stand_in().await }
 }

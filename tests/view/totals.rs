@@ -6,15 +6,15 @@ use crate::archive::{execute, rows};
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Server, Setup, client, get, post};
 use futures_util::future::join_all;
-use quokka::store::conformance::store;
-use quokka::view::Definition;
-use quokka::view::catalog::Catalog;
-use quokka::view::change::Change;
-use quokka::view::document::Sourced;
-use quokka::view::query::{Field, Figure, GroupField, GroupOrdering, GroupQuery, Test};
-use quokka::view::sink::database::Database;
-use quokka::view::sink::{Sink, apply};
-use quokka::view::value::Value;
+use quokka_storage::store::conformance::store;
+use quokka_views::Definition;
+use quokka_views::catalog::Catalog;
+use quokka_views::change::Change;
+use quokka_views::document::Sourced;
+use quokka_views::query::{Field, Figure, GroupField, GroupOrdering, GroupQuery, Test};
+use quokka_views::sink::database::Database;
+use quokka_views::sink::{Sink, apply};
+use quokka_views::value::Value;
 use rand::prelude::*;
 use serde_json::json;
 use std::sync::Arc;
@@ -71,14 +71,13 @@ async fn racing(place: Place) {
             json!({"flag": "boolean", "name": "string", "size": "integer", "time": "time"});
         let definition =
             json!({"from": ["a"], "columns": columns, "indexes": [["name"]], "search": search});
-        let definition: Arc<Definition> = serde_json::from_value(definition).unwrap();
-        let plain = Database::new(
-            store.clone(),
-            &quokka::core::EntityType::trusted("things"),
-            generation,
-            definition,
-        );
-        let (sink, mut random) = (plain.clone().with_totals(&totals), StdRng::seed_from_u64(71));
+        let definition: Definition = serde_json::from_value(definition).unwrap();
+        let [plain, sink] = [Vec::new(), Vec::clone(&totals)].map(|totals| {
+            let definition = Arc::new(Definition { totals, ..definition.clone() });
+            let view = quokka_core::EntityType::trusted("things");
+            Database::new(store.clone(), &view, generation, definition)
+        });
+        let mut random = StdRng::seed_from_u64(71);
         let changes = Vec::from_iter((1..=320).map(|version| random_change(&mut random, version)));
         // Totals that are missing are computed.
         plain.prepare().await.unwrap();

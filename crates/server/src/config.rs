@@ -3,35 +3,33 @@
 //!
 //! Settings are layered: defaults, then a TOML file, then `QUOKKA_SECTION__KEY` environment
 //! variables, then flags. A later layer overrides an earlier one key by key. [`load`] returns
-//! either a valid [`Config`] or every error in it, and never repairs a value silently. The
-//! [`Config`] is passed to the code that needs it; nothing here is global.
+//! either a valid [`Settings`] or every error in it, and never repairs a value silently. The
+//! [`Settings`] is passed to the code that needs it; nothing here is global.
 //!
 //! Most settings apply to one node. Those that all nodes on a database must share
 //! (`storage.shards`) are recorded in the database at first use, and a node with a different value
 //! does not start.
 //!
-//! A new setting goes into [`Extended`], so that programs that construct these structs still
-//! compile.
-//!
 //! `config/quokka.toml` documents every key. A test checks it against the defaults and ranges.
 
 mod calls;
 mod deliveries;
-mod extended;
 mod hooks;
 mod load;
+mod print;
 mod units;
 
 pub use calls::{Call, Tasks};
 pub use deliveries::{Delivery, Start};
-pub use extended::Extended;
 pub use hooks::{Hook, Verify};
 pub(crate) use load::misleading::in_sqlite_url;
-pub use load::{ConfigError, Overrides, Problem, load, load_extended, load_from};
+pub use load::{ConfigError, Overrides, Problem, load, load_from};
+pub use print::to_toml;
 pub use units::{Secret, Size, StorageUrl};
 
 use quokka_platform::access::settings::Auth;
 use quokka_platform::logging;
+use quokka_views::scan::ROWS_DEFAULT_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -41,7 +39,7 @@ use std::time::Duration;
 /// The whole configuration of a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Config {
+pub struct Settings {
     /// The `address:port` to listen on. Port 0 lets the system choose one.
     pub listen: String,
     /// `[admin]`
@@ -52,6 +50,10 @@ pub struct Config {
     pub sinks: BTreeMap<String, Sink>,
     /// `[calls.NAME]`
     pub calls: BTreeMap<String, Call>,
+    /// `[hooks.NAME]`
+    pub hooks: BTreeMap<String, Hook>,
+    /// `[deliveries.NAME]`
+    pub deliveries: BTreeMap<String, Delivery>,
     /// `[http]`
     pub http: Http,
     /// `[console]`
@@ -166,6 +168,8 @@ pub struct Entities {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Views {
+    /// The most documents or rows that a query without a suitable index examines.
+    pub scan_max: usize,
     /// The directory of view modules. If unset, there are no views.
     pub path: Option<PathBuf>,
     /// The interval at which the database is polled for events that other nodes committed.
@@ -266,6 +270,8 @@ pub enum Reuse {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Handlers {
+    /// Whether this node accepts uploads of code. Rust servers never do.
+    pub deploy: bool,
     /// The CPU time limit of one command.
     #[serde(with = "humantime_serde")]
     pub time_limit: Duration,
@@ -461,14 +467,16 @@ impl Default for Traces {
     }
 }
 
-impl Default for Config {
-    fn default() -> Config {
-        Config {
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
             listen: "127.0.0.1:9865".into(),
             admin: Admin { listen: None },
             auth: Auth::default(),
             sinks: BTreeMap::new(),
             calls: BTreeMap::new(),
+            hooks: BTreeMap::new(),
+            deliveries: BTreeMap::new(),
             http: Http { origins: Vec::new(), hosts: Vec::new() },
             console: Console::default(),
             tls: Tls::default(),
@@ -484,7 +492,11 @@ impl Default for Config {
                 retry_for: Duration::from_secs(2),
             },
             entities: Entities { path: None },
-            views: Views { path: None, poll: Duration::from_millis(100) },
+            views: Views {
+                scan_max: ROWS_DEFAULT_MAX,
+                path: None,
+                poll: Duration::from_millis(100),
+            },
             archive: Archive {
                 url: None,
                 after: Duration::from_secs(90 * 86_400),
@@ -502,6 +514,7 @@ impl Default for Config {
             },
             tasks: Tasks { running_max: 256 },
             handlers: Handlers {
+                deploy: false,
                 time_limit: Duration::from_millis(100),
                 memory_limit: Size::megabytes(64),
                 processes: cores(),
@@ -546,62 +559,6 @@ impl Default for Config {
             log: Log { format: logging::Format::Human, level: "info".into() },
             traces: Traces::default(),
         }
-    }
-}
-
-impl Config {
-    /// The configuration as TOML that [`load`] reads back, with the secrets in URLs masked.
-    pub fn to_toml(&self) -> Result<String, toml::ser::Error> {
-        let mut shown = self.clone();
-        let keys = shown.auth.jwt.iter_mut().map(|jwt| &mut jwt.keys);
-        for url in shown.archive.url.iter_mut().chain(keys) {
-            *url = StorageUrl::new(url.as_str()).to_string();
-        }
-        let calls = shown.calls.values_mut().flat_map(|call| &mut call.url);
-        for url in calls.chain(&mut shown.traces.url) {
-            *url = url.origin_only();
-        }
-        shown.traces.headers = None;
-        let mut text = toml::to_string(&shown)?;
-        // Omit a URL that was read from a file, because setting both is an error.
-        let lines: Vec<&str> = text.split_inclusive('\n').collect();
-        let is_file = |line: &&str| line.trim_start_matches("replica_").starts_with("url_file = ");
-        let has_file = |at: usize| lines.get(at + 1).is_some_and(is_file);
-        text = (0..lines.len()).filter(|at| !has_file(*at)).map(|at| lines[at]).collect();
-        // The password is hidden when it is serialized, and the hidden form could not be read back.
-        text = text
-            .split_inclusive('\n')
-            .filter(|line| !line.starts_with("etcd_password = "))
-            .collect();
-        if self.entities.path.is_none() {
-            text = text.replace(
-                "[entities]\n",
-                "[entities]\n# path is not set: the built-in example entity types\n",
-            );
-        }
-        Ok(text)
-    }
-
-    /// Like [`Config::to_toml`], but also with the extended settings.
-    pub fn to_toml_with(&self, extended: &Extended) -> Result<String, toml::ser::Error> {
-        let mut text = self.to_toml()?;
-        for (section, name, value) in extended.entries() {
-            let (header, value) = (format!("\n[{section}]\n"), toml::Value::try_from(value)?);
-            text = text.replacen(&header, &format!("{header}{name} = {value}\n"), 1);
-        }
-        for (name, methods) in &extended.methods {
-            let (header, value) = (format!("\n[calls.{name}]\n"), toml::Value::try_from(methods)?);
-            text = text.replacen(&header, &format!("{header}methods = {value}\n"), 1);
-        }
-        if !extended.hooks.is_empty() {
-            let hooks = toml::to_string(&BTreeMap::from([("hooks", &extended.hooks)]))?;
-            text = format!("{text}\n{hooks}");
-        }
-        if !extended.deliveries.is_empty() {
-            let all = toml::to_string(&BTreeMap::from([("deliveries", &extended.deliveries)]))?;
-            text = format!("{text}\n{all}");
-        }
-        Ok(text)
     }
 }
 

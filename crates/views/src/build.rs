@@ -248,7 +248,8 @@ impl Builder {
         let mut interest = tail.follow_types(&updater::types_of(&module.definition));
         let current = self.views.live().get(&self.view).cloned();
         let parts = updater::Parts {
-            previous: current.filter(|current| current.definition != module.definition),
+            previous: current
+                .filter(|current| !current.definition.has_same_rows(&module.definition)),
             module,
             generation: self.generation.number,
             sink: sink.clone(),

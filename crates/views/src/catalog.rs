@@ -4,8 +4,6 @@
 use super::definition::Definition;
 use super::document::CROWDED;
 use super::fence;
-use super::options::Total;
-use super::stored_totals::KnownTotals;
 use quokka_core::{EntityId, EntityKey, EntityType, Version};
 use quokka_storage::store::table::{IfExists, create, insert, name, number, text};
 use quokka_storage::store::{SqlStore, StoreError};
@@ -82,7 +80,7 @@ const SKIPPED: &str = "";
 
 /// Reads and writes these tables.
 #[derive(Clone)]
-pub struct Catalog(Arc<dyn SqlStore>, Arc<KnownTotals>);
+pub struct Catalog(Arc<dyn SqlStore>);
 
 fn unreadable() -> StoreError {
     StoreError::Corrupt("the view catalog contains an unreadable row".into())
@@ -127,17 +125,7 @@ fn read_letter([entity_type, id, version, reason]: [Option<String>; 4]) -> Optio
 impl Catalog {
     /// The catalog in this database.
     pub fn new(store: Arc<dyn SqlStore>) -> Catalog {
-        Catalog(store, Arc::default())
-    }
-
-    /// The totals of a generation that this catalog has returned.
-    pub fn totals(&self, view: &EntityType, generation: &Generation) -> Vec<Total> {
-        self.1.of(view, &generation.version)
-    }
-
-    /// Makes the totals of a module known, before its first generation is inserted.
-    pub(super) fn declare(&self, view: &EntityType, version: &str, totals: &[Total]) {
-        self.1.add(view, version, totals);
+        Catalog(store)
     }
 
     /// Creates the tables if they are missing.
@@ -172,7 +160,7 @@ impl Catalog {
                     .find(|known| Some(known.as_str()) == status.as_deref())?;
             let (view, number, version) =
                 (EntityType::trusted(&view?), number?.parse().ok()?, version?);
-            let definition = Arc::new(self.1.decode(&view, &version, &definition?).ok()?);
+            let definition = Arc::new(Definition::stored(&definition?).ok()?);
             let generation = Generation { number, version, status, definition, reason };
             Some((view, generation))
         };
@@ -193,7 +181,7 @@ impl Catalog {
         let json = |value: Result<String, serde_json::Error>| {
             value.map_err(|error| StoreError::Corrupt(error.to_string()))
         };
-        let definition = json(self.1.encode(view, &generation.version, &generation.definition))?;
+        let definition = json(generation.definition.encode())?;
         let code = code.map(|code| json(serde_json::to_string(code))).transpose()?;
         let row = vec![
             text(view.as_str()),

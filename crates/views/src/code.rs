@@ -2,7 +2,7 @@
 
 use super::catalog::Generation;
 use super::error::Stopped;
-use super::module::{Module, load_shared};
+use super::module::{Module, load};
 use super::views::Views;
 use super::{documents, generated};
 use quokka_core::EntityType;
@@ -27,7 +27,7 @@ impl Views {
             || Stopped::Unavailable("this node lacks the code of this version of the view".into());
         let files = self.0.catalog.code(view, generation.number).await?.ok_or_else(lacking)?;
         let sources = Sources { files, modules: vec![view.clone()] };
-        let loaded = load_shared(&sources, &format!("view {view}"), None, &self.0.parts.js).await;
+        let loaded = load(&sources, &format!("view {view}"), None, &self.0.parts.js).await;
         loaded
             .map_err(|error| Stopped::Unavailable(error.to_string()))?
             .pop()

@@ -54,11 +54,34 @@ pub struct Definition {
     /// Whether queries that no index supports may scan all rows.
     #[serde(default)]
     pub scans: bool,
+    /// The aggregates that are stored with the rows. See [`Definition::encode`].
+    #[serde(default, skip_serializing)]
+    pub totals: Vec<Total>,
+    /// Whether the deletion of an entity is mapped like any other event, instead of removing what
+    /// the entity has contributed. Like `map`, it is part of the code, and is not stored.
+    #[serde(default, skip_serializing)]
+    pub retain: bool,
 }
 
-/// The fields of a stored definition.
-pub(super) const FIELDS: [&str; 9] =
-    ["from", "sink", "columns", "indexes", "search", "loose", "ttl", "sync", "scans"];
+/// A stored count, and sums, for each group of rows.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Total {
+    /// The columns to group by.
+    pub by: Vec<String>,
+    /// The columns to sum.
+    pub sum: Vec<String>,
+}
+
+/// The fields of a definition.
+pub const FIELDS: [&str; 11] = [
+    "from", "sink", "columns", "indexes", "search", "loose", "ttl", "sync", "scans", "totals",
+    "retain",
+];
+/// The stored sink of a view with totals. Versions that would change its rows without its totals
+/// do not know this sink, and so neither update the view nor erase from it.
+const DATABASE_WITH_TOTALS: &str = "database with totals";
 
 fn database() -> String {
     DATABASE.into()
@@ -91,7 +114,40 @@ impl Definition {
     pub fn stored(text: &str) -> Result<Definition, serde_json::Error> {
         let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)?;
         members.retain(|name, _| FIELDS.contains(&name.as_str()));
-        serde_json::from_value(members.into())
+        let mut definition: Definition = serde_json::from_value(members.into())?;
+        if definition.sink == DATABASE_WITH_TOTALS {
+            definition.sink = DATABASE.into();
+        }
+        Ok(definition)
+    }
+
+    /// The form in which the catalog stores it.
+    pub(super) fn encode(&self) -> serde_json::Result<String> {
+        if self.totals.is_empty() {
+            return serde_json::to_string(self);
+        }
+        let mut stored = serde_json::to_value(self)?;
+        stored["sink"] = DATABASE_WITH_TOTALS.into();
+        stored["totals"] = serde_json::to_value(&self.totals)?;
+        Ok(stored.to_string())
+    }
+
+    /// The text that is hashed into the version of a view without source files. If it changes for
+    /// an existing definition, that view is rebuilt.
+    pub(super) fn fingerprint(&self) -> String {
+        // Serializing these cannot fail.
+        let text = serde_json::to_string(self).unwrap_or_default();
+        if self.totals.is_empty() && !self.retain {
+            return text;
+        }
+        let totals = serde_json::to_string(&self.totals).unwrap_or_default();
+        format!(r#"{text}{{"totals":{totals},"retain":{}}}"#, self.retain)
+    }
+
+    /// Whether both store their rows in the same way, whatever their totals.
+    pub(super) fn has_same_rows(&self, other: &Definition) -> bool {
+        let rows = |it: &Definition| Definition { totals: Vec::new(), retain: false, ..it.clone() };
+        rows(self) == rows(other)
     }
 
     /// Validates the definition, and returns all errors.

@@ -85,7 +85,7 @@ impl Fields {
                 return Err(message.into());
             }
         }
-        match Field::find(name, &self.definition) {
+        match Field::find(name, &self.definition.columns) {
             Some((_, Kind::Json)) => {
                 Err(format!("{name} is a JSON column, which cannot be sorted or compared").into())
             }
@@ -152,7 +152,7 @@ impl Fields {
 
     /// The name of a field.
     pub fn name(&self, field: Field) -> &str {
-        self.path_of(field).map_or_else(|| field.name(&self.definition), |(name, _)| name)
+        self.path_of(field).map_or_else(|| field.name(&self.definition.columns), |(name, _)| name)
     }
 
     /// The names and types of the virtual columns.

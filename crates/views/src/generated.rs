@@ -5,11 +5,11 @@
 //! state.
 
 use super::change::{Change, INDEXED_MAX};
+use super::definition::Total;
 use super::definition::{COLUMN_MAX, DATABASE, Definition, KEY};
 use super::documents::{self, COMMITTED_AT, ID, METADATA, SHAPE, STATE, VERSION};
-use super::module::{Map, Mapped, Module, version_of};
+use super::module::{Map, Mapped, Module};
 use super::offload::offload;
-use super::options::{Options, Total};
 use super::paths::Paths;
 use super::state_schema::{Allowed, StateSchema};
 use super::value::{Kind, Value};
@@ -48,9 +48,7 @@ pub fn modules(handlers: &HandlerSet) -> Result<Vec<Module>, Vec<Problem>> {
     for (name, code) in handlers {
         match code.query().map(|query| define(&**code, query)) {
             None => {}
-            Some(Ok((definition, options))) => {
-                modules.push(with_options(name.as_str(), Arc::new(definition), options))
-            }
+            Some(Ok(definition)) => modules.push(module(name.as_str(), Arc::new(definition))),
             Some(Err(errors)) => problems.extend(errors.into_iter().map(|it| problem(&**code, it))),
         }
     }
@@ -59,23 +57,17 @@ pub fn modules(handlers: &HandlerSet) -> Result<Vec<Module>, Vec<Problem>> {
 
 /// The generated view of a type, with this definition.
 pub fn module(entity_type: &str, definition: Arc<Definition>) -> Module {
-    with_options(entity_type, definition, Options::default())
-}
-
-fn with_options(entity_type: &str, definition: Arc<Definition>, options: Options) -> Module {
-    let (name, version) =
-        (documents::view_of(entity_type), version_of(MAPPER_VERSION, &definition, &options));
+    let name = documents::view_of(entity_type);
     let fields =
         definition.columns.keys().filter(|name| !METADATA.iter().any(|(known, _)| known == name));
     let paths = Paths::new(fields.map(|name| documents::steps(name)));
-    let map =
-        Arc::new(Extractor { view: name.clone(), definition: definition.clone(), paths, options });
-    Module { name, version, definition, code: None, map }
+    let map = Arc::new(Extractor { view: name.clone(), definition: definition.clone(), paths });
+    Module::compiled(name, MAPPER_VERSION, definition, map)
 }
 
 /// A warning for each column whose values, according to the state schema, may not fit.
 pub fn warnings(code: &dyn Handlers) -> Vec<String> {
-    let Some(Ok((definition, _))) = code.query().map(|query| define(code, query)) else {
+    let Some(Ok(definition)) = code.query().map(|query| define(code, query)) else {
         return Vec::new();
     };
     let schema = StateSchema::new(code.description().schemas.state.as_ref());
@@ -114,7 +106,7 @@ fn problem(code: &dyn Handlers, message: String) -> Problem {
     Problem { file: file.to_owned(), place: js::locate(source, &["const query"]), message }
 }
 
-fn define(code: &dyn Handlers, query: &Json) -> Result<(Definition, Options), Vec<String>> {
+fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> {
     let mut reader = serde_json::Deserializer::from_str(query.as_str());
     let declared: Declaration = serde_path_to_error::deserialize(&mut reader).map_err(|error| {
         let text = error.to_string();
@@ -124,6 +116,7 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<(Definition, Options), Ve
     let canonical = |names: &Vec<String>| -> Vec<String> {
         names.iter().map(|name| documents::canonical(name).to_owned()).collect()
     };
+    let total = |it: &Total| Total { by: canonical(&it.by), sum: canonical(&it.sum) };
     let mut definition = Definition {
         from: vec![code.entity_type().to_string()],
         sink: DATABASE.into(),
@@ -134,14 +127,14 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<(Definition, Options), Ve
         ttl: None,
         sync: declared.sync,
         scans: false,
+        totals: declared.totals.iter().map(total).collect(),
+        retain: false,
     };
     let schema = StateSchema::new(code.description().schemas.state.as_ref());
     let typed =
         declared.columns.iter().map(|(name, kind)| (documents::canonical(name), Some(*kind)));
     let mut named: BTreeMap<&str, Option<Kind>> = typed.collect();
-    let total = |it: &Total| Total { by: canonical(&it.by), sum: canonical(&it.sum) };
-    let options = Options { totals: declared.totals.iter().map(total).collect(), retain: false };
-    let of_totals = options.totals.iter().flat_map(|total| total.by.iter().chain(&total.sum));
+    let of_totals = definition.totals.iter().flat_map(|total| total.by.iter().chain(&total.sum));
     for name in definition.indexes.iter().flatten().chain(&definition.search).chain(of_totals) {
         named.entry(name).or_default();
     }
@@ -153,8 +146,8 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<(Definition, Options), Ve
         }
     }
     if errors.is_empty() {
-        options.add_indexes(&mut definition);
-        let faults = [definition.layout_faults(), options.faults(&definition)].concat();
+        definition.index_totals();
+        let faults = [definition.layout_faults(), definition.total_faults()].concat();
         errors.extend(faults.into_iter().map(|(_, message)| message));
         errors.extend(name_errors(&definition));
     }
@@ -162,7 +155,7 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<(Definition, Options), Ve
         let max = NAME_MAX - 1;
         errors.push(format!("the name of a queryable type can have at most {max} characters"));
     }
-    if errors.is_empty() { Ok((definition, options)) } else { Err(errors) }
+    if errors.is_empty() { Ok(definition) } else { Err(errors) }
 }
 
 /// The type of a column: as declared, or else from the schema.
@@ -222,7 +215,6 @@ struct Extractor {
     definition: Arc<Definition>,
     /// The columns that are not metadata.
     paths: Paths,
-    options: Options,
 }
 
 impl Extractor {
@@ -257,10 +249,6 @@ impl Extractor {
 
 #[async_trait]
 impl Map for Extractor {
-    fn options(&self) -> &Options {
-        &self.options
-    }
-
     async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable> {
         let bytes = entries.iter().map(|entry| entry.event().weight()).sum();
         let changes = entries.iter().map(|entry| Ok(vec![self.change(&entry.stored)]));

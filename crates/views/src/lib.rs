@@ -34,7 +34,6 @@ mod native;
 mod news;
 #[doc(hidden)]
 pub mod offload;
-pub mod options;
 mod owners;
 #[doc(hidden)]
 pub mod paths;
@@ -52,7 +51,7 @@ pub mod select;
 pub mod sink;
 mod state_schema;
 pub mod status;
-mod stored_totals;
+mod totals;
 mod updater;
 pub mod value;
 mod versions;

@@ -8,8 +8,7 @@
 
 use super::catalog::Code;
 use super::change::{self, Change};
-use super::definition::{self, Definition, KnownNames};
-use super::options::Options as ViewOptions;
+use super::definition::{Definition, FIELDS, KnownNames};
 use super::{documents, imports};
 use async_trait::async_trait;
 use futures_util::future::join_all;
@@ -54,29 +53,10 @@ pub trait Map: Send + Sync + 'static {
         mapped.resize(entries.len(), Ok(Vec::new()));
         Ok(mapped)
     }
-
-    /// Warnings about its code. The view is served regardless.
-    fn warnings(&self) -> &[String] {
-        &[]
-    }
-
-    /// What the view declares in addition to its definition.
-    fn options(&self) -> &ViewOptions {
-        ViewOptions::NONE
-    }
-
-    /// The source files of its directory, which all views that were loaded together share.
-    fn files(&self) -> Option<&Code> {
-        None
-    }
-
-    /// As [`Module::problems`].
-    fn problems(&self) -> &[Problem] {
-        &[]
-    }
 }
 
 /// A loaded view module.
+#[derive(Clone)]
 pub struct Module {
     /// The view's name.
     pub name: EntityType,
@@ -84,16 +64,30 @@ pub struct Module {
     pub definition: Arc<Definition>,
     /// Changes whenever the code does.
     pub version: String,
-    /// A copy of its source files, unless they are shared. Read [`Module::files`] instead.
-    pub code: Option<Code>,
+    /// The source files of its directory, or `None` if it is generated or written in Rust.
+    pub files: Option<Arc<Code>>,
+    /// Warnings about its code. The view is served regardless.
+    pub warnings: Vec<String>,
+    /// Errors in its source that would otherwise appear only when events arrive. Each names its
+    /// file.
+    pub problems: Vec<Problem>,
     /// Maps events to changes.
     pub map: Arc<dyn Map>,
 }
 
 impl Module {
-    /// Its source files, or `None` for a view that is generated or written in Rust.
-    pub fn files(&self) -> Option<&Code> {
-        self.code.as_ref().or_else(|| self.map.files())
+    /// A view without source files. Column positions depend on the definition, so a changed
+    /// definition is a new version even if `function`, the version of `map`, is the same.
+    pub(super) fn compiled(
+        name: EntityType,
+        function: &str,
+        definition: Arc<Definition>,
+        map: Arc<dyn Map>,
+    ) -> Module {
+        let hash = Sha256::digest(format!("{function}\n{}", definition.fingerprint()));
+        let version = data_encoding::HEXLOWER.encode(&hash[..8]);
+        let (files, warnings, problems) = Default::default();
+        Module { name, definition, version, files, warnings, problems, map }
     }
 
     /// Whether it is the generated view of a queryable type. Each event then replaces or deletes
@@ -109,7 +103,7 @@ impl Module {
 
     /// Whether an event removes what its entity has contributed, instead of being mapped.
     pub fn is_undone_by(&self, event: &Event) -> bool {
-        event.is_deletion() && !self.map.options().retain
+        event.is_deletion() && !self.definition.retain
     }
 
     /// The event to map, given the result of migrating its state. If that failed, a generated view
@@ -127,23 +121,6 @@ impl Module {
         (stored.event.state, stored.event.shape) = (Some(made?), shape);
         Ok(Arc::new(Entry::new(entry.partition.clone(), stored)))
     }
-
-    /// Errors in its source that would otherwise appear only when events arrive. Each names its
-    /// file.
-    pub fn problems(&self) -> Vec<Problem> {
-        self.map.problems().to_vec()
-    }
-}
-
-/// The version of a view without source files. Column positions depend on the definition, so a
-/// changed definition is a new version even if the function is the same.
-pub(super) fn version_of(function: &str, definition: &Definition, options: &ViewOptions) -> String {
-    // Serializing these cannot fail.
-    let mut text = serde_json::to_string(definition).unwrap_or_default();
-    if options != ViewOptions::NONE {
-        text += &serde_json::to_string(options).unwrap_or_default();
-    }
-    data_encoding::HEXLOWER.encode(&Sha256::digest(format!("{function}\n{text}"))[..8])
 }
 
 /// The source of a module that exposes a view's exports as commands. It is hashed into the version
@@ -173,27 +150,7 @@ function copy(value) {{
     )
 }
 
-/// Loads all view modules in a directory. Each problem names its file.
-pub async fn load(
-    folder: &Path,
-    known: &KnownNames,
-    options: &Options,
-) -> Result<Vec<Module>, LoadError> {
-    load_beside(folder, None, known, options).await
-}
-
-/// Like [`load`], but the modules may also import from the entities directory.
-pub async fn load_beside(
-    folder: &Path,
-    entities: Option<&Path>,
-    known: &KnownNames,
-    options: &Options,
-) -> Result<Vec<Module>, LoadError> {
-    let sources = read_sources(folder, entities).await?;
-    load_sources(&sources, &folder.display().to_string(), Some(known), options).await
-}
-
-/// Reads the sources that [`load_beside`] loads.
+/// Reads the view modules in a directory, and what they import from the entities directory.
 pub async fn read_sources(folder: &Path, entities: Option<&Path>) -> Result<Sources, LoadError> {
     let (path, entities) = (folder.to_owned(), entities.map(Path::to_owned));
     let read = tokio::task::spawn_blocking(move || read_beside(&path, entities.as_deref())).await;
@@ -209,20 +166,9 @@ pub fn read_beside(folder: &Path, entities: Option<&Path>) -> Result<Sources, Ve
     Ok(sources)
 }
 
-/// Like [`load_shared`], but each module has a copy of all files in [`Module::code`].
-pub async fn load_sources(
-    own: &Sources,
-    label: &str,
-    known: Option<&KnownNames>,
-    options: &Options,
-) -> Result<Vec<Module>, LoadError> {
-    let with_copy = |module: Module| Module { code: module.files().cloned(), ..module };
-    Ok(load_shared(own, label, known, options).await?.into_iter().map(with_copy).collect())
-}
-
 /// Loads modules from their sources. `label` names their processes. The entity types and sinks that
 /// they refer to are checked if `known` is given.
-pub async fn load_shared(
+pub async fn load(
     own: &Sources,
     label: &str,
     known: Option<&KnownNames>,
@@ -246,8 +192,8 @@ pub async fn load_shared(
         let defined = define(&*handlers, known)
             .await
             .map_err(|error| LoadError::Process(error.to_string()))?;
-        let (definition, options) = match defined {
-            Ok((definition, options)) => (Arc::new(definition), options),
+        let definition = match defined {
+            Ok(definition) => Arc::new(definition),
             Err(faults) => {
                 problems.extend(faults.into_iter().map(|(words, message)| {
                     let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -260,16 +206,15 @@ pub async fn load_shared(
         let unwrapped = |warning: &String| warning.replacen(&wrapped_folder, &folder, 1);
         let warnings: Vec<String> = handlers.warnings().iter().map(unwrapped).collect();
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let map = Arc::new(JsMap {
-            problems: unknown_columns(&handlers.set_fields(), &definition, &file, source),
-            files: files.clone(),
-            handlers,
+        modules.push(Module {
+            name,
             definition: definition.clone(),
-            options,
+            version,
+            files: Some(files.clone()),
             warnings,
-            chunk_events_max: EVENTS_MAX.into(),
+            problems: unknown_columns(&handlers.set_fields(), &definition, &file, source),
+            map: Arc::new(JsMap { handlers, definition, chunk_events_max: EVENTS_MAX.into() }),
         });
-        modules.push(Module { name, definition, version, code: None, map });
     }
     if problems.is_empty() { Ok(modules) } else { Err(LoadError::Sources(problems)) }
 }
@@ -320,7 +265,7 @@ type Fault = (Vec<String>, String);
 async fn define(
     handlers: &dyn Handlers,
     known: Option<&KnownNames>,
-) -> Result<Result<(Definition, ViewOptions), Vec<Fault>>, HandlersUnavailable> {
+) -> Result<Result<Definition, Vec<Fault>>, HandlersUnavailable> {
     let defined = match run(handlers, "define", Json::null()).await? {
         Ok(returned) => read_declaration(returned.parse().unwrap_or_default()),
         Err(message) => {
@@ -329,33 +274,29 @@ async fn define(
             Err((vec!["default".to_owned()], text.to_owned()))
         }
     };
-    let (definition, options) = match defined {
-        Ok(declared) => declared,
+    let definition = match defined {
+        Ok(definition) => definition,
         Err(fault) => return Ok(Err(vec![fault])),
     };
     let owned = |(words, message): (Vec<&str>, String)| {
         (words.into_iter().map(str::to_owned).collect(), message)
     };
-    let all = |known| [definition.faults(known), options.faults(&definition)].concat();
+    let all = |known| [definition.faults(known), definition.total_faults()].concat();
     let faults: Vec<Fault> = known.into_iter().flat_map(all).map(owned).collect();
-    Ok(if faults.is_empty() { Ok((definition, options)) } else { Err(faults) })
+    Ok(if faults.is_empty() { Ok(definition) } else { Err(faults) })
 }
 
 /// Parses what a view declares.
-pub(super) fn read_declaration(
-    mut declared: serde_json::Value,
-) -> Result<(Definition, ViewOptions), Fault> {
-    let known = || definition::FIELDS.into_iter().chain(ViewOptions::FIELDS);
+pub(super) fn read_declaration(declared: serde_json::Value) -> Result<Definition, Fault> {
     let mut names = declared.as_object().into_iter().flat_map(|fields| fields.keys());
-    if let Some(name) = names.find(|name| !known().any(|known| known == *name)) {
-        let expected = Vec::from_iter(known()).join("`, `");
+    if let Some(name) = names.find(|name| !FIELDS.contains(&name.as_str())) {
+        let expected = FIELDS.join("`, `");
         let message = format!("unknown field `{name}`, expected one of `{expected}`");
         return Err((vec![name.clone()], message));
     }
-    let options: ViewOptions = read(ViewOptions::split_off(&mut declared))?;
-    let mut definition = read(declared)?;
-    options.add_indexes(&mut definition);
-    Ok((definition, options))
+    let mut definition: Definition = read(declared)?;
+    definition.index_totals();
+    Ok(definition)
 }
 
 fn read<T: serde::de::DeserializeOwned>(declared: serde_json::Value) -> Result<T, Fault> {
@@ -387,10 +328,6 @@ fn in_folder(own: &Sources, problem: Problem) -> Problem {
 struct JsMap {
     handlers: Arc<dyn Handlers>,
     definition: Arc<Definition>,
-    options: ViewOptions,
-    files: Arc<Code>,
-    warnings: Vec<String>,
-    problems: Vec<Problem>,
     /// Lowered while changes are large, so that little mapping work is discarded.
     chunk_events_max: AtomicUsize,
 }
@@ -433,22 +370,6 @@ impl Map for JsMap {
         }
         self.chunk_events_max.store(EVENTS_MAX, Relaxed);
         Ok(mapped)
-    }
-
-    fn warnings(&self) -> &[String] {
-        &self.warnings
-    }
-
-    fn options(&self) -> &ViewOptions {
-        &self.options
-    }
-
-    fn files(&self) -> Option<&Code> {
-        Some(&self.files)
-    }
-
-    fn problems(&self) -> &[Problem] {
-        &self.problems
     }
 }
 

@@ -3,8 +3,7 @@
 
 use super::change::{self, Change};
 use super::definition::{Definition, KnownNames};
-use super::module::{Map, Mapped, Module, read_declaration, version_of};
-use super::options::Options;
+use super::module::{Map, Mapped, Module, read_declaration};
 use async_trait::async_trait;
 use quokka_core::{CommandName, EntityId, EntityType, Json, Version};
 use quokka_handler::HandlersUnavailable;
@@ -73,29 +72,7 @@ impl RecordedEvent<'_> {
 
 type Function = dyn Fn(&RecordedEvent<'_>) -> Result<String, String> + Send + Sync;
 
-/// A view whose function is written in Rust.
-///
-/// The definition has the same fields as a JavaScript view module, and the function returns what
-/// `map` returns there. Change the version whenever the function changes, so that the view is
-/// rebuilt.
-///
-/// ```
-/// # mod quokka { pub use quokka_views as view; }
-/// use quokka::view::View;
-/// use serde_json::json;
-/// #[derive(serde::Deserialize)]
-/// struct Account { balance: u64 }
-///
-/// let definition = json!({
-///     "from": ["account"],
-///     "columns": { "balance": "integer" },
-///     "indexes": [["balance"]]
-/// });
-/// let view = View::new("account_by_balance", "1", definition, |event| {
-///     let account: Account = event.state()?;
-///     Ok(json!({ "key": event.entity_id(), "set": { "balance": account.balance } }))
-/// });
-/// ```
+/// A view whose function is written in Rust. Programs use it through `quokka::view::View`.
 pub struct View {
     name: String,
     version: String,
@@ -137,37 +114,26 @@ impl View {
         let View { name: view, version, definition, function } = self;
         let failed = |errors| ViewError { view: view.clone(), errors };
         let name = EntityType::new(&view).map_err(|error| failed(vec![error.to_string()]))?;
-        let (definition, options) =
+        let definition =
             read_declaration(definition).map_err(|(_, message)| failed(vec![message]))?;
-        let faults = [definition.faults(known), options.faults(&definition)].concat();
+        let faults = [definition.faults(known), definition.total_faults()].concat();
         let errors: Vec<String> = faults.into_iter().map(|(_, message)| message).collect();
         if !errors.is_empty() {
             return Err(failed(errors));
         }
-        let version = version_of(&version, &definition, &options);
         let definition = Arc::new(definition);
-        Ok(Module {
-            name,
-            definition: definition.clone(),
-            version,
-            code: None,
-            map: Arc::new(NativeMap { function, definition, options }),
-        })
+        let map = Arc::new(NativeMap { function, definition: definition.clone() });
+        Ok(Module::compiled(name, &version, definition, map))
     }
 }
 
 struct NativeMap {
     function: Arc<Function>,
     definition: Arc<Definition>,
-    options: Options,
 }
 
 #[async_trait]
 impl Map for NativeMap {
-    fn options(&self) -> &Options {
-        &self.options
-    }
-
     async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable> {
         let (function, definition, entries) =
             (self.function.clone(), self.definition.clone(), entries.to_vec());

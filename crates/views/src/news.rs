@@ -31,16 +31,9 @@ impl Views {
         self.add_watcher(&view.name, Relevance::new(view.generation, &view.definition, tests))
     }
 
-    /// Notifies `news` whenever query results may have changed, until it has no receivers.
-    pub async fn tell_news(&self, name: &EntityType, news: &watch::Sender<()>) {
-        let mut changes = self.add_watcher(name, Relevance::default());
-        loop {
-            news.send_replace(());
-            tokio::select! {
-                Ok(()) = changes.changed() => {}
-                () = news.closed() => return,
-            }
-        }
+    /// Receives a notification whenever a query of the view may have another result.
+    pub fn watch_all(&self, name: &EntityType) -> watch::Receiver<()> {
+        self.add_watcher(name, Relevance::default())
     }
 
     /// Responds to a question about a view that this node updates.

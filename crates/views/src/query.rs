@@ -3,6 +3,7 @@
 use super::definition::{Definition, INDEX_COLUMNS_MAX, INDEXES_MAX, KEY};
 use super::search;
 use super::value::{Kind, Value};
+use std::collections::BTreeMap;
 
 /// A field of a row that a query refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -172,20 +173,20 @@ impl Group {
 
 impl Field {
     /// Finds a field by its name.
-    pub fn find(name: &str, definition: &Definition) -> Option<(Field, Kind)> {
+    pub fn find(name: &str, columns: &BTreeMap<String, Kind>) -> Option<(Field, Kind)> {
         if name == KEY {
             return Some((Field::Key, Kind::String));
         }
-        definition.column(name).map(|(column, kind)| (Field::Column(column), kind))
+        let mut columns = columns.iter().enumerate();
+        let (column, (_, kind)) = columns.find(|(_, (known, _))| *known == name)?;
+        Some((Field::Column(column), *kind))
     }
 
     /// Its name in queries and rows.
-    pub fn name(self, definition: &Definition) -> &str {
+    pub fn name(self, columns: &BTreeMap<String, Kind>) -> &str {
         match self {
             Field::Key => KEY,
-            Field::Column(column) => {
-                definition.columns.keys().nth(column).map_or("", String::as_str)
-            }
+            Field::Column(column) => columns.keys().nth(column).map_or("", String::as_str),
         }
     }
 }
@@ -274,7 +275,7 @@ impl ComparedFields {
 /// Fails if rows cannot be sorted by these fields.
 fn check_order(definition: &Definition, wanted: &[Ordering]) -> Result<(), String> {
     for ordering in wanted {
-        let name = ordering.field.name(definition);
+        let name = ordering.field.name(&definition.columns);
         if definition.columns.get(name) == Some(&Kind::String) && !definition.is_indexed(name) {
             return Err(format!(
                 "rows cannot be ordered or grouped by {name}: it is not indexed, so it may \
@@ -345,7 +346,8 @@ fn missing_index(definition: &Definition, compared: ComparedFields, wanted: &[Or
             needed.push(field);
         }
     }
-    let names: Vec<&str> = needed.into_iter().map(|field| field.name(definition)).collect();
+    let names: Vec<&str> =
+        needed.into_iter().map(|field| field.name(&definition.columns)).collect();
     let listed = serde_json::to_string(&names).unwrap_or_default();
     if names.len() > INDEX_COLUMNS_MAX {
         let reason = format!(
@@ -389,7 +391,7 @@ mod tests {
         range: &[&str],
         order: &[&str],
     ) -> Result<String, String> {
-        let field = |name: &str| Field::find(name, definition).unwrap().0;
+        let field = |name: &str| Field::find(name, &definition.columns).unwrap().0;
         let fixed = equal.iter().map(|name| (field(name), Test::Equal(Value::Integer(1))));
         let ranges = range
             .iter()
@@ -404,7 +406,7 @@ mod tests {
             format!(
                 "{}{}",
                 if ordering.is_descending { "-" } else { "" },
-                ordering.field.name(definition)
+                ordering.field.name(&definition.columns)
             )
         });
         Ok(shown.collect::<Vec<_>>().join(","))

@@ -5,7 +5,6 @@ use super::catalog::{Catalog, Generation, GenerationStatus};
 use super::migrations::Migrations;
 use super::module::Module;
 use super::places::QueryPlaces;
-use super::scan;
 use super::sink::SinkError;
 use super::versions::Arrival;
 use super::views::{Inner, LiveView, Modules, Parts, Views};
@@ -33,15 +32,8 @@ const ASK_MAX: Duration = Duration::from_millis(500);
 const UNANSWERED_MIN: u32 = 3;
 
 impl Views {
-    /// Starts updating the views that this node owns.
-    pub fn start(parts: Parts, modules: Vec<Module>) -> Views {
-        let handlers = parts.partitions.handlers();
-        Views::start_with(parts, modules, &handlers, Arrival::StartAlone)
-    }
-
-    /// Like [`Views::start`], for code that may be older than that of other nodes. See
-    /// [`Views::serve`].
-    pub fn start_with(
+    /// Starts updating the views that this node owns. For the arguments, see [`Views::serve`].
+    pub fn start(
         parts: Parts,
         modules: Vec<Module>,
         handlers: &HandlerSet,
@@ -64,8 +56,6 @@ impl Views {
             without_updater: Mutex::default(),
             slow: Mutex::default(),
             queries: QueryPlaces::default(),
-            scan_max: scan::ROWS_DEFAULT_MAX.into(),
-            poll: Mutex::new(Duration::MAX),
             filled: Mutex::default(),
             own_generations: Mutex::default(),
             watchers: Mutex::default(),
@@ -133,7 +123,7 @@ impl Views {
             let modules = inner.modules.load_full();
             if !modules.by_name.is_empty() || !inner.live.load().is_empty() {
                 // The feed and the views share one poller of the log.
-                inner.parts.tail.poll_within(*inner.poll.lock());
+                inner.parts.tail.poll_within(inner.parts.poll);
                 let refreshed = async {
                     if !std::mem::replace(&mut is_prepared, true) {
                         inner.catalog.prepare().await.inspect_err(|_| is_prepared = false)?;

@@ -56,9 +56,9 @@ impl Views {
         self.0.refresh_now.notify_one();
     }
 
-    /// Like [`Views::serve`], for a reload.
-    pub fn replace(&self, modules: Vec<Module>) {
-        self.serve(modules, &self.0.parts.partitions.handlers(), Arrival::Reload);
+    /// The entity types that this node serves.
+    pub fn handlers(&self) -> Arc<HandlerSet> {
+        self.0.parts.partitions.handlers()
     }
 
     /// The release of the code, or `None` if it is the node's own.
@@ -149,8 +149,10 @@ impl Views {
             // Only a user who may delete can have dropped a view, so this may fail.
             let _ = self.0.catalog.delete_orphaned_offsets(&module.name).await;
         }
-        self.0.catalog.declare(&module.name, &module.version, &module.map.options().totals);
-        self.0.catalog.insert_generation(&module.name, &generation, module.files()).await?;
+        self.0
+            .catalog
+            .insert_generation(&module.name, &generation, module.files.as_deref())
+            .await?;
         self.0.own_generations.lock().insert(module.name.clone(), number);
         Ok(true)
     }
@@ -216,7 +218,7 @@ fn file_of(module: &Module, handlers: &HandlerSet) -> Option<HandlerVersion> {
             let handlers = handlers.get(entity_type)?;
             handlers.module_source().map(|_| handlers.version().to_string())?
         }
-        None => module.files().map(|_| String::new())?,
+        None => module.files.as_deref().map(|_| String::new())?,
     };
     let hash = Sha256::digest(format!("{name} {version} {of_type}"));
     Some(HandlerVersion(format!("view-{}", data_encoding::HEXLOWER.encode(&hash[..16])).into()))

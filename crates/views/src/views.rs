@@ -20,7 +20,7 @@ use quokka_storage::log::Tail;
 use quokka_storage::store::Store;
 use quokka_storage::store::releases::ReleaseId;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -45,6 +45,10 @@ pub struct Parts {
     pub sinks: Sinks,
     /// Options for running view modules that other nodes have stored.
     pub js: js::Options,
+    /// The most rows that a scan reads.
+    pub scan_max: usize,
+    /// How often the log is polled, at least, once there are views.
+    pub poll: Duration,
 }
 
 /// The views of a node. Clones share the same state.
@@ -73,10 +77,6 @@ pub(super) struct Inner {
     pub slow: Mutex<HashMap<EntityType, Instant>>,
     /// Limits concurrent queries, which may read many rows, to leave connections for commands.
     pub queries: QueryPlaces,
-    /// The most rows that a scan reads.
-    pub scan_max: AtomicUsize,
-    /// How often the log is polled, at least, once there are views.
-    pub poll: Mutex<Duration>,
     /// The generated views that are known to be filled, each with the sink of that generation.
     pub filled: Mutex<HashMap<EntityType, Weak<dyn Sink>>>,
     /// The generation of this node's code, for the views in which that is the newest one.
@@ -157,9 +157,8 @@ impl Views {
         match self.0.parts.sinks.get(&definition.sink) {
             Some(factory) => Ok(factory.sink(view, *number, definition.clone())),
             None if definition.sink == DATABASE => {
-                let sink =
-                    Database::new(self.0.parts.store.clone(), view, *number, definition.clone());
-                Ok(Arc::new(sink.with_totals(&self.0.catalog.totals(view, generation))))
+                let store = self.0.parts.store.clone();
+                Ok(Arc::new(Database::new(store, view, *number, definition.clone())))
             }
             None => Err(SinkError::new(format!(
                 "the configuration of this node has no sink {:?}",
@@ -177,21 +176,10 @@ impl Views {
         self.0.live.load_full()
     }
 
-    /// Sets `views.scan_max`.
-    pub fn set_scan_max(&self, rows: usize) {
-        self.0.scan_max.store(rows.max(1), Ordering::Relaxed);
-    }
-
-    /// Sets `views.poll`.
-    pub fn set_poll(&self, poll: Duration) {
-        *self.0.poll.lock() = poll;
-        self.0.refresh_now.notify_one();
-    }
-
     /// The budget of one scan.
     pub fn budget(&self) -> Budget {
         let partitions = Some(self.0.parts.partitions.clone());
-        Budget { rows_max: self.0.scan_max.load(Ordering::Relaxed), partitions }
+        Budget { rows_max: self.0.parts.scan_max.max(1), partitions }
     }
 
     /// Waits for a query slot. Returns `None` on timeout.

@@ -4,9 +4,9 @@ use futures_util::future::LocalBoxFuture;
 use quokka_platform::access::settings::Token;
 use quokka_platform::access::token;
 use quokka_platform::proxy;
-use quokka_server::config::{Call, Config, Extended, StorageUrl};
+use quokka_server::config::{Call, Settings, StorageUrl};
 use quokka_server::http::Reload;
-use quokka_server::server::{Ready, ServeError, serve_extended};
+use quokka_server::server::{Ready, ServeError, Startup, serve};
 use std::path::Path;
 use tokio::sync::oneshot;
 
@@ -23,8 +23,8 @@ pub struct Server {
 
 /// Copies the settings that affect responses, and keeps the data in `folder`. The other settings
 /// (database, archive, cluster, certificates) may be those of production.
-pub fn config(wanted: &Config, folder: &Path) -> Config {
-    let mut config = Config {
+pub fn config(wanted: &Settings, folder: &Path) -> Settings {
+    let mut config = Settings {
         listen: wanted.listen.clone(),
         auth: wanted.auth.clone(),
         sinks: wanted.sinks.clone(),
@@ -38,7 +38,7 @@ pub fn config(wanted: &Config, folder: &Path) -> Config {
         feed: wanted.feed.clone(),
         tasks: wanted.tasks.clone(),
         calls: wanted.calls.clone(),
-        ..Config::default()
+        ..Settings::default()
     };
     config.storage.url = StorageUrl::new(format!("sqlite:{}/quokka.sqlite", folder.display()));
     // This lets other subcommands open the database with the same configuration.
@@ -54,15 +54,11 @@ fn is_on_this_machine(call: &Call) -> bool {
     url.is_some_and(|url| proxy::is_loopback(&url))
 }
 
-pub async fn start(
-    wanted: &Config,
-    mut extended: Extended,
-    folder: &Path,
-) -> anyhow::Result<(Server, Serving)> {
+pub async fn start(wanted: &Settings, folder: &Path) -> anyhow::Result<(Server, Serving)> {
     let mut config = config(wanted, folder);
     // It always serves files.
-    extended.deploy = false;
-    extended.deliveries.retain(|_, delivery| config.calls.contains_key(&delivery.to));
+    config.handlers.deploy = false;
+    config.deliveries.retain(|_, delivery| config.calls.contains_key(&delivery.to));
     for name in wanted.calls.keys().filter(|name| !config.calls.contains_key(*name)) {
         eprintln!(
             "calls to {name} are disabled: a development server calls only loopback addresses"
@@ -75,7 +71,8 @@ pub async fn start(
         config.auth.tokens.insert("quokka-dev".into(), known);
     }
     let (tell, ready) = oneshot::channel();
-    let mut serving: Serving = Box::pin(serve_extended(config, extended, None, Some(tell)));
+    let startup = Startup { ready: Some(tell), ..Startup::default() };
+    let mut serving: Serving = Box::pin(serve(config, startup));
     tokio::select! {
         Ok(Ready { url, reload }) = ready => Ok((Server { url, token, reload }, serving)),
         ended = &mut serving => {
@@ -97,7 +94,7 @@ mod tests {
             ("real".into(), to("https://pay.test")),
             ("customers".into(), Call { any: true, ..Call::default() }),
         ];
-        let wanted = Config { calls: calls.into(), ..Config::default() };
+        let wanted = Settings { calls: calls.into(), ..Settings::default() };
         assert_eq!(Vec::from_iter(config(&wanted, Path::new("data")).calls.into_keys()), ["mock"]);
     }
 }

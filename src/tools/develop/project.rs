@@ -7,25 +7,25 @@ use quokka_codegen::Declared;
 use quokka_core::{EntityType, LogIdentity};
 use quokka_handler::js::{self, LoadError};
 use quokka_handler::{HandlerSet, RandomKey};
-use quokka_server::config::Config;
+use quokka_server::config::Settings;
 use quokka_server::server::code::{faultless_views, in_folder, js_options, load};
 use quokka_views::{Definition, Module};
 use std::path::Path;
 
 /// Returns the directory of entity modules, for subcommands that cannot use the built-in types.
-pub fn entities(config: &Config) -> anyhow::Result<&Path> {
+pub fn entities(config: &Settings) -> anyhow::Result<&Path> {
     let lacking = "./entities not found: specify the directory of the modules with --entities, \
                    or create a project with `quokka new NAME`";
     config.entities.path.as_deref().context(lacking)
 }
 
 /// Options for handlers without a database: development checks, and a fixed random key.
-pub fn options(config: &Config) -> js::Options {
+pub fn options(config: &Settings) -> js::Options {
     js::Options { dev: true, ..js_options(config, RandomKey::of(&LogIdentity::new([0; 32]))) }
 }
 
 /// Loads the entity types. An error includes the source lines that caused it.
-pub async fn handlers(config: &Config, options: &js::Options) -> anyhow::Result<HandlerSet> {
+pub async fn handlers(config: &Settings, options: &js::Options) -> anyhow::Result<HandlerSet> {
     load(config, options).await.map_err(|error| shown(config.entities.path.as_deref(), error))
 }
 
@@ -45,12 +45,12 @@ pub struct Code {
 }
 
 impl Code {
-    pub async fn load(config: &Config) -> anyhow::Result<Code> {
+    pub async fn load(config: &Settings) -> anyhow::Result<Code> {
         let options = options(config);
         let handlers = handlers(config, &options).await?;
         let failed = |error| shown(config.views.path.as_deref(), error);
         let views = faultless_views(config, &handlers, &[], &options).await.map_err(failed)?;
-        let of_views = views.iter().flat_map(|view| view.map.warnings());
+        let of_views = views.iter().flat_map(|view| &view.warnings);
         for warning in handlers.values().flat_map(|handlers| handlers.warnings()).chain(of_views) {
             say(format!("warning: {warning}"));
         }

@@ -1,7 +1,7 @@
 //! Detects saved files by polling their contents and times, which works on every file system.
 
 use quokka_handler::js::Sources;
-use quokka_server::config::Config;
+use quokka_server::config::Settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
@@ -25,7 +25,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    pub fn new(config: &Config, others: Vec<PathBuf>) -> Watch {
+    pub fn new(config: &Settings, others: Vec<PathBuf>) -> Watch {
         let folders = config.entities.path.iter().chain(&config.views.path).cloned().collect();
         let watch = Watch { folders, others, seen: BTreeMap::new() };
         Watch { seen: watch.read(), ..watch }

@@ -12,7 +12,7 @@ use anyhow::{Context, bail, ensure};
 use data_encoding::HEXLOWER;
 use quokka_core::{EntityKey, EntityType, Head, Partition, ShardId, Version};
 use quokka_platform::program::{IN_WORDS, SCHEMA};
-use quokka_server::config::Config;
+use quokka_server::config::Settings;
 use quokka_storage::log::archive::file::write_line;
 use quokka_storage::log::{Log, Sequence};
 use quokka_storage::store::{
@@ -39,7 +39,7 @@ struct Source {
 /// Exports these types or these entities, or everything if both are empty, to a file or to standard
 /// output. Returns the number of events.
 pub async fn export(
-    config: &mut Config,
+    config: &mut Settings,
     types: Vec<EntityType>,
     entities: &[EntityKey],
     to: Option<&Path>,

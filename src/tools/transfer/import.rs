@@ -6,7 +6,7 @@ use crate::tools::terminal::progress_bar;
 use anyhow::{Context, anyhow, bail};
 use quokka_core::event::ROW_OVERHEAD;
 use quokka_core::{Json, Partition, ShardCount, StoredEvent};
-use quokka_server::config::Config;
+use quokka_server::config::Settings;
 use quokka_server::server::store_options;
 use quokka_storage::store::ServerPin;
 use quokka_storage::store::restore::{self, AppendLimits};
@@ -38,7 +38,7 @@ pub struct Imported {
 }
 
 /// Imports a file, or standard input for `-`, into a database that has none of its types.
-pub async fn import(config: &Config, file: &Path) -> anyhow::Result<Imported> {
+pub async fn import(config: &Settings, file: &Path) -> anyhow::Result<Imported> {
     let is_piped = file == Path::new("-");
     let name = if is_piped { "the input".into() } else { file.display().to_string() };
     let open = || File::open(file).map_err(anyhow::Error::from);
@@ -91,7 +91,7 @@ fn check(file: File) -> anyhow::Result<u64> {
 }
 
 /// Opens the database with the export's shard count, because events keep their positions.
-async fn open_store(config: &Config, shards: ShardCount) -> anyhow::Result<Arc<dyn Store>> {
+async fn open_store(config: &Settings, shards: ShardCount) -> anyhow::Result<Arc<dyn Store>> {
     match store::open(&store::Options { shards, ..store_options(config)? }).await {
         Err(OpenError::Shards { configured, stored }) => bail!(
             "the export has {configured} shards, and {} has {stored}: import into a new database",

@@ -157,7 +157,7 @@ async fn errors_in_query_name_the_file_and_the_fix() {
 
 #[test]
 fn a_rust_type_can_be_queryable() {
-    use quokka::handler::{HandlerSet, RandomKey};
+    use quokka_handler::{HandlerSet, RandomKey};
     let set = |request: Value, state: &mut Value| {
         *state = request;
         Ok::<_, quokka::Rejection>(())
@@ -165,9 +165,9 @@ fn a_rust_type_can_be_queryable() {
     let views_of = |query: Value| {
         let schema = json!({"properties": {"owner": {"type": "string"}}});
         let entity = quokka::Entity::new("item").creates("put", set).state_schema(&schema);
-        let random = RandomKey::of(&quokka::core::LogIdentity::new([0; 32]));
+        let random = RandomKey::of(&quokka_core::LogIdentity::new([0; 32]));
         let built = entity.query(&query).build(random).unwrap();
-        quokka::view::generated::modules(&HandlerSet::from([(built.entity_type().clone(), built)]))
+        quokka_views::generated::modules(&HandlerSet::from([(built.entity_type().clone(), built)]))
     };
     let views = views_of(json!({"indexes": [["owner"]]})).unwrap();
     assert!(views[0].name.as_str() == "_item" && views[0].definition.is_indexed("owner"));

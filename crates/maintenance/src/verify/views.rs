@@ -9,7 +9,6 @@ use quokka_storage::store::{StoreError, rules, table};
 use quokka_views::audit::{Audit, Outcome};
 use quokka_views::catalog::{Catalog, Generation, GenerationStatus};
 use quokka_views::definition::DATABASE;
-use quokka_views::options::Total;
 use quokka_views::sink::Sink;
 use quokka_views::sink::database::Database;
 use quokka_views::{Module, Sinks, Stopped, documents, generated, module};
@@ -40,7 +39,7 @@ pub async fn check(
             continue;
         };
         let shapes_before = shapes(context, current).await?;
-        let loaded = load(context, sinks, &view, current, &catalog.totals(&view, current)).await?;
+        let loaded = load(context, sinks, &view, current).await?;
         let Loaded { module, sink, reshapers } = match loaded {
             Ok(loaded) => loaded,
             Err(why) => {
@@ -87,7 +86,6 @@ async fn load(
     sinks: &Sinks,
     view: &EntityType,
     Generation { number, definition, .. }: &Generation,
-    totals: &[Total],
 ) -> Result<Result<Loaded, String>, StoreError> {
     let Context { store, js, .. } = context;
     if definition.ttl.is_some() {
@@ -96,8 +94,7 @@ async fn load(
     let sink: Arc<dyn Sink> = match sinks.get(&definition.sink) {
         Some(factory) => factory.sink(view, *number, definition.clone()),
         None if definition.sink == DATABASE => {
-            let sink = Database::new(store.clone(), view, *number, definition.clone());
-            Arc::new(sink.with_totals(totals))
+            Arc::new(Database::new(store.clone(), view, *number, definition.clone()))
         }
         None => return Ok(Err(format!("the configuration has no sink {:?}", definition.sink))),
     };
@@ -122,7 +119,7 @@ async fn load(
         return Ok(Err("its code is in Rust".into()));
     };
     let sources = Sources { files, modules: vec![view.clone()] };
-    Ok(match module::load_sources(&sources, &format!("view {view}"), None, js).await {
+    Ok(match module::load(&sources, &format!("view {view}"), None, js).await {
         Ok(mut modules) => {
             let loaded = modules.pop().map(|module| Loaded { module, sink, reshapers });
             loaded.ok_or_else(|| "its stored code has no module".into())

@@ -132,7 +132,8 @@ impl Access {
     }
 
     /// The scope of a permission for this caller.
-    pub fn reach(&self, right: Right<'_>) -> Reach<'_> {
+    pub fn reach<'a>(&self, right: impl Into<Right<'a>>) -> Reach<'_> {
+        let right = right.into();
         let caller = match self {
             Access::Nobody => return Reach::Nothing,
             Access::Open(_) => return Reach::Everything,
@@ -154,17 +155,14 @@ impl Access {
     }
 
     /// Whether the caller has a permission, at least on some entities.
-    pub fn allows(&self, right: Right<'_>) -> bool {
+    pub fn allows<'a>(&self, right: impl Into<Right<'a>>) -> bool {
+        let right = right.into();
         self.has_grant(|grant| grant.rule.allows(right))
     }
 
-    /// Whether the caller may list, deploy and roll back releases.
-    pub fn allows_releases(&self) -> bool {
-        self.has_grant(|grant| grant.rule.allows_releases())
-    }
-
     /// Whether the caller has a permission on an entity.
-    pub fn allows_on(&self, right: Right<'_>, entity_id: &str) -> bool {
+    pub fn allows_on<'a>(&self, right: impl Into<Right<'a>>, entity_id: &str) -> bool {
+        let right = right.into();
         self.has_grant(|grant| {
             grant.rule.allows(right)
                 && grant.entity.as_ref().is_none_or(|bound| bound.holds(entity_id))

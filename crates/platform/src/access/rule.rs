@@ -43,10 +43,13 @@ pub enum Area {
     Cluster,
     /// Timers and calls: listing, running and cancelling them.
     Tasks,
+    /// Listing, deploying and rolling back releases.
+    Releases,
 }
 
 impl Area {
-    const ALL: [Area; 5] = [Area::Views, Area::Archive, Area::Handlers, Area::Cluster, Area::Tasks];
+    const ALL: [Area; 6] =
+        [Area::Views, Area::Archive, Area::Handlers, Area::Cluster, Area::Tasks, Area::Releases];
 
     fn name(self) -> &'static str {
         match self {
@@ -55,6 +58,7 @@ impl Area {
             Area::Handlers => "handlers",
             Area::Cluster => "cluster",
             Area::Tasks => "tasks",
+            Area::Releases => "releases",
         }
     }
 }
@@ -62,8 +66,6 @@ impl Area {
 /// The keywords that a rule can start with.
 const KINDS: [&str; 8] =
     ["command", "read", "history", "feed", "erase", "view", "admin", "metrics"];
-/// The area of releases. It is not a variant of [`Area`], so that matches on one still compile.
-const RELEASES: &str = "releases";
 /// The wildcard.
 const ANY: &str = "*";
 
@@ -106,8 +108,7 @@ impl Rule {
             "view" => is_name(name) && part.is_none_or(|part| !part.is_empty()),
             "admin" => {
                 part.is_none()
-                    && ([ANY, RELEASES].contains(&name)
-                        || Area::ALL.into_iter().any(|area| area.name() == name))
+                    && (name == ANY || Area::ALL.into_iter().any(|area| area.name() == name))
             }
             "read" | "history" | "feed" | "erase" => is_name(name) && part.is_none(),
             _ => false,
@@ -152,13 +153,9 @@ impl Rule {
         is_of_types && self.name.as_ref().is_none_or(|known| known == entity_type)
     }
 
-    /// Whether it grants `admin:releases`.
-    pub fn allows_releases(&self) -> bool {
-        matches!(self.names(), (ANY, ..) | ("admin", None | Some(RELEASES), _))
-    }
-
     /// Whether it grants a permission, on the entities that it applies to.
-    pub fn allows(&self, right: Right<'_>) -> bool {
+    pub fn allows<'a>(&self, right: impl Into<Right<'a>>) -> bool {
+        let right = right.into();
         let is =
             |known: &Option<String>, asked: &str| known.as_ref().is_none_or(|known| known == asked);
         let (kind, name) = match right {

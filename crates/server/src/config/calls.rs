@@ -9,6 +9,8 @@ use std::time::Duration;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Call {
+    /// The allowed HTTP methods, if not only POST.
+    pub methods: Option<Vec<String>>,
     /// The base URL, to which the handler's `path` is appended.
     pub url: Option<StorageUrl>,
     /// Whether the handler gives the URL instead.
@@ -38,6 +40,7 @@ pub struct Call {
 impl Default for Call {
     fn default() -> Call {
         Call {
+            methods: None,
             url: None,
             any: false,
             secret: None,

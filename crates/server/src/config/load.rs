@@ -2,7 +2,7 @@
 //! source and what is allowed.
 //!
 //! [`RULES`] holds one rule for each key. A key without a rule cannot exist: a test compares the
-//! table with [`Config`].
+//! table with [`Settings`].
 
 mod calls;
 mod certificates;
@@ -12,7 +12,7 @@ mod rules;
 mod traces;
 
 use super::units::has_secret_path;
-use super::{Config, Extended, StorageUrl};
+use super::{Settings, StorageUrl};
 use calls::{finish_call, finish_hook, keys_of_sections};
 use certificates::check_certificates;
 use cluster::finish_cluster;
@@ -110,18 +110,9 @@ impl Provider for &Layer {
     }
 }
 
-/// Reads the file, the process's environment and the command line. A setting of [`Extended`] is an
-/// error unless it has its default, because it would have no effect: use [`load_extended`].
-pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Config, ConfigError> {
+/// Reads the file, the process's environment and the command line.
+pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Settings, ConfigError> {
     load_from(file, environment(), overrides)
-}
-
-/// Like [`load`], but also returns the extended settings.
-pub fn load_extended(
-    file: Option<&Path>,
-    overrides: &Overrides,
-) -> Result<(Config, Extended), ConfigError> {
-    load_layers(file, environment(), overrides)
 }
 
 /// Invalid UTF-8 becomes U+FFFD, which no setting may contain.
@@ -136,23 +127,7 @@ pub fn load_from(
     file: Option<&Path>,
     environment: impl IntoIterator<Item = (String, String)>,
     overrides: &Overrides,
-) -> Result<Config, ConfigError> {
-    let (config, extended) = load_layers(file, environment, overrides)?;
-    let problems: Vec<Problem> = (extended.changed().into_iter())
-        .map(|key| Problem {
-            key,
-            source: "all layers".into(),
-            message: "has no effect unless the program calls config::load_extended".into(),
-        })
-        .collect();
-    if problems.is_empty() { Ok(config) } else { Err(ConfigError(problems)) }
-}
-
-pub(super) fn load_layers(
-    file: Option<&Path>,
-    environment: impl IntoIterator<Item = (String, String)>,
-    overrides: &Overrides,
-) -> Result<(Config, Extended), ConfigError> {
+) -> Result<Settings, ConfigError> {
     let known = known_keys();
     let mut problems = Vec::new();
     let mut layers = Vec::new();
@@ -209,32 +184,20 @@ pub(super) fn load_layers(
     if !problems.is_empty() {
         return Err(ConfigError(problems));
     }
-    let (config, extended) = extract(&figment).map_err(|error| {
+    let config = figment.extract().map_err(|error: figment::Error| {
         ConfigError(vec![Problem {
             key: error.path.join("."),
             source: "all layers".into(),
             message: error.kind.to_string(),
         }])
     })?;
-    finish(config, extended, &layers)
-}
-
-fn extract(figment: &Figment) -> Result<(Config, Extended), Box<figment::Error>> {
-    let (extended, rest) = Extended::extract(figment)?;
-    Ok((Value::from(rest).deserialize()?, extended))
+    finish(config, &layers)
 }
 
 /// The tree of all keys with their defaults, including the keys without one.
 pub(super) fn known_keys() -> Dict {
-    let defaults = Value::serialize(Config::default()).ok();
-    let mut known = defaults.and_then(Value::into_dict).unwrap_or_default();
-    known.extend(["hooks", "deliveries"].map(|name| (name.into(), Dict::new().into())));
-    for (section, name, value) in Extended::default().entries() {
-        if let Some(Value::Dict(_, section)) = known.get_mut(section) {
-            section.insert(name.into(), value);
-        }
-    }
-    known
+    let defaults = Value::serialize(Settings::default()).ok();
+    defaults.and_then(Value::into_dict).unwrap_or_default()
 }
 
 fn read_file(path: &Path) -> Result<Layer, Problem> {
@@ -447,11 +410,7 @@ fn shown(key: &str, value: &Value) -> String {
 }
 
 /// Checks rules that span several keys, and reads the URL from its file.
-fn finish(
-    mut config: Config,
-    mut extended: Extended,
-    layers: &[Layer],
-) -> Result<(Config, Extended), ConfigError> {
+fn finish(mut config: Settings, layers: &[Layer]) -> Result<Settings, ConfigError> {
     let mut problems = Vec::new();
     let mut refuse = |key: &str, source: &str, message: String| {
         problems.push(Problem { key: key.into(), source: source.into(), message })
@@ -497,12 +456,12 @@ fn finish(
             refuse(&format!("calls.{name}.{key}"), "all layers together", message)
         });
     }
-    for (name, hook) in &mut extended.hooks {
+    for (name, hook) in &mut config.hooks {
         if let Err((key, message)) = finish_hook(name, hook) {
             refuse(&format!("hooks.{name}.{key}"), "all layers together", message);
         }
     }
-    for (name, delivery) in &extended.deliveries {
+    for (name, delivery) in &config.deliveries {
         if let Err((key, message)) = delivery.build(&config.calls) {
             refuse(&format!("deliveries.{name}.{key}"), "all layers together", message);
         }
@@ -544,7 +503,7 @@ fn finish(
             );
         }
     }
-    if problems.is_empty() { Ok((config, extended)) } else { Err(ConfigError(problems)) }
+    if problems.is_empty() { Ok(config) } else { Err(ConfigError(problems)) }
 }
 
 /// Reads the URL from the file in `storage.NAME_file`. If a later layer sets the URL itself, the

@@ -11,7 +11,7 @@ fn loaded(
     file: &str,
     environment: &[(&str, &str)],
     overrides: &Overrides,
-) -> Result<Config, Vec<String>> {
+) -> Result<Settings, Vec<String>> {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("quokka.toml");
     std::fs::write(&path, file).unwrap();
@@ -24,17 +24,17 @@ fn loaded(
     })
 }
 
-fn from_file(file: &str) -> Result<Config, Vec<String>> {
+fn from_file(file: &str) -> Result<Settings, Vec<String>> {
     loaded(file, &[], &Overrides::default())
 }
 
-fn from_environment(name: &str, value: &str) -> Result<Config, Vec<String>> {
+fn from_environment(name: &str, value: &str) -> Result<Settings, Vec<String>> {
     loaded("", &[(name, value)], &Overrides::default())
 }
 
 #[test]
 fn the_example_file_holds_exactly_the_defaults() {
-    assert_eq!(from_file(FILE), Ok(Config::default()));
+    assert_eq!(from_file(FILE), Ok(Settings::default()));
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn later_layers_win_key_by_key() {
         (Duration::from_secs(1), Size::mebibytes(8))
     );
     assert_eq!(config.entities.path.as_deref(), Some(Path::new("folder")));
-    assert_eq!(config.limits, Config::default().limits);
+    assert_eq!(config.limits, Settings::default().limits);
 }
 
 #[test]
@@ -138,13 +138,17 @@ fn kubernetes_service_variables_are_ignored() {
         "QUOKKAS",
         "QUOKKA_TOKEN",
     ] {
-        assert_eq!(from_environment(name, "tcp://10.0.0.1:9865"), Ok(Config::default()), "{name}");
+        assert_eq!(
+            from_environment(name, "tcp://10.0.0.1:9865"),
+            Ok(Settings::default()),
+            "{name}"
+        );
     }
 }
 
 #[test]
 fn client_variables_are_ignored() {
-    assert_eq!(from_environment("QUOKKA_CA", "ca.pem"), Ok(Config::default()));
+    assert_eq!(from_environment("QUOKKA_CA", "ca.pem"), Ok(Settings::default()));
 }
 
 #[test]
@@ -460,19 +464,10 @@ fn secrets_in_urls_are_never_printed() {
 }
 
 #[test]
-fn an_extended_setting_is_printed_and_never_ignored() {
-    let environment = [("QUOKKA_VIEWS__SCAN_MAX".to_owned(), "7".to_owned())];
-    let (config, extended) = load::load_layers(None, environment, &Overrides::default()).unwrap();
-    assert_eq!((&config, extended.scan_max), (&Config::default(), 7));
-    let problems = from_file(&config.to_toml_with(&extended).unwrap()).unwrap_err();
-    assert!(matches!(&problems[..], [one] if one.starts_with("views.scan_max")), "{problems:?}");
-}
-
-#[test]
 fn the_printed_configuration_round_trips() {
-    let printed = Config::default().to_toml().unwrap();
+    let printed = Settings::default().to_toml().unwrap();
     assert!(printed.contains("# path is not set"), "{printed}");
-    assert_eq!(from_file(&printed), Ok(Config::default()));
+    assert_eq!(from_file(&printed), Ok(Settings::default()));
     let secret = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&secret, "sqlite:q").unwrap();
     let file = format!("archive.url = \"s3://b/f\"\nstorage.url_file = {:?}", secret.path());
@@ -544,7 +539,7 @@ fn callers_can_be_given_in_the_file_and_in_the_environment() {
     let hash = "ab".repeat(32);
     let file = format!("[auth.tokens.shop]\nsha256 = \"{hash}\"\nroles = [\"service\"]");
     let expected = from_file(&file).unwrap().auth;
-    assert!(!expected.is_open() && Config::default().auth.is_open());
+    assert!(!expected.is_open() && Settings::default().auth.is_open());
     let whole = format!("{{ shop = {{ sha256 = \"{hash}\", roles = [\"service\"] }} }}");
     assert_eq!(from_environment("QUOKKA_AUTH__TOKENS", &whole).unwrap().auth, expected);
     let jwt = r#"{ issuer = "i", audience = "a", keys = "k.json" }"#;

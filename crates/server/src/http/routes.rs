@@ -141,9 +141,9 @@ routes! {
     VerifyArchive: [POST] "/v1/admin/archive/verify", "admin", [], |_| admin(Area::Archive);
     RestoreArchive: [POST] "/v1/admin/archive/restore", "admin", [], |_| admin(Area::Archive);
     Reload: [POST] "/v1/admin/handlers/reload", "admin", [], |_| admin(Area::Handlers);
-    ListReleases: [GET HEAD] "/v1/admin/releases", "admin", [Json], |_| Needs::Releases;
-    Deploy: [POST] "/v1/admin/releases", "admin", [Json], |_| Needs::Releases;
-    EndReleases: [DELETE] "/v1/admin/releases", "admin", [Json], |_| Needs::Releases;
+    ListReleases: [GET HEAD] "/v1/admin/releases", "admin", [Json], |_| admin(Area::Releases);
+    Deploy: [POST] "/v1/admin/releases", "admin", [Json], |_| admin(Area::Releases);
+    EndReleases: [DELETE] "/v1/admin/releases", "admin", [Json], |_| admin(Area::Releases);
     MigrationStatus: [GET HEAD] "/v1/admin/reshape", "admin", [Json], |_| admin(Area::Handlers);
     RetryMigration: [POST] "/v1/admin/reshape", "admin", [], |_| admin(Area::Handlers);
     ReadClock: [GET HEAD] "/v1/admin/clock", "admin", [Json Unlisted TestOnly],

@@ -6,7 +6,7 @@ pub(super) mod tests;
 use super::options::Options;
 use super::{dispatch, routes};
 use crate::http::policy::{Audience, ListenAddress};
-use crate::http::state::{App, Components, Shared};
+use crate::http::state::{App, Shared};
 use crate::http::transport::{connections_within, listener, raise_open_files, stop_linger};
 use quokka_platform::jobs::Job;
 use quokka_platform::metrics;
@@ -26,17 +26,7 @@ const OPERATORS_MAX: usize = 100;
 /// The workers must run until this returns. It fails only if it cannot start.
 pub async fn serve(
     listener: TcpListener,
-    app: App,
-    shutdown: impl Future<Output = ()>,
-) -> io::Result<()> {
-    serve_with(listener, app, Components::default(), shutdown).await
-}
-
-/// Like [`serve`], with further components.
-pub async fn serve_with(
-    listener: TcpListener,
     mut app: App,
-    components: Components,
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
     let options = &app.options;
@@ -55,7 +45,7 @@ pub async fn serve_with(
     let audience = if operators.is_some() { Audience::Clients } else { Audience::All };
     let address = Arc::new(ListenAddress::new(&listener, &options, audience)?);
     let requests = metrics::RequestMetrics::new(&routes::labels());
-    let shared = Arc::new(Shared::new(app, components, requests, stop.clone(), stop_reading)?);
+    let shared = Arc::new(Shared::new(app, requests, stop.clone(), stop_reading)?);
     let rates = shared.rates.clone();
     let _forgetting = Job::Upkeep.spawn(rates, |rates| async move { rates.forget().await });
     let service = |address: Arc<ListenAddress>| {

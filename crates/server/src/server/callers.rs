@@ -2,26 +2,18 @@
 
 use super::error::ServeError;
 use super::storage::{retry_within, store_options};
-use crate::config::{Config, ConfigError, Extended};
+use crate::config::{ConfigError, Settings};
 use quokka_platform::access::settings::Auth;
 use quokka_platform::access::{self, Callers};
 use quokka_storage::store;
 use std::sync::Arc;
 
 /// Reloads the configuration.
-pub type Reread = Arc<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;
-
-/// Like [`Reread`], with the extended settings.
-pub type RereadExtended = Arc<dyn Fn() -> Result<(Config, Extended), ConfigError> + Send + Sync>;
-
-/// Adapts a function that does not reload the extended settings.
-pub(super) fn keeping(extended: Extended, reread: Reread) -> RereadExtended {
-    Arc::new(move || Ok((reread()?, extended.clone())))
-}
+pub type Reread = Arc<dyn Fn() -> Result<Settings, ConfigError> + Send + Sync>;
 
 /// Fails if a new database would be exposed to the network without authentication. An existing
 /// database is still served, with a warning.
-pub(super) async fn refuse_open(config: &Config) -> Result<(), ServeError> {
+pub(super) async fn refuse_open(config: &Settings) -> Result<(), ServeError> {
     if !config.auth.is_open() || config.auth.allow_open {
         return Ok(());
     }
@@ -80,20 +72,17 @@ pub(super) fn follow_keys(callers: &Callers) {
 }
 
 /// Reloads the configuration and activates `[auth]`. On any error, the previous settings remain.
-pub(super) fn reload_auth(
-    callers: &Callers,
-    reread: Option<&RereadExtended>,
-) -> Option<(Config, Extended)> {
+pub(super) fn reload_auth(callers: &Callers, reread: Option<&Reread>) -> Option<Settings> {
     let Some(reread) = reread else {
         tracing::info!("[auth] not reloaded: this binary has no reload function");
         return None;
     };
-    let replaced = reread().map_err(|error| error.to_string()).and_then(|both| {
-        callers.replace(&both.0.auth).map_err(|(key, reason)| format!("{key}: {reason}"))?;
-        Ok(both)
+    let replaced = reread().map_err(|error| error.to_string()).and_then(|config| {
+        callers.replace(&config.auth).map_err(|(key, reason)| format!("{key}: {reason}"))?;
+        Ok(config)
     });
     match &replaced {
-        Ok((config, _)) => {
+        Ok(config) => {
             follow_keys(callers);
             announce(&config.auth);
         }

@@ -9,7 +9,7 @@ use super::replica::check_replica;
 use super::storage::store_options;
 use super::useless_rules::useless_rules;
 use super::warnings::{lacking_privileges, warnings};
-use crate::config::{Config, Extended};
+use crate::config::Settings;
 use quokka_codegen::Declared;
 use quokka_codegen::changes::Described;
 use quokka_core::EntityType;
@@ -28,12 +28,7 @@ use std::sync::Arc;
 
 /// Loads and validates everything that [`serve`] would, inspects the database without changing it,
 /// and returns a human-readable report.
-pub async fn check(config: Config) -> Result<String, ServeError> {
-    check_extended(config, &Extended::default()).await
-}
-
-/// Like [`check`], with the extended settings.
-pub async fn check_extended(config: Config, extended: &Extended) -> Result<String, ServeError> {
+pub async fn check(config: Settings) -> Result<String, ServeError> {
     install_provider();
     store::check_url(config.storage.url.expose())?;
     Certificates::load(certificate_files(&config))?;
@@ -83,9 +78,9 @@ pub async fn check_extended(config: Config, extended: &Extended) -> Result<Strin
             view.version,
             view.definition.from.join(", ")
         ));
-        found.extend(view.map.warnings().iter().map(|warning| format!("\nwarning: {warning}")));
+        found.extend(view.warnings.iter().map(|warning| format!("\nwarning: {warning}")));
     }
-    found.push_str(&describe_outside(&config, extended, &handlers)?);
+    found.push_str(&describe_outside(&config, &handlers)?);
     for useless in useless_rules(&config.auth, &handlers, tables, &views) {
         found.push_str(&format!("\n{useless}"));
     }
@@ -93,13 +88,9 @@ pub async fn check_extended(config: Config, extended: &Extended) -> Result<Strin
 }
 
 /// One line for each destination of calls, each delivery, each hook and each warning about them.
-fn describe_outside(
-    config: &Config,
-    extended: &Extended,
-    handlers: &HandlerSet,
-) -> Result<String, ServeError> {
+fn describe_outside(config: &Settings, handlers: &HandlerSet) -> Result<String, ServeError> {
     let mut found = String::new();
-    for (name, destination) in destinations(config, extended)? {
+    for (name, destination) in destinations(config)? {
         let options = destination.options();
         // The path may contain a secret.
         let place = options.url.as_ref().map(|url| url.origin().ascii_serialization());
@@ -107,7 +98,7 @@ fn describe_outside(
         let signed = if options.keys.is_some() { "signed" } else { "not signed" };
         found.push_str(&format!("\n  calls to {name}: {place}, {signed}"));
     }
-    for (name, delivery) in super::deliveries::build(config, extended)? {
+    for (name, delivery) in super::deliveries::build(config)? {
         let types = Vec::from_iter(delivery.types.iter().map(|it| it.as_str())).join(", ");
         found.push_str(&format!("\n  the delivery {name} sends {types} to {}", delivery.to));
         for unknown in delivery.types.iter().filter(|it| !handlers.contains_key(*it)) {
@@ -116,7 +107,7 @@ fn describe_outside(
             ));
         }
     }
-    for hook in hooks::build(extended)? {
+    for hook in hooks::build(config)? {
         let (name, entity_type, command) = (&hook.name, &hook.entity_type, &hook.command);
         found.push_str(&format!("\n  POST /v1/hooks/{name} runs {entity_type}.{command}"));
         found.extend(
@@ -130,7 +121,7 @@ fn describe_outside(
 
 /// The number and the code of the active release, if there is one.
 async fn active_release(
-    config: &Config,
+    config: &Settings,
     tables: &[EntityType],
     options: &js::Options,
 ) -> Result<Option<(u64, Code)>, ServeError> {
@@ -149,12 +140,7 @@ async fn active_release(
 
 /// The declarations of the configured modules. It does not query the database: the other entity
 /// types that views may refer to come from `served`.
-pub async fn declared(config: &Config, served: &Declared) -> Result<Declared, ServeError> {
-    Ok(described(config, served).await?.declared)
-}
-
-/// Like [`declared`], with everything that `GET /v1/schemas` reports.
-pub async fn described(config: &Config, served: &Declared) -> Result<Described, ServeError> {
+pub async fn described(config: &Settings, served: &Declared) -> Result<Described, ServeError> {
     let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
     let handlers = load(config, &options)
         .await
@@ -170,7 +156,7 @@ pub async fn described(config: &Config, served: &Declared) -> Result<Described, 
 
 /// Checks all stored documents against the code. Returns a human-readable report and the number of
 /// documents that fail.
-pub async fn check_documents(config: &Config) -> Result<(String, u64), ServeError> {
+pub async fn check_documents(config: &Settings) -> Result<(String, u64), ServeError> {
     let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
     let handlers = load(config, &options).await?;
     let tables = store::inspect(&store_options(config)?).await?.tables;
@@ -210,7 +196,7 @@ pub async fn check_documents(config: &Config) -> Result<(String, u64), ServeErro
 }
 
 async fn check_database(
-    config: &Config,
+    config: &Settings,
     handlers: &HandlerSet,
     inspection: &Inspection,
 ) -> Result<String, ServeError> {

@@ -1,6 +1,6 @@
 //! Loads the configured entity and view modules, and prepares their tables.
 
-use crate::config::{Config, Sandbox, SinkKind};
+use crate::config::{Sandbox, Settings, SinkKind};
 use crate::examples;
 use quokka_core::EntityType;
 use quokka_handler::js::{self, LoadError, Sources};
@@ -8,14 +8,14 @@ use quokka_handler::retired::Retired;
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_storage::store::{self, Store, imports};
 use quokka_views::definition::KnownNames;
-use quokka_views::module::{load_shared, read_sources};
+use quokka_views::module::{self, read_sources};
 use quokka_views::{Module, generated};
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
 
 /// The options of handler processes, from the configuration.
-pub fn js_options(config: &Config, random: RandomKey) -> js::Options {
+pub fn js_options(config: &Settings, random: RandomKey) -> js::Options {
     js::Options {
         processes: NonZeroUsize::new(config.handlers.processes).unwrap_or(NonZeroUsize::MIN),
         time_limit: config.handlers.time_limit,
@@ -27,7 +27,7 @@ pub fn js_options(config: &Config, random: RandomKey) -> js::Options {
 }
 
 /// Loads the entity types in `entities.path`, or the built-in examples.
-pub async fn load(config: &Config, options: &js::Options) -> Result<HandlerSet, LoadError> {
+pub async fn load(config: &Settings, options: &js::Options) -> Result<HandlerSet, LoadError> {
     let handlers = match &config.entities.path {
         Some(folder) => js::load(folder, options).await?,
         None => js::load_sources(&built_in(), "examples", options).await?,
@@ -39,7 +39,7 @@ pub async fn load(config: &Config, options: &js::Options) -> Result<HandlerSet, 
 /// The views of the queryable types, then the view modules of the configuration. Those may refer to
 /// these handlers' types, and to `others`.
 pub(super) async fn load_views(
-    config: &Config,
+    config: &Settings,
     handlers: &HandlerSet,
     others: &[EntityType],
     options: &js::Options,
@@ -50,14 +50,14 @@ pub(super) async fn load_views(
             (config.entities.path.as_deref(), known(config, handlers.keys().chain(others)));
         let (sources, label) =
             (read_sources(folder, entities).await?, folder.display().to_string());
-        modules.extend(load_shared(&sources, &label, Some(&known), options).await?);
+        modules.extend(module::load(&sources, &label, Some(&known), options).await?);
     }
     Ok(modules)
 }
 
 /// The entity types and sinks that views may refer to.
 pub(super) fn known<'t>(
-    config: &Config,
+    config: &Settings,
     types: impl Iterator<Item = &'t EntityType>,
 ) -> KnownNames {
     let caches = config
@@ -75,13 +75,13 @@ pub(super) fn known<'t>(
 
 /// Like [`load_views`], but also fails on errors that would otherwise appear only with events.
 pub async fn faultless_views(
-    config: &Config,
+    config: &Settings,
     handlers: &HandlerSet,
     others: &[EntityType],
     options: &js::Options,
 ) -> Result<Vec<Module>, LoadError> {
     let views = load_views(config, handlers, others, options).await?;
-    let problems: Vec<js::Problem> = views.iter().flat_map(Module::problems).collect();
+    let problems: Vec<js::Problem> = views.iter().flat_map(|view| view.problems.clone()).collect();
     if problems.is_empty() { Ok(views) } else { Err(LoadError::Sources(problems)) }
 }
 

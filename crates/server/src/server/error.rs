@@ -12,6 +12,7 @@ use std::io;
 
 /// Why the server cannot start, or had to stop.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ServeError {
     /// The database cannot be used.
     #[error(transparent)]
@@ -54,9 +55,9 @@ pub enum ServeError {
         /// What is wrong.
         reason: String,
     },
-    /// This `[calls]` or `[hooks]` setting is invalid.
+    /// This setting of `[calls]`, `[hooks]` or `[deliveries]` is invalid.
     #[error("{0} cannot be used")]
-    Call(String),
+    Setting(String),
     /// The `[auth]` settings are invalid.
     #[error("{key}: {reason}")]
     Callers {

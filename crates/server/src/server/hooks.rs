@@ -1,23 +1,23 @@
 //! Applies the `[hooks]` settings, and checks their commands against the code.
 
 use super::error::ServeError;
-use crate::config::Extended;
+use crate::config::Settings;
 use quokka_engine::hooks::warnings;
 use quokka_handler::HandlerSet;
 use quokka_platform::calls::{Hook, Hooks};
 use quokka_platform::metrics::HookOutcome;
 
-/// An application may have built its settings without `load_extended`.
-pub(super) fn build(extended: &Extended) -> Result<Vec<Hook>, ServeError> {
+/// An application may have built its settings without `load`.
+pub(super) fn build(config: &Settings) -> Result<Vec<Hook>, ServeError> {
     let build = |(name, hook): (&String, &crate::config::Hook)| {
-        hook.build(name).map_err(|(key, _)| ServeError::Call(format!("hooks.{name}.{key}")))
+        hook.build(name).map_err(|(key, _)| ServeError::Setting(format!("hooks.{name}.{key}")))
     };
-    extended.hooks.iter().map(build).collect()
+    config.hooks.iter().map(build).collect()
 }
 
 /// Activates the configured hooks.
-pub(super) fn activate(active: &Hooks, extended: &Extended) -> Result<(), ServeError> {
-    let hooks = build(extended)?;
+pub(super) fn activate(active: &Hooks, config: &Settings) -> Result<(), ServeError> {
+    let hooks = build(config)?;
     HookOutcome::expect("");
     hooks.iter().for_each(|hook| HookOutcome::expect(&hook.name));
     active.replace(hooks);

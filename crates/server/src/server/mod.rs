@@ -24,11 +24,11 @@ mod useless_rules;
 mod verify;
 mod warnings;
 
-pub use callers::{Reread, RereadExtended};
-pub use check::{check, check_documents, check_extended, declared, described};
+pub use callers::Reread;
+pub use check::{check, check_documents, described};
 pub use error::ServeError;
 pub use local::Ready;
 pub use options::destinations;
-pub use run::{Builder, serve, serve_again, serve_extended, serve_locally};
+pub use run::{Compiled, Startup, serve};
 pub use storage::store_options;
 pub use verify::derived_options;

@@ -1,7 +1,7 @@
 //! Translates the configuration into the options of each component.
 
 use super::error::ServeError;
-use crate::config::{self, Config, Extended, Reuse, SinkKind};
+use crate::config::{self, Reuse, Settings, SinkKind};
 use crate::http;
 use quokka_engine::cluster;
 use quokka_engine::feed;
@@ -26,7 +26,7 @@ const FILES_RESERVED: u64 = 64;
 const FILES_PER_PROCESS: usize = 8;
 
 /// Returns `None` if tracing is off.
-pub(super) fn trace_options(config: &Config) -> Option<traces::Options> {
+pub(super) fn trace_options(config: &Settings) -> Option<traces::Options> {
     let config::Traces { url, headers, service, ratio, ids, queue_max, .. } = config.traces.clone();
     Some(traces::Options {
         url: url?.expose().to_owned(),
@@ -40,14 +40,11 @@ pub(super) fn trace_options(config: &Config) -> Option<traces::Options> {
 }
 
 /// The destinations of outgoing calls, by name.
-pub fn destinations(
-    config: &Config,
-    extended: &Extended,
-) -> Result<BTreeMap<String, Destination>, ServeError> {
+pub fn destinations(config: &Settings) -> Result<BTreeMap<String, Destination>, ServeError> {
     let mut all = BTreeMap::new();
     for (name, call) in &config.calls {
         // An application may have built its configuration without `load`.
-        let wrong = |key: &str| ServeError::Call(format!("calls.{name}.{key}"));
+        let wrong = |key: &str| ServeError::Setting(format!("calls.{name}.{key}"));
         let url = match (&call.url, call.any) {
             (Some(url), false) => Some(url.expose().parse().map_err(|_| wrong("url"))?),
             (None, true) => None,
@@ -64,7 +61,7 @@ pub fn destinations(
             give_up: call.give_up,
             running_max: call.running_max,
         };
-        let destination = match extended.methods.get(name) {
+        let destination = match &call.methods {
             Some(methods) => Destination::new(options).with_methods(methods.clone()),
             None => Destination::new(options),
         };
@@ -73,7 +70,7 @@ pub fn destinations(
     Ok(all)
 }
 
-pub(super) fn partition_options(config: &Config, store: &dyn Store) -> partition::Options {
+pub(super) fn partition_options(config: &Settings, store: &dyn Store) -> partition::Options {
     let append_bytes_max = store.append_bytes_max();
     let row_bytes_max = config.limits.document_max.as_usize().min(append_bytes_max);
     // A batch ends with the event that crosses its limit, so the limit plus the largest event
@@ -96,7 +93,7 @@ pub(super) fn partition_options(config: &Config, store: &dyn Store) -> partition
     }
 }
 
-pub(super) fn feed_options(config: &Config) -> feed::Options {
+pub(super) fn feed_options(config: &Settings) -> feed::Options {
     let config::Feed { followers_max, memory_max, poll } = &config.feed;
     feed::Options {
         followers_max: *followers_max,
@@ -104,7 +101,7 @@ pub(super) fn feed_options(config: &Config) -> feed::Options {
     }
 }
 
-pub(super) fn http_options(config: &Config, certificates: &Certificates) -> http::Options {
+pub(super) fn http_options(config: &Settings, certificates: &Certificates) -> http::Options {
     let limits = &config.limits;
     http::Options {
         node: config.cluster.node.clone(),
@@ -132,12 +129,12 @@ pub(super) fn http_options(config: &Config, certificates: &Certificates) -> http
 }
 
 /// The files that certificates and keys are read from.
-pub(super) fn certificate_files(config: &Config) -> tls::Files {
+pub(super) fn certificate_files(config: &Settings) -> tls::Files {
     let pair = |certificate: &Option<PathBuf>, key: &Option<PathBuf>| {
         let (certificate, key) = (certificate.clone()?, key.clone()?);
         Some(tls::Pair { certificate, key })
     };
-    let config::Config { tls, cluster, .. } = config;
+    let config::Settings { tls, cluster, .. } = config;
     tls::Files {
         server: pair(&tls.certificate, &tls.key),
         clients: tls.client_ca.clone(),
@@ -147,7 +144,7 @@ pub(super) fn certificate_files(config: &Config) -> tls::Files {
 }
 
 /// The part of the grace period that is reserved for leaving the cluster.
-fn leave_timeout(config: &Config) -> Duration {
+fn leave_timeout(config: &Settings) -> Duration {
     match config.cluster.topology {
         config::Topology::Elected => cluster::FAREWELL.min(config.shutdown.grace / 2),
         config::Topology::Single | config::Topology::Static => Duration::ZERO,
@@ -155,7 +152,7 @@ fn leave_timeout(config: &Config) -> Duration {
 }
 
 /// Builds the configured sinks, without connecting to them.
-pub(super) fn sinks(config: &Config) -> Result<Sinks, ServeError> {
+pub(super) fn sinks(config: &Settings) -> Result<Sinks, ServeError> {
     let place = |(name, sink): (&String, &config::Sink)| {
         let prefix = sink.prefix.as_deref().unwrap_or(PREFIX);
         let made = match sink.kind {

@@ -2,7 +2,7 @@
 
 use super::error::ServeError;
 use super::storage::store_options;
-use crate::config::{Config, StorageUrl};
+use crate::config::{Settings, StorageUrl};
 use quokka_platform::jobs::Job;
 use quokka_storage::log::{Log, Replica, ReplicaError, open_replica, refuse_vitess};
 use quokka_storage::store::{self, Inspection, OpenError, Options, Store};
@@ -20,7 +20,7 @@ pub(super) struct Watched {
 impl Watched {
     /// Returns `None` if no replica is configured. Does not wait for the replica.
     pub fn start(
-        config: &Config,
+        config: &Settings,
         primary: &Arc<dyn Store>,
         log: &Log,
     ) -> Result<Option<Watched>, ServeError> {
@@ -41,7 +41,7 @@ impl Watched {
 }
 
 /// The replica's options for a primary of this engine. Fails on settings that can never work.
-fn replica_options(config: &Config, engine: &str) -> Result<Option<Options>, ServeError> {
+fn replica_options(config: &Settings, engine: &str) -> Result<Option<Options>, ServeError> {
     let Some(url) = &config.storage.replica_url else { return Ok(None) };
     refuse_vitess(engine)?;
     if let Err(OpenError::Url(reason)) = store::check_url(url.expose()) {
@@ -53,7 +53,7 @@ fn replica_options(config: &Config, engine: &str) -> Result<Option<Options>, Ser
 /// Describes whether the replica is usable, or returns `None` if there is none. A problem that
 /// would not prevent startup is a warning.
 pub(super) async fn check_replica(
-    config: &Config,
+    config: &Settings,
     primary: &Inspection,
 ) -> Result<Option<String>, ServeError> {
     let Some(options) = replica_options(config, &primary.engine)? else { return Ok(None) };

@@ -1,8 +1,7 @@
 //! Joins the cluster. Shard ownership decides which node handles commands, updates a view or
 //! archives a partition.
 
-use super::deployment::Code;
-use crate::config::{self, Config};
+use crate::config::{self, Settings};
 use crate::http;
 use async_trait::async_trait;
 use quokka_core::{EntityType, Member, NodeId, Partition, ShardId};
@@ -14,7 +13,7 @@ use quokka_handler::js;
 use quokka_maintenance::archive;
 use quokka_platform::tls::Connector;
 use quokka_storage::store::Store;
-use quokka_views::{Arrival, Changes, ChangesQuestion, Sinks, Views};
+use quokka_views::{Changes, ChangesQuestion, Sinks, Views};
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -85,42 +84,37 @@ impl quokka_views::Owners for ViewOwners {
     }
 }
 
-/// Starts updating the views that this node owns. A view's name is hashed to a shard, so views are
-/// spread over the nodes like entities.
-pub(super) fn start_views(
+/// The dependencies of views. A view's name is hashed to a shard, so views are spread over the
+/// nodes like entities.
+pub(super) fn view_parts(
+    config: &Settings,
     feed: &Feed,
     cluster: &Cluster,
     store: &Arc<dyn Store>,
     sinks: Sinks,
     js: &js::Options,
-    code: Code,
-    arrival: Arrival,
-) -> Views {
-    let owners = Arc::new(ViewOwners { cluster: cluster.clone() });
-    Views::start_with(
-        quokka_views::Parts {
-            store: store.clone(),
-            tail: feed.tail().clone(),
-            partitions: cluster.router().partitions().clone(),
-            owners,
-            sinks,
-            js: js.clone(),
-        },
-        code.views,
-        &code.handlers,
-        arrival,
-    )
+) -> quokka_views::Parts {
+    quokka_views::Parts {
+        store: store.clone(),
+        tail: feed.tail().clone(),
+        partitions: cluster.router().partitions().clone(),
+        owners: Arc::new(ViewOwners { cluster: cluster.clone() }),
+        sinks,
+        js: js.clone(),
+        scan_max: config.views.scan_max,
+        poll: config.views.poll,
+    }
 }
 
 /// Where the server listens, as a URL.
-pub(super) fn own_url(config: &Config, address: SocketAddr) -> String {
+pub(super) fn own_url(config: &Settings, address: SocketAddr) -> String {
     let scheme = if config.tls.certificate.is_some() { "https" } else { "http" };
     format!("{scheme}://{address}")
 }
 
 /// Joins the configured cluster.
 pub(super) fn join_cluster(
-    config: &Config,
+    config: &Settings,
     address: SocketAddr,
     partitions: &Partitions,
     store: &Arc<dyn Store>,
@@ -155,7 +149,7 @@ pub(super) fn join_cluster(
 }
 
 /// The configured leader election.
-fn election(config: &Config, own: &Member, store: &Arc<dyn Store>) -> Box<dyn Election> {
+fn election(config: &Settings, own: &Member, store: &Arc<dyn Store>) -> Box<dyn Election> {
     // One heartbeat less than a node may miss, so that a failed leader is replaced by the time its
     // shards are reassigned.
     let ttl = config.cluster.heartbeat * (cluster::HEARTBEATS_MISSED_MAX - 1);
@@ -169,7 +163,7 @@ fn election(config: &Config, own: &Member, store: &Arc<dyn Store>) -> Box<dyn El
 
 #[cfg(feature = "etcd")]
 fn etcd_election(
-    config: &Config,
+    config: &Settings,
     own: &Member,
     store: &Arc<dyn Store>,
     ttl: Duration,
@@ -191,7 +185,7 @@ fn etcd_election(
 /// Without the `etcd` feature, loading the configuration fails before this is reached.
 #[cfg(not(feature = "etcd"))]
 fn etcd_election(
-    _: &Config,
+    _: &Settings,
     own: &Member,
     store: &Arc<dyn Store>,
     ttl: Duration,

@@ -1,6 +1,6 @@
 //! Starts the components in order, and stops them in reverse order.
 
-use super::callers::{self, Reread, RereadExtended, follow_keys, keeping, refuse_open};
+use super::callers::{self, Reread, follow_keys, refuse_open};
 use super::code::{js_options, known};
 use super::deployment::{self, Code, CodeError, Loader, Serving};
 use super::error::ServeError;
@@ -11,11 +11,11 @@ use super::options::{
     trace_options,
 };
 use super::replica::Watched;
-use super::roles::{ArchivePolicy, join_cluster, own_url, start_views};
+use super::roles::{ArchivePolicy, join_cluster, own_url, view_parts};
 use super::signals::{Reloader, wait_for_shutdown};
 use super::storage::{open_store, retry_within};
 use super::systemd::{extending_timeout, notify};
-use crate::config::{Config, Extended, Topology};
+use crate::config::{Settings, Topology};
 use crate::http::{self, App, Health, Reload};
 use metrics_exporter_prometheus::PrometheusHandle;
 use quokka_engine::cluster::Cluster;
@@ -56,80 +56,25 @@ use tokio_util::sync::CancellationToken;
 /// How long startup waits for views.
 const VIEWS_MAX: Duration = Duration::from_secs(10);
 
-/// Builds a server whose entity types are written in Rust.
+/// What a server needs in addition to its settings.
 #[derive(Default)]
-pub struct Builder {
-    entities: Vec<Entity>,
-    views: Vec<View>,
-    extended: Extended,
-    reread: Option<Reread>,
-    reread_extended: Option<RereadExtended>,
+pub struct Startup {
+    /// The code in this binary. If set, `entities.path` is ignored, and code cannot be reloaded.
+    pub compiled: Option<Compiled>,
+    /// Reloads the settings on SIGHUP.
+    pub reread: Option<Reread>,
+    /// Makes it a development server, which stores all views in the database, and notifies this
+    /// instead of printing to standard output.
+    pub ready: Option<oneshot::Sender<Ready>>,
 }
 
-impl Builder {
-    /// Adds an entity type.
-    #[must_use]
-    pub fn entity(mut self, entity: Entity) -> Builder {
-        self.entities.push(entity);
-        self
-    }
-
-    /// Adds a view. The JavaScript views in `views.path` are served too, provided that `main`
-    /// starts with `Quokka::run_worker_if_asked()`.
-    #[must_use]
-    pub fn view(mut self, view: View) -> Builder {
-        self.views.push(view);
-        self
-    }
-
-    /// Sets the settings that [`Config`] has no field for.
-    #[must_use]
-    pub fn extended(mut self, extended: Extended) -> Builder {
-        self.extended = extended;
-        self
-    }
-
-    /// Sets the function that reloads the configuration on SIGHUP, to update callers and roles.
-    #[must_use]
-    pub fn reread(mut self, reread: Reread) -> Builder {
-        self.reread = Some(reread);
-        self
-    }
-
-    /// Like [`Builder::reread`], but also updates `[hooks]`, `[deliveries]` and the methods of
-    /// `[calls]`.
-    #[must_use]
-    pub fn reread_extended(mut self, reread: RereadExtended) -> Builder {
-        self.reread_extended = Some(reread);
-        self
-    }
-
-    /// Serves until the process gets SIGTERM or SIGINT. The setting `entities.path` is ignored.
-    pub async fn serve(self, config: Config) -> Result<(), ServeError> {
-        let store = prepare(&config).await?;
-        let random = RandomKey::of(store.identity());
-        let mut handlers = HandlerSet::new();
-        for entity in self.entities {
-            let built = entity.build(random)?;
-            if let Some(other) = handlers.insert(built.entity_type().clone(), built) {
-                return Err(ServeError::EntityTwice(other.entity_type().clone()));
-            }
-        }
-        if let Some(invalid) = uses::check(&handlers).first() {
-            let (entity_type, errors) =
-                (invalid.entity_type.to_string(), vec![invalid.to_string()]);
-            return Err(EntityError { entity_type, errors }.into());
-        }
-        if let Err(problems) = generated::modules(&handlers) {
-            let entity_type = problems.first().map(|first| first.file.clone()).unwrap_or_default();
-            let own = problems.into_iter().filter(|problem| problem.file == entity_type);
-            let errors = own.map(|problem| problem.message).collect();
-            return Err(EntityError { entity_type, errors }.into());
-        }
-        let origin = Origin::Rust(handlers, self.views);
-        let reread = self.reread.map(|reread| keeping(self.extended.clone(), reread));
-        run(config, self.extended, store, origin, self.reread_extended.or(reread), None).await
-    }
+/// Entity types and views that are written in Rust.
+#[derive(Default)]
+pub struct Compiled {
+    /// The entity types.
+    pub entities: Vec<Entity>,
+    /// The views.
+    pub views: Vec<View>,
 }
 
 /// Where the handlers come from.
@@ -140,43 +85,41 @@ enum Origin {
     Rust(HandlerSet, Vec<View>),
 }
 
-/// Serves the configured entity types until the process gets SIGTERM or SIGINT.
-pub async fn serve(config: Config) -> Result<(), ServeError> {
-    serve_again(config, None).await
-}
-
-/// Like [`serve`], but calls `reread` to reload the configuration on SIGHUP.
-pub async fn serve_again(config: Config, reread: Option<Reread>) -> Result<(), ServeError> {
-    let reread = reread.map(|reread| keeping(Extended::default(), reread));
-    serve_extended(config, Extended::default(), reread, None).await
-}
-
-/// Like [`serve`], but stores all views in the database, and notifies `ready` instead of printing
-/// to standard output.
-pub async fn serve_locally(
-    config: Config,
-    ready: oneshot::Sender<Ready>,
-) -> Result<(), ServeError> {
-    serve_extended(config, Extended::default(), None, Some(ready)).await
-}
-
-/// [`serve_again`], or with `ready` [`serve_locally`], with the extended settings.
-pub async fn serve_extended(
-    config: Config,
-    extended: Extended,
-    reread: Option<RereadExtended>,
-    ready: Option<oneshot::Sender<Ready>>,
-) -> Result<(), ServeError> {
-    let store = prepare(&config).await?;
-    run(config, extended, store, Origin::JavaScript, reread, ready).await
-}
-
-/// Checks that this process may serve, and opens the database.
-async fn prepare(config: &Config) -> Result<Arc<dyn Store>, ServeError> {
+/// Serves until the process gets SIGTERM or SIGINT.
+pub async fn serve(config: Settings, startup: Startup) -> Result<(), ServeError> {
     quokka_handler::js::exit_if_worker();
     install_provider();
-    refuse_open(config).await?;
-    open_store(config).await
+    refuse_open(&config).await?;
+    let store = open_store(&config).await?;
+    let origin = match startup.compiled {
+        None => Origin::JavaScript,
+        Some(Compiled { entities, views }) => {
+            Origin::Rust(build_handlers(entities, RandomKey::of(store.identity()))?, views)
+        }
+    };
+    run(config, store, origin, startup.reread, startup.ready).await
+}
+
+/// Validates entity types that are written in Rust.
+fn build_handlers(entities: Vec<Entity>, random: RandomKey) -> Result<HandlerSet, ServeError> {
+    let mut handlers = HandlerSet::new();
+    for entity in entities {
+        let built = entity.build(random)?;
+        if let Some(other) = handlers.insert(built.entity_type().clone(), built) {
+            return Err(ServeError::EntityTwice(other.entity_type().clone()));
+        }
+    }
+    if let Some(invalid) = uses::check(&handlers).first() {
+        let (entity_type, errors) = (invalid.entity_type.to_string(), vec![invalid.to_string()]);
+        return Err(EntityError { entity_type, errors }.into());
+    }
+    if let Err(problems) = generated::modules(&handlers) {
+        let entity_type = problems.first().map(|first| first.file.clone()).unwrap_or_default();
+        let own = problems.into_iter().filter(|problem| problem.file == entity_type);
+        let errors = own.map(|problem| problem.message).collect();
+        return Err(EntityError { entity_type, errors }.into());
+    }
+    Ok(handlers)
 }
 
 /// Loads the active release, or else the node's own code, and creates its tables.
@@ -223,7 +166,10 @@ pub(super) fn is_transient(error: &store::StoreError) -> bool {
     matches!(error, store::StoreError::Unavailable(_))
 }
 
-async fn open_archive(config: &Config, store: &Arc<dyn Store>) -> Result<Arc<Archive>, ServeError> {
+async fn open_archive(
+    config: &Settings,
+    store: &Arc<dyn Store>,
+) -> Result<Arc<Archive>, ServeError> {
     let folder =
         config.archive.url.as_deref().map(Folder::new).transpose().map_err(ServeError::Archive)?;
     let archive = Arc::new(Archive::new(store.clone(), folder));
@@ -242,11 +188,10 @@ async fn open_archive(config: &Config, store: &Arc<dyn Store>) -> Result<Arc<Arc
 }
 
 async fn run(
-    config: Config,
-    extended: Extended,
+    config: Settings,
     store: Arc<dyn Store>,
     origin: Origin,
-    reread: Option<RereadExtended>,
+    reread: Option<Reread>,
     ready: Option<oneshot::Sender<Ready>>,
 ) -> Result<(), ServeError> {
     let callers = Callers::new(&config.auth)
@@ -261,7 +206,7 @@ async fn run(
         config: Arc::new(config.clone()),
         options: js.clone(),
         store: store.clone(),
-        deploys: extended.deploy,
+        deploys: config.handlers.deploy,
     };
     let is_compiled = matches!(origin, Origin::Rust(..));
     let (code, pointer) = prepare_code(&loader, origin).await?;
@@ -286,21 +231,24 @@ async fn run(
     let feed = Feed::start_with(&feed_options(&config), partitions.log().clone(), replica);
     let sinks = if ready.is_some() { local::sinks(&config, &store) } else { sinks(&config)? };
     let hooks = Arc::new(Hooks::default());
-    hooks::activate(&hooks, &extended)?;
+    hooks::activate(&hooks, &config)?;
     deployment::report_at_startup(&partitions.handlers(), &code.views, &hooks);
     let arrival = pointer.id.map_or(at_start(&config).1, Arrival::Release);
-    let views = start_views(&feed, &cluster, &store, sinks, &js, code, arrival);
-    views.set_scan_max(extended.scan_max);
-    views.set_poll(config.views.poll);
+    let views = Views::start(
+        view_parts(&config, &feed, &cluster, &store, sinks, &js),
+        code.views,
+        &code.handlers,
+        arrival,
+    );
     views.wait_until_ready(VIEWS_MAX).await;
     let background = CancellationToken::new();
     let task_options = tasks::Options { running_max: config.tasks.running_max };
     let tasks = Tasks::new(task_options, store.clone(), cluster.clone());
-    tasks.set_destinations(destinations(&config, &extended)?);
+    tasks.set_destinations(destinations(&config)?);
     tasks.start(background.clone()).await;
     let deliveries =
         Arc::new(Deliveries::new(store.clone(), feed.clone(), cluster.clone(), tasks.clone()));
-    deliveries.configure(super::deliveries::build(&config, &extended)?);
+    deliveries.configure(super::deliveries::build(&config)?);
     deliveries.prepare().await;
     let reshaper = Reshaper { store: store.clone(), cluster: cluster.clone() };
     let parts = deployment::Parts {
@@ -372,14 +320,16 @@ async fn run(
         metrics,
         identity: store.identity().clone(),
         operators,
+        deployment: Some(serving),
+        hooks: hooks.clone(),
+        deliveries: Some(deliveries.clone()),
     };
     http::catch_up_clock(&app).await;
     let (stopping, stopped) = oneshot::channel();
     let reloader = Reloader {
         config: config.clone(),
-        extended,
-        hooks: hooks.clone(),
-        deliveries: deliveries.clone(),
+        hooks,
+        deliveries,
         partitions: partitions.clone(),
         callers: callers.clone(),
         reread,
@@ -391,10 +341,9 @@ async fn run(
         views: views.clone(),
     };
     let shutdown = wait_for_shutdown(cluster.clone(), app.health.clone(), reloader, stopping)?;
-    let more = http::Components { deployment: Some(serving), hooks, deliveries: Some(deliveries) };
     // Serve immediately: the node must be reachable at its own URL before it is ready.
     let (served, ()) = tokio::join!(
-        http::serve_with(listener, app, more, shutdown),
+        http::serve(listener, app, shutdown),
         announce(&config, &cluster, &partitions, store.engine(), address, ready)
     );
     served?;
@@ -409,7 +358,7 @@ async fn run(
 }
 
 /// Whether a node that starts with files may replace newer code with them.
-fn at_start(config: &Config) -> (Occasion, Arrival) {
+fn at_start(config: &Settings) -> (Occasion, Arrival) {
     match config.cluster.topology {
         Topology::Single => (Occasion::StartAlone, Arrival::StartAlone),
         Topology::Static | Topology::Elected => (Occasion::Join, Arrival::Join),
@@ -418,7 +367,7 @@ fn at_start(config: &Config) -> (Occasion, Arrival) {
 
 /// Activates the partitions' handlers, before any command arrives.
 async fn start_keeper(
-    config: &Config,
+    config: &Settings,
     store: &Arc<dyn Store>,
     partitions: &Partitions,
     js: &js::Options,
@@ -450,7 +399,7 @@ fn reload(serving: Arc<Serving>) -> Reload {
 }
 
 /// Installs the metrics recorder and sets the constant metrics.
-fn install_metrics(config: &Config) -> Result<PrometheusHandle, ServeError> {
+fn install_metrics(config: &Settings) -> Result<PrometheusHandle, ServeError> {
     let handle = metrics::install()?;
     jobs::register_metrics();
     let Program { version, commit, schema } = Program::this();
@@ -461,7 +410,7 @@ fn install_metrics(config: &Config) -> Result<PrometheusHandle, ServeError> {
 }
 
 /// Binds the admin listener, if `admin.listen` is set.
-async fn listen_for_operators(config: &Config) -> Result<Option<TcpListener>, ServeError> {
+async fn listen_for_operators(config: &Settings) -> Result<Option<TcpListener>, ServeError> {
     let Some(address) = &config.admin.listen else { return Ok(None) };
     let listener = TcpListener::bind(address)
         .await
@@ -472,7 +421,7 @@ async fn listen_for_operators(config: &Config) -> Result<Option<TcpListener>, Se
 
 /// Announces that the server is ready, once its node is reachable.
 async fn announce(
-    config: &Config,
+    config: &Settings,
     cluster: &Cluster,
     partitions: &Partitions,
     storage: String,

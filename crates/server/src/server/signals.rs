@@ -1,12 +1,12 @@
 //! Signal handling: reload on SIGHUP, and shutdown on SIGTERM or SIGINT.
 
-use super::callers::{self, RereadExtended};
+use super::callers::{self, Reread};
 use super::deployment::Serving;
 use super::hooks;
 use super::options::destinations;
 use super::replica::Watched;
 use super::systemd::{extending_timeout, notify};
-use crate::config::{Config, Extended};
+use crate::config::Settings;
 use crate::http::{HandlerError, Health, ReloadError};
 use quokka_engine::cluster::{Cluster, JoinError};
 use quokka_engine::delivery::Deliveries;
@@ -28,10 +28,9 @@ use tokio::time::{Instant, sleep};
 /// Everything that SIGHUP reloads.
 pub(super) struct Reloader {
     /// The configuration at startup.
-    pub config: Config,
-    pub extended: Extended,
+    pub config: Settings,
     pub callers: Arc<Callers>,
-    pub reread: Option<RereadExtended>,
+    pub reread: Option<Reread>,
     pub certificates: Arc<Certificates>,
     /// `None` if the handlers are compiled into the binary.
     pub code: Option<Arc<Serving>>,
@@ -81,9 +80,9 @@ impl Reloader {
     }
 
     /// Reads the configuration, and activates the settings that can be reloaded.
-    fn read_config(&self) -> Option<Config> {
-        let (config, mut extended) = callers::reload_auth(&self.callers, self.reread.as_ref())?;
-        let mut rest = Config { auth: self.config.auth.clone(), ..config.clone() };
+    fn read_config(&self) -> Option<Settings> {
+        let config = callers::reload_auth(&self.callers, self.reread.as_ref())?;
+        let mut rest = Settings { auth: self.config.auth.clone(), ..config.clone() };
         if self.has_login() {
             rest.storage.url = self.config.storage.url.clone();
         }
@@ -91,19 +90,18 @@ impl Reloader {
             replica.open_again(url);
             rest.storage.replica_url = self.config.storage.replica_url.clone();
         }
-        if let Ok(destinations) = destinations(&config, &extended) {
+        if let Ok(destinations) = destinations(&config) {
             self.tasks.set_destinations(destinations);
             rest.calls = self.config.calls.clone();
-            extended.methods = self.extended.methods.clone();
         }
-        if let Ok(deliveries) = super::deliveries::build(&config, &extended) {
+        if let Ok(deliveries) = super::deliveries::build(&config) {
             self.deliveries.configure(deliveries);
-            extended.deliveries = self.extended.deliveries.clone();
+            rest.deliveries = self.config.deliveries.clone();
         }
-        if hooks::activate(&self.hooks, &extended).is_ok() {
-            extended.hooks = self.extended.hooks.clone();
+        if hooks::activate(&self.hooks, &config).is_ok() {
+            rest.hooks = self.config.hooks.clone();
         }
-        if rest != self.config || extended != self.extended {
+        if rest != self.config {
             tracing::warn!(
                 "some changed settings cannot be reloaded; they take effect at the next start"
             );

@@ -2,7 +2,7 @@
 
 use super::error::ServeError;
 use super::warnings::warnings;
-use crate::config::Config;
+use crate::config::Settings;
 use quokka_core::ShardCount;
 use quokka_storage::store::{self, Store};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 const START_RETRY: Duration = Duration::from_millis(200);
 
 /// The options for opening the configured database.
-pub fn store_options(config: &Config) -> Result<store::Options, ServeError> {
+pub fn store_options(config: &Settings) -> Result<store::Options, ServeError> {
     Ok(store::Options {
         url: config.storage.url.expose().to_owned(),
         shards: ShardCount::new(config.storage.shards)
@@ -23,7 +23,7 @@ pub fn store_options(config: &Config) -> Result<store::Options, ServeError> {
     })
 }
 
-pub(super) async fn open_store(config: &Config) -> Result<Arc<dyn Store>, ServeError> {
+pub(super) async fn open_store(config: &Settings) -> Result<Arc<dyn Store>, ServeError> {
     let options = store_options(config)?;
     let is_transient = |error: &store::OpenError| matches!(error, store::OpenError::Unavailable(_));
     let open = async || store::open(&options).await;

@@ -3,13 +3,13 @@
 use super::code::js_options;
 use super::error::ServeError;
 use super::options::sinks;
-use crate::config::Config;
+use crate::config::Settings;
 use quokka_core::LogIdentity;
 use quokka_handler::{RandomKey, js};
 use quokka_maintenance::verify::DerivedOptions;
 
 /// How to check derived data under this configuration, with or without views.
-pub fn derived_options(config: &Config, views: bool) -> Result<DerivedOptions, ServeError> {
+pub fn derived_options(config: &Settings, views: bool) -> Result<DerivedOptions, ServeError> {
     // Verification replaces the key with that of the database.
     let js = js_options(config, RandomKey::of(&LogIdentity::new([0; 32])));
     let mut options = DerivedOptions::new(js::Options { dev: false, is_quiet: true, ..js });

@@ -1,12 +1,12 @@
 //! Warnings of startup and `quokka check` about mismatches between database and configuration.
 
-use crate::config::{self, Config, Topology};
+use crate::config::{self, Settings, Topology};
 use quokka_storage::store::Findings;
 
 /// The clock offset, in seconds, above which a warning is logged.
 const CLOCK_OFFSET_MAX: f64 = 1.0;
 
-pub(super) fn warnings(config: &Config, findings: &Findings) -> Vec<String> {
+pub(super) fn warnings(config: &Settings, findings: &Findings) -> Vec<String> {
     let mut warnings = Vec::from_iter(lacking_privileges(findings));
     // Escaping can double the size of an event.
     let needed = 2 * config.limits.document_max.as_usize();

@@ -401,7 +401,7 @@ fn things() -> Vec<Sourced> {
 }
 
 fn field(name: &str) -> Field {
-    Field::find(name, &definition()).unwrap().0
+    Field::find(name, &definition().columns).unwrap().0
 }
 
 fn ordering(name: &str) -> Ordering {

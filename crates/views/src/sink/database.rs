@@ -76,8 +76,9 @@ impl Database {
         store: Arc<dyn SqlStore>,
         view: &EntityType,
         generation: u32,
-        definition: Arc<Definition>,
+        definition: Arc<impl Clone + Into<Definition>>,
     ) -> Database {
+        let definition: Arc<Definition> = Arc::new(Arc::unwrap_or_clone(definition).into());
         let sql_name = |column: &String| match documents::type_of(view.as_str()) {
             Some(_) => documents::sql_name(column),
             None => column.clone(),
@@ -88,9 +89,9 @@ impl Database {
             view: view.clone(),
             generation,
             columns: definition.columns.keys().map(sql_name).collect(),
+            totals: totals::TotalTable::all(view, generation, &definition),
             definition,
             table: format!("quokka_v{generation}_{view}"),
-            totals: Vec::new(),
             fence: None,
             restrictions: Vec::new(),
         }

@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use quokka_codegen::Declared;
 use quokka_handler::js::test_file::{Library, MODULE, TestFile, Thrown};
 use quokka_handler::js::{LoadError, Sources};
-use quokka_server::config::{Config, Extended};
+use quokka_server::config::Settings;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,26 +24,24 @@ const PLACES_MAX: usize = 4;
 /// Runs the tests whose names contain one of the filters, or all tests if there are no filters.
 /// Fails if the modules cannot be loaded.
 pub async fn run(
-    config: &Config,
-    extended: &Extended,
+    config: &Settings,
     filters: &[String],
     time_limit: Duration,
 ) -> anyhow::Result<(Report, Declared)> {
-    let (config, extended, filters) = (config.clone(), extended.clone(), filters.to_vec());
+    let (config, filters) = (config.clone(), filters.to_vec());
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    let run = move || drop(sender.send(run_here(&config, &extended, &filters, time_limit)));
+    let run = move || drop(sender.send(run_here(&config, &filters, time_limit)));
     std::thread::Builder::new().name("tests".into()).stack_size(THREAD_STACK).spawn(run)?;
     receiver.await.context("the test run was aborted")?
 }
 
 fn run_here(
-    config: &Config,
-    extended: &Extended,
+    config: &Settings,
     filters: &[String],
     time_limit: Duration,
 ) -> anyhow::Result<(Report, Declared)> {
     stay_on_this_core();
-    let (world, declared) = World::load(config, extended)?;
+    let (world, declared) = World::load(config)?;
     let (world, folder) = (Rc::new(RefCell::new(world)), project::entities(config)?);
     let files = Sources::read(folder).map_err(LoadError::Sources)?.files;
     let (library, mut report) = (Library::new(files.clone()), Report::default());

@@ -24,7 +24,7 @@ use quokka_handler::integers::Integers;
 use quokka_handler::js::test_file::{Reply, Stage};
 use quokka_handler::{HandlerSet, Targets};
 use quokka_platform::calls::Destination;
-use quokka_server::config::{Config, Extended, Hook};
+use quokka_server::config::{Hook, Settings};
 use quokka_server::server::destinations;
 use quokka_views::documents::type_of;
 use quokka_views::value::{Kind, Value as Cell};
@@ -43,7 +43,7 @@ const COMMAND_OVERHEAD: usize = 4 << 10;
 pub struct World {
     /// The number of commands sent by all tests.
     pub commands: u64,
-    config: Config,
+    config: Settings,
     handlers: HandlerSet,
     repeaters: HandlerSet,
     targets: Targets,
@@ -129,7 +129,7 @@ impl Stage for World {
 }
 
 impl World {
-    pub fn load(config: &Config, extended: &Extended) -> anyhow::Result<(World, Declared)> {
+    pub fn load(config: &Settings) -> anyhow::Result<(World, Declared)> {
         let runtime = Rc::new(tokio::runtime::Builder::new_current_thread().enable_all().build()?);
         let options = again::patient(project::options(config));
         let both =
@@ -140,8 +140,8 @@ impl World {
             commands: 0,
             config: config.clone(),
             targets: Targets::new(&code.handlers),
-            hooks: extended.hooks.clone(),
-            destinations: destinations(config, extended)?,
+            hooks: config.hooks.clone(),
+            destinations: destinations(config)?,
             unconfigured: HashSet::new(),
             handlers: code.handlers,
             repeaters,

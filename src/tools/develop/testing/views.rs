@@ -4,7 +4,7 @@
 use crate::tools::develop::local;
 use anyhow::{Context, anyhow, ensure};
 use quokka_core::{EntityKey, Event, Json, Partition, ShardId, StoredEvent};
-use quokka_server::config::{Config, SinkKind};
+use quokka_server::config::{Settings, SinkKind};
 use quokka_server::http::page_of;
 use quokka_server::server::store_options;
 use quokka_storage::log::Entry;
@@ -95,7 +95,7 @@ impl Views {
         Ok(())
     }
 
-    async fn store(&mut self, config: &Config) -> anyhow::Result<Arc<dyn Store>> {
+    async fn store(&mut self, config: &Settings) -> anyhow::Result<Arc<dyn Store>> {
         if let Some((store, _)) = &self.database {
             return Ok(store.clone());
         }
@@ -109,7 +109,7 @@ impl Views {
     /// state schema, if the view is that of a type.
     pub async fn find(
         &mut self,
-        config: &Config,
+        config: &Settings,
         name: &str,
         schema: Option<&Json>,
         query: &str,
@@ -155,8 +155,7 @@ impl Views {
 impl View {
     async fn in_table(&mut self, store: &Arc<dyn Store>) -> anyhow::Result<Arc<LiveView>> {
         let (name, definition) = (self.module.name.clone(), self.module.definition.clone());
-        let sink = Database::new(store.clone(), &name, 1, definition.clone());
-        let sink = Arc::new(sink.with_totals(&self.module.map.options().totals));
+        let sink = Arc::new(Database::new(store.clone(), &name, 1, definition.clone()));
         if self.applied.is_none() {
             sink.remove().await?;
             sink.prepare().await?;

@@ -67,15 +67,15 @@ fn hooks_and_methods_are_loaded_and_printed_without_secrets() {
     ];
     let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let load = |more: &[(String, String)]| {
-        load::load_layers(Some(file.path()), more.to_vec(), &Overrides::default()).unwrap()
+        load_from(Some(file.path()), more.to_vec(), &Overrides::default()).unwrap()
     };
-    let (config, extended) = load(&environment);
-    assert_eq!(extended.methods["pay"], ["GET", "POST"]);
-    assert_eq!(extended.hooks["code"].build("code").unwrap().expose, ["x-event", "x-id"]);
-    let printed = config.to_toml_with(&extended).unwrap();
-    assert!(!format!("{printed}{extended:?}").contains("hush"), "{printed}");
+    let config = load(&environment);
+    assert_eq!(config.calls["pay"].methods.as_deref().unwrap(), ["GET", "POST"]);
+    assert_eq!(config.hooks["code"].build("code").unwrap().expose, ["x-event", "x-id"]);
+    let printed = config.to_toml().unwrap();
+    assert!(!format!("{printed}{config:?}").contains("hush"), "{printed}");
     std::fs::write(&file, printed).unwrap();
-    assert_eq!(load(&environment[..1]).1, extended);
+    assert_eq!(load(&environment[..1]), config);
 }
 
 #[test]
@@ -98,7 +98,6 @@ fn errors_in_hooks_are_reported_without_secrets() {
         (format!("{stripe}\n{secret}\nexpose = ['Authorization']"), "must not be recorded"),
         (format!("verify = 'hmac'\n{run}\n{secret}"), "hooks.a.header (from all layers together)"),
         (format!("verify = 'standard'\n{run}\n{secret}"), "at least 16 bytes in Base64"),
-        (format!("{stripe}\n{secret}"), "hooks.a (from all layers): has no effect unless"),
         (format!("{stripe}\n[hooks.'b c']\n{secret}"), "hooks (from FILE): is not allowed"),
     ] {
         let problems = from_file(&format!("[hooks.a]\n{section}")).unwrap_err().join("\n");

@@ -28,7 +28,7 @@ const CHUNKS: usize = 4;
 pub async fn status(shared: &Shared, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let code = async {
-        let deployment = shared.deployment.as_ref()?;
+        let deployment = shared.app.deployment.as_ref()?;
         Some((deployment.served().0, deployment.others().await))
     };
     let (status, code) = tokio::join!(shared.app.cluster.status_with_programs(), code);

@@ -17,7 +17,7 @@ fn problem(error: DeliveryError) -> Problem {
 /// `GET /v1/admin/deliveries`.
 pub async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
-    let all = match &shared.deliveries {
+    let all = match &shared.app.deliveries {
         Some(deliveries) => deliveries.status().await.map_err(problem)?,
         None => Statuses::default(),
     };
@@ -39,7 +39,8 @@ pub async fn reset(shared: &Shared, name: &str, query: Option<&str>) -> HttpResu
         Some("now") => Some(Since::Now),
         Some(token) => Some(Since::Token(token.to_owned())),
     };
-    let deliveries = shared.deliveries.as_ref().ok_or(DeliveryError::Unknown).map_err(problem)?;
+    let deliveries =
+        shared.app.deliveries.as_ref().ok_or(DeliveryError::Unknown).map_err(problem)?;
     let lag = match since {
         None => deliveries.resume(name).await.map_err(problem)?,
         Some(since) => deliveries.reset(name, &since).await.map_err(|error| match error {

@@ -70,7 +70,7 @@ pub async fn ready(shared: &Shared, access: &Access) -> HttpResult {
     }
     let code = async {
         let deployment =
-            shared.deployment.as_ref().filter(|_| !matches!(access, Access::Nobody))?;
+            shared.app.deployment.as_ref().filter(|_| !matches!(access, Access::Nobody))?;
         Some(code_with_warnings(&**deployment).await)
     };
     let (is_storage_ready, code) = tokio::join!(shared.app.health.is_storage_ready(), code);
@@ -165,7 +165,7 @@ pub async fn metrics(shared: &Shared) -> Response<Body> {
     metrics::queue_depth().set(app.partitions.queue_depth() as f64);
     metrics::oldest_append().set(app.partitions.oldest_append().as_secs_f64());
     let mut text = metrics::render(&app.metrics);
-    if let Some((code, _)) = shared.deployment.as_ref().map(|deployment| deployment.served()) {
+    if let Some((code, _)) = shared.app.deployment.as_ref().map(|deployment| deployment.served()) {
         text += &metrics::node::code_info(code.release, &code.digest);
     }
     let response = body::response(text);

@@ -81,6 +81,7 @@ pub async fn turn_off(
 
 pub(super) fn deployment(shared: &Shared) -> Result<Arc<dyn Deployment>, Problem> {
     shared
+        .app
         .deployment
         .clone()
         .ok_or_else(|| Problem::new(Code::NotFound, "this server has no releases"))

@@ -74,7 +74,7 @@ pub async fn receive(
         }
         Err(problem)
     };
-    let Some(hook) = shared.hooks.get(name) else {
+    let Some(hook) = shared.app.hooks.get(name) else {
         // The name comes from anybody, and must not become a label.
         return refuse("", Refusal::unauthenticated(HookOutcome::Unverified, "no such hook"));
     };

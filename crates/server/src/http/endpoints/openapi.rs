@@ -92,7 +92,6 @@ fn may_ask(audience: Audience, access: &Access, needs: Needs<'_>) -> bool {
             // A generated id cannot match a permission that is limited to some entities.
             Needs::Right(right @ Right::Command { .. }) => access.reach(right) == Reach::Everything,
             Needs::Right(right) | Needs::On(right, _) => access.allows(right),
-            Needs::Releases => access.allows_releases(),
         }
 }
 

@@ -25,8 +25,6 @@ pub enum Needs<'r> {
     Right(Right<'r>),
     /// The caller has this permission on the entity with this id.
     On(Right<'r>, &'r str),
-    /// The caller has `admin:releases`.
-    Releases,
 }
 
 impl Needs<'_> {
@@ -41,7 +39,6 @@ impl Needs<'_> {
             Needs::Nothing | Needs::Node | Needs::Signature | Needs::Caller | Needs::Reader => true,
             Needs::Right(right) => access.allows(right),
             Needs::On(right, id) => access.allows_on(right, id),
-            Needs::Releases => access.allows_releases(),
         }
     }
 
@@ -51,9 +48,7 @@ impl Needs<'_> {
         changes
             && matches!(
                 self,
-                Needs::Right(Right::Admin(_) | Right::Erase(_))
-                    | Needs::On(Right::Erase(_), _)
-                    | Needs::Releases
+                Needs::Right(Right::Admin(_) | Right::Erase(_)) | Needs::On(Right::Erase(_), _)
             )
     }
 }

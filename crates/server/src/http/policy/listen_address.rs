@@ -47,8 +47,7 @@ impl ListenAddress {
 impl Audience {
     /// Whether a route with this requirement is served here.
     pub fn serves(self, needs: &Needs<'_>) -> bool {
-        let is_for_operators =
-            matches!(needs, Needs::Right(Right::Admin(_) | Right::Metrics) | Needs::Releases);
+        let is_for_operators = matches!(needs, Needs::Right(Right::Admin(_) | Right::Metrics));
         match self {
             Audience::All => true,
             _ if matches!(needs, Needs::Nothing | Needs::Reader) => true,

@@ -109,6 +109,8 @@ pub async fn start_for(auth: &Auth) -> Server {
     );
     let js = js::Options::new(RandomKey::of(&LogIdentity::new([7; 32])));
     let views = quokka_views::Parts {
+        scan_max: quokka_views::scan::ROWS_DEFAULT_MAX,
+        poll: Duration::MAX,
         store: store.clone(),
         tail: feed.tail().clone(),
         owners: Arc::new(Alone),
@@ -116,8 +118,10 @@ pub async fn start_for(auth: &Auth) -> Server {
         sinks: Default::default(),
         js,
     };
-    let (archive, views) =
-        (Arc::new(Archive::new(store.clone(), None)), Views::start(views, Vec::new()));
+    let (archive, views) = (
+        Arc::new(Archive::new(store.clone(), None)),
+        Views::start(views, Vec::new(), &partitions.handlers(), quokka_views::Arrival::StartAlone),
+    );
     let eraser = Eraser {
         store: store.clone(),
         partitions: partitions.clone(),
@@ -144,6 +148,9 @@ pub async fn start_for(auth: &Auth) -> Server {
         metrics: PrometheusBuilder::new().build_recorder().handle(),
         identity: LogIdentity::new([7; 32]),
         operators: None,
+        deployment: None,
+        hooks: Arc::default(),
+        deliveries: None,
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let base = format!("http://{}", listener.local_addr().unwrap());

@@ -80,6 +80,12 @@ pub struct App {
     pub identity: LogIdentity,
     /// The admin listener, if `admin.listen` is set.
     pub operators: Option<TcpListener>,
+    /// Deploys releases, unless the server was assembled without that.
+    pub deployment: Option<Arc<dyn Deployment>>,
+    /// The incoming webhooks.
+    pub hooks: Arc<Hooks>,
+    /// The deliveries of the feed, unless the server was assembled without them.
+    pub deliveries: Option<Arc<Deliveries>>,
 }
 
 impl App {
@@ -99,18 +105,6 @@ impl App {
             Asker::Client { trace_id }
         }
     }
-}
-
-/// The components that [`App`] has no field for. A server can be assembled without them.
-#[derive(Default)]
-#[non_exhaustive]
-pub struct Components {
-    /// Deploys releases.
-    pub deployment: Option<Arc<dyn Deployment>>,
-    /// The incoming webhooks.
-    pub hooks: Arc<Hooks>,
-    /// The deliveries of the feed.
-    pub deliveries: Option<Arc<Deliveries>>,
 }
 
 /// The state that all requests share: the app, and the state that only HTTP needs.
@@ -134,10 +128,6 @@ pub struct Shared {
     /// Held during a search for the events of a bundle, which takes many reads.
     pub bundle_searches: tokio::sync::Mutex<()>,
     pub reloads: Arc<Coalesced<Reloaded>>,
-    /// `None` if the server was assembled without one.
-    pub deployment: Option<Arc<dyn Deployment>>,
-    pub hooks: Arc<Hooks>,
-    pub deliveries: Option<Arc<Deliveries>>,
     /// Has a permit for each byte.
     pub unverified_bytes: Semaphore,
     pub deploys: DeployTurns,
@@ -153,7 +143,6 @@ impl Shared {
     /// Fails if the node's name is not a valid header value.
     pub fn new(
         app: App,
-        Components { deployment, hooks, deliveries }: Components,
         requests: RequestMetrics,
         stop: CancellationToken,
         stop_reading: CancellationToken,
@@ -175,9 +164,6 @@ impl Shared {
             downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)),
             bundle_searches: Default::default(),
             reloads: Arc::default(),
-            deployment,
-            hooks,
-            deliveries,
             unverified_bytes: Semaphore::new(UNVERIFIED_BYTES_MAX),
             deploys: DeployTurns::default(),
             catalog_reads: SpacedReads::default(),

@@ -15,7 +15,7 @@ mod reload;
 mod spaced_reads;
 mod subscriptions;
 
-pub use app::{App, Components, Shared};
+pub use app::{App, Shared};
 pub use disk_budget::DiskBudget;
 pub use health::Health;
 pub use quotas::{Account, CallerSlot, Charge, Purpose, RequestCharge};

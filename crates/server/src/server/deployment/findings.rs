@@ -43,7 +43,8 @@ pub fn find(
     let mut found = served.map(|served| of_callers(handlers, views, served)).unwrap_or_default();
     found.extend(of_hooks(hooks, handlers, served.map(|served| served.handlers)));
     let of_types = handlers.values().flat_map(|code| generated::warnings(&**code));
-    let of_views = views.iter().flat_map(Module::problems).map(|problem| problem.to_string());
+    let of_views =
+        views.iter().flat_map(|view| view.problems.clone()).map(|problem| problem.to_string());
     found.extend(of_types.chain(of_views).map(Finding::warning));
     found
 }
@@ -51,7 +52,7 @@ pub fn find(
 /// The warnings that loading the code has found, and logged.
 pub fn lints(code: &Code) -> impl Iterator<Item = String> {
     let of_types = code.handlers.values().flat_map(|one| one.warnings());
-    of_types.chain(code.views.iter().flat_map(|view| view.map.warnings())).cloned()
+    of_types.chain(code.views.iter().flat_map(|view| &view.warnings)).cloned()
 }
 
 fn of_callers(handlers: &HandlerSet, views: &[Module], served: &Served<'_>) -> Vec<Finding> {

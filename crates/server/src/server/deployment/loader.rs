@@ -2,7 +2,7 @@
 
 use super::error::CodeError;
 use super::manifest::{Manifest, hash};
-use crate::config::Config;
+use crate::config::Settings;
 use crate::server::code::{in_folder, known, load, load_views, prepare_types, refuse_imports};
 use futures_util::future::try_join_all;
 use quokka_core::{EntityType, HandlerVersion};
@@ -40,14 +40,14 @@ impl Code {
     }
 
     fn view_files(&self) -> Option<&Files> {
-        self.views.iter().find_map(Module::files)
+        self.views.iter().find_map(|view| view.files.as_deref())
     }
 }
 
 /// What loading needs.
 #[derive(Clone)]
 pub struct Loader {
-    pub config: Arc<Config>,
+    pub config: Arc<Settings>,
     pub options: js::Options,
     pub store: Arc<dyn Store>,
     /// `handlers.deploy`. Without `entities.path`, the node then has no types of its own.
@@ -133,7 +133,7 @@ impl Loader {
         let written = async {
             match views.modules.is_empty() {
                 true => Ok(Vec::new()),
-                false => module::load_shared(&views, VIEWS, known.as_ref(), &self.options).await,
+                false => module::load(&views, VIEWS, known.as_ref(), &self.options).await,
             }
         };
         let handlers = js::load_sources(&entities, ENTITIES, &self.options);
@@ -142,8 +142,9 @@ impl Loader {
         let generated = generated::modules(&handlers).map_err(LoadError::Sources);
         let mut views = generated.map_err(within(ENTITIES))?;
         views.extend(written.map_err(within(VIEWS))?);
-        let problems =
-            Vec::from_iter(views.iter().filter(|_| is_strict).flat_map(Module::problems));
+        let problems = Vec::from_iter(
+            views.iter().filter(|_| is_strict).flat_map(|view| view.problems.clone()),
+        );
         if !problems.is_empty() {
             return Err(within(VIEWS)(LoadError::Sources(problems)));
         }

@@ -5,7 +5,7 @@ use super::findings::{self, Finding, Served};
 use super::loader::{Code, Loader};
 use super::manifest::Manifest;
 use super::peers::Peers;
-use crate::config::Config;
+use crate::config::Settings;
 use crate::http::deployment::{OwnFiles, ServedCode};
 use parking_lot::Mutex;
 use quokka_core::{EntityType, HandlerVersion};
@@ -98,7 +98,7 @@ impl Serving {
     }
 
     fn has_files(&self) -> bool {
-        let Config { entities, views, .. } = &*self.parts.loader.config;
+        let Settings { entities, views, .. } = &*self.parts.loader.config;
         entities.path.is_some() || views.path.is_some()
     }
 

@@ -95,7 +95,8 @@ impl Database {
     pub(super) fn column_definition(&self, column: usize) -> ColumnDef {
         let (dialect, mut defined) =
             (self.store.dialect(), ColumnDef::new(name(&self.columns[column])));
-        let is_indexed = self.definition.is_indexed(Field::Column(column).name(&self.definition));
+        let is_indexed =
+            self.definition.is_indexed(Field::Column(column).name(&self.definition.columns));
         match self.kind(column).unwrap_or(Kind::Json) {
             Kind::String => defined.custom(text_type(dialect, is_indexed.then_some(INDEXED_MAX))),
             Kind::Time if dialect != Dialect::Sqlite => defined.custom(name("DATETIME(6)")),

@@ -6,8 +6,9 @@
 
 use super::{DELETED, Database};
 use crate::definition::KEY;
-use crate::options::Total;
+use crate::definition::{Definition, Total};
 use crate::query::{Field, Figure, GroupQuery};
+use quokka_core::EntityType;
 use quokka_storage::store::table::name;
 use quokka_storage::store::{Dialect, Sql, StoreError};
 use sea_query::{ColumnDef, Index, Table, Value as SqlValue};
@@ -34,21 +35,22 @@ pub(super) fn sum_column(column: usize, term: usize) -> String {
     format!("_sum{column}_{term}")
 }
 
-impl Database {
-    /// Maintains these totals, and uses them for queries. All writers must have the same ones.
-    #[must_use]
-    pub fn with_totals(self, totals: &[Total]) -> Database {
-        let places = |names: &[String]| {
-            names.iter().filter_map(|name| Some(self.definition.column(name)?.0)).collect()
+impl TotalTable {
+    /// One for each total of a generation.
+    pub(super) fn all(view: &EntityType, generation: u32, definition: &Definition) -> Vec<Self> {
+        let positions = |names: &[String]| {
+            names.iter().filter_map(|name| Some(definition.column(name)?.0)).collect()
         };
         let table = |(number, Total { by, sum }): (usize, &Total)| TotalTable {
-            name: format!("quokka_t{number}_{}_{}", self.generation, self.view),
-            by: places(by),
-            sum: places(sum),
+            name: format!("quokka_t{number}_{generation}_{view}"),
+            by: positions(by),
+            sum: positions(sum),
         };
-        Database { totals: totals.iter().enumerate().map(table).collect(), ..self }
+        definition.totals.iter().enumerate().map(table).collect()
     }
+}
 
+impl Database {
     /// Writers take turns by locking its one row, which exists once the totals are computed.
     fn lock_table(&self) -> String {
         format!("quokka_l{}_{}", self.generation, self.view)

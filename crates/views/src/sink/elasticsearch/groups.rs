@@ -95,8 +95,10 @@ impl SearchSink {
 
     /// The aggregation for one aggregate, over the rows in which its column is not null.
     fn figure(&self, figure: Figure, column: usize) -> Json {
-        let (name, field) =
-            (Field::Column(column).name(&self.definition), self.field(Field::Column(column)));
+        let (name, field) = (
+            Field::Column(column).name(&self.definition.columns),
+            self.field(Field::Column(column)),
+        );
         let sum_of = |comparison: &str| {
             json!({
                 "filter": { "range": { &field: { comparison: 0 } } },
@@ -132,7 +134,7 @@ impl SearchSink {
         column: usize,
         response: &Json,
     ) -> Result<Value, SinkError> {
-        let name = Field::Column(column).name(&self.definition);
+        let name = Field::Column(column).name(&self.definition.columns);
         let kind = self.definition.columns[name];
         if response["doc_count"].as_u64().ok_or_else(unreadable)? == 0 {
             return Ok(Value::Null);

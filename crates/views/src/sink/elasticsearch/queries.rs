@@ -56,7 +56,7 @@ impl SearchSink {
     }
 
     pub(super) fn field(&self, field: Field) -> String {
-        let name = field.name(&self.definition);
+        let name = field.name(&self.definition.columns);
         match self.definition.column(name) {
             Some((_, Kind::Time)) => format!("{EXACT}.{name}"),
             _ => name.to_owned(),

@@ -50,7 +50,7 @@ impl RowFilter {
         let bounds = of_rule.map(|grant| grant.entity.clone()).collect::<Option<Vec<Bound>>>();
         let bounds = bounds.ok_or_else(Problem::forbidden)?;
         let column = rule.column().unwrap_or(KEY);
-        match Field::find(column, definition) {
+        match Field::find(column, &definition.columns) {
             Some((field, Kind::String)) => Ok(Some(RowFilter { field, bounds })),
             _ => {
                 tracing::warn!(

@@ -1,7 +1,5 @@
-//! Every public Rust path of a released version. This module only has to compile: if it does not,
-//! restore the missing path in `src/compat`. It checks names, not signatures, except for the
-//! settings and subcommands, which most features would like to add to.
-
+//! Every path that `quokka` exports. This module only has to compile: if it does not, restore the
+//! missing path in `src/compat/exports.rs`.
 #![allow(unused_imports, deprecated, reason = "the imports are the test")]
 
 /// Gives each import its own scope, because names repeat.
@@ -11,6 +9,7 @@ macro_rules! import {
     };
 }
 
+// The paths of the versions up to 0.7.0.
 import! {
     quokka => Call Config Context Entity Fired Quokka Rejection Timer access api archive bench calls
         cli cluster config core develop erasure examples feed handler http log log_conformance
@@ -223,51 +222,11 @@ import! {
     quokka::view::value => Kind Value;
 }
 
-/// Compiles only if each struct has exactly these fields.
-macro_rules! settings {
-    ($($name:ident => $($field:ident)+;)+) => {
-        $(const _: fn(quokka::config::$name) = |quokka::config::$name { $($field: _),+ }| ();)+
-    };
-}
-
-settings! {
-    Config => listen admin auth sinks calls http console tls storage entities views archive commands
-        tasks handlers limits feed cluster shutdown log traces;
-    Admin => listen;
-    Http => origins hosts;
-    Console => enabled;
-    Tls => certificate key client_ca;
-    Storage => url url_file replica_url replica_url_file replica_lag_max shards pool
-        statement_timeout retry_for;
-    Entities => path;
-    Views => path poll;
-    Archive => url after every;
-    Sink => kind url url_file prefix;
-    Commands => timeout reuse queue_max batch_rows_max batch_bytes_max bundle_max bundle_timeout
-        cache_max;
-    Handlers => time_limit memory_limit processes sandbox dev;
-    Limits => body_max document_max bulk_spill_max bulk_window unread_max caller_rate
-        connections_max header_timeout header_bytes_max body_timeout idle_timeout;
-    Feed => followers_max memory_max poll;
-    Cluster => node advertise topology election etcd etcd_user etcd_password etcd_password_file
-        nodes ca certificate key heartbeat forward_timeout;
-    Node => id url;
-    Shutdown => delay grace;
-    Log => format level;
-    Traces => url headers headers_file service ratio ids queue_max;
-}
-
-/// Compiles only if each enum has exactly these variants.
-macro_rules! subcommands {
-    ($($name:ident => $($variant:ident)+;)+) => {
-        $(const _: fn(quokka::cli::$name) = |value| match value {
-            $(quokka::cli::$name::$variant { .. })|+ => (),
-        };)+
-    };
-}
-
-subcommands! {
-    Command => Serve New Dev Test Types Client Replay Check Explain Reshape Config Bench Send
-        Cluster Archive Verify Export Import Token View Tasks Cert;
-    ViewAction => List Rebuild Retry Skip;
+// Added to the stable API since then.
+import! {
+    quokka => commands time;
+    quokka::commands => main;
+    quokka::config => Delivery Extended Hook Start Verify load_extended;
+    quokka::server => RereadExtended;
+    quokka::time => Local TimeError add instant local;
 }

@@ -1,0 +1,86 @@
+//! Runs subcommands with their released arguments. If a subcommand gains a flag, give its default
+//! in the conversion here.
+
+use super::arguments::{
+    BenchArgs, ClientArgs, Database, DevArgs, ExportArgs, Folders, ImportArgs, Language, NewArgs,
+    ReplayArgs, SendArgs, Settings, TestArgs, Trust, TypesArgs,
+};
+use crate::compat::config::Config;
+use crate::compat::convert::convert;
+use crate::{commands, tools};
+use quokka_server::config::Overrides;
+use std::process::ExitCode;
+
+convert! {
+    Settings => tools::settings::ServerFlags { config, listen, storage, entities, views }
+    Folders => tools::settings::Folders { config, entities, views }
+    Database => tools::database::Database { config, storage }
+    Trust => tools::client::Trust { token, ca }
+    NewArgs => commands::new::NewArgs { name, template }
+    DevArgs => commands::dev::DevArgs { folders, listen, fresh, timeout }
+    TestArgs => commands::test::TestArgs { filters, folders, watch, junit, timeout, seed, program }
+    TypesArgs => commands::types::TypesArgs { folders, check }
+    ClientArgs => commands::client::ClientArgs { language, to, types }
+    ReplayArgs => commands::replay::ReplayArgs { types, folders, storage, last, show }
+    ExportArgs => commands::export::ExportArgs { what, to, database }
+    ImportArgs => commands::import::ImportArgs { file, database }
+    BenchArgs => commands::bench::BenchArgs {
+        url, trust, entities, connections, duration, entity_type, command, request, bulk, bundle,
+        view, json
+    }
+    SendArgs => commands::send::SendArgs {
+        file, command, id_from, command_id_from, batch, skip, encoding, deadline, url, trust
+    }
+}
+
+impl From<Language> for commands::client::Language {
+    fn from(language: Language) -> Self {
+        match language {
+            Language::Typescript => Self::Typescript,
+            Language::Python => Self::Python,
+            Language::Go => Self::Go,
+            Language::Rust => Self::Rust,
+        }
+    }
+}
+
+/// Declares a function for each subcommand that could be called.
+macro_rules! subcommands {
+    ($($name:ident($arguments:ty) -> $result:ty;)+) => {
+        $(pub async fn $name(args: &$arguments) -> anyhow::Result<$result> {
+            commands::$name::run(&args.clone().into()).await
+        })+
+    };
+}
+
+subcommands! {
+    new(NewArgs) -> ();
+    dev(DevArgs) -> ();
+    test(TestArgs) -> ExitCode;
+    types(TypesArgs) -> ();
+    client(ClientArgs) -> ();
+    replay(ReplayArgs) -> ();
+    send(SendArgs) -> ();
+    export(ExportArgs) -> ();
+    import(ImportArgs) -> ();
+}
+
+impl Settings {
+    pub fn overrides(&self) -> Overrides {
+        tools::settings::ServerFlags::from(self.clone()).overrides()
+    }
+}
+
+impl BenchArgs {
+    pub fn options(&self) -> tools::bench::Options {
+        commands::bench::BenchArgs::from(self.clone()).options()
+    }
+}
+
+pub fn find(folders: &Folders, overrides: Overrides) -> anyhow::Result<Config> {
+    Ok(tools::settings::find(&folders.clone().into(), overrides)?.into())
+}
+
+pub fn passed_over(config: &Config) -> Option<&'static str> {
+    tools::settings::ignored_entities_warning(&config.clone().into())
+}

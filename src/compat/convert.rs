@@ -1,0 +1,28 @@
+//! Conversions between a frozen type and its internal counterpart.
+
+/// Implements `From` for each pair of structs, by converting the listed fields. The target's other
+/// fields follow a semicolon, with their values.
+macro_rules! convert {
+    ($($source:ty => $target:ty { $($field:ident),+ $(; $($other:ident: $value:expr),+)? })+) => {
+        $(impl From<$source> for $target {
+            fn from(source: $source) -> Self {
+                Self { $($field: source.$field.into(),)+ $($($other: $value),+)? }
+            }
+        })+
+    };
+}
+
+/// Declares methods of a newtype that call the methods of the same name, or of the name after `=`,
+/// on the type that it wraps. All of them are asynchronous.
+macro_rules! delegate {
+    ($($name:ident $(= $target:ident)? ($($argument:ident: $type:ty),*) -> $result:ty;)+) => {
+        $(pub async fn $name(&self, $($argument: $type),*) -> $result {
+            delegate!(@call self.0, $($target)? $name, $($argument),*).await
+        })+
+    };
+    (@call $inner:expr, $target:ident $($_name:ident)?, $($argument:ident),*) => {
+        $inner.$target($($argument),*)
+    };
+}
+
+pub(super) use {convert, delegate};

@@ -1,0 +1,746 @@
+//! Every module that this crate exports, with an explicit list of its items.
+//!
+//! If you rename or move one of these items, keep its exported name here. `tests/tidy` compares the
+//! lists with `tests/compat/paths.rs`, so that nothing is exported by accident.
+
+pub mod access {
+    pub use crate::compat::access::{Area, Right};
+    pub use quokka_platform::access::{Access, Caller, Callers, Credentials, Reach};
+
+    pub mod bound {
+        pub use quokka_platform::access::bound::{Bound, Template};
+    }
+
+    pub mod caller {
+        pub use quokka_platform::access::caller::{Access, Caller, KNOWN_MAX, Reach, SUBJECT};
+    }
+
+    pub mod callers {
+        pub use quokka_platform::access::callers::{Callers, Credentials, Unrecognised};
+    }
+
+    pub mod jwt {
+        pub use quokka_platform::access::jwt::JwtCallers;
+
+        pub mod keys {
+            pub use quokka_platform::access::jwt::keys::{Change, Key, Keys};
+        }
+    }
+
+    pub mod role {
+        pub use quokka_platform::access::role::{Grant, Roles};
+    }
+
+    pub mod rule {
+        pub use crate::compat::access::{Area, Right};
+        pub use quokka_platform::access::rule::Rule;
+    }
+
+    pub mod settings {
+        pub use quokka_platform::access::settings::{Auth, Certificate, Jwt, Role, Token};
+    }
+
+    pub mod token {
+        pub use quokka_platform::access::token::{
+            Hash, hash, make, read_hash, section, write_hash,
+        };
+    }
+}
+
+pub mod api {
+    pub use quokka_codegen::Declared;
+
+    pub mod changes {
+        pub use quokka_codegen::changes::{Change, Verdict, between};
+    }
+
+    pub mod declarations {
+        pub use quokka_codegen::declarations::{print, print_for_tests};
+    }
+
+    pub mod declared {
+        pub use quokka_codegen::declared::{
+            Declared, DeclaredCommand, DeclaredEntity, document_schema,
+        };
+    }
+
+    pub mod go {
+        pub use quokka_codegen::go::files;
+    }
+
+    pub mod model {
+        pub use quokka_codegen::model::{Api, Command, Entity, Member, Record, Type, View};
+    }
+
+    pub mod names {
+        pub use quokka_codegen::names::{Scope, pascal, pascals, snake};
+    }
+
+    pub mod openapi {
+        pub use quokka_codegen::openapi::{ProblemKind, Reader, document};
+    }
+
+    pub mod python {
+        pub use quokka_codegen::python::files;
+    }
+
+    pub mod rust {
+        pub use quokka_codegen::rust::files;
+    }
+
+    pub mod typescript {
+        pub use quokka_codegen::typescript::{files, key, record, type_of};
+    }
+}
+
+pub mod archive {
+    pub use quokka_maintenance::archive::{
+        ArchivePolicy, ArchivePolicy as Others, Archiver, Options, Probe, Stopped,
+    };
+
+    pub mod clear {
+        pub use quokka_maintenance::archive::clear::{Versions, delete, erase, needed};
+    }
+
+    pub mod status {
+        pub use quokka_maintenance::archive::status::{
+            ArchiveStatus, ArchiveStatus as Status, FileStatus, Files, Job, Task, TypeStatus,
+        };
+    }
+}
+
+pub mod bench {
+    pub use crate::tools::bench::{BenchError, Disagreement, Options, Outcome, Report, run};
+}
+
+pub mod calls {
+    pub use quokka_platform::calls::{
+        Body, Call, Destination, Failure, Keys, Options, Reply, reserved_header,
+    };
+}
+
+pub mod cli {
+    pub use crate::compat::cli::{
+        ArchiveAction, ArchiveArgs, BenchArgs, CertArgs, CertHolder, CheckArgs, Cli, ClientArgs,
+        ClusterArgs, Command, Database, DevArgs, ExportArgs, Folders, ImportArgs, Language,
+        NamedTask, NewArgs, ReplayArgs, SendArgs, Settings, TaskFilter, TasksAction, TasksArgs,
+        TestArgs, TokenAction, TokenArgs, Trust, TypesArgs, VerifyArgs, ViewAction, ViewArgs,
+    };
+}
+
+pub mod cluster {
+    pub use quokka_engine::cluster::{
+        Asker, Cluster, FAREWELL, HEARTBEATS_MISSED_MAX, Heartbeat, Identity, JoinError, NodeEntry,
+        NodeStatus, Options, Pending, Question, Refusal, Reply, Router, Status, Topology,
+    };
+
+    pub mod election {
+        pub use quokka_engine::cluster::election::{
+            Candidacy, DatabaseElection, Election, Leadership,
+        };
+    }
+
+    pub mod heartbeat {
+        pub use quokka_engine::cluster::heartbeat::{
+            Heartbeat, NodeStatus, PATH, Question, Refusal, Reply,
+        };
+    }
+
+    pub mod leader {
+        pub use quokka_engine::cluster::leader::{
+            Leader, Process as Holder, Process, RequiredCheck as Doubt, RequiredCheck, Timeouts,
+            Timeouts as Times, static_map,
+        };
+    }
+
+    pub mod link {
+        pub use quokka_engine::cluster::link::{
+            Handled, Link, LinkContext, MEDIA_TYPE, PATH, RemotePending, Sent, SessionHandle,
+            TAKES_BUNDLES, TAKES_CALLERS,
+        };
+
+        pub mod client {
+            pub use quokka_engine::cluster::link::client::Link;
+            pub use quokka_engine::cluster::link::{
+                Handled, LinkContext as Shared, RemotePending as Waiting, Sent,
+                SessionHandle as Session,
+            };
+        }
+
+        pub mod server {
+            pub use quokka_engine::cluster::link::server::serve;
+        }
+    }
+
+    pub mod member {
+        pub use quokka_engine::cluster::member::{
+            ClusterState, ClusterState as View, HEARTBEATS_TRIED, Joining, Membership,
+        };
+    }
+
+    pub mod peer {
+        pub use crate::compat::peer::{delete, get, post};
+        pub use crate::tools::client::Client as Server;
+        pub use quokka_engine::cluster::peer::{
+            FORWARDED, Peer, PeerError, SCHEMA, ShownByNode, is_node_url,
+        };
+    }
+
+    pub mod reach {
+        pub use quokka_engine::cluster::reach::{
+            Identity, JoinError, ProbeResult as Found, ProbeResult, probe as find, probe,
+        };
+    }
+
+    pub mod router {
+        pub use quokka_engine::cluster::router::{Asker, Pending, Router};
+    }
+}
+
+/// Loads settings from a file, the environment and overrides.
+pub mod config {
+    #[doc(hidden)]
+    pub use crate::compat::config::{
+        Admin, Archive, Call, Cluster, Commands, Config, Console, Entities, Feed, Handlers, Http,
+        Limits, Log, Shutdown, Sink, Storage, Tasks, Tls, Traces, Views, load_from,
+    };
+    #[doc(inline)]
+    pub use crate::compat::config::{Extended, load, load_extended};
+    #[doc(inline)]
+    pub use quokka_server::config::{ConfigError, Overrides};
+    #[doc(hidden)]
+    pub use quokka_server::config::{
+        Delivery, Election, Hook, Node, Problem, Reuse, Sandbox, Secret, SinkKind, Size, Start,
+        StorageUrl, Topology, Verify,
+    };
+}
+
+pub mod core {
+    pub use quokka_core::{
+        AfterRefusal, Answer, BundleId, BundlePart, Change, CommandId, CommandName, Creates,
+        EntityId, EntityKey, EntityType, Epoch, Event, EventOutcome, Failure, Guards, HandlerFault,
+        HandlerVersion, Head, IdError, Invocation as Task, Json, JsonError, LoadedEntity,
+        LogIdentity, Member, Needs, NodeId, Outcome, Partition, Place, Position, Precondition,
+        Replay, ShardCount, ShardId, ShardMap, State, StatePatch, StateRows, StoredEvent,
+        SystemCommand as Chore, Term, Unchanged, Version, Work, erased_id,
+    };
+
+    pub mod answer {
+        pub use quokka_core::answer::{Answer, Replay};
+    }
+
+    pub mod batch {
+        pub use quokka_core::batch::{
+            AfterRefusal, Call, Change, Creates, Decision, Execute, Failure, HandlerFault,
+            HandlerFaultKind, Invocation as Task, Outcome, Precondition, SchemaError, Trace, Work,
+        };
+    }
+
+    pub mod chore {
+        pub use quokka_core::SystemCommand as Chore;
+    }
+
+    pub mod difference {
+        pub use quokka_core::difference::difference;
+    }
+
+    pub mod event {
+        pub use quokka_core::event::{
+            BundleId, BundlePart, BundlePartError, ERASED, Event, EventOutcome, Guards,
+            HandlerVersion, Head, LoadedEntity, Needs, Place, ROW_OVERHEAD, State, StatePatch,
+            StateRows, StoredEvent, Unchanged, erased_id,
+        };
+    }
+
+    pub mod event_json {
+        pub use quokka_core::event_json::{write_members, write_time};
+    }
+
+    pub mod feed_token {
+        pub use quokka_core::feed_token::{Cut, EntityCut, Mark, Passed, TOKEN_LEN_MAX, TypesCut};
+    }
+
+    pub mod ids {
+        pub use quokka_core::ids::{
+            COMMAND_ID_MAX, CommandId, CommandName, ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT,
+            EntityId, EntityKey, EntityType, IdError, NAME_MAX, NODE_ID_MAX, NodeId, Version,
+        };
+    }
+
+    pub mod json {
+        pub use quokka_core::json::{
+            DEPTH_MAX, Json, JsonError, JsonErrorReason, SAFE_INTEGER_MAX, write_f64, write_string,
+        };
+    }
+
+    pub mod json_text {
+        pub use quokka_core::json_text::{
+            compare_key, depth, elements, member, members, value_end,
+        };
+    }
+
+    pub mod patch {
+        pub use quokka_core::patch::{Draft, PatchError};
+    }
+
+    pub mod pointer {
+        pub use quokka_core::pointer::{find, index, names};
+    }
+
+    pub mod shard {
+        pub use quokka_core::shard::{Partition, ShardCount, ShardId};
+    }
+
+    pub mod shard_map {
+        pub use quokka_core::shard_map::{Epoch, Member, ShardMap, Term};
+    }
+
+    pub mod tasks {
+        pub use quokka_core::tasks::{
+            CANCELLED, CHAIN_PAUSE, Cause, Effects, Firing, First, NewTask, OutsideCall, Pending,
+            PendingTasks, TaskKey, Timer, Times, Wanted, cancellation, changes, check,
+            first_overtaken,
+        };
+    }
+
+    pub mod token {
+        pub use quokka_core::token::{LogIdentity, Position, TokenError, open_place, seal_place};
+    }
+
+    pub mod unique {
+        pub use quokka_core::unique::{
+            Claims, Holders, Ledger, UniqueChange, UniqueIndex, UniqueValue, ValueHash,
+        };
+    }
+}
+
+pub mod develop {
+    pub use crate::compat::cli::{client, dev, find, new, passed_over, replay, test, types};
+}
+
+pub mod erasure {
+    pub use crate::compat::erasure::Eraser;
+    pub use quokka_maintenance::erasure::EraseError;
+}
+
+pub mod examples {
+    pub use quokka_server::examples::{ENTITIES, TEMPLATES, Template};
+}
+
+pub mod feed {
+    pub use quokka_engine::feed::{
+        Delivered, EntityFilter, Feed, FeedError, Follower, Freshness, Options, PAGE_BYTES, Page,
+        PageBack, Rejected, Scope, Selection, Since, Tokens,
+    };
+}
+
+pub mod handler {
+    pub use quokka_handler::{
+        CommandSchemas, Description, Functions, HandlerSet, Handlers, HandlersUnavailable, Ran,
+        RandomKey, Schemas,
+    };
+
+    pub mod chores {
+        pub use quokka_handler::system_commands::{Made, run};
+    }
+
+    pub mod js {
+        pub use quokka_handler::js::{
+            LoadError, Options, Problem, SUBCOMMAND, Sources, beside, child_main, load,
+            load_sources, locate, module_file,
+        };
+    }
+
+    pub mod native {
+        pub use quokka_handler::native::{
+            Call, Context, Entity, EntityError, Fired, Handle, Rejection, Timer,
+        };
+    }
+
+    pub mod random {
+        pub use quokka_handler::random::{Dice, RandomKey};
+    }
+
+    pub mod retired {
+        pub use quokka_handler::retired::Retired;
+    }
+}
+
+pub mod http {
+    pub use crate::compat::http::{App, Options, serve};
+    pub use quokka_server::http::{
+        ARCHIVE_QUESTION, HandlerError, Health, Reload, ReloadError, VIEW_QUESTION, explain,
+        raise_open_files,
+    };
+}
+
+pub mod log {
+    pub use quokka_storage::log::{
+        Entry, Found, History, Interest, Log, Newest, Order, Published, ReadStart as Mark,
+        ReadStart, Recent, Replica, ReplicaError, Sequence, Source, Tail, TailOptions, When,
+        fitting, open_replica, refuse_vitess,
+    };
+
+    pub mod archive {
+        pub use quokka_storage::log::archive::Archive;
+        pub use quokka_storage::log::{Catalog as Archived, Catalog as FileList};
+
+        pub mod file {
+            pub use quokka_storage::log::archive::file::{
+                Block, Damage, Encoded, Filter, Index, Key, Versions, decode, encode, read_line,
+                write_line,
+            };
+        }
+
+        pub mod folder {
+            pub use quokka_storage::log::archive::folder::{Folder, FolderError};
+        }
+
+        pub mod list {
+            pub use quokka_storage::log::archive::list::{
+                File, List, TableRows as InTable, TableRows, may_be_deleted,
+            };
+        }
+    }
+
+    pub mod conformance {
+        pub use quokka_storage::log::conformance::{
+            a_newest_row_with_a_change_is_read_whole, a_row_that_is_gone_is_missed,
+            bounded_pages_count_what_is_held, changes_that_do_not_fit_are_told_as_corrupt,
+            pages_that_start_between_changes_hold_whole_states,
+            random_documents_are_read_back_byte_for_byte, states_told_as_changes_are_read_whole,
+            versions_are_found_by_time_and_event,
+        };
+    }
+}
+
+/// Writes the server's log to standard error.
+pub mod logging {
+    #[doc(hidden)]
+    pub use quokka_platform::logging::end;
+    #[doc(inline)]
+    pub use quokka_platform::logging::{Format, LoggingError, Options, init};
+}
+
+pub mod metrics {
+    pub use quokka_platform::metrics::{
+        Answered, ArchiveMetrics, BatchMetrics, ClusterMetrics, CommandCounters, CommandOutcome,
+        Conflict, Fallback, FeedMetrics, ForwardMetrics, ReplicaMetrics, RequestMetrics,
+        TailMetrics, TaskFigures, TaskOutcome, ViewMetrics, connections, count_call,
+        count_failed_task_command, expect_calls, install, log_went_back, oldest_append,
+        queue_depth, render, upkeep,
+    };
+
+    pub mod node {
+        pub use quokka_platform::metrics::node::{
+            CLOCK_OFFSET, CONNECTIONS_MAX, FOLLOWERS_MAX, Figure, QUEUE_LONGEST, QUEUE_MAX,
+            STORAGE_CONNECTIONS, STORAGE_CONNECTIONS_MAX, STORAGE_UP, build, measure_process,
+        };
+    }
+}
+
+pub mod partition {
+    pub use quokka_engine::partition::{
+        Alarms, BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, Command, CommandError,
+        CommandResult, HeldUntilAnswered, Options, Partitions, Pending, Reference, Refusal,
+        TASK_IS_GONE, WhenFull, fill, keeps,
+    };
+}
+
+pub mod program {
+    pub use quokka_platform::program::{IN_WORDS, Program, SCHEMA};
+}
+
+pub mod rules {
+    pub use quokka_engine::rules::{Keeper, Occasion, Reshaper, RulesError, Status, TypeStatus};
+
+    pub mod in_force {
+        pub use quokka_engine::rules::in_force::{code, compare};
+    }
+
+    pub mod trial {
+        pub use quokka_engine::rules::trial::{Report, on_all, on_newest};
+    }
+}
+
+pub mod send {
+    pub use crate::compat::cli::send;
+}
+
+/// Builds and runs a server.
+pub mod server {
+    #[doc(inline)]
+    pub use crate::compat::serve_error::ServeError;
+    #[doc(inline)]
+    pub use crate::compat::server::{Builder, Reread, RereadExtended};
+    #[doc(hidden)]
+    pub use crate::compat::server::{
+        check, check_documents, declared, serve, serve_again, store_options,
+    };
+}
+
+pub mod store {
+    pub use quokka_storage::store::{
+        AppendError, Cells, Content, Dialect, End, EventStore, Findings, Heads, Inspection,
+        KeptState, Lease, LeaseStore, Listing, LogNow, OpenError, Options, Sql, SqlStore, Store,
+        StoreError, Whereabouts, check_url, inspect, open, open_as_it_is,
+    };
+
+    pub mod conformance {
+        pub use quokka_storage::store::conformance::{
+            account, append_at_head, command, event, id, newest, options, partition, store,
+            versions,
+        };
+
+        pub mod keys {
+            pub use quokka_storage::store::conformance::keys::{
+                a_command_id_belongs_to_one_entity, appends_are_atomic,
+                every_version_that_was_read_must_be_there, ids_that_nearly_agree_are_different,
+                one_of_two_equal_appends_wins, racing_writers_make_a_dense_log,
+                taken_keys_are_told_apart, what_an_event_is_built_on_must_be_there,
+            };
+        }
+
+        pub mod lease {
+            pub use quokka_storage::store::conformance::lease::{
+                a_lease_changes_hands_only_as_it_was_seen, of_many_who_take_a_lease_one_gets_it,
+            };
+        }
+
+        pub mod log {
+            pub use quokka_storage::store::conformance::log::{
+                all_hear_that_the_log_went_back, ends_are_told_with_what_is_remembered,
+                heads_are_those_of_all_partitions, pages_are_bounded_in_bytes,
+                partitions_are_read_in_order_from_any_place, rows_are_read_as_they_are_kept,
+            };
+        }
+
+        pub mod opening {
+            pub use quokka_storage::store::conformance::opening::{
+                opening_twice_at_once_gives_one_log, stores_are_ready_and_pass_the_barrier,
+                the_number_of_shards_is_fixed,
+            };
+        }
+
+        pub mod pruning {
+            pub use quokka_storage::store::conformance::pruning::{
+                erased_versions_keep_their_places, rows_leave_and_come_back,
+            };
+        }
+
+        pub mod reads {
+            pub use quokka_storage::store::conformance::reads::{
+                commands_are_found_without_states, listings_hold_existing_entities_only,
+                listings_pass_what_does_not_exist, newest_events_come_in_the_order_asked,
+                places_are_exact, versions_are_read_in_order, what_takes_too_much_is_refused,
+            };
+        }
+
+        pub mod together {
+            pub use quokka_storage::store::conformance::together::{
+                appends_happen_together_or_not_at_all,
+                racing_writers_of_several_tables_leave_dense_logs,
+                what_was_only_read_has_to_be_unchanged,
+            };
+        }
+
+        pub mod writes {
+            pub use quokka_storage::store::conformance::writes::{
+                dropped_appends_leave_nothing_in_the_way, every_field_is_read_back,
+                large_states_are_read_back, more_than_one_statement_may_hold_is_refused,
+                odd_texts_are_read_back, partitions_have_heads_of_their_own,
+                reserved_words_are_fine_as_names, what_was_appended_is_seen_by_others,
+            };
+        }
+    }
+
+    pub mod format {
+        pub use quokka_storage::store::format::{
+            OLDEST_PROGRAM, OLDEST_SCHEMA, oldest_allowed, record,
+        };
+    }
+
+    pub mod mysql {
+        pub use quokka_storage::store::mysql::{MysqlStore, check_url};
+    }
+
+    pub mod prune {
+        pub use quokka_storage::store::prune::{Versions, delete, erase, needed};
+    }
+
+    pub mod rules {
+        pub use quokka_storage::store::rules::{Progress, Rules, note, prepare, read, swap};
+    }
+
+    pub mod sources {
+        pub use quokka_storage::store::sources::{Files, files, keep, revision};
+    }
+
+    pub mod sql {
+        pub use quokka_storage::store::sql::{Cells, Dialect, Sql};
+    }
+
+    pub mod sqlite {
+        pub use quokka_storage::store::sqlite::SqliteStore;
+    }
+
+    pub mod table {
+        pub use quokka_storage::store::table::{
+            IfExists, IfExists as Known, create, exists, insert, name, number, of_events, text,
+        };
+    }
+
+    pub mod tasks {
+        pub use quokka_storage::store::tasks::{
+            Due, Filter, Page, Place, RAISED_BY_ITSELF, Retry, Row, State, TIMERS, addresses,
+            all_addresses, are_calls_held, are_pending, count_stuck, create, due, erase, exists,
+            first_due, hold, list, move_on, of_entity, release, remove, retry, retry_stuck,
+            retry_stuck_for, take,
+        };
+    }
+
+    pub mod unique {
+        pub use quokka_storage::store::unique::{
+            begin, change, erase, first_generation, holders, indexes, remove,
+        };
+    }
+}
+
+pub mod tasks {
+    pub use quokka_engine::tasks::{Options, Tasks};
+
+    pub mod status {
+        pub use quokka_engine::tasks::status::{ListedTask, TaskList};
+    }
+}
+
+pub mod tls {
+    pub use quokka_platform::tls::{
+        Acceptor, Address, Certificates, Connector, FileError, Files, Pair, Shown, Stream,
+        install_provider, objection,
+    };
+
+    pub mod issue {
+        pub use quokka_platform::tls::issue::{Holder, Issued, authority, certificate};
+    }
+}
+
+pub mod transfer {
+    pub use crate::compat::cli::{export, import};
+}
+
+pub mod verify {
+    pub use quokka_maintenance::verify::{Options, Plan, Report, Saved, VerifyError, mend, verify};
+}
+
+/// Views (projections) that are written in Rust.
+pub mod view {
+    #[doc(inline)]
+    pub use crate::compat::view::View;
+    #[doc(hidden)]
+    pub use crate::compat::view::{
+        Definition, LiveView, LiveView as Shown, Module, Parts, Sinks, Views,
+    };
+    #[doc(hidden)]
+    pub use quokka_views::{
+        Behind, DeadLetter, DeadLetter as Letter, Owners, QueryPlace, Question, Reads, Settle,
+        Stopped,
+    };
+    #[doc(inline)]
+    pub use quokka_views::{RecordedEvent, ViewError};
+
+    #[doc(hidden)]
+    pub mod catalog {
+        pub use crate::compat::view::{Catalog, Generation};
+        pub use quokka_views::catalog::{Code, DeadLetter, GenerationStatus, Settle};
+    }
+
+    #[doc(hidden)]
+    pub mod change {
+        pub use crate::compat::view::read;
+        pub use quokka_views::change::{Change, INDEXED_MAX, KEY_MAX, check_key};
+    }
+
+    #[doc(hidden)]
+    pub mod definition {
+        pub use crate::compat::view::Definition;
+        pub use quokka_views::definition::{
+            DATABASE, Fault, INDEX_COLUMNS_MAX, INDEXES_MAX, KEY, KnownNames as Known, KnownNames,
+        };
+    }
+
+    #[doc(hidden)]
+    pub mod document {
+        pub use quokka_views::document::{CROWDED, Document, Origin, Sourced};
+    }
+
+    #[doc(hidden)]
+    pub mod module {
+        pub use crate::compat::view::{Map, Module, load, load_beside, load_sources};
+        pub use quokka_views::module::Mapped;
+    }
+
+    #[doc(hidden)]
+    pub mod query {
+        pub use crate::compat::view::{plan, words};
+        pub use quokka_views::query::{
+            Field, Figure, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Ordering,
+            Plan, Query, Test, after_prefix,
+        };
+    }
+
+    #[doc(hidden)]
+    pub mod records {
+        pub use crate::compat::view::{Catalog as Records, Generation};
+        pub use quokka_views::catalog::{
+            Code, DeadLetter as Letter, GenerationStatus as Status, Settle,
+        };
+    }
+
+    #[doc(hidden)]
+    pub mod sink {
+        pub use crate::compat::view::{SinkFactory as Place, SinkFactory};
+        pub use quokka_views::sink::{
+            Documents, Documents as Found, Groups, Offset, PREFIX, Read, Refused, Sink, SinkError,
+            Written, apply,
+        };
+
+        pub mod conformance {
+            pub use crate::compat::view::cases::{
+                a_document_that_grows_stops_nothing, a_forgotten_document_is_as_if_it_never_was,
+                a_removed_generation_leaves_nothing,
+                documents_are_found_by_the_beginnings_of_words, documents_are_found_by_their_words,
+                documents_are_found_by_what_they_hold, documents_are_read_back,
+                documents_have_room_for_many_entities_only, groups_are_ordered_by_their_figures,
+                groups_have_figures, long_texts_are_compared, no_key_takes_the_place_of_another,
+                offsets_are_kept, only_the_revision_that_was_read_is_changed,
+                pages_hold_each_document_once, pages_of_large_documents_are_shorter,
+                racing_appliers_come_to_the_same_end, sums_are_exact_or_refused,
+                sums_do_not_overflow, the_smallest_number_is_not_nothing,
+            };
+            pub use crate::compat::view::{Make, at, in_database};
+        }
+
+        pub mod database {
+            pub use quokka_views::sink::database::Database;
+        }
+
+        pub mod elasticsearch {
+            pub use quokka_views::sink::elasticsearch::Elasticsearch;
+        }
+
+        pub mod redis {
+            pub use quokka_views::sink::redis::Redis;
+        }
+    }
+
+    #[doc(hidden)]
+    pub mod status {
+        pub use quokka_views::status::{ViewStatus, ViewsStatus as Status, ViewsStatus};
+    }
+
+    #[doc(hidden)]
+    pub mod value {
+        pub use quokka_views::value::{Kind, Value};
+    }
+}

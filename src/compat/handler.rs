@@ -1,3 +1,0 @@
-//! Former paths of `quokka::handler`.
-
-pub use quokka_handler::{system_commands as chores, *};

@@ -1,3 +1,0 @@
-//! Former paths of `quokka::send`.
-
-pub use crate::commands::send::run as send;

@@ -1,0 +1,134 @@
+//! The errors of a server, as they were released. Programs may match on all variants.
+
+use metrics_exporter_prometheus::BuildError;
+use quokka_core::EntityType;
+use quokka_engine::cluster;
+use quokka_handler::js::LoadError;
+use quokka_handler::native::EntityError;
+use quokka_platform::tls::FileError;
+use quokka_server::server::ServeError as Internal;
+use quokka_storage::store;
+use quokka_views::ViewError;
+use std::io;
+
+/// Why the server cannot start, or had to stop.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    /// The database cannot be used.
+    #[error(transparent)]
+    Storage(#[from] store::OpenError),
+    /// The database does not support a replica.
+    #[error(transparent)]
+    Replica(#[from] quokka_storage::log::ReplicaError),
+    /// The replica's URL is invalid.
+    #[error("storage.replica_url: {0}")]
+    ReplicaUrl(String),
+    /// A table cannot be created.
+    #[error("cannot create the tables: {0}")]
+    Tables(store::StoreError),
+    /// The JavaScript handlers cannot be loaded.
+    #[error(transparent)]
+    Handlers(#[from] LoadError),
+    /// The code is incompatible with the stored data.
+    #[error(transparent)]
+    Rules(#[from] quokka_engine::rules::RulesError),
+    /// Documents cannot be checked, because their tables have an earlier format.
+    #[error(
+        "no documents were checked: first upgrade the tables by starting this version with the \
+         active modules"
+    )]
+    NotUpgraded,
+    /// An entity type written in Rust is not valid.
+    #[error(transparent)]
+    Entity(#[from] EntityError),
+    /// A view written in Rust is not valid.
+    #[error(transparent)]
+    View(#[from] ViewError),
+    /// Two entity types written in Rust have the same name.
+    #[error("the entity type {0} is registered twice")]
+    EntityTwice(EntityType),
+    /// A sink cannot be used.
+    #[error("sinks.{name} cannot be used: {reason}")]
+    Sink {
+        /// Its name.
+        name: String,
+        /// What is wrong.
+        reason: String,
+    },
+    /// This `[calls]` or `[hooks]` setting is invalid.
+    #[error("{0} cannot be used")]
+    Call(String),
+    /// The `[auth]` settings are invalid.
+    #[error("{key}: {reason}")]
+    Callers {
+        /// The setting.
+        key: String,
+        /// What is wrong.
+        reason: String,
+    },
+    /// The archive location cannot be used.
+    #[error("archive.url cannot be used: {0}")]
+    Archive(String),
+    /// A certificate or key cannot be used.
+    #[error("TLS: {0}")]
+    Certificates(#[from] FileError),
+    /// The address cannot be listened on.
+    #[error("listen: {address} cannot be used")]
+    Listen {
+        /// The configured address.
+        address: String,
+        /// The operating system's error.
+        source: io::Error,
+    },
+    /// A new database would be exposed to the network without authentication.
+    #[error(
+        "{address} is reachable from other machines, but authentication is not configured. \
+         To require a token:\n\n  \
+         quokka token new admin --role admin >> quokka.toml\n  \
+         quokka serve --config quokka.toml --listen {address}\n  \
+         curl -H 'Authorization: Bearer TOKEN' http://{address}/\n\n\
+         To serve a new database without authentication, set auth.allow_open = true."
+    )]
+    Open {
+        /// The configured listen address.
+        address: String,
+    },
+    /// An essential system call failed.
+    #[error(transparent)]
+    System(#[from] io::Error),
+    /// The node cannot join its cluster with these settings.
+    #[error(transparent)]
+    Cluster(#[from] cluster::JoinError),
+    /// Another metrics recorder is already installed in this process.
+    #[error(transparent)]
+    Metrics(#[from] BuildError),
+}
+
+impl From<Internal> for ServeError {
+    fn from(error: Internal) -> ServeError {
+        match error {
+            Internal::Storage(cause) => ServeError::Storage(cause),
+            Internal::Replica(cause) => ServeError::Replica(cause),
+            Internal::ReplicaUrl(cause) => ServeError::ReplicaUrl(cause),
+            Internal::Tables(cause) => ServeError::Tables(cause),
+            Internal::Handlers(cause) => ServeError::Handlers(cause),
+            Internal::Rules(cause) => ServeError::Rules(cause),
+            Internal::Entity(cause) => ServeError::Entity(cause),
+            Internal::View(cause) => ServeError::View(cause),
+            Internal::EntityTwice(cause) => ServeError::EntityTwice(cause),
+            Internal::Archive(cause) => ServeError::Archive(cause),
+            Internal::Certificates(cause) => ServeError::Certificates(cause),
+            Internal::System(cause) => ServeError::System(cause),
+            Internal::Cluster(cause) => ServeError::Cluster(cause),
+            Internal::Metrics(cause) => ServeError::Metrics(cause),
+            Internal::NotUpgraded => ServeError::NotUpgraded,
+            Internal::Setting(key) => ServeError::Call(key),
+            Internal::Sink { name, reason } => ServeError::Sink { name, reason },
+            Internal::Callers { key, reason } => ServeError::Callers { key, reason },
+            Internal::Listen { address, source } => ServeError::Listen { address, source },
+            Internal::Open { address } => ServeError::Open { address },
+            // A later variant keeps its message.
+            later => ServeError::System(io::Error::other(later)),
+        }
+    }
+}
