@@ -49,8 +49,8 @@ fn measure(callers: &Callers, header: &str) -> f64 {
 
 fn main() -> anyhow::Result<()> {
     let (signed, keys) = jwt("alice")?;
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("keys.json");
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("keys.json");
     std::fs::write(&file, keys)?;
     let customer = Role {
         rules: vec!["command:account.*".into(), "read:account".into()],

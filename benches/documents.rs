@@ -207,9 +207,9 @@ impl<'a> Bench<'a> {
             self.accepted(&format!("page/{name}/create"), json!({ "bytes": 1_000_000 })).await;
             self.by_callers(1, changes, &format!("page/{name}/visit"), |_| json!({})).await;
         }
-        let (mut whole, mut changed) = (Vec::new(), Vec::new());
+        let (mut full, mut changed) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            for (name, times) in [("whole", &mut whole), ("changed", &mut changed)] {
+            for (name, times) in [("whole", &mut full), ("changed", &mut changed)] {
                 self.server =
                     Server::start(self.url, &["--entities", self.modules.to_str().unwrap()]);
                 // Open the connections before the measurement starts.
@@ -220,11 +220,11 @@ impl<'a> Bench<'a> {
                 times.push(start.elapsed());
             }
         }
-        let (whole, changed) =
-            (median(whole).as_secs_f64() * 1000.0, median(changed).as_secs_f64() * 1000.0);
+        let (full, changed) =
+            (median(full).as_secs_f64() * 1000.0, median(changed).as_secs_f64() * 1000.0);
         println!(
             "| first read of a 1 MB document after a restart: snapshot with 499 patches, and \
-             snapshot only | {changed:.1} ms, {whole:.1} ms |"
+             snapshot only | {changed:.1} ms, {full:.1} ms |"
         );
     }
 }

@@ -158,14 +158,14 @@ async fn plain(url: &str, events: usize) -> Option<f64> {
 
 /// Returns the delays from command responses at `base` to their events on a stream of `follower`.
 async fn latencies(client: &reqwest::Client, base: &str, follower: &str) -> Vec<Duration> {
-    let seen: Arc<Mutex<HashMap<String, Instant>>> = Arc::default();
+    let received: Arc<Mutex<HashMap<String, Instant>>> = Arc::default();
     let response = client
         .get(format!("{follower}/v1/feed?types=account&since=now"))
         .header("accept", "text/event-stream")
         .send()
         .await
         .unwrap();
-    let noted = seen.clone();
+    let noted = received.clone();
     let reader = tokio::spawn(async move {
         let (mut stream, mut text) = (response.bytes_stream(), String::new());
         while let Some(Ok(chunk)) = stream.next().await {
@@ -201,9 +201,9 @@ async fn latencies(client: &reqwest::Client, base: &str, follower: &str) -> Vec<
     }
     tokio::time::sleep(Duration::from_millis(500)).await;
     reader.abort();
-    let seen = seen.lock().unwrap();
+    let received = received.lock().unwrap();
     // An event can arrive before the response.
-    acknowledged.iter().map(|(id, at)| seen[id].saturating_duration_since(*at)).collect()
+    acknowledged.iter().map(|(id, at)| received[id].saturating_duration_since(*at)).collect()
 }
 
 /// Returns the statements per second that the database server counts over ten seconds.

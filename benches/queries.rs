@@ -91,7 +91,7 @@ export default {
 const FILLED: [&str; 4] = ["large", "small", "new", "old"];
 const DOCUMENTS_PER_OWNER: usize = 100;
 /// Queries cycle through this many owners, so that their rows are cached at either size.
-const OWNERS_ASKED: usize = 200;
+const OWNERS_QUERIED: usize = 200;
 
 /// Multiplying by this scatters consecutive numbers.
 const SCATTER: usize = 7919;
@@ -109,11 +109,11 @@ fn median(mut values: Vec<f64>) -> f64 {
 }
 
 /// The latency of asking about one owner after another.
-async fn median_micros(ask: impl AsyncFn(usize)) -> f64 {
+async fn median_micros(request: impl AsyncFn(usize)) -> f64 {
     let mut times = Vec::new();
-    for number in 0..OWNERS_ASKED * 5 {
+    for number in 0..OWNERS_QUERIED * 5 {
         let began = Instant::now();
-        ask(number % OWNERS_ASKED).await;
+        request(number % OWNERS_QUERIED).await;
         times.push(began.elapsed().as_secs_f64() * 1e6);
     }
     median(times)
@@ -123,8 +123,8 @@ async fn median_micros(ask: impl AsyncFn(usize)) -> f64 {
 async fn main() {
     let arguments = Arguments::parse();
     for url in &arguments.urls {
-        let folder = tempfile::tempdir().unwrap();
-        let bench = Bench::start(url, folder.path(), &arguments).await;
+        let directory = tempfile::tempdir().unwrap();
+        let bench = Bench::start(url, directory.path(), &arguments).await;
         let engine = bench.store.engine();
         println!(
             "\n{engine}\n\n| first | second | first | second | ratio |\n|---|---|--:|--:|--:|"
@@ -153,16 +153,16 @@ async fn main() {
 
 struct Bench<'b> {
     arguments: &'b Arguments,
-    folder: &'b Path,
+    directory: &'b Path,
     server: Server,
     client: reqwest::Client,
     store: Arc<dyn Store>,
 }
 
 impl<'b> Bench<'b> {
-    async fn start(url: &str, folder: &'b Path, arguments: &'b Arguments) -> Bench<'b> {
-        let (entities, views) = (folder.join("entities"), folder.join("views"));
-        [&entities, &views].iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
+    async fn start(url: &str, dir: &'b Path, arguments: &'b Arguments) -> Bench<'b> {
+        let (entities, views) = (dir.join("entities"), dir.join("views"));
+        [&entities, &views].iter().for_each(|dir| std::fs::create_dir(dir).unwrap());
         let queried = ACCOUNT.to_owned() + QUERY;
         let others = [("ready", COLLECTION), ("own", OWN_PUT), ("queried", &queried)];
         let accounts = ["viewed", "plain"].map(|name| (name, ACCOUNT));
@@ -181,7 +181,7 @@ impl<'b> Bench<'b> {
             statement_timeout: Duration::from_secs(60),
         };
         let store = store::open(&options).await.unwrap();
-        Bench { arguments, folder, server, client: reqwest::Client::new(), store }
+        Bench { arguments, directory: dir, server, client: reqwest::Client::new(), store }
     }
 
     async fn send(&self, request: reqwest::RequestBuilder) -> String {
@@ -233,10 +233,10 @@ impl<'b> Bench<'b> {
         for first in (0..count * events).step_by(20_000) {
             let lines: String = (first..(count * events).min(first + 20_000)).map(line).collect();
             let request = self.post("commands").header("content-type", "application/x-ndjson");
-            let answers = self.send(request.body(lines)).await;
-            assert!(answers.lines().all(|answer| answer.contains("\"status\":200")));
+            let responses = self.send(request.body(lines)).await;
+            assert!(responses.lines().all(|response| response.contains("\"status\":200")));
         }
-        let file = self.folder.join(format!("entities/{name}.js"));
+        let file = self.directory.join(format!("entities/{name}.js"));
         std::fs::write(file, COLLECTION.to_owned() + QUERY).unwrap();
         let began = Instant::now();
         self.send(self.post("admin/handlers/reload")).await;
@@ -369,7 +369,7 @@ impl<'b> Bench<'b> {
             let field =
                 ["entity_version", "balance"][changes[case].replace(changes[case].get() + 1) % 2];
             let query = QUERY.replace("]]", &format!("], [{field:?}]]"));
-            let file = self.folder.join(format!("entities/{}.js", names[case]));
+            let file = self.directory.join(format!("entities/{}.js", names[case]));
             std::fs::write(file, COLLECTION.to_owned() + &query).unwrap();
             built(names[case], self.post("admin/handlers/reload")).await
         };

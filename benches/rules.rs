@@ -25,7 +25,7 @@ const COMMANDS: &str = "export const commands = {
     state.email = entityId + '@' + version; state.count = (state.count ?? 0) + 1; } },
 };";
 const UNIQUE: &str = "export const unique = { email: (state) => state.email };";
-const RESHAPE: &str = "export const reshape = [(state) => { state.currency = 'EUR'; }];";
+const MIGRATION: &str = "export const reshape = [(state) => { state.currency = 'EUR'; }];";
 /// The number of documents that one request creates.
 const LINES: u64 = 10_000;
 
@@ -137,7 +137,7 @@ fn many(start: impl Fn() -> Server, directory: &Path, documents: u64) {
         "  background load alone: {:.0} commands/s",
         median((0..3).map(|_| background_load(&server)).collect())
     );
-    write(directory, "many", RESHAPE);
+    write(directory, "many", MIGRATION);
     let (began, mut rates, mut was_killed) = (Instant::now(), Vec::new(), false);
     post(&server, "admin/handlers/reload", String::new());
     let status = loop {
@@ -158,7 +158,7 @@ fn many(start: impl Fn() -> Server, directory: &Path, documents: u64) {
         began.elapsed(),
         median(rates)
     );
-    write(directory, "many", &format!("{RESHAPE}{UNIQUE}"));
+    write(directory, "many", &format!("{MIGRATION}{UNIQUE}"));
     let (began, mut rates) = (Instant::now(), Vec::new());
     std::thread::scope(|scope| {
         let reload = scope.spawn(|| post(&server, "admin/handlers/reload", String::new()));

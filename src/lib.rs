@@ -118,6 +118,6 @@ impl Quokka {
     /// or parse arguments.
     pub fn run_worker_if_asked() {
         quokka_platform::program::set_commit(env!("BUILT_FROM"));
-        js::run_worker_if_asked();
+        js::run_if_worker();
     }
 }

@@ -60,13 +60,13 @@ pub(crate) fn name(text: &str) -> Result<String, String> {
 
 pub(super) fn run(args: &CertArgs) -> anyhow::Result<()> {
     // The printed settings must work from any directory.
-    let folder = &std::path::absolute(&args.dir)?;
+    let directory = &std::path::absolute(&args.dir)?;
     let issued = match &args.holder {
-        CertHolder::Ca => issue::authority(folder),
+        CertHolder::Ca => issue::authority(directory),
         CertHolder::Node { name, hosts } => {
-            issue::certificate(folder, name, &Holder::Node(hosts.clone()))
+            issue::certificate(directory, name, &Holder::Node(hosts.clone()))
         }
-        CertHolder::Client { name } => issue::certificate(folder, name, &Holder::Client),
+        CertHolder::Client { name } => issue::certificate(directory, name, &Holder::Client),
     };
     let Issued { certificate, key, until } = issued?;
     let (certificate, key) = (certificate.display(), key.display());

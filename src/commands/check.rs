@@ -1,7 +1,7 @@
 //! `quokka check`: validates the configuration and the modules, or compares them with a server's.
 
 use crate::tools::client::{Client, QUICK_RESPONSE_WITHIN, Trust};
-use crate::tools::settings::{self, Folders, ServerFlags};
+use crate::tools::settings::{self, ProjectFlags, ServerFlags};
 use crate::tools::terminal::print;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
@@ -50,7 +50,7 @@ pub(super) async fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     if let Some(url) = &args.url {
         let ServerFlags { config, entities, views, .. } = args.settings.clone();
         let config =
-            settings::find(&Folders { config, entities, views }, args.settings.overrides())?;
+            settings::find(&ProjectFlags { config, entities, views }, args.settings.overrides())?;
         return compare(&config, &args.trust.client(url)?).await;
     }
     let config = args.settings.load()?;
@@ -83,8 +83,8 @@ async fn compare(config: &Settings, client: &Client) -> anyhow::Result<ExitCode>
     }
     let count = |wanted| changes.iter().filter(|change| change.verdict == wanted).count();
     let [breaks, undecided, safe] = [Verdict::Breaks, Verdict::Undecided, Verdict::Safe].map(count);
-    let folder = config.entities.path.as_ref().map(|folder| folder.display().to_string());
-    let here = folder.unwrap_or_else(|| "the built-in examples".into());
+    let directory = config.entities.path.as_ref().map(|directory| directory.display().to_string());
+    let here = directory.unwrap_or_else(|| "the built-in examples".into());
     print(match changes.len() {
         0 => format!("from {client} to {here}: no changes to the declared API"),
         _ => format!(

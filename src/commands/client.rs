@@ -43,7 +43,7 @@ pub enum Language {
 
 /// Writes or checks the client.
 pub async fn run(args: &ClientArgs) -> anyhow::Result<()> {
-    let config = settings::find(&args.types.folders, Overrides::default())?;
+    let config = settings::find(&args.types.project, Overrides::default())?;
     if config.entities.path.is_none() {
         say("no ./entities and no --entities: this client is for the built-in example types");
     }

@@ -4,7 +4,7 @@ use crate::tools::develop::local::{self, Server};
 use crate::tools::develop::testing::{self, Report};
 use crate::tools::develop::watch::{Watch, heading, time_of_day};
 use crate::tools::develop::{generate, project, seeds};
-use crate::tools::settings::{self, DATA, Folders};
+use crate::tools::settings::{self, DATA, ProjectFlags};
 use crate::tools::terminal::say;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
@@ -36,7 +36,7 @@ Examples:
 pub struct DevArgs {
     /// The modules
     #[command(flatten)]
-    pub folders: Folders,
+    pub project: ProjectFlags,
     /// Address to listen on [default: 127.0.0.1:9865]
     #[arg(long, value_name = "ADDR")]
     pub listen: Option<String>,
@@ -51,7 +51,7 @@ pub struct DevArgs {
 /// Serves until the process gets a signal to stop.
 pub async fn run(args: &DevArgs) -> anyhow::Result<()> {
     let overrides = Overrides { listen: args.listen.clone(), ..Overrides::default() };
-    let mut config = settings::find(&args.folders, overrides)?;
+    let mut config = settings::find(&args.project, overrides)?;
     // The configured address may be meant for production.
     let is_local = config.listen.parse().is_ok_and(|listen: SocketAddr| listen.ip().is_loopback());
     if args.listen.is_none() && !is_local {
@@ -61,7 +61,7 @@ pub async fn run(args: &DevArgs) -> anyhow::Result<()> {
     project::entities(&config)?;
     settings::start_quiet_log(&config, ",quokka::fired=debug")?;
     let _lock = lock_data(args)?;
-    let settings = args.folders.config.clone().unwrap_or("quokka.toml".into());
+    let settings = args.project.config.clone().unwrap_or("quokka.toml".into());
     let watch = Watch::new(&config, vec![seeds::FILE.into(), settings.clone()]);
     let mut dev = Dev { config: &config, args, settings, watch };
     let report = loop {
@@ -98,8 +98,8 @@ fn with_advice(error: anyhow::Error) -> anyhow::Error {
 
 /// Locks the data directory for as long as the returned file is open. `--fresh` empties it.
 fn lock_data(args: &DevArgs) -> anyhow::Result<File> {
-    let folder = std::fs::create_dir_all(DATA).and_then(|()| File::open(DATA)).context(DATA)?;
-    let taken = flock(&folder, FlockOperation::NonBlockingLockExclusive);
+    let directory = std::fs::create_dir_all(DATA).and_then(|()| File::open(DATA)).context(DATA)?;
+    let taken = flock(&directory, FlockOperation::NonBlockingLockExclusive);
     ensure!(
         taken != Err(rustix::io::Errno::WOULDBLOCK),
         "`quokka dev` is already running in this directory"
@@ -110,7 +110,7 @@ fn lock_data(args: &DevArgs) -> anyhow::Result<File> {
             removed => removed.context(DATA)?,
         }
     }
-    Ok(folder)
+    Ok(directory)
 }
 
 /// Sends the seeds, if there are any. Returns whether all were accepted.

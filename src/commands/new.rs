@@ -34,7 +34,7 @@ pub struct NewArgs {
 }
 
 /// Creates the project. Writes nothing if any of its files exists.
-pub async fn run(NewArgs { name: folder, template }: &NewArgs) -> anyhow::Result<()> {
+pub async fn run(NewArgs { name: directory, template }: &NewArgs) -> anyhow::Result<()> {
     let found = TEMPLATES.iter().find(|(name, _)| name == template);
     let mut files = found.context("unknown template")?.1.to_vec();
     let has_views = files.iter().any(|(path, _)| path.starts_with("views/"));
@@ -46,23 +46,23 @@ pub async fn run(NewArgs { name: folder, template }: &NewArgs) -> anyhow::Result
     let of_views = "{ \"extends\": \"../entities/tsconfig.json\" }\n";
     files.extend(has_views.then_some(("views/tsconfig.json", of_views)));
     let ignored = format!("/{DATA}\n/quokka-data\n");
-    files.extend((!folder.join(".gitignore").exists()).then_some((".gitignore", ignored.as_str())));
+    files.extend((!directory.join(".gitignore").exists()).then_some((".gitignore", ignored.as_str())));
     for (path, _) in &files {
-        let top = folder.join(path.split('/').next().unwrap_or(path));
+        let top = directory.join(path.split('/').next().unwrap_or(path));
         ensure!(!top.exists(), "{} already exists; nothing was written", top.display());
     }
     for (path, text) in files {
-        let path = folder.join(path);
+        let path = directory.join(path);
         generate::write_file(&path, text)?;
         say(path.display());
     }
-    let (entities, views) = (folder.join("entities"), has_views.then(|| folder.join("views")));
-    let folders = Overrides { entities: Some(entities.clone()), views, ..Overrides::default() };
-    let code = Code::load(&config::load(None, &folders)?).await?;
+    let (entities, views) = (directory.join("entities"), has_views.then(|| directory.join("views")));
+    let project = Overrides { entities: Some(entities.clone()), views, ..Overrides::default() };
+    let code = Code::load(&config::load(None, &project)?).await?;
     for (path, _) in generate::write(&entities, generate::declarations(&code.declared()))? {
         say(path.display());
     }
-    say(format!("\nNext: cd {} && quokka dev", folder.display()));
+    say(format!("\nNext: cd {} && quokka dev", directory.display()));
     if template == "catalog" {
         say("Then: curl 'http://127.0.0.1:9865/v1/entities/product?category=office&order=price'");
     }

@@ -3,7 +3,7 @@
 
 use super::cluster::ClusterArgs;
 use crate::tools::client::RequestError;
-use crate::tools::settings::{self, Folders};
+use crate::tools::settings::{self, ProjectFlags};
 use crate::tools::terminal::print_response;
 use anyhow::{Context, anyhow};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -11,9 +11,9 @@ use clap::{Args, Subcommand, ValueEnum};
 use quokka_engine::cluster::peer::PeerError;
 use quokka_handler::js::{LoadError, Problem, Sources};
 use quokka_server::config::Overrides;
-use quokka_server::http::deployment::{Deployed, Override, ReleaseRequest, Releases};
-use quokka_server::server::code::in_folder;
-use quokka_views::module::read_beside;
+use quokka_server::http::releases::{Deployed, Override, ReleaseRequest, Releases};
+use quokka_server::server::code::in_directory;
+use quokka_views::module::read_with_imports;
 use serde_json::Value;
 use std::fmt::Display;
 use std::path::Path;
@@ -57,7 +57,7 @@ pub enum ReleaseCommand {
     #[command(after_help = DEPLOY_EXAMPLES)]
     Deploy {
         #[command(flatten)]
-        folders: Folders,
+        project: ProjectFlags,
         #[command(flatten)]
         options: Options,
     },
@@ -117,7 +117,7 @@ fn check() -> impl TypedValueParser<Value = Override> {
 
 pub(super) async fn run(command: ReleaseCommand) -> anyhow::Result<()> {
     match command {
-        ReleaseCommand::Deploy { folders, options } => deploy(read(&folders)?, options).await,
+        ReleaseCommand::Deploy { project: overrides, options } => deploy(read(&overrides)?, options).await,
         ReleaseCommand::Rollback { release, options } => {
             deploy(ReleaseRequest { rollback: Some(release), ..Default::default() }, options).await
         }
@@ -136,20 +136,20 @@ pub(super) async fn run(command: ReleaseCommand) -> anyhow::Result<()> {
     }
 }
 
-fn read(folders: &Folders) -> anyhow::Result<ReleaseRequest> {
-    let config = settings::find(folders, Overrides::default())?;
+fn read(project: &ProjectFlags) -> anyhow::Result<ReleaseRequest> {
+    let config = settings::find(project, Overrides::default())?;
     let entities = config.entities.path.as_deref();
     let entities =
         entities.context("there is no ./entities: name the directory with --entities")?;
-    let files = |folder: &Path, read: Result<Sources, Vec<Problem>>| {
+    let files = |directory: &Path, read: Result<Sources, Vec<Problem>>| {
         read.map(|sources| sources.files)
-            .map_err(|all| in_folder(Some(folder), LoadError::Sources(all)))
+            .map_err(|all| in_directory(Some(directory), LoadError::Sources(all)))
     };
     let views = config.views.path.as_deref();
     if views.is_none() && Path::new("views").is_dir() {
         eprintln!("warning: ./views is not included: set views.path, or pass --views views");
     }
-    let views = views.map(|views| files(views, read_beside(views, Some(entities))));
+    let views = views.map(|views| files(views, read_with_imports(views, Some(entities))));
     Ok(ReleaseRequest {
         entities: files(entities, Sources::read(entities))?,
         views: views.transpose()?.unwrap_or_default(),
@@ -178,8 +178,8 @@ fn with_errors(error: RequestError) -> anyhow::Error {
     let mut text = error.to_string();
     for one in problem["errors"].as_array().into_iter().flatten() {
         let line = one["line"].as_u64().map(|line| format!(":{line}")).unwrap_or_default();
-        let place = one["file"].as_str().map(|file| format!("{file}{line}: ")).unwrap_or_default();
-        text += &format!("\n  {place}{}", one["message"].as_str().unwrap_or_default());
+        let location = one["file"].as_str().map(|file| format!("{file}{line}: ")).unwrap_or_default();
+        text += &format!("\n  {location}{}", one["message"].as_str().unwrap_or_default());
     }
     anyhow!(text)
 }

@@ -3,7 +3,7 @@
 use crate::tools::database;
 use crate::tools::develop::replay::Replay;
 use crate::tools::develop::{again, project};
-use crate::tools::settings::Folders;
+use crate::tools::settings::ProjectFlags;
 use crate::tools::terminal::{counted, say};
 use anyhow::ensure;
 use clap::Args;
@@ -30,7 +30,7 @@ pub struct ReplayArgs {
     pub types: Vec<String>,
     /// The modules
     #[command(flatten)]
-    pub folders: Folders,
+    pub project: ProjectFlags,
     /// Database URL [default: the configured database, or else that of `quokka dev`]
     #[arg(long, value_name = "URL")]
     pub storage: Option<String>,
@@ -44,12 +44,12 @@ pub struct ReplayArgs {
 
 /// Lists the commands whose response, state or tasks would differ, and fails if there are any.
 pub async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
-    let mut config = database::find_in(&args.folders, args.storage.clone())?;
+    let mut config = database::find_in(&args.project, args.storage.clone())?;
     let store = database::open(&mut config).await?;
     let options =
         js::Options { dev: false, ..js_options(&config, RandomKey::of(store.identity())) };
     let handlers = project::handlers(&config, &again::options(options.clone())).await?;
-    let all = project::handlers(&config, &again::patient(options.clone())).await?;
+    let all = project::handlers(&config, &again::with_more_time(options.clone())).await?;
     let tables = store.tables().await?;
     for name in &args.types {
         ensure!(handlers.contains_key(name.as_str()), "no module found for entity type {name}");
@@ -68,7 +68,7 @@ pub async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
         let (handlers, patient, large) = (&**handlers, &**patient, options.resident_min);
         let (last, show) = (args.last, args.show);
         let found =
-            Replay { log: &log, handlers, patient, large, all: &all, tables: &tables, last, show }
+            Replay { log: &log, handlers, with_more_time: patient, large, all: &all, tables: &tables, last, show }
                 .run()
                 .await?;
         say(format!("{name}: {found}"));

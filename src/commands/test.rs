@@ -3,7 +3,7 @@
 use crate::tools::develop::testing::{self, Report};
 use crate::tools::develop::watch::{Watch, heading};
 use crate::tools::develop::{generate, local, project, seeds};
-use crate::tools::settings::{self, Folders};
+use crate::tools::settings::{self, ProjectFlags};
 use crate::tools::terminal::{counted, say};
 use anyhow::{Context, ensure};
 use clap::Args;
@@ -42,7 +42,7 @@ pub struct TestArgs {
     pub filters: Vec<String>,
     /// The modules
     #[command(flatten)]
-    pub folders: Folders,
+    pub project: ProjectFlags,
     /// Run the tests again whenever a file is saved
     #[arg(long)]
     pub watch: bool,
@@ -63,7 +63,7 @@ pub struct TestArgs {
 /// Runs the tests, or the program.
 pub async fn run(args: &TestArgs) -> anyhow::Result<ExitCode> {
     let overrides = Overrides { listen: Some("127.0.0.1:0".into()), ..Overrides::default() };
-    let config = settings::find(&args.folders, overrides)?;
+    let config = settings::find(&args.project, overrides)?;
     settings::start_quiet_log(&config, "")?;
     if !args.program.is_empty() {
         return with_server(&config, args).await;
@@ -92,8 +92,8 @@ async fn once(config: &Settings, args: &TestArgs) -> anyhow::Result<ExitCode> {
         };
         generate::write_file(file, &text)?;
     }
-    let ((report, _), folder) = (ran?, project::entities(config)?.join(testing::FOLDER));
-    ensure!(!report.cases.is_empty(), "no tests found in {}", folder.display());
+    let ((report, _), directory) = (ran?, project::entities(config)?.join(testing::DIRECTORY));
+    ensure!(!report.cases.is_empty(), "no tests found in {}", directory.display());
     let (commands, time) = (counted(report.commands, "command"), began.elapsed().as_millis());
     say(format!("{}{report} ({commands}, {time} ms)", report.failures()));
     Ok(if report.failed() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -103,9 +103,9 @@ async fn with_server(config: &Settings, args: &TestArgs) -> anyhow::Result<ExitC
     if config.entities.path.is_none() {
         eprintln!("no ./entities and no --entities: the server has the built-in example types");
     }
-    let folder = tempfile::Builder::new().prefix("quokka-test-").tempdir()?;
+    let directory = tempfile::Builder::new().prefix("quokka-test-").tempdir()?;
     quokka_platform::clock::make_movable();
-    let ended = run_program(config, args, folder.path()).await;
+    let ended = run_program(config, args, directory.path()).await;
     // Remaining tasks of the server would log errors when its database is deleted.
     quokka_platform::logging::end();
     ended
@@ -114,9 +114,9 @@ async fn with_server(config: &Settings, args: &TestArgs) -> anyhow::Result<ExitC
 async fn run_program(
     config: &Settings,
     args: &TestArgs,
-    folder: &Path,
+    directory: &Path,
 ) -> anyhow::Result<ExitCode> {
-    let (server, mut serving) = local::start(config, folder).await?;
+    let (server, mut serving) = local::start(config, directory).await?;
     if args.seed {
         tokio::select! {
             sent = seeds::send(&server) => drop(sent?),

@@ -2,7 +2,7 @@
 
 use crate::tools::develop::generate;
 use crate::tools::develop::project::{self, Code};
-use crate::tools::settings::{self, Folders};
+use crate::tools::settings::{self, ProjectFlags};
 use clap::Args;
 use quokka_server::config::Overrides;
 
@@ -20,7 +20,7 @@ Examples:
 pub struct TypesArgs {
     /// The modules
     #[command(flatten)]
-    pub folders: Folders,
+    pub project: ProjectFlags,
     /// Write nothing, and exit with 1 if the generated files are out of date
     #[arg(long)]
     pub check: bool,
@@ -28,8 +28,8 @@ pub struct TypesArgs {
 
 /// Writes or checks the declarations.
 pub async fn run(args: &TypesArgs) -> anyhow::Result<()> {
-    let config = settings::find(&args.folders, Overrides::default())?;
-    let folder = project::entities(&config)?;
+    let config = settings::find(&args.project, Overrides::default())?;
+    let directory = project::entities(&config)?;
     let files = generate::declarations(&Code::load(&config).await?.declared());
-    generate::update(folder, files, args.check)
+    generate::update(directory, files, args.check)
 }

@@ -83,13 +83,13 @@ pub(super) async fn run(args: &VerifyArgs) -> anyhow::Result<()> {
     let (mut report, mut derived) = read(&options, &checks).await?;
     if !report.plans.is_empty() {
         confirm(&report.plans, args)?;
-        verify::mend(&options, &report.plans).await?;
+        verify::repair(&options, &report.plans).await?;
         print("written; reading the log again")?;
         (report, derived) = read(&options, &checks).await?;
     }
     if args.repair && derived.repairs() > 0 {
         confirm_repairs(derived.repairs(), args)?;
-        verify::mend_derived(&options, &checks, &derived).await?;
+        verify::repair_derived(&options, &checks, &derived).await?;
         print("repaired; reading the log again")?;
         (report, derived) = read(&options, &checks).await?;
     }
@@ -160,7 +160,7 @@ fn confirm(plans: &[Plan], args: &VerifyArgs) -> anyhow::Result<()> {
          Rows to write permanently: {rows}. Tables of an earlier schema are upgraded, views are \
          rebuilt,\nand consumers of the feed must start from the beginning."
     ))?;
-    ask(args)
+    prompt(args)
 }
 
 fn confirm_repairs(count: usize, args: &VerifyArgs) -> anyhow::Result<()> {
@@ -169,15 +169,15 @@ fn confirm_repairs(count: usize, args: &VerifyArgs) -> anyhow::Result<()> {
          rows are deleted.\nA restored task that is overdue runs at once, and a restored call may \
          reach its receiver again.\nCommands of each affected type wait briefly during the repair."
     ))?;
-    ask(args)
+    prompt(args)
 }
 
-fn ask(args: &VerifyArgs) -> anyhow::Result<()> {
-    let mut answer = String::new();
+fn prompt(args: &VerifyArgs) -> anyhow::Result<()> {
+    let mut response = String::new();
     if !args.yes && std::io::stdin().is_terminal() {
         eprint!("Type yes to write them: ");
-        std::io::stdin().read_line(&mut answer)?;
+        std::io::stdin().read_line(&mut response)?;
     }
-    ensure!(args.yes || answer.trim() == "yes", "nothing was changed; add --yes to repair");
+    ensure!(args.yes || response.trim() == "yes", "nothing was changed; add --yes to repair");
     Ok(())
 }

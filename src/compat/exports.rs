@@ -130,8 +130,8 @@ pub mod cli {
 
 pub mod cluster {
     pub use quokka_engine::cluster::{
-        Asker, Cluster, FAREWELL, HEARTBEATS_MISSED_MAX, Heartbeat, Identity, JoinError, NodeEntry,
-        NodeStatus, Options, Pending, Question, Refusal, Reply, Router, Status, Topology,
+        RequestSender as Asker, Cluster, FAREWELL, HEARTBEATS_MISSED_MAX, Heartbeat, Identity, JoinError, NodeEntry,
+        NodeStatus, Options, Pending, HeartbeatRequest as Question, Refusal, Reply, Router, Status, Topology,
     };
 
     pub mod election {
@@ -142,7 +142,7 @@ pub mod cluster {
 
     pub mod heartbeat {
         pub use quokka_engine::cluster::heartbeat::{
-            Heartbeat, NodeStatus, PATH, Question, Refusal, Reply,
+            Heartbeat, NodeStatus, PATH, HeartbeatRequest as Question, Refusal, Reply,
         };
     }
 
@@ -193,7 +193,7 @@ pub mod cluster {
     }
 
     pub mod router {
-        pub use quokka_engine::cluster::router::{Asker, Pending, Router};
+        pub use quokka_engine::cluster::router::{RequestSender as Asker, Pending, Router};
     }
 }
 
@@ -217,16 +217,16 @@ pub mod config {
 
 pub mod core {
     pub use quokka_core::{
-        AfterRefusal, Answer, BundleId, BundlePart, Change, CommandId, CommandName, Creates,
+        AfterRefusal, CommandResponse as Answer, BundleId, BundlePart, Change, CommandId, CommandName, Creates,
         EntityId, EntityKey, EntityType, Epoch, Event, EventOutcome, Failure, Guards, HandlerFault,
         HandlerVersion, Head, IdError, Invocation as Task, Json, JsonError, LoadedEntity,
-        LogIdentity, Member, Needs, NodeId, Outcome, Partition, Place, Position, Precondition,
+        LogIdentity, Member, Needs, NodeId, Outcome, Partition, EventPosition as Place, Position, Precondition,
         Replay, ShardCount, ShardId, ShardMap, State, StatePatch, StateRows, StoredEvent,
         SystemCommand as Chore, Term, Unchanged, Version, Work, erased_id,
     };
 
     pub mod answer {
-        pub use quokka_core::answer::{Answer, Replay};
+        pub use quokka_core::response::{CommandResponse as Answer, Replay};
     }
 
     pub mod batch {
@@ -247,7 +247,7 @@ pub mod core {
     pub mod event {
         pub use quokka_core::event::{
             BundleId, BundlePart, BundlePartError, ERASED, Event, EventOutcome, Guards,
-            HandlerVersion, Head, LoadedEntity, Needs, Place, ROW_OVERHEAD, State, StatePatch,
+            HandlerVersion, Head, LoadedEntity, Needs, EventPosition as Place, ROW_OVERHEAD, State, StatePatch,
             StateRows, StoredEvent, Unchanged, erased_id,
         };
     }
@@ -304,7 +304,7 @@ pub mod core {
     }
 
     pub mod token {
-        pub use quokka_core::token::{LogIdentity, Position, TokenError, open_place, seal_place};
+        pub use quokka_core::token::{LogIdentity, Position, TokenError, open_cursor as open_place, seal_cursor as seal_place};
     }
 
     pub mod unique {
@@ -346,7 +346,7 @@ pub mod handler {
 
     pub mod js {
         pub use quokka_handler::js::{
-            LoadError, Options, Problem, SUBCOMMAND, Sources, beside, child_main, load,
+            LoadError, Options, Problem, SUBCOMMAND, Sources, sibling as beside, child_main, load,
             load_sources, locate, module_file,
         };
     }
@@ -369,14 +369,14 @@ pub mod handler {
 pub mod http {
     pub use crate::compat::http::{App, Options, serve};
     pub use quokka_server::http::{
-        ARCHIVE_QUESTION, HandlerError, Health, Reload, ReloadError, VIEW_QUESTION, explain,
+        ARCHIVE_PATH as ARCHIVE_QUESTION, HandlerError, Health, Reload, ReloadError, VIEW_PATH as VIEW_QUESTION, explain,
         raise_open_files,
     };
 }
 
 pub mod log {
     pub use quokka_storage::log::{
-        Entry, Found, History, Interest, Log, Newest, Order, Published, ReadStart as Mark,
+        Entry, VersionLookup as Found, History, Interest, Log, Newest, Order, Published, ReadStart as Mark,
         ReadStart, Recent, Replica, ReplicaError, Sequence, Source, Tail, TailOptions, When,
         fitting, open_replica, refuse_vitess,
     };
@@ -393,7 +393,7 @@ pub mod log {
         }
 
         pub mod folder {
-            pub use quokka_storage::log::archive::folder::{Folder, FolderError};
+            pub use quokka_storage::log::archive::directory::{Directory as Folder, DirectoryError as FolderError};
         }
 
         pub mod list {
@@ -424,16 +424,16 @@ pub mod logging {
 
 pub mod metrics {
     pub use quokka_platform::metrics::{
-        Answered, ArchiveMetrics, BatchMetrics, ClusterMetrics, CommandCounters, CommandOutcome,
+        ReadCounters as Answered, ArchiveMetrics, BatchMetrics, ClusterMetrics, CommandCounters, CommandOutcome,
         Conflict, Fallback, FeedMetrics, ForwardMetrics, ReplicaMetrics, RequestMetrics,
-        TailMetrics, TaskFigures, TaskOutcome, ViewMetrics, connections, count_call,
-        count_failed_task_command, expect_calls, install, log_went_back, oldest_append,
+        TailMetrics, TaskGauges as TaskFigures, TaskOutcome, ViewMetrics, connections, count_call,
+        count_failed_task_command, expect_calls, install, log_rollbacks as log_went_back, oldest_append,
         queue_depth, render, upkeep,
     };
 
     pub mod node {
         pub use quokka_platform::metrics::node::{
-            CLOCK_OFFSET, CONNECTIONS_MAX, FOLLOWERS_MAX, Figure, QUEUE_LONGEST, QUEUE_MAX,
+            CLOCK_OFFSET, CONNECTIONS_MAX, FOLLOWERS_MAX, NodeGauge as Figure, QUEUE_LONGEST, QUEUE_MAX,
             STORAGE_CONNECTIONS, STORAGE_CONNECTIONS_MAX, STORAGE_UP, build, measure_process,
         };
     }
@@ -442,7 +442,7 @@ pub mod metrics {
 pub mod partition {
     pub use quokka_engine::partition::{
         Alarms, BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, Command, CommandError,
-        CommandResult, HeldUntilAnswered, Options, Partitions, Pending, Reference, Refusal,
+        CommandResult, HeldUntilResponse as HeldUntilAnswered, Options, Partitions, Pending, Reference, Refusal,
         TASK_IS_GONE, WhenFull, fill, keeps,
     };
 }
@@ -452,10 +452,10 @@ pub mod program {
 }
 
 pub mod rules {
-    pub use quokka_engine::rules::{Keeper, Occasion, Reshaper, RulesError, Status, TypeStatus};
+    pub use quokka_engine::rules::{RuleActivator as Keeper, Occasion, Migrator as Reshaper, RulesError, Status, TypeStatus};
 
     pub mod in_force {
-        pub use quokka_engine::rules::in_force::{code, compare};
+        pub use quokka_engine::rules::active::{code, compare};
     }
 
     pub mod trial {
@@ -532,7 +532,7 @@ pub mod store {
             pub use quokka_storage::store::conformance::reads::{
                 commands_are_found_without_states, listings_hold_existing_entities_only,
                 listings_pass_what_does_not_exist, newest_events_come_in_the_order_asked,
-                places_are_exact, versions_are_read_in_order, what_takes_too_much_is_refused,
+                positions_are_exact as places_are_exact, versions_are_read_in_order, what_takes_too_much_is_refused,
             };
         }
 
@@ -592,7 +592,7 @@ pub mod store {
 
     pub mod tasks {
         pub use quokka_storage::store::tasks::{
-            Due, Filter, Page, Place, RAISED_BY_ITSELF, Retry, Row, State, TIMERS, addresses,
+            Due, Filter, Page, TaskPosition as Place, RAISED_BY_ITSELF, Retry, Row, State, TIMERS, addresses,
             all_addresses, are_calls_held, are_pending, count_stuck, create, due, erase, exists,
             first_due, hold, list, move_on, of_entity, release, remove, retry, retry_stuck,
             retry_stuck_for, take,
@@ -630,7 +630,7 @@ pub mod transfer {
 }
 
 pub mod verify {
-    pub use quokka_maintenance::verify::{Options, Plan, Report, Saved, VerifyError, mend, verify};
+    pub use quokka_maintenance::verify::{Options, Plan, Report, Saved, VerifyError, repair as mend, verify};
 }
 
 /// Views (projections) that are written in Rust.
@@ -643,7 +643,7 @@ pub mod view {
     };
     #[doc(hidden)]
     pub use quokka_views::{
-        Behind, DeadLetter, DeadLetter as Letter, Owners, QueryPlace, Question, Reads, Settle,
+        Behind, DeadLetter, DeadLetter as Letter, Owners, QuerySlot as QueryPlace, ProgressRequest as Question, Reads, Settle,
         Stopped,
     };
     #[doc(inline)]
@@ -684,7 +684,7 @@ pub mod view {
     pub mod query {
         pub use crate::compat::view::{plan, words};
         pub use quokka_views::query::{
-            Field, Figure, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Ordering,
+            Field, Aggregate as Figure, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Ordering,
             Plan, Query, Test, after_prefix,
         };
     }

@@ -8,7 +8,7 @@ use quokka_core::LogIdentity;
 use quokka_engine::cluster::Cluster;
 use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
-use quokka_engine::rules::Reshaper;
+use quokka_engine::rules::Migrator;
 use quokka_engine::tasks::Tasks;
 use quokka_maintenance::archive::Archiver;
 use quokka_platform::access::{Access, Callers};
@@ -63,7 +63,7 @@ pub struct App {
     pub archive: Arc<Archive>,
     pub archiver: Option<Arc<Archiver>>,
     pub eraser: Arc<Eraser>,
-    pub reshaper: Reshaper,
+    pub reshaper: Migrator,
     pub tasks: Tasks,
     pub health: Health,
     pub reload: Option<Reload>,
@@ -93,14 +93,14 @@ pub async fn serve(
         archive: app.archive,
         archiver: app.archiver,
         eraser: Arc::new(app.eraser.internal()),
-        reshaper: app.reshaper,
+        migrator: app.reshaper,
         tasks: app.tasks,
         health: app.health,
         reload: app.reload,
         metrics: app.metrics,
         identity: app.identity,
         operators: app.operators,
-        deployment: None,
+        releases: None,
         hooks: Arc::default(),
         deliveries: None,
     };

@@ -1,6 +1,6 @@
 //! Finds and opens the database for subcommands that work on it without a server.
 
-use super::settings::{self, DATA, Folders};
+use super::settings::{self, DATA, ProjectFlags};
 use anyhow::{anyhow, ensure};
 use clap::Args;
 use quokka_core::EntityType;
@@ -8,7 +8,7 @@ use quokka_server::config::{Overrides, Settings, StorageUrl};
 use quokka_server::server::store_options;
 use quokka_storage::log::Log;
 use quokka_storage::log::archive::Archive;
-use quokka_storage::log::archive::folder::Folder;
+use quokka_storage::log::archive::directory::Directory;
 use quokka_storage::store::scan::Table;
 use quokka_storage::store::{self, OpenError, Store};
 use std::path::{Path, PathBuf};
@@ -26,10 +26,10 @@ pub struct Database {
 }
 
 /// The configuration, and whether it or `storage` names a database.
-fn load(folders: &Folders, storage: Option<String>) -> anyhow::Result<(Settings, bool)> {
+fn load(project: &ProjectFlags, storage: Option<String>) -> anyhow::Result<(Settings, bool)> {
     quokka_platform::tls::install_provider();
     let is_named = storage.is_some();
-    let config = settings::find(folders, Overrides { storage, ..Overrides::default() })?;
+    let config = settings::find(project, Overrides { storage, ..Overrides::default() })?;
     let is_named = is_named || config.storage.url != Settings::default().storage.url;
     Ok((config, is_named))
 }
@@ -41,8 +41,8 @@ fn of_dev(mut config: Settings) -> Settings {
 }
 
 /// Loads the configuration. If it names no database, that of `quokka dev` is used if it exists.
-pub fn find_in(folders: &Folders, storage: Option<String>) -> anyhow::Result<Settings> {
-    let (config, is_named) = load(folders, storage)?;
+pub fn find_in(project: &ProjectFlags, storage: Option<String>) -> anyhow::Result<Settings> {
+    let (config, is_named) = load(project, storage)?;
     Ok(if !is_named && Path::new(DATA).exists() { of_dev(config) } else { config })
 }
 
@@ -52,8 +52,8 @@ pub fn find(
     Database { config: file, storage }: &Database,
     guess: fn(Settings) -> anyhow::Result<Settings>,
 ) -> anyhow::Result<Settings> {
-    let folders = Folders { config: file.clone(), entities: None, views: None };
-    let (config, is_named) = load(&folders, storage.clone())?;
+    let project = ProjectFlags { config: file.clone(), entities: None, views: None };
+    let (config, is_named) = load(&project, storage.clone())?;
     settings::start_quiet_log(&config, "")?;
     if is_named || file.is_some() { Ok(config) } else { guess(config) }
 }
@@ -94,8 +94,8 @@ pub async fn log(
             "the tables are from an earlier version: run `quokka serve` once to upgrade them"
         );
     }
-    let folder = config.archive.url.as_deref().map(Folder::as_it_is).transpose();
-    let archive = Archive::new(store.clone(), folder.map_err(|why| anyhow!("archive.url: {why}"))?);
+    let directory = config.archive.url.as_deref().map(Directory::as_it_is).transpose();
+    let archive = Archive::new(store.clone(), directory.map_err(|why| anyhow!("archive.url: {why}"))?);
     archive.refresh_all().await?;
     Ok(Log::with_archive(store.clone(), Arc::new(archive)))
 }

@@ -1,6 +1,6 @@
 //! How subcommands find their configuration and start logging.
 //!
-//! [`ServerFlags`] reads only what its flags name, as a server must. [`Folders`] also looks in the
+//! [`ServerFlags`] reads only what its flags name, as a server must. [`ProjectFlags`] also looks in the
 //! current directory, which is convenient during development.
 
 use clap::Args;
@@ -50,7 +50,7 @@ impl ServerFlags {
 
 /// The flags that locate the modules of a project.
 #[derive(Debug, Clone, Default, Args)]
-pub struct Folders {
+pub struct ProjectFlags {
     /// Configuration file (TOML) [default: ./quokka.toml, if it exists]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -63,8 +63,8 @@ pub struct Folders {
 }
 
 /// Loads the configuration. Paths that are not specified default to the current directory.
-pub fn find(folders: &Folders, overrides: Overrides) -> anyhow::Result<Settings> {
-    let Folders { config, entities, views } = folders.clone();
+pub fn find(project: &ProjectFlags, overrides: Overrides) -> anyhow::Result<Settings> {
+    let ProjectFlags { config, entities, views } = project.clone();
     let here = |name: &str| Some(PathBuf::from(name)).filter(|path| path.exists());
     let file = config.or_else(|| here("quokka.toml"));
     let overrides = Overrides { entities, views, ..overrides };

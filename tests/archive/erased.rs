@@ -1,7 +1,7 @@
 //! Erasure removes all data of an entity and does not affect other entities.
 
 use super::{NOTES, add, archive, execute, feed, rows, run, with_archive};
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post, send};
 use crate::support::sinks::SinkServer;
 use crate::view::served::{until, with_views};
@@ -13,8 +13,8 @@ pub async fn erase(server: &Server, entity: &str) -> Reply {
 }
 
 /// Whether any file under a directory contains `text`. Compressed files are decompressed first.
-pub fn holds(folder: &Path, text: &str) -> bool {
-    std::fs::read_dir(folder).unwrap().flatten().any(|entry| {
+pub fn holds(directory: &Path, text: &str) -> bool {
+    std::fs::read_dir(directory).unwrap().flatten().any(|entry| {
         let path = entry.path();
         if path.is_dir() {
             return holds(&path, text);
@@ -30,18 +30,18 @@ pub fn holds(folder: &Path, text: &str) -> bool {
 }
 
 /// Searches the text columns of a table, for engines whose files cannot be searched while they run.
-async fn table_holds(place: &Place, table: &str, text: &str) -> bool {
+async fn table_holds(db: &TestDb, table: &str, text: &str) -> bool {
     let columns = ["command_id", "request", "response", "state", "caller", "tasks"];
     let mut found = 0;
     for column in columns {
-        found += rows(place, &format!("{table} WHERE {column} LIKE '%{text}%'")).await;
+        found += rows(db, &format!("{table} WHERE {column} LIKE '%{text}%'")).await;
     }
     found > 0
 }
 
-async fn nothing_is_left(place: Place) {
+async fn nothing_is_left(db: TestDb) {
     let Some(redis) = SinkServer::redis() else { return };
-    let (folder, views) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (directory, views) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     // Three views: one row shared by two customers, with a column each; one row per customer; and
     // one row per customer in an external sink.
     let view = |sink: &str, map: &str| {
@@ -72,7 +72,7 @@ async fn nothing_is_left(place: Place) {
         .unwrap();
     }
     let setup = with_views(
-        with_archive(place.setup().set("storage.shards", "1"), folder.path()),
+        with_archive(db.setup().set("storage.shards", "1"), directory.path()),
         views.path(),
     );
     let setup = setup.set("sinks.cache.kind", "redis").set("sinks.cache.url", &redis.url());
@@ -110,15 +110,15 @@ async fn nothing_is_left(place: Place) {
     })
     .await;
     let sent = r#"UPDATE account SET caller = '{"subject":"marker"}', tasks = '["marker"]' WHERE entity_id = 'a1'"#;
-    assert_eq!(execute(&place, sent).await, 22);
+    assert_eq!(execute(&db, sent).await, 22);
     assert_eq!(run(&server).await, 43);
     for number in 20..30 {
         command(&server, "a1/deposit", &format!("marker-d{number}"), json!({ "amount": 1 })).await;
     }
     let neighbours = feed(&server, "entity=account/a2").await;
-    assert!(holds(folder.path(), "marker") && table_holds(&place, "account", "marker").await);
+    assert!(holds(directory.path(), "marker") && table_holds(&db, "account", "marker").await);
     // An interrupted run or an older backup leaves files that are not in the file list.
-    let shard = folder.path().join("entity_type=account/shard=0");
+    let shard = directory.path().join("entity_type=account/shard=0");
     let listed = std::fs::read_dir(&shard)
         .unwrap()
         .next()
@@ -139,8 +139,8 @@ async fn nothing_is_left(place: Place) {
         erased.body,
         server.log()
     );
-    assert!(!holds(folder.path(), "marker"));
-    assert!(!table_holds(&place, "account", "marker").await);
+    assert!(!holds(directory.path(), "marker"));
+    assert!(!table_holds(&db, "account", "marker").await);
     for (path, expected) in [
         ("", "410 erased"),
         ("?version=3", "410 erased"),
@@ -153,7 +153,7 @@ async fn nothing_is_left(place: Place) {
                 get(&client(), &server.base, &format!("/v1/entities/account/a1{path}"))
                     .await
                     .unwrap()
-                    .told(),
+                    .summary(),
                 expected,
                 "{path}"
             );
@@ -166,7 +166,7 @@ async fn nothing_is_left(place: Place) {
         (&server, "a1/open", "new"),
     ] {
         assert_eq!(
-            command(server, path, key, json!({ "amount": 1 })).await.told(),
+            command(server, path, key, json!({ "amount": 1 })).await.summary(),
             "410 erased",
             "{path} {key}"
         );
@@ -200,8 +200,8 @@ async fn nothing_is_left(place: Place) {
     assert_eq!(archive(&server, "verify").await.json().get("damaged"), None);
     // Erasure is idempotent, and fails for an entity that never existed.
     assert_eq!(erase(&server, "account/a1").await.status, 200);
-    assert_eq!(erase(&server, "account/nobody").await.told(), "404 entity-not-found");
-    if let Place::Sqlite(data) = &place {
+    assert_eq!(erase(&server, "account/nobody").await.summary(), "404 entity-not-found");
+    if let TestDb::Sqlite(data) = &db {
         // The search index stores words in hex.
         assert!(!holds(data.path(), "marker") && !holds(data.path(), "6d61726b6572"));
     }
@@ -211,9 +211,9 @@ on_each_engine!(erased, nothing_is_left, on_vitess);
 
 /// A retry of a bundle must not report that nothing was committed if the outcome can no longer be
 /// determined, or cannot be determined right now.
-async fn a_committed_bundle_is_never_reported_as_not_applied(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    let setup = with_archive(place.setup().set("storage.shards", "1"), folder.path());
+async fn a_committed_bundle_is_never_reported_as_not_applied(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    let setup = with_archive(db.setup().set("storage.shards", "1"), directory.path());
     let server = setup.start();
     let bundle = async |server: &Server, key: &str, ids: [&str; 2]| {
         let command = |id| json!({ "entity_type": "account", "entity_id": id, "command": "deposit", "command_id": key, "request": { "amount": 5 } });
@@ -230,8 +230,8 @@ async fn a_committed_bundle_is_never_reported_as_not_applied(place: Place) {
     }
     for gone in ["p", "q"] {
         assert_eq!(erase(&server, &format!("account/{gone}")).await.status, 200);
-        assert_eq!(bundle(&server, "t1", ["p", "q"]).await.told(), "410 erased");
-        assert_eq!(bundle(&server, "t1", ["q", "p"]).await.told(), "410 erased");
+        assert_eq!(bundle(&server, "t1", ["p", "q"]).await.summary(), "410 erased");
+        assert_eq!(bundle(&server, "t1", ["q", "p"]).await.summary(), "410 erased");
     }
     for id in ["r", "s"] {
         post(&client(), &server.base, &format!("account/{id}/deposit"), "", r#"{"amount":1}"#)
@@ -240,13 +240,13 @@ async fn a_committed_bundle_is_never_reported_as_not_applied(place: Place) {
     }
     run(&server).await;
     server.stop();
-    for file in super::faults::files(folder.path()) {
+    for file in super::faults::files(directory.path()) {
         let mut bytes = std::fs::read(&file).unwrap();
         bytes[60] ^= 1;
         std::fs::write(&file, bytes).unwrap();
     }
     let server = setup.start();
-    assert_eq!(bundle(&server, "t2", ["r", "s"]).await.told(), "504 outcome-unknown");
+    assert_eq!(bundle(&server, "t2", ["r", "s"]).await.summary(), "504 outcome-unknown");
 }
 
 on_each_engine!(bundles, a_committed_bundle_is_never_reported_as_not_applied);
@@ -254,20 +254,20 @@ on_each_engine!(bundles, a_committed_bundle_is_never_reported_as_not_applied);
 /// The newest rows of an entity are in the table and in a file, and the table is emptied first.
 #[tokio::test]
 async fn the_feed_is_readable_while_only_the_table_is_emptied() {
-    let Some(place) = Place::sqlite() else { return };
-    let (entities, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let Some(db) = TestDb::sqlite() else { return };
+    let (entities, directory) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     std::fs::write(entities.path().join("note.js"), NOTES).unwrap();
-    let setup = place.setup().entities(entities.path()).set("storage.shards", "1");
-    let server = with_archive(setup, folder.path()).set("feed.memory_max", "0 B").start();
+    let setup = db.setup().entities(entities.path()).set("storage.shards", "1");
+    let server = with_archive(setup, directory.path()).set("feed.memory_max", "0 B").start();
     for (number, text) in [&*"x".repeat(2000), "b", "c", "d"].into_iter().enumerate() {
         assert_eq!(add(&server, "a", &format!("c{number}"), text).await.status, 200);
     }
-    assert_eq!((run(&server).await, rows(&place, "note WHERE state_base > 0").await), (4, 3));
+    assert_eq!((run(&server).await, rows(&db, "note WHERE state_base > 0").await), (4, 3));
     let start = get(&client(), &server.base, "/v1/feed?types=note&limit=2").await.unwrap().json();
     let rest = format!("/v1/feed?types=note&since={}", start["next_batch"].as_str().unwrap());
     let empty = "UPDATE note SET command_id = ' ' || version, command_name = 'ERASED', \
         outcome = 'rejected', request = NULL, response = 'null', state = NULL, state_base = NULL";
-    assert_eq!(execute(&place, empty).await, 4);
+    assert_eq!(execute(&db, empty).await, 4);
     let reply = get(&client(), &server.base, &rest).await.unwrap();
     assert_eq!(reply.status, 200, "{}", server.log());
     assert_eq!(reply.json()["events"][0]["version"], 3, "{}", reply.body);

@@ -4,7 +4,7 @@ use super::erased::erase;
 use super::{archive, rows, run, with_archive};
 use crate::e2e::load::{Load, check};
 use crate::support::front::Front;
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, client, get, post};
 use crate::support::sinks::SinkServer;
 use quokka_core::Event;
@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-pub fn files(folder: &Path) -> Vec<PathBuf> {
+pub fn files(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).unwrap().flatten() {
+    for entry in std::fs::read_dir(directory).unwrap().flatten() {
         if entry.path().is_dir() {
             found.extend(files(&entry.path()))
         } else {
@@ -32,9 +32,9 @@ pub fn files(folder: &Path) -> Vec<PathBuf> {
 
 /// Servers that archive continuously are killed repeatedly under load. Every acknowledged command
 /// is recorded exactly once.
-async fn killed_at_any_step(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    let mut setup = with_archive(place.setup().set("storage.shards", "4"), folder.path())
+async fn killed_at_any_step(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    let mut setup = with_archive(db.setup().set("storage.shards", "4"), directory.path())
         .set("archive.every", "100ms");
     let mut server = setup.start();
     setup.listen = format!("127.0.0.1:{}", server.port());
@@ -58,8 +58,8 @@ on_each_engine!(killed, killed_at_any_step);
 
 /// A lagging replica may become the primary while events are being archived. Events that its file
 /// list does not cover stay in its tables.
-async fn events_of_a_file_missing_from_the_list_are_not_deleted(place: Place) {
-    let store = store(&place.url()).await;
+async fn events_of_a_file_missing_from_the_list_are_not_deleted(db: TestDb) {
+    let store = store(&db.url()).await;
     let (list, events): (List, Vec<Event>) = (
         List::new(store.clone()),
         (1..=4).map(|number| event(number, "a", number, &format!("k{number}"))).collect(),
@@ -86,9 +86,9 @@ async fn events_of_a_file_missing_from_the_list_are_not_deleted(place: Place) {
 on_each_engine!(lost, events_of_a_file_missing_from_the_list_are_not_deleted);
 
 /// A clock that was temporarily wrong does not block archiving.
-async fn future_timestamps_do_not_block_archiving(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    let server = with_archive(place.setup().set("storage.shards", "1"), folder.path()).start();
+async fn future_timestamps_do_not_block_archiving(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    let server = with_archive(db.setup().set("storage.shards", "1"), directory.path()).start();
     for number in 0..40 {
         assert_eq!(
             post(
@@ -105,17 +105,17 @@ async fn future_timestamps_do_not_block_archiving(place: Place) {
         );
     }
     for versions in ["version = 1", "version BETWEEN 7 AND 20", "version = 30"] {
-        match &place {
-            Place::Sqlite(folder) => {
+        match &db {
+            TestDb::Sqlite(directory) => {
                 let connection =
-                    rusqlite::Connection::open(folder.path().join("quokka.sqlite")).unwrap();
+                    rusqlite::Connection::open(directory.path().join("quokka.sqlite")).unwrap();
                 connection.execute(&format!("UPDATE account SET committed_at = committed_at + 31536000000000 WHERE {versions}"), []).unwrap();
             }
-            Place::Server(_) | Place::Vitess(_) => {
+            TestDb::Server(_) | TestDb::Vitess(_) => {
                 let update = format!(
                     "UPDATE account SET committed_at = committed_at + INTERVAL 1 YEAR WHERE {versions}"
                 );
-                super::execute(&place, &update).await;
+                super::execute(&db, &update).await;
             }
         }
     }
@@ -127,10 +127,10 @@ on_each_engine!(future, future_timestamps_do_not_block_archiving);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_or_corrupt_files_are_reported() {
-    let Some(place) = Place::sqlite() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let (files_are, files_were) = (folder.path().join("archive"), folder.path().join("away"));
-    let setup = with_archive(place.setup().set("storage.shards", "1"), &files_are);
+    let Some(db) = TestDb::sqlite() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let (files_are, files_were) = (directory.path().join("archive"), directory.path().join("away"));
+    let setup = with_archive(db.setup().set("storage.shards", "1"), &files_are);
     let server = setup.start();
     let deposit = async |id: &str, key: &str| {
         post(&client(), &server.base, &format!("account/{id}/deposit"), key, r#"{"amount":1}"#)
@@ -152,18 +152,18 @@ async fn missing_or_corrupt_files_are_reported() {
             .await
             .unwrap()
     };
-    let ask = async |path: &str| get(&client(), &server.base, path).await.unwrap();
+    let request = async |path: &str| get(&client(), &server.base, path).await.unwrap();
     assert_eq!(deposit("a1", "k20").await.status, 200);
     assert_eq!(deposit("a2", "k0").await.status, 200);
-    assert_eq!(ask("/v1/entities/account/a1").await.json()["state"]["balance"], 21);
-    assert_eq!(ask("/v1/entities/account/a1?version=3").await.told(), "503 storage-unavailable");
-    assert_eq!(deposit("a1", "k3").await.told(), "504 outcome-unknown");
+    assert_eq!(request("/v1/entities/account/a1").await.json()["state"]["balance"], 21);
+    assert_eq!(request("/v1/entities/account/a1?version=3").await.summary(), "503 storage-unavailable");
+    assert_eq!(deposit("a1", "k3").await.summary(), "504 outcome-unknown");
     // An empty directory may mean that the disk is not mounted.
-    assert_eq!(archive(&server, "run").await.told(), "503 storage-unavailable");
-    assert_eq!(rows(&place, "account").await, 3);
+    assert_eq!(archive(&server, "run").await.summary(), "503 storage-unavailable");
+    assert_eq!(rows(&db, "account").await, 3);
     std::fs::remove_dir_all(&files_are).unwrap();
     std::fs::rename(&files_were, &files_are).unwrap();
-    assert_eq!(ask("/v1/entities/account/a1?version=3").await.json()["state"]["balance"], 3);
+    assert_eq!(request("/v1/entities/account/a1?version=3").await.json()["state"]["balance"], 3);
     assert_eq!(deposit("a1", "k3").await.header("idempotency-replayed"), Some("true"));
     drop(server);
 
@@ -181,7 +181,7 @@ async fn missing_or_corrupt_files_are_reported() {
         "{damaged}"
     );
     assert_eq!(
-        get(&client(), &server.base, "/v1/entities/account/a1?version=3").await.unwrap().told(),
+        get(&client(), &server.base, "/v1/entities/account/a1?version=3").await.unwrap().summary(),
         "500 internal"
     );
     assert_eq!(get(&client(), &server.base, "/v1/entities/account/a1").await.unwrap().status, 200);
@@ -190,9 +190,9 @@ async fn missing_or_corrupt_files_are_reported() {
 /// However many partitions fail, the others are archived, although possibly not by the first run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_partitions_do_not_block_archiving_of_others() {
-    let Some(place) = Place::sqlite() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let server = with_archive(place.setup().set("storage.shards", "4"), folder.path()).start();
+    let Some(db) = TestDb::sqlite() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let server = with_archive(db.setup().set("storage.shards", "4"), directory.path()).start();
     let write = async |round: u32| {
         for number in 0..16 {
             let id = format!("e{round}-{number}");
@@ -225,22 +225,22 @@ async fn damaged_partitions_do_not_block_archiving_of_others() {
         }
     };
     let count =
-        |entity_type: &str| files(&folder.path().join(format!("entity_type={entity_type}"))).len();
+        |entity_type: &str| files(&directory.path().join(format!("entity_type={entity_type}"))).len();
     write(1).await;
     run(&server).await;
     assert_eq!((count("account"), count("red_packet")), (4, 4));
-    files(&folder.path().join("entity_type=account"))
+    files(&directory.path().join("entity_type=account"))
         .iter()
         .for_each(|file| std::fs::remove_file(file).unwrap());
     write(2).await;
     for _ in 0..2 {
-        assert_eq!(archive(&server, "run").await.told(), "503 storage-unavailable");
+        assert_eq!(archive(&server, "run").await.summary(), "503 storage-unavailable");
     }
     assert_eq!((count("account"), count("red_packet")), (0, 8));
 }
 
-fn with_bucket(place: &Place, endpoint: &str) -> Server {
-    let mut setup = place
+fn with_bucket(db: &TestDb, endpoint: &str) -> Server {
+    let mut setup = db
         .setup()
         .set("storage.shards", "1")
         .set("archive.url", "s3://quokka/events")
@@ -261,8 +261,8 @@ fn with_bucket(place: &Place, endpoint: &str) -> Server {
 /// The same with an object store that becomes unavailable while the server runs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn archiving_resumes_after_an_object_store_outage() {
-    let (Some(place), Some(mut objects)) = (Place::sqlite(), SinkServer::objects()) else { return };
-    let server = with_bucket(&place, &objects.url());
+    let (Some(db), Some(mut objects)) = (TestDb::sqlite(), SinkServer::objects()) else { return };
+    let server = with_bucket(&db, &objects.url());
     let deposit = async |key: &str| {
         post(&client(), &server.base, "account/a1/deposit", key, r#"{"amount":1}"#).await.unwrap()
     };
@@ -283,7 +283,7 @@ async fn archiving_resumes_after_an_object_store_outage() {
     objects.kill();
     // Blocks that were already read are cached. Archiving has to wait.
     assert_eq!(state(4).await.json()["state"]["balance"], 4);
-    assert_eq!(archive(&server, "run").await.told(), "503 storage-unavailable");
+    assert_eq!(archive(&server, "run").await.summary(), "503 storage-unavailable");
     assert_eq!(deposit("k40").await.status, 200);
     assert_eq!(deposit("k7").await.header("idempotency-replayed"), Some("true"));
     objects.restart();
@@ -294,7 +294,7 @@ async fn archiving_resumes_after_an_object_store_outage() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_fails_with_200_erases_nothing() {
-    let (Some(place), Some(objects)) = (Place::sqlite(), SinkServer::objects()) else { return };
+    let (Some(db), Some(objects)) = (TestDb::sqlite(), SinkServer::objects()) else { return };
     let is_failing = Arc::new(AtomicBool::new(true));
     let fails = is_failing.clone();
     let front = Front::before(objects.url(), move |request, _| {
@@ -302,12 +302,12 @@ async fn a_copy_that_fails_with_200_erases_nothing() {
             .then(|| (200, "<Error><Code>ServiceUnavailable</Code></Error>".into()))
     })
     .await;
-    let server = with_bucket(&place, &front.url);
+    let server = with_bucket(&db, &front.url);
     for path in ["account/a1/deposit", "account/a2/deposit"] {
         post(&client(), &server.base, path, "k", r#"{"amount":1}"#).await.unwrap();
     }
     assert_eq!(run(&server).await, 2);
-    assert_eq!(erase(&server, "account/a1").await.told(), "503 storage-unavailable");
+    assert_eq!(erase(&server, "account/a1").await.summary(), "503 storage-unavailable");
     server.has_logged("still has its old contents").await;
     is_failing.store(false, Ordering::SeqCst);
     assert_eq!(erase(&server, "account/a1").await.status, 200);

@@ -1,16 +1,16 @@
 //! Restoring all archived events to the database, and disabling the archive.
 
-use super::{NOTES, add, answers, archive, compare, execute, feed, rows, run, with_archive};
-use crate::support::place::{Place, on_each_engine};
+use super::{NOTES, add, responses, archive, compare, execute, feed, rows, run, with_archive};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, client, get, post, send};
 use std::time::Duration;
 
-async fn restore_returns_all_events_to_the_database(place: Place) {
-    let (entities, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+async fn restore_returns_all_events_to_the_database(db: TestDb) {
+    let (entities, directory) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     std::fs::write(entities.path().join("note.js"), NOTES).unwrap();
     std::fs::copy("examples/bank/entities/account.js", entities.path().join("account.js")).unwrap();
-    let without = place.setup().entities(entities.path()).set("storage.shards", "2");
-    let setup = with_archive(without.clone(), folder.path());
+    let without = db.setup().entities(entities.path()).set("storage.shards", "2");
+    let setup = with_archive(without.clone(), directory.path());
     let server = setup.start();
     let write = async |server: &Server, rounds: std::ops::Range<u32>| {
         for round in rounds {
@@ -53,7 +53,7 @@ async fn restore_returns_all_events_to_the_database(place: Place) {
     // Fill the optional columns too: caller, schema version and tasks.
     server.stop();
     let sent = r#"UPDATE account SET caller = '{"subject":"eve"}', shape = 2, tasks = '[1]' WHERE entity_id = 'many'"#;
-    assert_eq!(execute(&place, sent).await, 2500);
+    assert_eq!(execute(&db, sent).await, 2500);
     let server = setup.start();
     run(&server).await;
     let events = feed(&server, "entity=account/many").await;
@@ -65,10 +65,10 @@ async fn restore_returns_all_events_to_the_database(place: Place) {
     assert_eq!(erased.status, 200, "{}", erased.body);
     run(&server).await;
     write(&server, 50..53).await;
-    let (before, first) = (answers(&server, &[]).await, add(&server, "n1", "c7", "again").await);
+    let (before, first) = (responses(&server, &[]).await, add(&server, "n1", "c7", "again").await);
 
     // Events older than archive.after would be archived again.
-    assert_eq!(archive(&server, "restore").await.told(), "403 forbidden");
+    assert_eq!(archive(&server, "restore").await.summary(), "403 forbidden");
     server.stop();
     let setup = setup.set("archive.after", "100years");
     for delay in [5, 25, 60, 120, 250] {
@@ -81,13 +81,13 @@ async fn restore_returns_all_events_to_the_database(place: Place) {
         let _ = restoring.await;
         server.kill();
         let server = setup.start();
-        compare(&before, &answers(&server, &[]).await);
+        compare(&before, &responses(&server, &[]).await);
         server.stop();
     }
     let server = setup.start();
     let restored = archive(&server, "restore").await;
     assert_eq!(restored.status, 200, "{}\n{}", restored.body, server.log());
-    compare(&before, &answers(&server, &[]).await);
+    compare(&before, &responses(&server, &[]).await);
     assert_eq!(
         get(&client(), &server.base, "/v1/admin/archive/files").await.unwrap().json()["files"]
             .as_array()
@@ -97,19 +97,19 @@ async fn restore_returns_all_events_to_the_database(place: Place) {
     );
     // The extra row is the event that closed the erased entity.
     assert_eq!(
-        (rows(&place, "note").await, rows(&place, "account").await),
+        (rows(&db, "note").await, rows(&db, "account").await),
         (3 * 53, 53 + 50 + 1 + 2500)
     );
     let restored = r#"account WHERE caller = '{"subject":"eve"}' AND shape = 2 AND tasks = '[1]'"#;
-    assert_eq!(rows(&place, restored).await, 2500);
+    assert_eq!(rows(&db, restored).await, 2500);
     server.stop();
-    folder.close().unwrap();
+    directory.close().unwrap();
 
     let server = without.start();
-    compare(&before, &answers(&server, &[]).await);
+    compare(&before, &responses(&server, &[]).await);
     assert_eq!(add(&server, "n1", "c7", "again").await.body, first.body);
     assert_eq!(
-        get(&client(), &server.base, "/v1/entities/account/gone").await.unwrap().told(),
+        get(&client(), &server.base, "/v1/entities/account/gone").await.unwrap().summary(),
         "410 erased"
     );
     write(&server, 53..55).await;
@@ -120,12 +120,12 @@ async fn restore_returns_all_events_to_the_database(place: Place) {
 
     // The archive can be enabled again from scratch.
     server.stop();
-    let folder = tempfile::tempdir().unwrap();
-    let server = with_archive(without, folder.path()).start();
-    let before = answers(&server, &[]).await;
+    let directory = tempfile::tempdir().unwrap();
+    let server = with_archive(without, directory.path()).start();
+    let before = responses(&server, &[]).await;
     run(&server).await;
-    assert_eq!(rows(&place, "account").await, 3);
-    compare(&before, &answers(&server, &[]).await);
+    assert_eq!(rows(&db, "account").await, 3);
+    compare(&before, &responses(&server, &[]).await);
 }
 
 on_each_engine!(left, restore_returns_all_events_to_the_database, on_vitess);

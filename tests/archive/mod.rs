@@ -7,7 +7,7 @@ mod left;
 mod person;
 mod restored;
 
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
@@ -29,9 +29,9 @@ export const commands = {
 "#;
 
 /// Archives events of any age to a directory, but only on request.
-pub fn with_archive(setup: Setup, folder: &Path) -> Setup {
+pub fn with_archive(setup: Setup, directory: &Path) -> Setup {
     setup
-        .set("archive.url", &format!("file://{}", folder.display()))
+        .set("archive.url", &format!("file://{}", directory.display()))
         .set("archive.after", "0s")
         .set("archive.every", "1day")
 }
@@ -48,17 +48,17 @@ async fn run(server: &Server) -> u64 {
 }
 
 /// How many rows the table has.
-pub async fn rows(place: &Place, table: &str) -> u64 {
+pub async fn rows(db: &TestDb, table: &str) -> u64 {
     let count = format!("SELECT COUNT(*) FROM {table}");
-    match place {
-        Place::Sqlite(folder) => {
+    match db {
+        TestDb::Sqlite(directory) => {
             let connection =
-                rusqlite::Connection::open(folder.path().join("quokka.sqlite")).unwrap();
+                rusqlite::Connection::open(directory.path().join("quokka.sqlite")).unwrap();
             connection.query_row(&count, [], |row| row.get::<_, u32>(0)).unwrap().into()
         }
-        Place::Server(_) | Place::Vitess(_) => {
+        TestDb::Server(_) | TestDb::Vitess(_) => {
             let mut rows = 0;
-            for mut server in place.servers().await {
+            for mut server in db.servers().await {
                 rows += server.query_first::<u64, _>(&count).await.unwrap().unwrap();
             }
             rows
@@ -67,16 +67,16 @@ pub async fn rows(place: &Place, table: &str) -> u64 {
 }
 
 /// Changes rows directly in the database and returns their number.
-pub async fn execute(place: &Place, statement: &str) -> u64 {
-    match place {
-        Place::Sqlite(folder) => {
+pub async fn execute(db: &TestDb, statement: &str) -> u64 {
+    match db {
+        TestDb::Sqlite(directory) => {
             let connection =
-                rusqlite::Connection::open(folder.path().join("quokka.sqlite")).unwrap();
+                rusqlite::Connection::open(directory.path().join("quokka.sqlite")).unwrap();
             connection.execute(statement, []).unwrap() as u64
         }
-        Place::Server(_) | Place::Vitess(_) => {
+        TestDb::Server(_) | TestDb::Vitess(_) => {
             let mut changed = 0;
-            for mut server in place.servers().await {
+            for mut server in db.servers().await {
                 server.query_drop(statement).await.unwrap();
                 changed += server.affected_rows();
             }
@@ -104,7 +104,7 @@ pub async fn feed(server: &Server, query: &str) -> Vec<Value> {
 }
 
 /// The responses to all kinds of historical reads.
-async fn answers(server: &Server, times: &[String]) -> Vec<(String, String)> {
+async fn responses(server: &Server, times: &[String]) -> Vec<(String, String)> {
     let mut paths = Vec::new();
     for id in ["n0", "n1", "n7"] {
         let entity = format!("/v1/entities/note/{id}");
@@ -139,22 +139,22 @@ async fn answers(server: &Server, times: &[String]) -> Vec<(String, String)> {
         ]
         .map(str::to_owned),
     );
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for path in paths {
         let reply = get(&client(), &server.base, &path).await.unwrap();
         assert!(reply.status < 500, "{path}: {}\n{}", reply.body, server.log());
-        answers.push((path, reply.body));
+        responses.push((path, reply.body));
     }
     let mut all = feed(server, "types=note,account&rejected=true").await;
     all.sort_by_key(|event| {
         (event["entity_type"].to_string(), event["shard"].as_u64(), event["event_id"].as_u64())
     });
-    answers.push(("the feed".into(), json!(all).to_string()));
-    answers.push((
+    responses.push(("the feed".into(), json!(all).to_string()));
+    responses.push((
         "the feed of an entity".into(),
         json!(feed(server, "entity=note/n7&rejected=true").await).to_string(),
     ));
-    answers
+    responses
 }
 
 fn compare(before: &[(String, String)], after: &[(String, String)]) {
@@ -176,16 +176,16 @@ async fn add(server: &Server, id: &str, command_id: &str, text: &str) -> Reply {
     .unwrap()
 }
 
-async fn transparent_archive(place: Place) {
-    let (entities, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+async fn transparent_archive(db: TestDb) {
+    let (entities, directory) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     std::fs::write(entities.path().join("note.js"), NOTES).unwrap();
     std::fs::copy("examples/bank/entities/account.js", entities.path().join("account.js")).unwrap();
     let setup = with_archive(
-        place.setup().entities(entities.path()).set("storage.shards", "4"),
-        folder.path(),
+        db.setup().entities(entities.path()).set("storage.shards", "4"),
+        directory.path(),
     );
     let server = setup.start();
-    let (mut told, mut times) = (Vec::new(), Vec::new());
+    let (mut summary, mut times) = (Vec::new(), Vec::new());
     for round in 0..50 {
         for id in ["n0", "n1", "n7"] {
             let text = if round % 10 == 9 {
@@ -193,7 +193,7 @@ async fn transparent_archive(place: Place) {
             } else {
                 format!("{id} {round} {}", "x".repeat(200))
             };
-            told.push((
+            summary.push((
                 id,
                 format!("c{round}"),
                 text.clone(),
@@ -214,22 +214,22 @@ async fn transparent_archive(place: Place) {
         .unwrap();
         assert_eq!(deposit.status, 200);
     }
-    let before = answers(&server, &times).await;
-    assert_eq!(rows(&place, "note").await, 150);
+    let before = responses(&server, &times).await;
+    assert_eq!(rows(&db, "note").await, 150);
     assert_eq!(run(&server).await, 200);
-    let left = rows(&place, "note").await;
+    let left = rows(&db, "note").await;
     assert!(left < 150, "{left}");
-    assert_eq!(rows(&place, "account").await, 1);
-    compare(&before, &answers(&server, &times).await);
+    assert_eq!(rows(&db, "account").await, 1);
+    compare(&before, &responses(&server, &times).await);
     // Nothing is left to archive, and a restarted server finds all events.
     assert_eq!(run(&server).await, 0);
     server.stop();
     let server = setup.start();
-    compare(&before, &answers(&server, &times).await);
+    compare(&before, &responses(&server, &times).await);
     assert_eq!(archive(&server, "verify").await.json()["events"], 200);
 
     // Every retry gets the original response, byte for byte, and new commands continue from there.
-    for (id, command_id, text, first) in &told {
+    for (id, command_id, text, first) in &summary {
         let again = add(&server, id, command_id, text).await;
         assert_eq!(
             (again.status, &again.body, again.header("idempotency-replayed")),
@@ -248,9 +248,9 @@ async fn transparent_archive(place: Place) {
             reply.body
         );
     }
-    let before = answers(&server, &times).await;
+    let before = responses(&server, &times).await;
     assert_eq!(run(&server).await, 30);
-    compare(&before, &answers(&server, &times).await);
+    compare(&before, &responses(&server, &times).await);
     // A bundle whose commands are archived is replayed. A bundle that mixes an archived command
     // with new ones fails.
     let commands = |ids: [&str; 2]| json!({ "commands": ids.map(|id| json!({ "entity_type": "account", "entity_id": id, "command": "deposit", "command_id": "b1", "request": { "amount": 1 } })) });
@@ -267,7 +267,7 @@ async fn transparent_archive(place: Place) {
     }
     run(&server).await;
     assert_eq!(bundle(["b1", "b2"]).await.body, first.body);
-    assert_eq!(bundle(["b1", "b3"]).await.told(), "422 bundle-rejected");
+    assert_eq!(bundle(["b1", "b3"]).await.summary(), "422 bundle-rejected");
     assert_eq!(get(&client(), &server.base, "/v1/entities/account/b3").await.unwrap().status, 404);
 }
 
@@ -275,9 +275,9 @@ on_each_engine!(history, transparent_archive, on_vitess);
 
 /// A node that has not seen the latest archive run caches heads and states whose rows are gone. It
 /// must neither reuse their positions nor run an old command again.
-async fn a_stale_node_reuses_no_archived_position_or_command_id(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    let setup = with_archive(place.setup().set("storage.shards", "2"), folder.path());
+async fn a_stale_node_reuses_no_archived_position_or_command_id(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    let setup = with_archive(db.setup().set("storage.shards", "2"), directory.path());
     let (away, busy) = (setup.start(), setup.start());
     let deposit = async |server: &Server, id: &str, command_id: &str| {
         let reply = post(
@@ -297,16 +297,16 @@ async fn a_stale_node_reuses_no_archived_position_or_command_id(place: Place) {
         for id in ["a1", "a2", "a3"] {
             deposit(&away, id, &key(0)).await;
         }
-        let mut told = Vec::new();
+        let mut summary = Vec::new();
         for number in 1..=20 {
-            told.push(deposit(&busy, "a1", &key(number)).await);
+            summary.push(deposit(&busy, "a1", &key(number)).await);
         }
         deposit(&busy, "a4", &key(0)).await;
         run(&busy).await;
         // A new entity, an old command, and a new command on a cached state: each would fit into
         // the gap.
         deposit(&away, &format!("new{round}"), "k").await;
-        assert_eq!(deposit(&away, "a1", &key(7)).await.body, told[6].body);
+        assert_eq!(deposit(&away, "a1", &key(7)).await.body, summary[6].body);
         let version = deposit(&away, "a1", &key(21)).await.json()["version"].as_u64().unwrap();
         assert_eq!(version, (round + 1) * 22);
         let found = get(&client(), &busy.base, "/v1/entities/account/a1").await.unwrap().json();
@@ -316,14 +316,14 @@ async fn a_stale_node_reuses_no_archived_position_or_command_id(place: Place) {
         );
     }
     let events = feed(&busy, "types=account").await;
-    let mut places: Vec<(u64, u64)> = events
+    let mut positions: Vec<(u64, u64)> = events
         .iter()
         .map(|event| (event["shard"].as_u64().unwrap(), event["event_id"].as_u64().unwrap()))
         .collect();
-    places.sort_unstable();
+    positions.sort_unstable();
     for shard in 0..2 {
         let ids: Vec<u64> =
-            places.iter().filter(|place| place.0 == shard).map(|place| place.1).collect();
+            positions.iter().filter(|db| db.0 == shard).map(|db| db.1).collect();
         assert_eq!(ids, (1..=ids.len() as u64).collect::<Vec<_>>());
     }
 }

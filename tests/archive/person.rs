@@ -4,7 +4,7 @@ use super::erased::{erase, holds};
 use super::{archive, execute, feed, rows, run, with_archive};
 use crate::e2e::access::new_token;
 use crate::store::until;
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, client, get, post, send};
 use serde_json::{Value, json};
 
@@ -22,28 +22,28 @@ async fn deposit(server: &Server, id: &str, count: usize) {
 }
 
 /// Attributes the even versions without a caller to Alice, and the odd ones to Bob.
-async fn attribute(place: &Place) {
+async fn attribute(db: &TestDb) {
     for (caller, rest) in [(ALICE, 0), (BOB, 1)] {
         let update = format!(
             "UPDATE account SET caller = '{caller}' WHERE caller IS NULL AND version % 2 = {rest}"
         );
-        execute(place, &update).await;
+        execute(db, &update).await;
     }
 }
 
 on_each_engine!(a_caller_is_erased_in_tables_and_files, caller, on_vitess);
-async fn caller(place: Place) {
-    let (files, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let setup = with_archive(place.setup().set("storage.shards", "4"), files.path());
+async fn caller(db: TestDb) {
+    let (files, directory) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let setup = with_archive(db.setup().set("storage.shards", "4"), files.path());
     let server = setup.start();
     for id in ["a", "b", "c"] {
         deposit(&server, id, 4).await;
     }
-    attribute(&place).await;
+    attribute(&db).await;
     assert_eq!(run(&server).await, 12);
     deposit(&server, "a", 2).await;
-    attribute(&place).await;
-    let saved = folder.path().join("saved").display().to_string();
+    attribute(&db).await;
+    let saved = directory.path().join("saved").display().to_string();
     let verify = |flag: &str| {
         let (is_fine, printed) = setup.run(&["verify", flag, &saved]);
         assert!(is_fine, "{printed}");
@@ -57,8 +57,8 @@ async fn caller(place: Place) {
     let erased = setup.run(&["erase", "--caller", "alice/1", "--url", &server.base]);
     assert_eq!(erased, (true, "the caller alice/1 was erased\n".into()));
     assert!(!holds(files.path(), "example.com"));
-    assert_eq!(rows(&place, "account WHERE caller LIKE '%example.com%'").await, 0);
-    assert_eq!(rows(&place, "quokka_erased_callers WHERE subject IS NOT NULL").await, 0);
+    assert_eq!(rows(&db, "account WHERE caller LIKE '%example.com%'").await, 0);
+    assert_eq!(rows(&db, "quokka_erased_callers WHERE subject IS NOT NULL").await, 0);
     for event in expected.iter_mut().filter(|event| event["caller"]["subject"] != "bob") {
         event["caller"] = json!({"claims": {}, "roles": ["customer"], "subject": ""});
     }
@@ -69,7 +69,7 @@ async fn caller(place: Place) {
 
     // The caller may return.
     deposit(&server, "c", 2).await;
-    attribute(&place).await;
+    attribute(&db).await;
     run(&server).await;
     assert!(holds(files.path(), "example.com"));
     assert_eq!(archive(&server, "verify").await.json().get("damaged"), None);
@@ -77,12 +77,12 @@ async fn caller(place: Place) {
     // A node died right after it had stored a second erasure.
     let unfinished =
         format!("UPDATE quokka_erased_callers SET subject = 'alice/1', erased_at = {}", i64::MAX);
-    execute(&place, &unfinished).await;
+    execute(&db, &unfinished).await;
     deposit(&server, "d", 2).await;
-    attribute(&place).await;
+    attribute(&db).await;
     run(&server).await;
     until("it is resumed", async || {
-        rows(&place, "quokka_erased_callers WHERE subject IS NULL").await == 1
+        rows(&db, "quokka_erased_callers WHERE subject IS NULL").await == 1
     })
     .await;
     assert!(!holds(files.path(), "example.com"));
@@ -97,22 +97,22 @@ async fn caller(place: Place) {
 }
 
 on_each_engine!(a_restore_does_not_bring_back_an_erased_caller, restored);
-async fn restored(place: Place) {
+async fn restored(db: TestDb) {
     let files = tempfile::tempdir().unwrap();
-    let setup = with_archive(place.setup(), files.path());
+    let setup = with_archive(db.setup(), files.path());
     let server = setup.start();
     assert!(setup.run(&["erase", "--caller", "alice/1", "--url", &server.base]).0);
     deposit(&server, "a", 6).await;
-    attribute(&place).await;
+    attribute(&db).await;
     run(&server).await;
     server.stop();
     // As if the erasure had ended after the restore has read the file.
-    execute(&place, &format!("UPDATE quokka_erased_callers SET erased_at = {}", i64::MAX - 1))
+    execute(&db, &format!("UPDATE quokka_erased_callers SET erased_at = {}", i64::MAX - 1))
         .await;
-    execute(&place, "UPDATE account SET caller = NULL").await;
+    execute(&db, "UPDATE account SET caller = NULL").await;
     let server = setup.set("archive.after", "100years").start();
     assert_eq!(archive(&server, "restore").await.status, 200);
-    let named = async |name| rows(&place, &format!("account WHERE caller LIKE '%{name}%'")).await;
+    let named = async |name| rows(&db, &format!("account WHERE caller LIKE '%{name}%'")).await;
     assert_eq!(
         [named("example.com").await, named("customer").await, named("bob").await],
         [0, 2, 3]
@@ -121,15 +121,15 @@ async fn restored(place: Place) {
 
 #[tokio::test]
 async fn erasing_a_caller_needs_the_permission_for_all_entities() {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
     let mut text =
         "[auth.roles.all]\nrules = ['erase:*']\n[auth.roles.one]\nrules = ['erase:account']\n\
         [auth.roles.own]\nrules = ['erase:*']\nentity = '{sub}'\n"
             .to_owned();
     let tokens = ["one", "own", "all"].map(|role| new_token(role, role));
     text.extend(tokens.iter().map(|(_, entry)| entry.as_str()));
-    let mut setup = place.setup();
-    std::fs::write(setup.config.insert(folder.path().join("quokka.toml")), text).unwrap();
+    let mut setup = db.setup();
+    std::fs::write(setup.config.insert(directory.path().join("quokka.toml")), text).unwrap();
     let server = setup.start();
     for ((token, _), status) in tokens.iter().zip([403, 403, 200]) {
         let request = client().delete(format!("{}/v1/callers/own", server.base));
@@ -138,9 +138,9 @@ async fn erasing_a_caller_needs_the_permission_for_all_entities() {
 }
 
 on_each_engine!(followers_that_ask_get_one_event_for_an_erasure, followed);
-async fn followed(place: Place) {
+async fn followed(db: TestDb) {
     let files = tempfile::tempdir().unwrap();
-    let server = with_archive(place.setup().set("storage.shards", "1"), files.path()).start();
+    let server = with_archive(db.setup().set("storage.shards", "1"), files.path()).start();
     let page = async |query: &str| {
         get(&client(), &server.base, &format!("/v1/feed?{query}")).await.unwrap()
     };
@@ -174,5 +174,5 @@ async fn followed(place: Place) {
         "event_id": 5, "command_id": " 4", "command": "ERASED", "request": null, "response": null,
         "rejected": false, "handler_version": "", "committed_at": null, "erased": true, "state": null});
     assert_eq!(notice, expected);
-    assert_eq!(page("erased=yes").await.told(), "400 invalid-query");
+    assert_eq!(page("erased=yes").await.summary(), "400 invalid-query");
 }

@@ -2,16 +2,16 @@
 //! there.
 
 use super::{archive, execute, rows, run, with_archive};
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, client, get, post};
 use serde_json::json;
 use std::process::{Command, Stdio};
 
 /// Takes a backup and returns a function that restores it. Call that while no server is running.
-fn back_up(place: &Place) -> Box<dyn FnOnce()> {
-    match place {
-        Place::Sqlite(folder) => {
-            let (file, copy) = (folder.path().join("quokka.sqlite"), tempfile::tempdir().unwrap());
+fn back_up(db: &TestDb) -> Box<dyn FnOnce()> {
+    match db {
+        TestDb::Sqlite(directory) => {
+            let (file, copy) = (directory.path().join("quokka.sqlite"), tempfile::tempdir().unwrap());
             rusqlite::Connection::open(&file)
                 .unwrap()
                 .execute("VACUUM INTO ?1", [copy.path().join("copy").to_str().unwrap()])
@@ -23,8 +23,8 @@ fn back_up(place: &Place) -> Box<dyn FnOnce()> {
                 std::fs::copy(copy.path().join("copy"), &file).unwrap();
             })
         }
-        Place::Vitess(_) => unreachable!("Vitess has its own backups"),
-        Place::Server(database) => {
+        TestDb::Vitess(_) => unreachable!("Vitess has its own backups"),
+        TestDb::Server(database) => {
             let url = url::Url::parse(database.url()).unwrap();
             let (port, name) =
                 (url.port().unwrap().to_string(), url.path().trim_start_matches('/').to_owned());
@@ -52,9 +52,9 @@ fn back_up(place: &Place) -> Box<dyn FnOnce()> {
     }
 }
 
-async fn a_restored_database_accepts_commands(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    let setup = with_archive(place.setup().set("storage.shards", "2"), folder.path());
+async fn a_restored_database_accepts_commands(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    let setup = with_archive(db.setup().set("storage.shards", "2"), directory.path());
     let server = setup.start();
     let deposit = async |server: &Server, key: &str| {
         let reply = post(&client(), &server.base, "account/a1/deposit", key, r#"{"amount":1}"#)
@@ -77,7 +77,7 @@ async fn a_restored_database_accepts_commands(place: Place) {
     }
     run(&server).await;
     let (first, last) = (deposit(&server, "k20").await, deposit(&server, "k21").await);
-    let restore = back_up(&place);
+    let restore = back_up(&db);
     for number in 22..30 {
         deposit(&server, &format!("k{number}")).await;
     }
@@ -85,7 +85,7 @@ async fn a_restored_database_accepts_commands(place: Place) {
     let token = feed(&server, "").await.json()["next_batch"].as_str().unwrap().to_owned();
     server.stop();
     restore();
-    execute(&place, "UPDATE quokka_log SET restored = restored + 1").await;
+    execute(&db, "UPDATE quokka_log SET restored = restored + 1").await;
 
     let server = setup.start();
     assert_eq!(deposit(&server, "k21").await.body, last.body);
@@ -96,7 +96,7 @@ async fn a_restored_database_accepts_commands(place: Place) {
     }
     let refused = feed(&server, &format!("&since={token}")).await;
     assert!(
-        refused.told() == "400 invalid-token" && refused.body.contains("restored"),
+        refused.summary() == "400 invalid-token" && refused.body.contains("restored"),
         "{}",
         refused.body
     );
@@ -105,7 +105,7 @@ async fn a_restored_database_accepts_commands(place: Place) {
     // The token in a replayed response is unchanged.
     assert_eq!(deposit(&server, "k20").await.body, first.body);
     run(&server).await;
-    assert_eq!(rows(&place, "account").await, 1);
+    assert_eq!(rows(&db, "account").await, 1);
     assert_eq!(
         get(&client(), &server.base, "/v1/entities/account/a1?version=25").await.unwrap().json()["state"],
         json!({ "balance": 25 })
@@ -116,9 +116,9 @@ on_each_engine!(backup, a_restored_database_accepts_commands);
 
 /// Rows were lost out of commit order, so the newest events exist only in archive files. They still
 /// count as recorded, and their positions are not reused.
-async fn events_that_exist_only_in_files_are_restored(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    let setup = with_archive(place.setup().set("storage.shards", "1"), folder.path());
+async fn events_that_exist_only_in_files_are_restored(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    let setup = with_archive(db.setup().set("storage.shards", "1"), directory.path());
     let server = setup.start();
     let deposit = async |server: &Server, key: &str| {
         post(&client(), &server.base, "account/a1/deposit", key, r#"{"amount":1}"#).await.unwrap()
@@ -127,7 +127,7 @@ async fn events_that_exist_only_in_files_are_restored(place: Place) {
         assert_eq!(deposit(&server, &format!("k{number}")).await.status, 200);
     }
     assert_eq!(run(&server).await, 20);
-    assert_eq!(execute(&place, "DELETE FROM account").await, 1);
+    assert_eq!(execute(&db, "DELETE FROM account").await, 1);
     let refused = deposit(&server, "new").await;
     assert!(refused.status >= 500, "{}", refused.body);
     server.has_logged("quokka archive restore").await;
@@ -135,7 +135,7 @@ async fn events_that_exist_only_in_files_are_restored(place: Place) {
 
     let server = setup.set("archive.after", "100years").start();
     assert_eq!(archive(&server, "restore").await.status, 200, "{}", server.log());
-    assert_eq!(rows(&place, "account").await, 20);
+    assert_eq!(rows(&db, "account").await, 20);
     assert_eq!(deposit(&server, "k19").await.header("idempotency-replayed"), Some("true"));
     let next = deposit(&server, "new").await;
     assert_eq!((next.status, &next.json()["version"]), (200, &json!(21)), "{}", next.body);

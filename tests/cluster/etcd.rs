@@ -4,7 +4,7 @@ use super::load::{Clients, judge};
 use crate::e2e::load::check;
 use crate::support::cluster::{HEARTBEAT_TIMEOUT, Nodes};
 use crate::support::etcd::Etcd;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::Setup;
 use crate::support::server::Engine;
 use etcd_client::GetOptions;
@@ -15,17 +15,17 @@ use tokio::time::Instant;
 /// The shortest lease that etcd grants.
 const LEASE: Duration = Duration::from_secs(2);
 
-fn setup(place: &Place, etcd: &Etcd) -> Setup {
-    place
+fn setup(db: &TestDb, etcd: &Etcd) -> Setup {
+    db
         .setup()
         .set("cluster.topology", "elected")
         .set("cluster.election", "etcd")
         .set("cluster.etcd", &etcd.url())
 }
 
-async fn three(place: &Place, etcd: &Etcd) -> Nodes {
+async fn three(db: &TestDb, etcd: &Etcd) -> Nodes {
     let nodes =
-        Nodes::start(vec![setup(place, etcd), setup(place, etcd), setup(place, etcd)]).await;
+        Nodes::start(vec![setup(db, etcd), setup(db, etcd), setup(db, etcd)]).await;
     nodes.agree(&nodes.all()).await;
     nodes
 }
@@ -54,10 +54,10 @@ async fn one_leader(nodes: &Nodes, etcd: &Etcd, numbers: &[usize]) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_is_elected_when_the_leader_is_lost() {
-    let (Some(place), Some(etcd)) = (Place::on(Engine::MariaDb).await, Etcd::start().await) else {
+    let (Some(db), Some(etcd)) = (TestDb::on(Engine::MariaDb).await, Etcd::start().await) else {
         return;
     };
-    let mut nodes = three(&place, &etcd).await;
+    let mut nodes = three(&db, &etcd).await;
     let clients = Clients::start("etcd", &nodes.bases(), 8, 6);
     clients.more(50).await;
 
@@ -121,11 +121,11 @@ fn election_log_lines(nodes: &Nodes) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcd_outages_do_not_affect_traffic() {
-    let (Some(place), Some(mut etcd)) = (Place::on(Engine::MySql).await, Etcd::start().await)
+    let (Some(db), Some(mut etcd)) = (TestDb::on(Engine::MySql).await, Etcd::start().await)
     else {
         return;
     };
-    let nodes = three(&place, &etcd).await;
+    let nodes = three(&db, &etcd).await;
     let clients = Clients::start("gone", &nodes.bases(), 8, 6);
     clients.more(50).await;
     let before = election_log_lines(&nodes);
@@ -173,12 +173,12 @@ async fn etcd_outages_do_not_affect_traffic() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcd_password_is_used_and_never_logged() {
-    let (Some(place), Some(etcd)) = (Place::on(Engine::MariaDb).await, Etcd::start().await) else {
+    let (Some(db), Some(etcd)) = (TestDb::on(Engine::MariaDb).await, Etcd::start().await) else {
         return;
     };
     etcd.require_password("correct-horse").await;
     let with = |password: &str| {
-        setup(&place, &etcd).set("cluster.etcd_user", "root").set("cluster.etcd_password", password)
+        setup(&db, &etcd).set("cluster.etcd_user", "root").set("cluster.etcd_password", password)
     };
     let nodes =
         Nodes::start(vec![with("correct-horse"), with("correct-horse"), with("battery-staple")])

@@ -5,7 +5,7 @@
 use super::load::{Clients, judge};
 use crate::e2e::load::check;
 use crate::support::cluster::{HEARTBEAT_TIMEOUT, Nodes};
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::proxy::{Fault, Proxy};
 use crate::support::server::Engine;
 use crate::support::wire::Network;
@@ -45,8 +45,8 @@ fn show(what: &str, part: Role, reowned: Duration, slowest: Duration) {
     assert!(reowned < 6 * HEARTBEAT_TIMEOUT, "{reowned:?}");
 }
 
-async fn nodes_are_killed(place: Place) {
-    let mut nodes = Nodes::elected(&place, 3).await;
+async fn nodes_are_killed(db: TestDb) {
+    let mut nodes = Nodes::elected(&db, 3).await;
     nodes.agree(&nodes.all()).await;
     for (number, part) in ROLES.into_iter().enumerate() {
         let name = format!("k{number}-");
@@ -67,13 +67,13 @@ async fn nodes_are_killed(place: Place) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_node_loses_no_command() {
-    if let Some(place) = Place::on(Engine::MariaDb).await {
-        nodes_are_killed(place).await;
+    if let Some(db) = TestDb::on(Engine::MariaDb).await {
+        nodes_are_killed(db).await;
     }
 }
 
-async fn nodes_are_paused(place: Place) {
-    let nodes = Nodes::elected(&place, 3).await;
+async fn nodes_are_paused(db: TestDb) {
+    let nodes = Nodes::elected(&db, 3).await;
     nodes.agree(&nodes.all()).await;
     for (number, part) in ROLES.into_iter().enumerate() {
         let name = format!("p{number}-");
@@ -94,16 +94,16 @@ async fn nodes_are_paused(place: Place) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_node_loses_no_command_and_resumes_with_current_state() {
-    if let Some(place) = Place::on(Engine::MySql).await {
-        nodes_are_paused(place).await;
+    if let Some(db) = TestDb::on(Engine::MySql).await {
+        nodes_are_paused(db).await;
     }
 }
 
 /// Restarts the nodes one at a time under load. Only connections to the stopped node fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_restart_fails_no_request() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let mut nodes = Nodes::elected(&place, 3).await;
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let mut nodes = Nodes::elected(&db, 3).await;
     nodes.agree(&nodes.all()).await;
     let clients = Clients::start("roll", &nodes.bases(), 12, 6);
     clients.more(100).await;
@@ -118,13 +118,13 @@ async fn a_rolling_restart_fails_no_request() {
         clients.more(50).await;
     }
     let (deposits, calls) = clients.finish().await;
-    let told: Vec<_> =
+    let summary: Vec<_> =
         calls.iter().filter(|call| !matches!(call.status, Some(200) | None)).collect();
-    assert!(told.iter().all(|call| call.status == Some(503) && call.has_retry_after), "{told:?}");
+    assert!(summary.iter().all(|call| call.status == Some(503) && call.has_retry_after), "{summary:?}");
     println!(
         "{} calls, of which {} got 503 and {} went to a stopped node",
         calls.len(),
-        told.len(),
+        summary.len(),
         calls.iter().filter(|call| call.status.is_none()).count()
     );
     check(&nodes.nodes[0].base, &deposits).await;
@@ -134,8 +134,8 @@ async fn a_rolling_restart_fails_no_request() {
 /// traffic. Both nodes still reach the database.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_network_partition_loses_no_command() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let nodes = Nodes::elected(&place, 2).await;
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let nodes = Nodes::elected(&db, 2).await;
     nodes.agree(&nodes.all()).await;
     for (number, (network, cut)) in [
         (Network::Silent, &[0, 1][..]),
@@ -153,7 +153,7 @@ async fn a_network_partition_loses_no_command() {
         // Long enough for the leader to time out the other node.
         tokio::time::sleep(2 * HEARTBEAT_TIMEOUT).await;
         clients.more(150).await;
-        cut.iter().for_each(|node| nodes.nodes[*node].wire.set(Network::Whole));
+        cut.iter().for_each(|node| nodes.nodes[*node].wire.set(Network::Connected));
         nodes.agree(&nodes.all()).await;
         clients.more(100).await;
         let (deposits, calls) = clients.finish().await;
@@ -166,8 +166,8 @@ async fn a_network_partition_loses_no_command() {
 /// One node loses its database connection. The others keep serving, and take over its shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn other_nodes_keep_serving_when_one_loses_the_database() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let Place::Server(database) = &place else { return };
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let TestDb::Server(database) = &db else { return };
     let proxy = Proxy::start(database.server().port()).await;
     let setup = |url: &str| {
         crate::support::quokka::Setup::on(url)
@@ -213,9 +213,9 @@ pub fn library() -> Option<&'static str> {
 /// Nodes whose clocks are ten minutes apart elect a leader, assign shards and serve as usual.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clock_skew_has_no_effect() {
-    let (Some(place), Some(library)) = (Place::on(Engine::MySql).await, library()) else { return };
+    let (Some(db), Some(library)) = (TestDb::on(Engine::MySql).await, library()) else { return };
     let setup = |shift: &str| {
-        let mut setup = place.setup().set("cluster.topology", "elected");
+        let mut setup = db.setup().set("cluster.topology", "elected");
         setup.settings.extend([
             ("LD_PRELOAD".into(), library.into()),
             ("FAKETIME".into(), shift.into()),
@@ -242,19 +242,19 @@ async fn clock_skew_has_no_effect() {
 /// on all nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clock_jumps_have_no_effect() {
-    let (Some(place), Some(library)) = (Place::on(Engine::MariaDb).await, library()) else {
+    let (Some(db), Some(library)) = (TestDb::on(Engine::MariaDb).await, library()) else {
         return;
     };
-    let folder = tempfile::tempdir().unwrap();
-    let clock = |node: usize| folder.path().join(format!("clock-{node}"));
+    let directory = tempfile::tempdir().unwrap();
+    let clock = |node: usize| directory.path().join(format!("clock-{node}"));
     // Replace the file atomically, so that no process reads a partial one.
     let set = |node: usize, shift: &str| {
-        std::fs::write(folder.path().join("new"), shift).unwrap();
-        std::fs::rename(folder.path().join("new"), clock(node)).unwrap();
+        std::fs::write(directory.path().join("new"), shift).unwrap();
+        std::fs::rename(directory.path().join("new"), clock(node)).unwrap();
     };
     let setup = |node: usize| {
         set(node, "+0");
-        let mut setup = place.setup().set("cluster.topology", "elected");
+        let mut setup = db.setup().set("cluster.topology", "elected");
         let file = clock(node).display().to_string();
         let fake = [
             ("LD_PRELOAD", library),
@@ -319,14 +319,14 @@ async fn clock_jumps_have_no_effect() {
 /// Wall clocks cannot be trusted, so the cluster code reads neither its own nor another node's.
 #[test]
 fn the_cluster_code_reads_no_wall_clock() {
-    let mut folders =
+    let mut directories =
         vec![std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/engine/src/cluster")];
     let mut files = 0;
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(&folder).unwrap().flatten() {
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(&directory).unwrap().flatten() {
             let path = entry.path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
                 continue;
             }
             let text = std::fs::read_to_string(&path).unwrap();

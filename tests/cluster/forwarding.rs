@@ -2,7 +2,7 @@
 
 use crate::e2e::load::history;
 use crate::support::cluster::Nodes;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Reply, client, get, post, send};
 use crate::support::server::Engine;
 use quokka_storage::store::conformance::options;
@@ -30,8 +30,8 @@ fn without_names(reply: &Reply) -> (u16, Vec<(String, String)>, String) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forwarded_request_gets_the_owners_response() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let nodes = Nodes::elected(&place, 2).await;
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let nodes = Nodes::elected(&db, 2).await;
     nodes.agree(&nodes.all()).await;
     let client = client();
     let owner = nodes.owner("passed", 0).await;
@@ -92,12 +92,12 @@ async fn a_forwarded_request_gets_the_owners_response() {
         .post(format!("{here}/v1/entities/account/passed/deposit"))
         .header("if-match", "\"77\"")
         .header("content-type", "application/json");
-    assert_eq!(send(stale.body("{\"amount\":1}")).await.unwrap().told(), "412 version-mismatch");
+    assert_eq!(send(stale.body("{\"amount\":1}")).await.unwrap().summary(), "412 version-mismatch");
     // Command lookups also go to the owner. Reads come from the database.
     let looked_up = get(&client, &here, "/v1/entities/account/passed/commands/o").await.unwrap();
     assert_eq!((looked_up.status, &looked_up.body), (200, &opened.body));
     assert_eq!(
-        get(&client, &here, "/v1/entities/account/passed/commands/none").await.unwrap().told(),
+        get(&client, &here, "/v1/entities/account/passed/commands/none").await.unwrap().summary(),
         "404 command-not-found"
     );
     assert_eq!(
@@ -121,13 +121,13 @@ async fn a_forwarded_request_gets_the_owners_response() {
 /// `Quokka-Forwarded` is ignored and the routes between nodes return 403.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forward_once_a_forwarded_request_is_not_forwarded_again() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let nodes = Nodes::elected(&place, 2).await;
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let nodes = Nodes::elected(&db, 2).await;
     nodes.agree(&nodes.all()).await;
     let client = client();
     let other = 1 - nodes.owner("stays", 0).await;
     let base = &nodes.bases()[other];
-    let secret = open(&options(&place.url())).await.unwrap().identity().derive("cluster", &[]);
+    let secret = open(&options(&db.url())).await.unwrap().identity().derive("cluster", &[]);
     let proof = data_encoding::BASE64URL_NOPAD.encode(&secret);
     for (proof, handled_by, forwarded) in [
         ("", 1 - other, format!("n{other}")),
@@ -150,7 +150,7 @@ async fn forward_once_a_forwarded_request_is_not_forwarded_again() {
     }
     for path in ["/v1/cluster/heartbeat", "/v1/cluster/link"] {
         assert_eq!(
-            send(client.post(format!("{base}{path}")).body("{}")).await.unwrap().told(),
+            send(client.post(format!("{base}{path}")).body("{}")).await.unwrap().summary(),
             "403 forbidden",
             "{path}"
         );
@@ -158,14 +158,14 @@ async fn forward_once_a_forwarded_request_is_not_forwarded_again() {
             .post(format!("{base}{path}"))
             .header("quokka-cluster", "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA")
             .body("{}");
-        assert_eq!(send(forged).await.unwrap().told(), "403 forbidden", "{path}");
+        assert_eq!(send(forged).await.unwrap().summary(), "403 forbidden", "{path}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_status_shows_the_leader_and_shard_owners() {
-    let Some(place) = Place::on(Engine::MySql).await else { return };
-    let nodes = Nodes::elected(&place, 3).await;
+    let Some(db) = TestDb::on(Engine::MySql).await else { return };
+    let nodes = Nodes::elected(&db, 3).await;
     nodes.agree(&nodes.all()).await;
     let client = client();
     let status = get(&client, &nodes.bases()[1], "/v1/cluster").await.unwrap().json();
@@ -218,8 +218,8 @@ async fn cluster_status_shows_the_leader_and_shard_owners() {
 /// Every line gets exactly one result, in order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bulk_lines_are_split_by_owner_and_results_stay_in_order() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let mut nodes = Nodes::elected(&place, 3).await;
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let mut nodes = Nodes::elected(&db, 3).await;
     nodes.agree(&nodes.all()).await;
     let (entities, lines) = (20, 6000);
     let line = |number: usize| {
@@ -236,7 +236,7 @@ async fn bulk_lines_are_split_by_owner_and_results_stay_in_order() {
         .post(format!("{}/v1/commands", nodes.bases()[0]))
         .header("content-type", "application/x-ndjson")
         .body(reqwest::Body::wrap_stream(body));
-    let answered = tokio::spawn(send(request));
+    let responded = tokio::spawn(send(request));
     for number in 0..lines {
         chunks.send(Ok(line(number))).await.unwrap();
         if number == lines / 2 {
@@ -244,24 +244,24 @@ async fn bulk_lines_are_split_by_owner_and_results_stay_in_order() {
         }
     }
     drop(chunks);
-    let reply = answered.await.unwrap().unwrap();
+    let reply = responded.await.unwrap().unwrap();
     assert_eq!(reply.status, 200);
-    let answers: Vec<Value> =
+    let responses: Vec<Value> =
         reply.body.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert_eq!(answers.len(), lines);
+    assert_eq!(responses.len(), lines);
     let mut versions: HashMap<String, u64> = HashMap::new();
-    for (number, answer) in answers.iter().enumerate() {
+    for (number, response) in responses.iter().enumerate() {
         assert_eq!(
-            (answer["status"].as_u64(), answer["command_id"].as_str()),
+            (response["status"].as_u64(), response["command_id"].as_str()),
             (Some(200), Some(format!("k{number}").as_str())),
-            "{answer}"
+            "{response}"
         );
         let version = versions.entry(format!("l{}", number % entities)).or_default();
         *version += 1;
         assert_eq!(
-            answer["version"].as_u64(),
+            response["version"].as_u64(),
             Some(*version),
-            "the lines of an entity must be handled in order: {answer}"
+            "the lines of an entity must be handled in order: {response}"
         );
     }
     let client = client();

@@ -2,7 +2,7 @@
 //! exits. Healthy nodes are not affected.
 
 use crate::support::cluster::{HEARTBEAT, Nodes};
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::port;
 use crate::support::quokka::{Server, Setup, client, post};
 use crate::support::server::Engine;
@@ -13,9 +13,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
 /// A node in addition to those of [`Nodes`].
-fn newcomer(place: &Place, name: &str) -> Setup {
+fn newcomer(db: &TestDb, name: &str) -> Setup {
     let heartbeat = format!("{}ms", HEARTBEAT.as_millis());
-    place
+    db
         .setup()
         .set("cluster.topology", "elected")
         .set("cluster.node", name)
@@ -23,8 +23,8 @@ fn newcomer(place: &Place, name: &str) -> Setup {
 }
 
 /// A new node that tries to reach its own address for only three seconds.
-fn hasty(place: &Place, name: &str) -> Setup {
-    newcomer(place, name).set("cluster.heartbeat", "50ms")
+fn hasty(db: &TestDb, name: &str) -> Setup {
+    newcomer(db, name).set("cluster.heartbeat", "50ms")
 }
 
 async fn start(setup: Setup) -> Result<Server, String> {
@@ -50,23 +50,23 @@ async fn refused(setup: Setup) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_duplicate_node_name_is_rejected() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let nodes = Nodes::elected(&place, 2).await;
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let nodes = Nodes::elected(&db, 2).await;
     nodes.agree(&nodes.all()).await;
     // Neither the leader's name nor another node's name can be reused.
     for name in ["n0", "n1"] {
-        let told = refused(newcomer(&place, name)).await;
+        let summary = refused(newcomer(&db, name)).await;
         assert!(
-            told.contains(
+            summary.contains(
                 "cluster.node: another node with the same name is running at http://127.0.0.1:"
             ),
-            "{told}"
+            "{summary}"
         );
     }
     nodes.agree(&nodes.all()).await;
     assert!(!nodes.logs().contains("the leader rejected this node"), "{}", nodes.logs());
     // With a unique name, the node joins.
-    let third = start(newcomer(&place, "n2")).await.unwrap();
+    let third = start(newcomer(&db, "n2")).await.unwrap();
     let deadline = Instant::now() + Duration::from_secs(30);
     while !nodes.status(0).await.is_some_and(|status| {
         status.nodes.iter().any(|node| node.id.as_str() == "n2" && node.shards > 0)
@@ -80,8 +80,8 @@ async fn a_duplicate_node_name_is_rejected() {
 /// timed it out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crashed_node_rejoins_immediately_under_its_name() {
-    let Some(place) = Place::on(Engine::MySql).await else { return };
-    let setup = || place.setup().set("cluster.topology", "elected");
+    let Some(db) = TestDb::on(Engine::MySql).await else { return };
+    let setup = || db.setup().set("cluster.topology", "elected");
     // Bypass the proxies, so that the port of a dead process refuses connections.
     let direct = |setup: Setup| {
         let url = format!("http://{}", setup.listen);
@@ -131,12 +131,12 @@ async fn a_crashed_node_rejoins_immediately_under_its_name() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_address_that_does_not_lead_to_the_node_is_rejected() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let nodes = Nodes::elected(&place, 1).await;
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let nodes = Nodes::elected(&db, 1).await;
     nodes.agree(&[0]).await;
     let (dead, other) = (format!("http://127.0.0.1:{}", port::free()), nodes.bases()[0].clone());
     let [nobody, another] =
-        [&dead, &other].map(|url| refused(hasty(&place, "n1").set("cluster.advertise", url)));
+        [&dead, &other].map(|url| refused(hasty(&db, "n1").set("cluster.advertise", url)));
     let (nobody, another) = tokio::join!(nobody, another);
     let expected =
         format!("cluster.advertise: this node cannot be reached at {dead}: connection refused");
@@ -153,28 +153,28 @@ async fn an_address_that_does_not_lead_to_the_node_is_rejected() {
         "[{{ id = \"n1\", url = \"http://{listen}\" }}, {{ id = \"n2\", url = \"{second}\" }}]"
     );
     let listed =
-        || hasty(&place, "n1").set("cluster.topology", "static").set("cluster.nodes", &list);
+        || hasty(&db, "n1").set("cluster.topology", "static").set("cluster.nodes", &list);
     let _first = start(Setup { listen: listen.clone(), ..listed() }).await.unwrap();
-    let told = refused(listed()).await;
+    let summary = refused(listed()).await;
     let expected = format!(
         "cluster.nodes: this node cannot be reached at http://{listen}: \
          a different process responds at that URL, as node n1"
     );
-    assert!(told.contains(&expected), "{told}");
+    assert!(summary.contains(&expected), "{summary}");
 }
 
 /// The node can reach its address but the leader cannot, as with a loopback address or a firewall.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_address_that_the_leader_cannot_reach_is_rejected() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let nodes = Nodes::elected(&place, 1).await;
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let nodes = Nodes::elected(&db, 1).await;
     nodes.agree(&[0]).await;
     let listen = format!("127.0.0.1:{}", port::free());
     let door = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let advertise = format!("http://{}", door.local_addr().unwrap());
     let setup = Setup {
         listen: listen.clone(),
-        ..newcomer(&place, "n1").set("cluster.advertise", &advertise)
+        ..newcomer(&db, "n1").set("cluster.advertise", &advertise)
     };
     let opened = async {
         // The first connection is the node checking its own address. All later ones are dropped.
@@ -183,15 +183,15 @@ async fn an_address_that_the_leader_cannot_reach_is_rejected() {
         let _ = tokio::io::copy_bidirectional(&mut inside, &mut node).await;
         while door.accept().await.is_ok() {}
     };
-    let told = tokio::select! {
-        told = refused(setup) => told,
+    let summary = tokio::select! {
+        summary = refused(setup) => summary,
         () = opened => panic!("the port is closed"),
     };
     assert!(
-        told.contains(&format!(
+        summary.contains(&format!(
             "cluster.advertise: the leader cannot reach this node at {advertise}: "
         )),
-        "{told}"
+        "{summary}"
     );
     nodes.agree(&[0]).await;
 }
@@ -200,8 +200,8 @@ async fn an_address_that_the_leader_cannot_reach_is_rejected() {
 /// keeps serving without shards. It gets shards again once it is reachable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreachable_node_keeps_serving_without_shards() {
-    let Some(place) = Place::on(Engine::MySql).await else { return };
-    let nodes = Nodes::elected(&place, 3).await;
+    let Some(db) = TestDb::on(Engine::MySql).await else { return };
+    let nodes = Nodes::elected(&db, 3).await;
     nodes.agree(&nodes.all()).await;
     let leader = nodes.leader(0).await;
     let cut = nodes.others(leader)[0];
@@ -220,8 +220,8 @@ async fn an_unreachable_node_keeps_serving_without_shards() {
         .server(leader)
         .has_logged("node sends heartbeats but is unreachable at its cluster.advertise")
         .await;
-    for seen_by in [leader, cut] {
-        let status = nodes.status(seen_by).await.unwrap();
+    for observer in [leader, cut] {
+        let status = nodes.status(observer).await.unwrap();
         let is_cut_off = |number: usize| {
             status
                 .nodes
@@ -257,18 +257,18 @@ async fn an_unreachable_node_keeps_serving_without_shards() {
             reply.body
         );
     }
-    nodes.nodes[cut].wire.set(Network::Whole);
+    nodes.nodes[cut].wire.set(Network::Connected);
     nodes.agree(&nodes.all()).await;
 }
 
 /// A node can join even if its address takes a while to become reachable, as in container networks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_waits_for_its_address_to_become_reachable() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
     let port = port::free();
     let wire = Wire::to(port).await;
     wire.set(Network::Refused);
-    let setup = newcomer(&place, "n0")
+    let setup = newcomer(&db, "n0")
         .set("cluster.heartbeat", "1s")
         .set("cluster.advertise", &format!("http://127.0.0.1:{}", wire.port()));
     let started = tokio::spawn(start(Setup { listen: format!("127.0.0.1:{port}"), ..setup }));
@@ -284,7 +284,7 @@ async fn a_node_waits_for_its_address_to_become_reachable() {
         200
     );
     assert!(!started.is_finished());
-    wire.set(Network::Whole);
+    wire.set(Network::Connected);
     let server = started.await.unwrap().unwrap();
     server.has_logged("cannot join the cluster yet").await;
     while server.log().lines().all(|line| !line.contains("shards reassigned")) {
@@ -321,18 +321,18 @@ fn invalid_cluster_settings_are_reported_without_a_network() {
         for command in ["check", "serve"] {
             let settings =
                 settings.iter().map(|(key, value)| (format!("QUOKKA_CLUSTER__{key}"), value));
-            let folder = tempfile::tempdir().unwrap();
+            let directory = tempfile::tempdir().unwrap();
             let mut quokka = Command::new(env!("CARGO_BIN_EXE_quokka"));
             quokka
                 .arg(command)
                 .env("QUOKKA_CLUSTER__NODE", "me")
                 .envs(settings)
-                .current_dir(folder.path());
-            let told = quokka.output().unwrap();
-            assert_eq!(told.status.code(), Some(1), "{told:?}");
+                .current_dir(directory.path());
+            let summary = quokka.output().unwrap();
+            assert_eq!(summary.status.code(), Some(1), "{summary:?}");
             assert!(
-                String::from_utf8_lossy(&told.stderr).contains(expected),
-                "{command}: {told:?}"
+                String::from_utf8_lossy(&summary.stderr).contains(expected),
+                "{command}: {summary:?}"
             );
         }
     }

@@ -27,31 +27,31 @@ pub struct Call {
 pub struct Clients {
     clients: Vec<tokio::task::JoinHandle<(Vec<Deposit>, Vec<Call>)>>,
     stop: Arc<AtomicBool>,
-    answered: Arc<AtomicUsize>,
+    completed: Arc<AtomicUsize>,
 }
 
 impl Clients {
     /// Starts clients that deposit to `entities` entities whose ids start with `name`. Each client
     /// starts at a different node.
     pub fn start(name: &str, bases: &[String], clients: usize, entities: usize) -> Clients {
-        let (stop, answered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let (stop, responded) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let start = |number: usize| {
-            let (name, bases, stop, answered) =
-                (name.to_owned(), bases.to_vec(), stop.clone(), answered.clone());
+            let (name, bases, stop, responded) =
+                (name.to_owned(), bases.to_vec(), stop.clone(), responded.clone());
             tokio::spawn(
-                async move { run(number, &name, &bases, entities, &stop, &answered).await },
+                async move { run(number, &name, &bases, entities, &stop, &responded).await },
             )
         };
-        Clients { clients: (0..clients).map(start).collect(), stop, answered }
+        Clients { clients: (0..clients).map(start).collect(), stop, completed: responded }
     }
 
     /// Waits until `count` more commands are acknowledged.
     pub async fn more(&self, count: usize) {
         let (target, deadline) = (
-            self.answered.load(Ordering::Relaxed) + count,
+            self.completed.load(Ordering::Relaxed) + count,
             Instant::now() + Duration::from_secs(60),
         );
-        while self.answered.load(Ordering::Relaxed) < target {
+        while self.completed.load(Ordering::Relaxed) < target {
             assert!(
                 Instant::now() < deadline,
                 "{count} commands were not acknowledged within a minute"
@@ -79,7 +79,7 @@ async fn run(
     bases: &[String],
     entities: usize,
     stop: &AtomicBool,
-    answered: &AtomicUsize,
+    responded: &AtomicUsize,
 ) -> (Vec<Deposit>, Vec<Call>) {
     let client = reqwest::Client::builder().timeout(NODE_TIMEOUT).build().unwrap();
     let (mut deposits, mut calls, mut node) = (Vec::new(), Vec::new(), number % bases.len());
@@ -122,7 +122,7 @@ async fn run(
             node = (node + 1) % bases.len();
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        answered.fetch_add(1, Ordering::Relaxed);
+        responded.fetch_add(1, Ordering::Relaxed);
         if step % 10 == 9 {
             node = (node + 1) % bases.len();
         }

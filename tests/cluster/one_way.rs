@@ -5,7 +5,7 @@
 use super::load::{Clients, judge};
 use crate::e2e::load::check;
 use crate::support::cluster::{HEARTBEAT_TIMEOUT, Nodes};
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::server::Engine;
 use crate::support::wire::{Network, Wire};
 
@@ -20,7 +20,7 @@ async fn traffic(nodes: &Nodes, name: &str, through: &[usize], wire: &Wire, netw
     clients.more(50).await;
     tokio::time::sleep(2 * HEARTBEAT_TIMEOUT).await;
     clients.more(50).await;
-    wire.set(Network::Whole);
+    wire.set(Network::Connected);
     nodes.agree(&nodes.all()).await;
     clients.more(50).await;
     let (deposits, calls) = clients.finish().await;
@@ -31,8 +31,8 @@ async fn traffic(nodes: &Nodes, name: &str, through: &[usize], wire: &Wire, netw
 /// Partitions the incoming connections of one node. The other node's commands and heartbeats are
 /// lost, or their responses are.
 async fn between_nodes(victim_leads: bool) {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let nodes = Nodes::elected(&place, 2).await;
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let nodes = Nodes::elected(&db, 2).await;
     nodes.agree(&nodes.all()).await;
     for (number, network) in ONE_WAY.into_iter().enumerate() {
         let leader = nodes.leader(0).await;
@@ -56,8 +56,8 @@ async fn a_one_way_partition_of_another_node_loses_no_command() {
 /// shards move to the other nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_one_way_partition_from_the_database_does_not_affect_other_nodes() {
-    let Some(place) = Place::on(Engine::MySql).await else { return };
-    let Place::Server(database) = &place else { return };
+    let Some(db) = TestDb::on(Engine::MySql).await else { return };
+    let TestDb::Server(database) = &db else { return };
     let wire = Wire::to(database.server().port()).await;
     let setup = |url: &str| {
         crate::support::quokka::Setup::on(url)
@@ -82,14 +82,14 @@ async fn a_one_way_partition_from_the_database_does_not_affect_other_nodes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_one_way_partition_from_etcd_loses_no_command() {
     use crate::support::etcd::Etcd;
-    let (Some(place), Some(etcd)) = (Place::on(Engine::MariaDb).await, Etcd::start().await) else {
+    let (Some(db), Some(etcd)) = (TestDb::on(Engine::MariaDb).await, Etcd::start().await) else {
         return;
     };
     let port = etcd.url().rsplit_once(':').unwrap().1.parse().unwrap();
     let wires = [Wire::to(port).await, Wire::to(port).await];
     let setup = |wire: &Wire| {
         let url = format!("http://127.0.0.1:{}", wire.port());
-        place
+        db
             .setup()
             .set("cluster.topology", "elected")
             .set("cluster.election", "etcd")

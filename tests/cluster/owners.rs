@@ -3,7 +3,7 @@
 use super::load::{Clients, judge};
 use crate::e2e::load::{check, history};
 use crate::support::cluster::Nodes;
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Setup, client, get, post};
 use crate::support::server::Engine;
 use quokka_core::{EntityId, ShardCount};
@@ -21,8 +21,8 @@ fn list(nodes: &[(usize, &String)]) -> String {
 }
 
 /// Two nodes that each claim all shards.
-async fn two_that_claim_all(place: &Place) -> Nodes {
-    two_owners(place.setup()).await
+async fn two_that_claim_all(db: &TestDb) -> Nodes {
+    two_owners(db.setup()).await
 }
 
 pub async fn two_owners(setup: Setup) -> Nodes {
@@ -35,10 +35,10 @@ pub async fn two_owners(setup: Setup) -> Nodes {
 
 /// Two nodes that know each other under different names, so that each considers the other the owner
 /// of every second shard.
-async fn two_that_point_at_each_other(place: &Place) -> Nodes {
+async fn two_that_point_at_each_other(db: &TestDb) -> Nodes {
     let setups = vec![
-        place.setup().set("cluster.topology", "static"),
-        place.setup().set("cluster.topology", "static"),
+        db.setup().set("cluster.topology", "static"),
+        db.setup().set("cluster.topology", "static"),
     ];
     Nodes::start_knowing(setups, |number, setup, urls| {
         // Shards are assigned in name order, and the second node knows the first one as n2.
@@ -94,8 +94,8 @@ async fn one_entity(nodes: &Nodes, entity: &str) {
     );
 }
 
-async fn each_forwards_to_the_other(place: Place) {
-    let nodes = two_that_point_at_each_other(&place).await;
+async fn each_forwards_to_the_other(db: TestDb) {
+    let nodes = two_that_point_at_each_other(&db).await;
     one_entity(&nodes, &in_an_odd_shard()).await;
     assert!(
         nodes.metric(0, "quokka_forwarded_total").await > 0.0
@@ -108,8 +108,8 @@ on_each_engine!(
     each_forwards_to_the_other
 );
 
-async fn each_claims_ownership(place: Place) {
-    let nodes = two_that_claim_all(&place).await;
+async fn each_claims_ownership(db: TestDb) {
+    let nodes = two_that_claim_all(&db).await;
     one_entity(&nodes, "contested").await;
     assert_eq!(nodes.metric(0, "quokka_forwarded_total").await, 0.0);
 }
@@ -119,8 +119,8 @@ on_each_engine!(keys_decide_when_both_nodes_claim_ownership, each_claims_ownersh
 /// Consecutive requests through a round-robin load balancer never expose a conflict.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quick_requests_through_a_balancer_see_no_conflict() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let nodes = two_that_claim_all(&place).await;
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let nodes = two_that_claim_all(&db).await;
     let client = client();
     for pair in 0..200_u64 {
         for half in 0..2 {
@@ -148,8 +148,8 @@ async fn quick_requests_through_a_balancer_see_no_conflict() {
 /// current state, never a stale one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resumed_owner_reads_and_writes_the_current_state() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let nodes = Nodes::elected(&place, 2).await;
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let nodes = Nodes::elected(&db, 2).await;
     nodes.agree(&nodes.all()).await;
     let client = client();
     let owner = nodes.owner("sleepy", 0).await;
@@ -190,8 +190,8 @@ async fn a_resumed_owner_reads_and_writes_the_current_state() {
 /// lost, duplicated or reordered.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shards_that_move_under_load_lose_nothing() {
-    let Some(place) = Place::on(Engine::MySql).await else { return };
-    let mut nodes = Nodes::elected(&place, 2).await;
+    let Some(db) = TestDb::on(Engine::MySql).await else { return };
+    let mut nodes = Nodes::elected(&db, 2).await;
     nodes.agree(&nodes.all()).await;
     let clients = Clients::start("move", &nodes.bases()[..1], 12, 4);
     for _ in 0..3 {
@@ -210,20 +210,20 @@ async fn shards_that_move_under_load_lose_nothing() {
 /// A node with newer handlers writes a field that the older handlers' closed schema does not allow.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_that_older_handlers_do_not_allow_fails_only_its_entity() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
     let handlers = |state: &str, assign: &str| {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let module = format!(
             "export const state = {{ type: \"object\", properties: {{ n: {{ type: \"integer\" }}{state} }}, additionalProperties: false }};\n\
              export const commands = {{ add: {{ creates: \"if-missing\", handle(state) {{ state.n = (state.n ?? 0) + 1; {assign} return {{ n: state.n }}; }} }} }};\n"
         );
-        std::fs::write(folder.path().join("counter.js"), module).unwrap();
-        folder
+        std::fs::write(directory.path().join("counter.js"), module).unwrap();
+        directory
     };
     let (older, newer) =
         (handlers("", ""), handlers(", extra: { type: \"string\" }", "state.extra = \"new\";"));
-    let setup = |folder: &tempfile::TempDir| {
-        place.setup().entities(folder.path()).set("cluster.topology", "static")
+    let setup = |directory: &tempfile::TempDir| {
+        db.setup().entities(directory.path()).set("cluster.topology", "static")
     };
     let mut nodes =
         Nodes::start_knowing(vec![setup(&older), setup(&newer)], |number, setup, urls| {
@@ -242,7 +242,7 @@ async fn a_state_that_older_handlers_do_not_allow_fails_only_its_entity() {
     };
     assert_eq!(add(1, "shared", "1").await.status, 200);
     let clash = add(0, "shared", "2").await;
-    assert_eq!(clash.told(), "500 state-invalid", "{}", clash.body);
+    assert_eq!(clash.summary(), "500 state-invalid", "{}", clash.body);
     assert_eq!(
         (clash.json()["entity_id"].as_str(), clash.json()["entity_type"].as_str()),
         (Some("shared"), Some("counter"))
@@ -269,5 +269,5 @@ async fn a_state_that_older_handlers_do_not_allow_fails_only_its_entity() {
 }
 
 async fn add_again(client: &reqwest::Client, base: &str, entity: &str, id: &str) -> String {
-    post(client, base, &format!("counter/{entity}/add"), id, "").await.unwrap().told()
+    post(client, base, &format!("counter/{entity}/add"), id, "").await.unwrap().summary()
 }

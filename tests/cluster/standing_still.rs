@@ -2,7 +2,7 @@
 
 use crate::e2e::load::history;
 use crate::support::cluster::Nodes;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{client, post, send};
 use crate::support::server::Engine;
 use rustix::process::Signal;
@@ -13,8 +13,8 @@ use tokio::time::Instant;
 /// Streams many commands for one entity through a node to the owner, which is paused partway and
 /// resumed before the end. The forwarding node handles the commands that the owner held, and none
 /// is applied twice.
-async fn a_stream(place: Place) {
-    let nodes = Nodes::elected(&place, 2).await;
+async fn a_stream(db: TestDb) {
+    let nodes = Nodes::elected(&db, 2).await;
     nodes.agree(&nodes.all()).await;
     let owner = nodes.owner("stream", 0).await;
     let here = nodes.bases()[1 - owner].clone();
@@ -32,7 +32,7 @@ async fn a_stream(place: Place) {
         .post(format!("{here}/v1/commands"))
         .header("content-type", "application/x-ndjson")
         .body(reqwest::Body::wrap_stream(body));
-    let answered = tokio::spawn(send(request));
+    let responded = tokio::spawn(send(request));
     let handed_back = nodes.metric(1 - owner, "quokka_forward_fallbacks_total").await;
     for number in 0..lines {
         chunks.send(Ok(line(number))).await.unwrap();
@@ -50,18 +50,18 @@ async fn a_stream(place: Place) {
         }
     }
     drop(chunks);
-    let reply = answered.await.unwrap().unwrap();
+    let reply = responded.await.unwrap().unwrap();
     assert_eq!(reply.status, 200);
-    let answers: Vec<Value> =
+    let responses: Vec<Value> =
         reply.body.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert_eq!(answers.len(), lines);
-    for (number, answer) in answers.iter().enumerate() {
-        let told =
-            (answer["status"].as_u64(), answer["command_id"].as_str(), answer["version"].as_u64());
+    assert_eq!(responses.len(), lines);
+    for (number, response) in responses.iter().enumerate() {
+        let summary =
+            (response["status"].as_u64(), response["command_id"].as_str(), response["version"].as_u64());
         assert_eq!(
-            told,
+            summary,
             (Some(200), Some(format!("k{number}").as_str()), Some(number as u64 + 1)),
-            "{answer}"
+            "{response}"
         );
     }
     // Once the owner has its shards again and responds, it has finished with the commands it held.
@@ -93,15 +93,15 @@ async fn a_stream(place: Place) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_is_applied_once_and_in_order_despite_a_paused_owner_mariadb() {
-    if let Some(place) = Place::on(Engine::MariaDb).await {
-        a_stream(place).await;
+    if let Some(db) = TestDb::on(Engine::MariaDb).await {
+        a_stream(db).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_is_applied_once_and_in_order_despite_a_paused_owner_mysql() {
-    if let Some(place) = Place::on(Engine::MySql).await {
-        a_stream(place).await;
+    if let Some(db) = TestDb::on(Engine::MySql).await {
+        a_stream(db).await;
     }
 }
 
@@ -110,16 +110,16 @@ async fn a_stream_is_applied_once_and_in_order_despite_a_paused_owner_mysql() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failure_at_the_owner_is_returned_and_logged_with_its_trace_id() {
     const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let directory = tempfile::tempdir().unwrap();
     std::fs::write(
-        folder.path().join("faulty.js"),
+        directory.path().join("faulty.js"),
         "export const state = { type: \"object\" };\n\
          export const commands = { fail: { creates: \"if-missing\", handle() { throw new TypeError(\"broken by intent\"); } },\n\
          \x20 pass: { creates: \"if-missing\", handle() { return null; } } };\n",
     )
     .unwrap();
-    let setup = || place.setup().entities(folder.path()).set("cluster.topology", "elected");
+    let setup = || db.setup().entities(directory.path()).set("cluster.topology", "elected");
     let nodes = Nodes::start(vec![setup(), setup()]).await;
     nodes.agree(&nodes.all()).await;
     let owner = nodes.owner("patient", 0).await;
@@ -136,7 +136,7 @@ async fn a_failure_at_the_owner_is_returned_and_logged_with_its_trace_id() {
         )
     };
     let failed = call("fail").await.unwrap();
-    assert_eq!(failed.told(), "500 handler-failed", "{}", failed.body);
+    assert_eq!(failed.summary(), "500 handler-failed", "{}", failed.body);
     assert_eq!(failed.header("quokka-forwarded"), Some(format!("n{}", 1 - owner).as_str()));
     assert!(!failed.body.contains("broken by intent"), "{}", failed.body);
     let passed = call("pass").await.unwrap();
@@ -162,10 +162,10 @@ async fn a_failure_at_the_owner_is_returned_and_logged_with_its_trace_id() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         // Each node logs it once, with the entity and the command id.
-        let told = lines();
+        let summary = lines();
         assert!(
-            told.len() == 1 && told[0].contains("faulty/patient") && told[0].contains("command_id"),
-            "{told:?}"
+            summary.len() == 1 && summary[0].contains("faulty/patient") && summary[0].contains("command_id"),
+            "{summary:?}"
         );
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::e2e::load::history;
 use crate::support::cluster::Nodes;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{client, post};
 use crate::support::server::Engine;
 use std::time::Duration;
@@ -21,7 +21,7 @@ async fn stuck(base: &str, entity: &str) -> u64 {
             .await
             .unwrap();
         assert!(Instant::now() < deadline, "{entity} keeps changing: {:.300}", reply.body);
-        if ["503 overloaded", "504 outcome-unknown"].contains(&reply.told().as_str()) {
+        if ["503 overloaded", "504 outcome-unknown"].contains(&reply.summary().as_str()) {
             // On a slow machine, too many of the other client's commands are queued ahead.
             continue;
         }
@@ -43,18 +43,18 @@ async fn stuck(base: &str, entity: &str) -> u64 {
 /// not for the first client to read its results.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_does_not_read_blocks_no_others_when_an_owner_dies() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let directory = tempfile::tempdir().unwrap();
     std::fs::write(
-        folder.path().join("pad.js"),
+        directory.path().join("pad.js"),
         "export const state = { type: \"object\" };\n\
          export const commands = { pad: { creates: \"if-missing\", handle(state) { state.n = (state.n ?? 0) + 1; return \"x\".repeat(6000); } } };\n",
     )
     .unwrap();
     let setup = || {
-        place
+        db
             .setup()
-            .entities(folder.path())
+            .entities(directory.path())
             .set("cluster.topology", "elected")
             .set("commands.timeout", "20s")
     };

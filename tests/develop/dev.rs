@@ -27,13 +27,13 @@ async fn only_code_that_loads_passes_tests_and_matches_documents_is_activated() 
     project.replace(ACCOUNT, "balance too low", "second version");
     has(&running.until(", activated ("), &["entities/account.js saved: 4 tests passed"]);
     let good = project.read(ACCOUNT);
-    for (old, new, said) in [
+    for (old, new, output) in [
         ("const lowest", "const const", "const const"),
         ("throw reject(\"insufficient", "reject(\"insufficient", "neither thrown nor returned"),
         ("maxLength: 200", "maxLength: 4", "quokka dev --fresh"),
     ] {
         project.write(ACCOUNT, &good.replace(old, new).replace("second version", "broken"));
-        has(&running.until("still serving"), &[said]);
+        has(&running.until("still serving"), &[output]);
         has(&rejection(&base).await, &["second version"]);
     }
     project.write(

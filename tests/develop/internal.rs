@@ -1,7 +1,7 @@
 //! Internal commands in the development tools.
 
 use super::project::{Project, has};
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 
 const MODULE: &str = "export const commands = {
   hold: { creates: true, handle: (state, request, context) => context.schedule('lapse', { in: '1m' }) },
@@ -56,8 +56,8 @@ fn check_marks_internal_commands_and_reports_rules_for_them() {
 fn making_a_command_internal_is_a_breaking_change() {
     let public = MODULE.replace("internal: true, ", "");
     let project = Project::with(&[("served/seat.js", &public), ("entities/seat.js", MODULE)]);
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().entities(&project.path().join("served")).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().entities(&project.path().join("served")).start();
     let printed = project.run(&["check", "--entities", "entities", "--url", &server.base], 1);
     has(&printed, &["1 breaking", "lapse"]);
 }

@@ -1,7 +1,7 @@
 //! JavaScript features that handlers lack, and how `check`, `test` and a server report their use.
 
 use super::project::{Project, has};
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{client, post};
 
 /// Expressions with a locale or options, and the results that a server has always given.
@@ -65,8 +65,8 @@ fn a_locale_fails_in_tests() {
 
 #[tokio::test]
 async fn a_server_logs_a_locale_and_keeps_its_results() {
-    let (project, place) = (project(), Place::sqlite().unwrap());
-    let server = place.setup().entities(&project.path().join("entities")).start();
+    let (project, db) = (project(), TestDb::sqlite().unwrap());
+    let server = db.setup().entities(&project.path().join("entities")).start();
     server.has_logged("lib/cases.js:2:12: toLocaleDateString ignores").await;
     for (at, (code, result)) in WITH_LOCALE.into_iter().enumerate() {
         let reply = post(&client(), &server.base, "thing/a/format", "", &at.to_string()).await;

@@ -73,9 +73,9 @@ impl Project {
     fn start_piped(&self, arguments: &[&str], log: fn(&PipeWriter) -> Stdio) -> Running {
         let (printed, pipe) = std::io::pipe().unwrap();
         let child = self.command(arguments).stderr(log(&pipe)).stdout(pipe).spawn().unwrap();
-        let (printed, (tell, lines)) = (BufReader::new(printed), channel());
+        let (printed, (send_line, lines)) = (BufReader::new(printed), channel());
         std::thread::spawn(move || {
-            printed.lines().map_while(Result::ok).try_for_each(|line| tell.send(line))
+            printed.lines().map_while(Result::ok).try_for_each(|line| send_line.send(line))
         });
         Running { child, lines }
     }

@@ -1,15 +1,15 @@
 //! `quokka replay`.
 
 use super::project::{Project, has};
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{client, post, send};
 
 const FILE: &str = "entities/thing.js";
 
 on_each_engine!(only_code_changes_cause_differences, differences);
-async fn differences(place: Place) {
+async fn differences(position: TestDb) {
     let project = Project::with(&[(FILE, include_str!("thing.js"))]);
-    let server = place.setup().entities(&project.path().join("entities")).start();
+    let server = position.setup().entities(&project.path().join("entities")).start();
     // A large state is stored as patches.
     let large =
         format!(r#"{{"name":"n","big":9223372036854775807,"text":"{}"}}"#, "x".repeat(9000));
@@ -30,7 +30,7 @@ async fn differences(place: Place) {
         let reply = post(&client(), &server.base, &path, &id, request).await.unwrap();
         assert_eq!(reply.status, status, "{}", reply.body);
     }
-    let url = place.url();
+    let url = position.url();
     let replay =
         |more: &[&str], code| project.run(&[&["replay", "--storage", &url], more].concat(), code);
     has(&replay(&[], 0), &["thing: 10 commands, 0 would differ"]);

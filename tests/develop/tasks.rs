@@ -80,8 +80,8 @@ fn a_task_that_fails_or_loops_fails_its_test() {
     let project = with_tests(&FAILING.iter().copied().enumerate().map(test).collect::<String>());
     let printed = project.run(&["test", "--timeout", "100s"], 1);
     has(&printed, &[&format!("0 tests passed, {} failed", FAILING.len())]);
-    for (at, (paragraph, (_, said))) in printed.split("FAILED").skip(1).zip(FAILING).enumerate() {
-        has(paragraph, &[said, &format!("at entities/tests/clock.js:{}:", at + 2)]);
+    for (at, (paragraph, (_, output))) in printed.split("FAILED").skip(1).zip(FAILING).enumerate() {
+        has(paragraph, &[output, &format!("at entities/tests/clock.js:{}:", at + 2)]);
     }
 }
 

@@ -78,9 +78,9 @@ fn a_failing_test_reports_its_cause() {
     let project = with_tests(&FAILING.iter().copied().enumerate().map(test).collect::<String>());
     let printed = project.run(&["test", "--timeout", "100s"], 1);
     has(&printed, &[&format!("0 tests passed, {} failed", FAILING.len())]);
-    for (at, (paragraph, (_, said))) in printed.split("FAILED").skip(1).zip(FAILING).enumerate() {
-        let place = format!("at entities/tests/thing.js:{}:", at + 2);
-        has(paragraph, &[&format!("case {at}\n"), said, &place]);
+    for (at, (paragraph, (_, output))) in printed.split("FAILED").skip(1).zip(FAILING).enumerate() {
+        let db = format!("at entities/tests/thing.js:{}:", at + 2);
+        has(paragraph, &[&format!("case {at}\n"), output, &db]);
     }
 }
 

@@ -2,7 +2,7 @@
 //! checks those files with the compiler.
 
 use super::project::{Project, has};
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{client, get, post};
 
 const MODULE: &str = "import type { Thing } from './quokka';
@@ -24,8 +24,8 @@ export default { from: ['thing'], sync: true, columns: { count: 'integer' },
 async fn typescript_is_served_and_errors_point_to_its_source() {
     let project =
         Project::with(&[("entities/thing.ts", MODULE), HELPER, ("views/counts.ts", VIEW)]);
-    let (place, views) = (Place::sqlite().unwrap(), project.path().join("views"));
-    let setup = place.setup().entities(&project.path().join("entities"));
+    let (db, views) = (TestDb::sqlite().unwrap(), project.path().join("views"));
+    let setup = db.setup().entities(&project.path().join("entities"));
     let setup = setup.set("views.path", views.to_str().unwrap());
     for (is_dev, id, refusal) in
         [("true", "a", "500 handler-failed"), ("false", "b", "422 rejected")]
@@ -42,7 +42,7 @@ async fn typescript_is_served_and_errors_point_to_its_source() {
             8
         );
         // In production, a rejection is returned even if it was not declared.
-        assert_eq!(run("refuse").await.told(), refusal);
+        assert_eq!(run("refuse").await.summary(), refusal);
         if is_dev == "true" {
             let fault = &run("fail").await.json()["handler"];
             assert_eq!(format!("{} {}", fault["file"], fault["line"]), "\"thing.ts\" 6", "{fault}");

@@ -8,10 +8,10 @@ const VIEW: &str = "export default { from: ['user'], columns: { name: 'string', 
     map: ({ state: { name, town } }) => [name, 'last'].map((key) => ({ key, set: { name, town } })) };";
 
 on_each_engine!(a_deleted_document_is_gone_and_can_be_recreated, life);
-async fn life(place: Place) {
+async fn life(db: TestDb) {
     let code = Code::new("export const state = { required: ['name'] };");
     code.write("views/names.js", VIEW);
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     let view = async |expected: &str| {
         let shown = |one: &Value| {
@@ -50,7 +50,7 @@ async fn life(place: Place) {
     node.ok("user/b/remove", json!(null)).await;
     view("ann ann null, last ann null").await;
     for arguments in [&["view", "rebuild", "names", "--url", &server.base][..], &["verify"]] {
-        let (succeeded, printed) = code.on(&place).run(arguments);
+        let (succeeded, printed) = code.on(&db).run(arguments);
         assert!(succeeded, "{printed}");
     }
     view("ann ann null, last ann null").await;
@@ -60,9 +60,9 @@ async fn life(place: Place) {
 
 #[tokio::test]
 async fn deletion_removes_view_rows_across_migrations_and_recreations() {
-    let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(""));
     code.write("views/names.js", VIEW);
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     let count = async |view: &str, count: usize| {
         let path = format!("views/{view}");
@@ -88,7 +88,7 @@ async fn deletion_removes_view_rows_across_migrations_and_recreations() {
         let command = if turn % 3 == 0 && turn > 50 { "user/a/remove" } else { "user/a/set" };
         line(command, "", json!({"name": turn.to_string()}))
     });
-    assert!(node.stream(lives).await.iter().all(|answer| answer["status"] == 200));
+    assert!(node.stream(lives).await.iter().all(|response| response["status"] == 200));
     node.erase("user/b").await;
     node.ok("user/a/make", json!({"name": "again"})).await;
     for view in ["names", "later"] {

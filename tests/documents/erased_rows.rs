@@ -15,16 +15,16 @@ fn corrected() -> String {
 }
 
 /// The tables of the view in whose rows the text occurs.
-async fn tables_with(place: &Place, text: &str) -> Vec<String> {
-    let list = match place {
-        Place::Sqlite(_) => "SELECT name FROM sqlite_schema WHERE type = 'table'",
+async fn tables_with(db: &TestDb, text: &str) -> Vec<String> {
+    let list = match db {
+        TestDb::Sqlite(_) => "SELECT name FROM sqlite_schema WHERE type = 'table'",
         _ => "SHOW TABLES",
     };
-    let (mut found, tables) = (Vec::new(), select(place, list).await);
+    let (mut found, tables) = (Vec::new(), select(db, list).await);
     for table in tables.split(' ').filter(|table| table.contains("contacts")) {
         // The key of a total is binary.
         let columns = if table.starts_with("quokka_t") { "contact" } else { "*" };
-        if select(place, &format!("SELECT {columns} FROM {table}")).await.contains(text) {
+        if select(db, &format!("SELECT {columns} FROM {table}")).await.contains(text) {
             found.push(table.to_owned());
         }
     }
@@ -73,9 +73,9 @@ impl Sink {
     }
 
     /// Whether anything that is stored for the view contains the text.
-    async fn has(&self, place: &Place, text: &str) -> bool {
+    async fn has(&self, db: &TestDb, text: &str) -> bool {
         match self {
-            Sink::Database => !tables_with(place, text).await.is_empty(),
+            Sink::Database => !tables_with(db, text).await.is_empty(),
             Sink::Redis(server) => {
                 let dump = "local all = {} for _, key in ipairs(redis.call('KEYS', '*')) do
                     local kind = redis.call('TYPE', key).ok
@@ -90,9 +90,9 @@ impl Sink {
     }
 
     /// Leaves the rows as versions up to 0.18 write them.
-    async fn remove_source_index(&self, place: &Place) {
+    async fn remove_source_index(&self, db: &TestDb) {
         match self {
-            Sink::Database => assert!(execute(place, "DROP TABLE quokka_s1_contacts").await),
+            Sink::Database => assert!(execute(db, "DROP TABLE quokka_s1_contacts").await),
             Sink::Redis(server) => {
                 for key in ["indexed_offsets", "source:user/ann", "source:user/bob"] {
                     server.run(&format!("DEL quokka:{{contacts}}:1:{key}"));
@@ -122,9 +122,9 @@ async fn change(api: &Api, path: &str, request: Value) -> Value {
     reply.json()["document"]["contact"].take()
 }
 
-async fn rows_are_found_without_map(place: Place, sink: Sink) {
+async fn rows_are_found_without_map(db: TestDb, sink: Sink) {
     let code = Code::new("");
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     for name in ["Ann", "Bob"] {
         let path = format!("user/{}/set", name.to_lowercase());
         Api::at(&server.base).ok(&path, json!({"email": format!("{name}@x")})).await;
@@ -132,7 +132,7 @@ async fn rows_are_found_without_map(place: Place, sink: Sink) {
     server.stop();
     code.export(MIGRATION);
     code.write("views/contacts.js", &sink.view());
-    let setup = sink.configure(code.on(&place));
+    let setup = sink.configure(code.on(&db));
     let server = setup.start();
     let api = Api::at(&server.base);
     for name in ["Ann", "Bob"] {
@@ -143,52 +143,52 @@ async fn rows_are_found_without_map(place: Place, sink: Sink) {
         assert_eq!(change(&api, &path, json!({"contact": {"email": email}})).await, email);
     }
     server.stop();
-    sink.remove_source_index(&place).await;
+    sink.remove_source_index(&db).await;
 
     code.export(&corrected());
     let server = setup.start();
     let api = Api::at(&server.base);
     assert_eq!(change(&api, "user/bob/remove", Value::Null).await, "Ed@x");
     assert_eq!(api.get("views/contacts/Bob@x%2F1").await.status, 404);
-    assert!(sink.has(&place, "Ann@x").await && sink.has(&place, "Bob@x").await);
+    assert!(sink.has(&db, "Ann@x").await && sink.has(&db, "Bob@x").await);
     tokio::join!(api.erase("user/ann"), api.erase("user/bob"), api.erase("user/ed"));
     for erased in ["Ann@x", "Bob@x", "Ed@x", "user/ann"] {
-        assert!(!sink.has(&place, erased).await, "{erased}");
+        assert!(!sink.has(&db, erased).await, "{erased}");
     }
     assert_eq!(api.get("views/contacts/latest").await.json()["document"]["contact"], "Di@x");
 }
 
 on_each_engine!(in_the_database, database, on_vitess);
-async fn database(place: Place) {
-    rows_are_found_without_map(place, Sink::Database).await;
+async fn database(db: TestDb) {
+    rows_are_found_without_map(db, Sink::Database).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn in_redis() {
-    let Some((place, server)) = Place::sqlite().zip(SinkServer::redis()) else { return };
-    rows_are_found_without_map(place, Sink::Redis(server)).await;
+    let Some((db, server)) = TestDb::sqlite().zip(SinkServer::redis()) else { return };
+    rows_are_found_without_map(db, Sink::Redis(server)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn in_a_search_server() {
     let server = SinkServer::opensearch().or_else(|| SinkServer::search().map(Arc::new));
-    let Some((place, server)) = Place::sqlite().zip(server) else { return };
-    rows_are_found_without_map(place, Sink::Search(server, "erased".into())).await;
+    let Some((db, server)) = TestDb::sqlite().zip(server) else { return };
+    rows_are_found_without_map(db, Sink::Search(server, "erased".into())).await;
 }
 
 /// Version 0.18.0 has erased `cy`, but left a row. The type is then retired, so that only its
 /// stored migration can rebuild the shared row.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn views_of_the_previous_version_are_covered() {
-    let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
-    let file = rusqlite::Connection::open(&place.url()["sqlite:".len()..]).unwrap();
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(""));
+    let file = rusqlite::Connection::open(&db.url()["sqlite:".len()..]).unwrap();
     file.execute_batch(include_str!("../samples/views-0.18.sql")).unwrap();
     // An index that was left behind when that version removed a generation.
     file.execute_batch("CREATE TABLE quokka_s9_contacts AS SELECT 'Cy@x/1'").unwrap();
     std::fs::rename(code.0.path().join("entities/user.js"), code.0.path().join("entities/a.js"))
         .unwrap();
     code.write("views/contacts.js", VIEW);
-    let server = code.on(&place).set("storage.shards", "1").start();
+    let server = code.on(&db).set("storage.shards", "1").start();
     let api = Api::at(&server.base);
     api.until("views/contacts/Cy@x%2F1", |row| row["key"].is_string()).await;
     tokio::join!(api.erase("user/cy"), api.erase("user/bob"));
@@ -197,7 +197,7 @@ async fn views_of_the_previous_version_are_covered() {
         "quokka_s1_contacts WHERE source IN ('user/cy', 'user/bob')",
         "sqlite_schema WHERE name = 'quokka_s9_contacts'",
     ] {
-        assert_eq!(crate::archive::rows(&place, remains).await, 0, "{remains}");
+        assert_eq!(crate::archive::rows(&db, remains).await, 0, "{remains}");
     }
     let latest = api.get("views/contacts/latest").await.json();
     assert_eq!(latest["document"]["contact"], "Ann@x");

@@ -4,7 +4,7 @@ use super::*;
 use quokka::{Context, Entity, Rejection};
 use quokka_core::{CommandId, CommandName, EntityId, EntityType, Json};
 use quokka_engine::partition::{self, Command, Partitions, WhenFull};
-use quokka_engine::rules::{Keeper, Occasion};
+use quokka_engine::rules::{RuleActivator, Occasion};
 use quokka_handler::{HandlerSet, RandomKey, js};
 use quokka_storage::log::Log;
 use quokka_storage::log::archive::Archive;
@@ -25,8 +25,8 @@ fn user() -> Entity {
     Entity::new("user").creates_if_missing("set", set).reads("look", look).command("remove", remove)
 }
 
-async fn serve(place: &Place, entity: Entity) -> Partitions {
-    let store = open(place).await;
+async fn serve(db: &TestDb, entity: Entity) -> Partitions {
+    let store = open(db).await;
     let random = RandomKey::of(store.identity());
     let code = HandlerSet::from([(EntityType::trusted("user"), entity.build(random).unwrap())]);
     let (timeout, size) = (Duration::from_secs(30), 1 << 20);
@@ -43,8 +43,8 @@ async fn serve(place: &Place, entity: Entity) -> Partitions {
     };
     let log = Log::with_archive(store.clone(), Arc::new(Archive::new(store.clone(), None)));
     let partitions = Partitions::on(log, options, store.clone(), code.clone());
-    let keeper = Keeper::new(store, partitions.clone(), js::Options::new(random));
-    Box::pin(keeper.serve(&code, &Occasion::Join)).await.unwrap();
+    let activator = RuleActivator::new(store, partitions.clone(), js::Options::new(random));
+    Box::pin(activator.serve(&code, &Occasion::Join)).await.unwrap();
     partitions
 }
 
@@ -61,21 +61,21 @@ async fn run(node: &Partitions, id: &str, name: &str, request: Value) -> String 
     let pending = node.submit(&EntityType::trusted("user"), command, WhenFull::Wait).await.unwrap();
     pending.answer().await.map_or_else(
         |error| error.to_string(),
-        |(answer, _)| format!("{} {}", answer.version, answer.response),
+        |(response, _)| format!("{} {}", response.version, response.response),
     )
 }
 
 #[tokio::test]
 async fn a_newer_binary_migrates_and_an_older_one_can_no_longer_write() {
-    let place = Place::sqlite().unwrap();
-    Code::new("").on(&place).start().kill();
-    let old = serve(&place, user()).await;
+    let db = TestDb::sqlite().unwrap();
+    Code::new("").on(&db).start().kill();
+    let old = serve(&db, user()).await;
     assert_eq!(run(&old, "a", "set", json!("ann")).await, "1 null");
     let new = user()
         .reshape(|state| *state = json!({"name": state}))
         .unique("name", |state: Value| state["name"].clone());
-    let new = serve(&place, new).await;
-    for old in [old, serve(&place, user()).await] {
+    let new = serve(&db, new).await;
+    for old in [old, serve(&db, user()).await] {
         assert!(
             run(&old, "b", "set", json!("ann")).await.contains("the active `reshape` or `unique`")
         );

@@ -11,7 +11,7 @@ mod shape;
 mod unique;
 mod week_two;
 
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Reply, Setup, client, get, post, send};
 use quokka_storage::store;
 use serde_json::{Value, json};
@@ -46,9 +46,9 @@ impl Code {
         self.write("entities/user.js", &format!("{exports}\n{}", include_str!("user.js")));
     }
 
-    fn on(&self, place: &Place) -> Setup {
+    fn on(&self, db: &TestDb) -> Setup {
         let setup =
-            place.setup().entities(&self.0.path().join("entities")).set("storage.shards", "6");
+            db.setup().entities(&self.0.path().join("entities")).set("storage.shards", "6");
         let setup = setup.set("commands.timeout", "25s").set("commands.bundle_timeout", "25s");
         let views = self.0.path().join("views");
         if views.exists() { setup.set("views.path", views.to_str().unwrap()) } else { setup }
@@ -113,8 +113,8 @@ impl Api {
     async fn make_users(&self, count: usize) {
         let make =
             |number| line(&format!("user/u{number}/make"), "", json!({"name": number, "euros": 1}));
-        let answers = self.stream((0..count).map(make)).await;
-        assert_eq!(answers.iter().filter(|answer| answer["status"] == 200).count(), count);
+        let responses = self.stream((0..count).map(make)).await;
+        assert_eq!(responses.iter().filter(|response| response["status"] == 200).count(), count);
     }
 
     async fn reload(&self) -> Reply {
@@ -143,11 +143,11 @@ impl Api {
     async fn until(&self, path: &str, is_there: impl Fn(&Value) -> bool) -> Value {
         let since = Instant::now();
         loop {
-            let answer = self.get(path).await.json();
-            if is_there(&answer) {
-                return answer;
+            let response = self.get(path).await.json();
+            if is_there(&response) {
+                return response;
             }
-            assert!(since.elapsed() < Duration::from_secs(90), "{path}: {answer}");
+            assert!(since.elapsed() < Duration::from_secs(90), "{path}: {response}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -159,20 +159,20 @@ fn has(reply: &Reply, status: u16, text: &str) {
 }
 
 /// The cells that a query returns, separated by spaces.
-async fn select(place: &Place, statement: &str) -> String {
-    let rows = open(place).await.select_everywhere(store::Sql::plain(statement), usize::MAX).await;
+async fn select(db: &TestDb, statement: &str) -> String {
+    let rows = open(db).await.select_everywhere(store::Sql::plain(statement), usize::MAX).await;
     rows.unwrap().concat().into_iter().flatten().flatten().collect::<Vec<_>>().join(" ")
 }
 
 /// Runs a statement and returns whether it succeeded.
-async fn execute(place: &Place, statement: &str) -> bool {
-    open(place).await.execute(vec![store::Sql::plain(statement)]).await.is_ok()
+async fn execute(db: &TestDb, statement: &str) -> bool {
+    open(db).await.execute(vec![store::Sql::plain(statement)]).await.is_ok()
 }
 
-async fn open(place: &Place) -> std::sync::Arc<dyn store::Store> {
+async fn open(db: &TestDb) -> std::sync::Arc<dyn store::Store> {
     let shards = quokka_core::ShardCount::new(6).unwrap();
     let options = store::Options {
-        url: place.url(),
+        url: db.url(),
         shards,
         pool: 2,
         statement_timeout: Duration::from_secs(30),

@@ -6,9 +6,9 @@ use futures_util::future::join_all;
 
 #[tokio::test]
 async fn batch_reads_keep_the_request_order_and_are_paginated() {
-    let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(""));
     code.write("entities/file.js", include_str!("user.js"));
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.make_users(999).await;
     let read = async |names: &[String]| node.post("reads", json!({"entities": names})).await;
@@ -48,9 +48,9 @@ async fn batch_reads_keep_the_request_order_and_are_paginated() {
 }
 
 on_each_engine!(a_read_only_command_sees_the_latest_state_and_records_no_event, newest, on_vitess);
-async fn newest(place: Place) {
+async fn newest(db: TestDb) {
     let code = Code::new("");
-    let servers = [code.on(&place).start(), code.on(&place).start()];
+    let servers = [code.on(&db).start(), code.on(&db).start()];
     let [one, other] = servers.each_ref().map(|server| Api::at(&server.base));
     one.ok("user/a/make", json!({"large": "x".repeat(100_000)})).await;
     for name in 0..2 {
@@ -65,34 +65,34 @@ async fn newest(place: Place) {
     // A read-only command does not use up its command id.
     let in_turn =
         [line("user/a/look", "k", json!(null)), line("user/a/set", "k", json!({"name": 2}))];
-    let answers = one.stream(in_turn.into_iter()).await;
-    assert_eq!((&answers[0]["response"], &answers[1]["version"]), (&json!(1), &json!(4)));
-    let look = line("user/a/look", "", json!(null));
+    let responses = one.stream(in_turn.into_iter()).await;
+    assert_eq!((&responses[0]["response"], &responses[1]["version"]), (&json!(1), &json!(4)));
+    let read = line("user/a/look", "", json!(null));
     has(
-        &other.bundle(&[look.clone(), line("user/z/look", "", json!(null))]).await,
+        &other.bundle(&[read.clone(), line("user/z/look", "", json!(null))]).await,
         200,
         r#""response":2}"#,
     );
 
     let mut copy = line("user/b/make", "copy", json!({}));
     copy["from"] = json!({"/name": [0, ""]});
-    let first = one.bundle(&[look.clone(), copy.clone()]).await;
+    let first = one.bundle(&[read.clone(), copy.clone()]).await;
     has(&first, 200, r#"[{"entity_type":"user","entity_id":"a"},"#);
     has(&one.get("entities/user/b/events").await, 200, r#""size":1,"index":0"#);
     has(&one.get("entities/user/b").await, 200, r#"{"name":2}"#);
     other.ok("user/a/set", json!({"blocked": true})).await;
-    let again = other.bundle(&[look.clone(), copy]).await;
+    let again = other.bundle(&[read.clone(), copy]).await;
     assert_eq!((&again.body, again.header("idempotency-mismatch")), (&first.body, None));
-    has(&one.bundle(&[line("user/c/make", "", json!({})), look]).await, 422, "blocked");
+    has(&one.bundle(&[line("user/c/make", "", json!({})), read]).await, 422, "blocked");
     has(&one.command("user/a/look", "", json!(null)).await, 422, "blocked");
     assert!(!one.get("entities/user/a").await.body.contains("dropped"));
-    assert_eq!(select(&place, "SELECT 1 FROM user").await, "1 1 1 1 1 1");
+    assert_eq!(select(&db, "SELECT 1 FROM user").await, "1 1 1 1 1 1");
 
     // Each user of a pair may be blocked only while the other is not. Half do not exist yet.
     one.make_users(40).await;
     let block = async |node: &Api, own: usize, partner: usize| {
-        let (look, set) = (format!("user/u{partner}/look"), format!("user/u{own}/set"));
-        node.bundle(&[line(&look, "", json!(null)), line(&set, "", json!({"blocked": true}))])
+        let (read, set) = (format!("user/u{partner}/look"), format!("user/u{own}/set"));
+        node.bundle(&[line(&read, "", json!(null)), line(&set, "", json!({"blocked": true}))])
             .await
             .status
     };

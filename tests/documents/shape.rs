@@ -4,9 +4,9 @@ use super::*;
 use crate::support::place::on_each_engine;
 
 on_each_engine!(old_and_new_nodes_migrate_each_document_once, side_by_side, on_vitess);
-async fn side_by_side(place: Place) {
+async fn side_by_side(db: TestDb) {
     let (old_code, new_code) = (Code::new(""), Code::new(""));
-    let (old_server, new_server) = (old_code.on(&place).start(), new_code.on(&place).start());
+    let (old_server, new_server) = (old_code.on(&db).start(), new_code.on(&db).start());
     let (old, new) = (Api::at(&old_server.base), Api::at(&new_server.base));
     old.make_users(2100).await;
     old.ok("user/u990/set", json!({"large": "x".repeat(100_000)})).await;
@@ -30,16 +30,16 @@ async fn side_by_side(place: Place) {
     new.until("admin/reshape", |status| status["entity_types"][0]["documents"] != 0).await;
     old_server.kill();
     new_server.kill();
-    let server = old_code.on(&place).start();
-    let (is_done, printed) = place.setup().run(&["reshape", "--url", &server.base]);
+    let server = old_code.on(&db).start();
+    let (is_done, printed) = db.setup().run(&["reshape", "--url", &server.base]);
     let summary = "2099 of 2099 documents are at schema version 1";
     assert!(is_done && printed.contains(summary), "{printed}");
-    let reshaped = "SELECT version FROM user WHERE command_name = 'RESHAPED' AND entity_id NOT IN ('u990', 'u992')";
-    assert_eq!(select(&place, reshaped).await, vec!["2"; 2097].join(" "));
+    let migrated = "SELECT version FROM user WHERE command_name = 'RESHAPED' AND entity_id NOT IN ('u990', 'u992')";
+    assert_eq!(select(&db, migrated).await, vec!["2"; 2097].join(" "));
     let all = Api::at(&server.base).all("user").await;
     assert_eq!(all.iter().map(|one| one["state"]["cents"].as_u64().unwrap()).sum::<u64>(), 210_400);
-    let (is_whole, printed) = old_code.on(&place).run(&["verify"]);
-    assert!(is_whole, "{printed}");
+    let (is_intact, printed) = old_code.on(&db).run(&["verify"]);
+    assert!(is_intact, "{printed}");
 
     let insert = |shape| {
         format!(
@@ -48,17 +48,17 @@ async fn side_by_side(place: Place) {
              VALUES (9, 1, 'x', 1, 'c', 'set', 'rejected', '', 'null', 0, 20200101, {shape})"
         )
     };
-    assert!(!execute(&place, &insert("NULL")).await, "a version before 0.3.0 can still write");
-    assert!(execute(&place, &insert("0")).await);
+    assert!(!execute(&db, &insert("NULL")).await, "a version before 0.3.0 can still write");
+    assert!(execute(&db, &insert("0")).await);
 }
 
 #[tokio::test]
 async fn code_incompatible_with_stored_documents_fails_and_lists_them() {
-    let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
-    let server = code.on(&place).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(""));
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.make_users(2).await;
-    for (exports, told) in [
+    for (exports, summary) in [
         ("state = { required: ['cents'] }", "user/u1: "),
         ("reshape = [(state) => { state.a.b = 1; }]", "user/u0: user.js:1:"),
         ("reshape = [(state) => ({ ...state, a: 1 })]", "replaceState"),
@@ -71,12 +71,12 @@ async fn code_incompatible_with_stored_documents_fails_and_lists_them() {
         ("unique = { money: (state) => state.euros }", "user/u1: it has the same money as u0"),
     ] {
         code.export(&format!("export const {exports};"));
-        has(&node.reload().await, 422, told);
-        let (fits, printed) = code.on(&place).run(&["check", "--documents"]);
-        assert!(!fits && printed.contains(told), "{printed}");
+        has(&node.reload().await, 422, summary);
+        let (fits, printed) = code.on(&db).run(&["check", "--documents"]);
+        assert!(!fits && printed.contains(summary), "{printed}");
     }
     assert_eq!(
-        select(&place, "SELECT COUNT(*) FROM user UNION ALL SELECT COUNT(*) FROM quokka_unique")
+        select(&db, "SELECT COUNT(*) FROM user UNION ALL SELECT COUNT(*) FROM quokka_unique")
             .await,
         "2 0"
     );
@@ -91,10 +91,10 @@ async fn code_incompatible_with_stored_documents_fails_and_lists_them() {
     let too_few = "fewer functions than the active one";
     has(&node.reload().await, 422, too_few);
     code.export("// Never served.");
-    assert!(code.on(&place).try_start().err().unwrap().contains(too_few));
+    assert!(code.on(&db).try_start().err().unwrap().contains(too_few));
     assert_eq!(
         select(
-            &place,
+            &db,
             "SELECT revision FROM quokka_handlers WHERE files LIKE '%blocked%' ORDER BY 1"
         )
         .await,
@@ -104,13 +104,13 @@ async fn code_incompatible_with_stored_documents_fails_and_lists_them() {
 
 #[tokio::test]
 async fn views_get_the_latest_schema_and_a_failed_migration_waits_for_a_fix() {
-    let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
-    let server = code.on(&place).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(""));
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.ok("user/odd/make", json!({"euros": 1, "odd": true})).await;
-    assert!(execute(&place, "UPDATE user SET handled_at = 0").await);
+    assert!(execute(&db, "UPDATE user SET handled_at = 0").await);
     server.kill();
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     Api::at(&server.base).make_users(1000).await;
     server.kill();
     code.export(&in_cents().replace("delete state", "if (state.odd) throw 1; delete state"));
@@ -119,9 +119,9 @@ async fn views_get_the_latest_schema_and_a_failed_migration_waits_for_a_fix() {
         "export default { from: ['user'], columns: { cents: 'integer' }, \
          map: (e) => e.version > 1 ? null : { key: e.entity_id, set: { cents: e.state.cents } } };",
     );
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
-    let reshape = || place.setup().run(&["reshape", "--url", &server.base]);
+    let reshape = || db.setup().run(&["reshape", "--url", &server.base]);
     assert!(matches!(reshape(), (false, printed) if printed.contains("1000 of 1001")));
     node.until("views/first/u7", |found| found.to_string().contains(r#""cents":100"#)).await;
     node.until("admin/views/first/dead-letters", |found| found.to_string().contains("odd")).await;
@@ -136,14 +136,14 @@ async fn views_get_the_latest_schema_and_a_failed_migration_waits_for_a_fix() {
 
 #[tokio::test]
 async fn a_moved_function_is_an_error_and_other_likely_mistakes_are_warnings() {
-    let place = Place::sqlite().unwrap();
+    let db = TestDb::sqlite().unwrap();
     let list = |functions: &[&str]| format!("export const reshape = [{}];", functions.join(","));
     let (note, other) = ("(state) => { state.note = 1; }", "(state) => { state.other = 1; }");
     let code = Code::new(&(list(&[CENTS, note, note]) + UNIQUE));
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.make_users(2).await;
-    let check = || code.on(&place).run(&["check", "--documents"]);
+    let check = || code.on(&db).run(&["check", "--documents"]);
     assert!(check().1.contains("unique.name: 2 with a value"));
     for functions in
         [&[other, CENTS, note, note][..], &[note, CENTS, note], &[CENTS, note, other, note]]
@@ -151,27 +151,27 @@ async fn a_moved_function_is_an_error_and_other_likely_mistakes_are_warnings() {
         code.export(&list(functions));
         has(&node.reload().await, 422, "has moved");
         assert!(matches!(check(), (false, printed) if printed.contains("has moved")));
-        assert!(code.on(&place).try_start().err().unwrap().contains("has moved"));
+        assert!(code.on(&db).try_start().err().unwrap().contains("has moved"));
     }
     code.export(&(list(&[CENTS, other, note]) + "export const unique = { nmae: (s) => s.nmae };"));
     let ((fits, printed), reloaded) = (check(), node.reload().await);
-    for told in ["function 2 of reshape was changed", "drops unique.name", "unique.nmae"] {
-        assert!(fits && printed.contains(told), "{printed}");
-        has(&reloaded, 200, told);
+    for summary in ["function 2 of reshape was changed", "drops unique.name", "unique.nmae"] {
+        assert!(fits && printed.contains(summary), "{printed}");
+        has(&reloaded, 200, summary);
     }
     assert!(!node.reload().await.body.contains("warnings"));
 }
 
 #[tokio::test]
 async fn a_migration_does_not_change_the_last_writer_of_a_view_row() {
-    let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(""));
     code.write(
         "views/last.js",
         "export default { from: ['user'], columns: { who: 'string', cents: 'integer' }, \
          map: ({ entity_id: who, state: { cents, team } }) => \
            [team, who].map((key) => ({ key, set: { who, cents } })) };",
     );
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     for (user, team) in [("a", "x"), ("b", "x"), ("c", "x"), ("f", "y"), ("e", "y"), ("d", "y")] {
         node.ok(&format!("user/{user}/make"), json!({"euros": 1, "team": team})).await;
@@ -191,9 +191,9 @@ async fn a_migration_does_not_change_the_last_writer_of_a_view_row() {
 }
 
 on_each_engine!(an_idle_node_picks_up_the_new_code, idle);
-async fn idle(place: Place) {
+async fn idle(db: TestDb) {
     let codes = [Code::new(""), Code::new("")];
-    let [reloaded, idle] = codes.each_ref().map(|code| code.on(&place).start());
+    let [reloaded, idle] = codes.each_ref().map(|code| code.on(&db).start());
     codes[0].export(&in_cents());
     has(&Api::at(&reloaded.base).reload().await, 200, "");
     idle.has_logged("serving it from the database").await;

@@ -19,7 +19,7 @@ fn name(user: &str, name: impl Into<Value>) -> Value {
 }
 
 /// Asserts that no two documents have the same name, and that the index has exactly their names.
-async fn check_index(place: &Place, node: &Api) {
+async fn check_index(db: &TestDb, node: &Api) {
     let mut expected = BTreeMap::new();
     for one in node.all("user").await {
         if let Some(value) = UniqueValue::new("name", &one["state"]["name"].to_string()) {
@@ -28,13 +28,13 @@ async fn check_index(place: &Place, node: &Api) {
         }
     }
     let rows = "SELECT value, entity_id FROM quokka_unique JOIN quokka_rules USING (generation) ORDER BY value";
-    assert_eq!(select(place, rows).await, expected.into_values().collect::<Vec<_>>().join(" "));
+    assert_eq!(select(db, rows).await, expected.into_values().collect::<Vec<_>>().join(" "));
 }
 
 on_each_engine!(one_holder_of_a_thousand_callers_on_three_nodes, rush);
-async fn rush(place: Place) {
+async fn rush(db: TestDb) {
     let code = Code::new(UNIQUE);
-    let cluster = Nodes::start(vec![code.on(&place).set("cluster.topology", "elected"); 3]).await;
+    let cluster = Nodes::start(vec![code.on(&db).set("cluster.topology", "elected"); 3]).await;
     cluster.agree(&cluster.all()).await;
     let nodes: Vec<Api> = cluster.bases().iter().map(|base| Api::at(base)).collect();
     let want = async |number: usize| loop {
@@ -56,13 +56,13 @@ async fn rush(place: Place) {
         .iter()
         .filter(|reply| reply.status != 200)
         .for_each(|reply| has(reply, 422, NOT_UNIQUE));
-    check_index(&place, &nodes[0]).await;
+    check_index(&db, &nodes[0]).await;
 }
 
 on_each_engine!(one_holder_in_batches_and_bundles, in_order, on_vitess);
-async fn in_order(place: Place) {
+async fn in_order(db: TestDb) {
     let code = Code::new(UNIQUE);
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.ok("user/a/make", json!({"name": 1})).await;
     node.ok("user/b/make", json!({"name": 2, "large": "x".repeat(100_000)})).await;
@@ -70,10 +70,10 @@ async fn in_order(place: Place) {
     has(&first, 422, NOT_UNIQUE);
     // The value cannot be taken temporarily either, even if the batch ends with another name.
     let wanted = || [3, 1, 4, 3, 1, 1, 2].into_iter().cycle().take(28);
-    for (answer, wanted) in
+    for (response, wanted) in
         node.stream(wanted().map(|wanted| name("b", wanted))).await.iter().zip(wanted())
     {
-        assert_eq!(answer["status"], if wanted == 1 { 422 } else { 200 }, "{answer}");
+        assert_eq!(response["status"], if wanted == 1 { 422 } else { 200 }, "{response}");
     }
     has(&node.bundle(&[name("c", 5), name("d", 5)]).await, 422, r#""index":1"#);
     has(&node.bundle(&[name("a", 2), name("b", 1)]).await, 422, NOT_UNIQUE);
@@ -89,13 +89,13 @@ async fn in_order(place: Place) {
     node.ok("user/b/remove", json!(null)).await;
     node.erase("user/a").await;
     has(&node.bundle(&[name("e", 1), name("b", 2)]).await, 200, "");
-    check_index(&place, &node).await;
+    check_index(&db, &node).await;
 }
 
 on_each_engine!(one_holder_from_the_moment_of_activation, under_load, on_vitess);
-async fn under_load(place: Place) {
+async fn under_load(db: TestDb) {
     let codes = [Code::new(""), Code::new("")];
-    let servers = codes.each_ref().map(|code| code.on(&place).start());
+    let servers = codes.each_ref().map(|code| code.on(&db).start());
     let nodes = servers.each_ref().map(|server| Api::at(&server.base));
     nodes[0].make_users(1100).await;
     codes[0].export(UNIQUE);
@@ -112,14 +112,14 @@ async fn under_load(place: Place) {
         for turn in 0..20 {
             let mut any =
                 || name(&format!("u{}", dice.random_range(0..8)), dice.random_range(0..12));
-            let answers = match turn % 2 {
+            let responses = match turn % 2 {
                 0 => vec![node.bundle(&[any(), any()]).await.json()],
                 _ => node.stream([any(), any(), any()].into_iter()).await,
             };
-            for answer in answers {
+            for response in responses {
                 assert!(
-                    answer["code"].is_null() || answer.to_string().contains(NOT_UNIQUE),
-                    "{answer}"
+                    response["code"].is_null() || response.to_string().contains(NOT_UNIQUE),
+                    "{response}"
                 );
             }
         }
@@ -128,18 +128,18 @@ async fn under_load(place: Place) {
         has(&nodes[0].reload().await, 200, "");
         is_active.set(true);
     });
-    check_index(&place, &nodes[1]).await;
+    check_index(&db, &nodes[1]).await;
 }
 
 #[tokio::test]
 async fn rules_change_only_intentionally() {
-    let (place, old, new) = (Place::sqlite().unwrap(), Code::new(""), Code::new(UNIQUE));
-    old.on(&place).start().kill();
-    let server = new.on(&place).start();
+    let (db, old, new) = (TestDb::sqlite().unwrap(), Code::new(""), Code::new(UNIQUE));
+    old.on(&db).start().kill();
+    let server = new.on(&db).start();
     let node = Api::at(&server.base);
     node.ok("user/a/make", json!({"name": "Ann"})).await;
     // Neither starting nor reloading a node with old files drops the constraints.
-    let behind = old.on(&place).set("cluster.topology", "elected").start();
+    let behind = old.on(&db).set("cluster.topology", "elected").start();
     let other = Api::at(&behind.base);
     has(&other.reload().await, 200, "code is not active");
     has(&other.bundle(&[name("b", "Ann")]).await, 422, NOT_UNIQUE);
@@ -154,20 +154,20 @@ async fn rules_change_only_intentionally() {
     new.export(&with_helper("name.toUpperCase()"));
     has(&node.reload().await, 422, "rename it");
     // A node died while it held the lock on the type.
-    assert!(execute(&place, "UPDATE quokka_rules SET held_by = 7").await);
-    assert!(execute(&place, "UPDATE quokka_log SET edition = 7").await);
+    assert!(execute(&db, "UPDATE quokka_rules SET held_by = 7").await);
+    assert!(execute(&db, "UPDATE quokka_log SET edition = 7").await);
     node.ok("user/b/make", json!({"name": "bob"})).await;
-    assert_eq!(select(&place, "SELECT held_by FROM quokka_rules").await, "0");
+    assert_eq!(select(&db, "SELECT held_by FROM quokka_rules").await, "0");
     // The database was rolled back to a time without rules.
     behind.kill();
-    assert!(execute(&place, "DELETE FROM quokka_rules").await);
-    assert!(execute(&place, "UPDATE quokka_log SET edition = 0").await);
+    assert!(execute(&db, "DELETE FROM quokka_rules").await);
+    assert!(execute(&db, "UPDATE quokka_log SET edition = 0").await);
     has(&node.command("user/c/make", "", json!({"name": "BOB"})).await, 422, NOT_UNIQUE);
     new.export("");
     has(&node.reload().await, 200, "");
     node.ok("user/c/make", json!({"name": "bob"})).await;
     let since = Instant::now();
-    while !select(&place, "SELECT 1 FROM quokka_unique LIMIT 1").await.is_empty() {
+    while !select(&db, "SELECT 1 FROM quokka_unique LIMIT 1").await.is_empty() {
         assert!(since.elapsed() < Duration::from_secs(90), "old indexes were not removed");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -176,8 +176,8 @@ async fn rules_change_only_intentionally() {
 #[tokio::test]
 async fn unique_values_are_computed_from_the_stored_state() {
     let code = Code::new("export const unique = { name: (state) => Object.keys(state) };");
-    let place = Place::sqlite().unwrap();
-    let server = code.on(&place).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.ok("user/a/make", json!({"ann": 1, "bob": 1})).await;
     node.ok("user/b/make", json!({"bob": 1})).await;
@@ -186,8 +186,8 @@ async fn unique_values_are_computed_from_the_stored_state() {
 
 #[tokio::test]
 async fn an_old_document_that_fails_migration_is_not_indexed() {
-    let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
-    let server = code.on(&place).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(""));
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.ok("user/odd/make", json!({"name": "odd"})).await;
     node.make_users(1500).await;
@@ -199,13 +199,13 @@ async fn an_old_document_that_fails_migration_is_not_indexed() {
 /// names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_holder_when_outcomes_are_unknown() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let mut url = reqwest::Url::parse(&place.url()).unwrap();
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let mut url = reqwest::Url::parse(&db.url()).unwrap();
     let proxy = Proxy::start(url.port().unwrap()).await;
     url.set_port(Some(proxy.port())).unwrap();
     let code = Code::new(UNIQUE);
     let servers =
-        [Setup { storage: url.into(), ..code.on(&place) }.start(), code.on(&place).start()];
+        [Setup { storage: url.into(), ..code.on(&db) }.start(), code.on(&db).start()];
     let [cut_off, other] = servers.each_ref().map(|server| Api::at(&server.base));
     let claim = "INSERT INTO quokka_unique";
     for turn in 0..4 {
@@ -232,16 +232,16 @@ async fn one_holder_when_outcomes_are_unknown() {
         let (winner, loser) = if lands { (first, second) } else { (second, first) };
         assert!(winner["code"].is_null(), "{turn}: {winner}");
         // The bundle could still commit later, once the name is free again.
-        let told = if turn == 1 { "outcome-unknown" } else { NOT_UNIQUE };
-        assert!(loser.to_string().contains(told), "{turn}: {loser}");
+        let summary = if turn == 1 { "outcome-unknown" } else { NOT_UNIQUE };
+        assert!(loser.to_string().contains(summary), "{turn}: {loser}");
     }
-    check_index(&place, &other).await;
+    check_index(&db, &other).await;
 }
 
 on_each_engine!(a_value_is_free_for_the_next_bundle_on_a_hot_entity, handed_on);
-async fn handed_on(place: Place) {
+async fn handed_on(db: TestDb) {
     let code = Code::new(UNIQUE);
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     // In any order of arrival, each bundle finds the name held by one of the two entities.
     let hand_on = async |turn: usize| {
@@ -249,5 +249,5 @@ async fn handed_on(place: Place) {
         has(&node.bundle(&[name(from, Value::Null), name(to, "ann")]).await, 200, "");
     };
     stream::iter(0..300).for_each_concurrent(30, hand_on).await;
-    check_index(&place, &node).await;
+    check_index(&db, &node).await;
 }

@@ -25,14 +25,14 @@ fn the_change_takes_under_thirty_lines() {
 }
 
 on_each_engine!(no_request_fails_during_the_deployment, meanwhile);
-async fn meanwhile(place: Place) {
+async fn meanwhile(db: TestDb) {
     let code = Code::new("");
     for entity_type in ["customer", "event", "order", "payment"] {
         let file = format!("entities/{entity_type}.js");
         code.write(&file, &example(&file));
     }
     code.write("views/order.js", &example("views/order.js"));
-    let setup = code.on(&place).set("cluster.topology", "elected");
+    let setup = code.on(&db).set("cluster.topology", "elected");
     let cluster = Nodes::start(vec![setup; 2]).await;
     cluster.agree(&cluster.all()).await;
     let nodes: Vec<Api> = cluster.bases().iter().map(|base| Api::at(base)).collect();
@@ -44,8 +44,8 @@ async fn meanwhile(place: Place) {
     let buy = async |node: &Api| {
         let id = format!("c{}", bought.replace(bought.get() + 1));
         node.ok(&format!("customer/{id}/register"), person(&id)).await;
-        let placed = node.ok(&format!("customer/{id}/buy"), seat.clone()).await;
-        let payment = json!({"order": placed["response"]["order"], "amount": 1});
+        let ordered = node.ok(&format!("customer/{id}/buy"), seat.clone()).await;
+        let payment = json!({"order": ordered["response"]["order"], "amount": 1});
         node.ok(&format!("payment/{id}/receive"), payment).await;
         has(&node.get(&format!("entities/customer/{id}")).await, 200, "Lee");
     };

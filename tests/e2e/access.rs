@@ -2,7 +2,7 @@
 
 mod jwt;
 
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Server, client, get, post, send};
 use futures_util::StreamExt;
 use rustix::process::Signal;
@@ -17,34 +17,34 @@ pub fn new_token(name: &str, role: &str) -> (String, String) {
         .output()
         .unwrap();
     assert!(made.status.success());
-    let (section, told) =
+    let (section, summary) =
         (String::from_utf8(made.stdout).unwrap(), String::from_utf8(made.stderr).unwrap());
-    let token = told.split_whitespace().find(|word| word.starts_with("qk_")).unwrap().to_owned();
+    let token = summary.split_whitespace().find(|word| word.starts_with("qk_")).unwrap().to_owned();
     assert!(!section.contains(&token), "the configuration must not contain the token");
     (token, section)
 }
 
 #[tokio::test]
 async fn tokens_grant_access_until_they_are_revoked() {
-    let Some(place) = Place::sqlite() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("quokka.toml");
+    let Some(db) = TestDb::sqlite() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("quokka.toml");
     let (admin, admin_section) = new_token("admin", "admin");
     let (shop, shop_section) = new_token("shop", "service");
     std::fs::write(&file, format!("{admin_section}{shop_section}")).unwrap();
-    let mut setup = place.setup();
+    let mut setup = db.setup();
     setup.config = Some(file.clone());
     let server = setup.start();
     let client = client();
     let base = &server.base;
-    let told = post(&client, base, "account/a/deposit", "1", r#"{"amount":5}"#).await.unwrap();
-    assert_eq!(told.told(), "401 unauthenticated");
-    assert_eq!(told.header("www-authenticate"), Some("Bearer"));
+    let summary = post(&client, base, "account/a/deposit", "1", r#"{"amount":5}"#).await.unwrap();
+    assert_eq!(summary.summary(), "401 unauthenticated");
+    assert_eq!(summary.header("www-authenticate"), Some("Bearer"));
     assert_eq!(get(&client, base, "/health/ready").await.unwrap().status, 200);
     let as_caller =
         |token: &str, path: &str| client.get(format!("{base}{path}")).bearer_auth(token);
     assert_eq!(send(as_caller(&shop, "/v1/entities/account")).await.unwrap().status, 200);
-    assert_eq!(send(as_caller(&shop, "/metrics")).await.unwrap().told(), "403 forbidden");
+    assert_eq!(send(as_caller(&shop, "/metrics")).await.unwrap().summary(), "403 forbidden");
     assert_eq!(send(as_caller(&admin, "/metrics")).await.unwrap().status, 200);
 
     // The CLI needs a token too.
@@ -52,8 +52,8 @@ async fn tokens_grant_access_until_they_are_revoked() {
         for arguments in [&["cluster"][..], &["view", "list"], &["archive", "list"]] {
             let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
             command.args(arguments).args(["--url", base]).env("QUOKKA_TOKEN", shown);
-            let asked = command.output().unwrap();
-            assert_eq!(asked.status.success(), is_fine, "{arguments:?}: {asked:?}");
+            let result = command.output().unwrap();
+            assert_eq!(result.status.success(), is_fine, "{arguments:?}: {result:?}");
         }
     }
     let load =
@@ -107,8 +107,8 @@ async fn tokens_grant_access_until_they_are_revoked() {
 
 #[tokio::test]
 async fn a_new_database_is_not_exposed_without_authentication() {
-    let Some(place) = Place::sqlite() else { return };
-    let mut everywhere = place.setup();
+    let Some(db) = TestDb::sqlite() else { return };
+    let mut everywhere = db.setup();
     everywhere.listen = "0.0.0.0:0".into();
     let Err(log) = everywhere.try_start() else { panic!("the server started without auth") };
     assert!(log.contains("quokka token new admin --role admin >> quokka.toml"), "{log}");
@@ -127,38 +127,38 @@ async fn a_new_database_is_not_exposed_without_authentication() {
 /// The image's entrypoint creates a token, prints it once, and keeps it across restarts.
 #[tokio::test]
 async fn a_container_creates_its_first_token() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let script = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/entrypoint.sh");
     let program = std::path::Path::new(env!("CARGO_BIN_EXE_quokka")).parent().unwrap();
     let start = |setting: Option<&str>| {
         let mut command = Command::new(&script);
         let path = format!("{}:{}", program.display(), std::env::var("PATH").unwrap());
         command.arg("serve").arg("--listen").arg("127.0.0.1:0");
-        command.current_dir(folder.path()).env("PATH", path);
+        command.current_dir(directory.path()).env("PATH", path);
         command.envs(setting.map(|value| ("QUOKKA_AUTH__ALLOW_OPEN", value)));
         Server::run(command).unwrap()
     };
     let first = start(None);
-    let told = first.log();
-    let token = told.split_whitespace().find(|word| word.starts_with("qk_")).unwrap().to_owned();
-    let ask = async |base: &str| {
-        let asked =
+    let summary = first.log();
+    let token = summary.split_whitespace().find(|word| word.starts_with("qk_")).unwrap().to_owned();
+    let request = async |base: &str| {
+        let result =
             |token: &str| client().get(format!("{base}/v1/entities/account")).bearer_auth(token);
-        (send(asked(&token)).await.unwrap().status, send(asked("other")).await.unwrap().status)
+        (send(result(&token)).await.unwrap().status, send(result("other")).await.unwrap().status)
     };
-    assert_eq!(ask(&first.base).await, (200, 401));
+    assert_eq!(request(&first.base).await, (200, 401));
     drop(first);
     let second = start(None);
     assert!(!second.log().contains("qk_"));
-    assert_eq!(ask(&second.base).await, (200, 401));
+    assert_eq!(request(&second.base).await, (200, 401));
     drop(second);
-    assert_eq!(ask(&start(Some("true")).base).await, (200, 200), "auth.allow_open is set");
+    assert_eq!(request(&start(Some("true")).base).await, (200, 200), "auth.allow_open is set");
 }
 
 #[tokio::test]
 async fn callers_are_rate_limited() {
-    let Some(place) = Place::sqlite() else { return };
-    let server = place.setup().set("limits.caller_rate", "20").start();
+    let Some(db) = TestDb::sqlite() else { return };
+    let server = db.setup().set("limits.caller_rate", "20").start();
     let client = client();
     let command =
         r#"{"entity_type":"account","entity_id":"a","command":"deposit","request":{"amount":1}}"#;
@@ -169,7 +169,7 @@ async fn callers_are_rate_limited() {
         .body(bundle);
     assert_eq!(send(sent.try_clone().unwrap()).await.unwrap().status, 200);
     let refused = send(sent).await.unwrap();
-    assert_eq!(refused.told(), "429 rate-limited");
+    assert_eq!(refused.summary(), "429 rate-limited");
     let wait: u64 = refused.header("retry-after").unwrap().parse().unwrap();
     assert!((1..=60).contains(&wait), "{wait}");
     // A bulk stream is throttled instead, and completes.
@@ -178,16 +178,16 @@ async fn callers_are_rate_limited() {
         .post(format!("{}/v1/commands", server.base))
         .header("content-type", "application/x-ndjson");
     tokio::time::sleep(Duration::from_secs(wait)).await;
-    let answers = send(stream.body(lines)).await.unwrap();
-    assert_eq!(answers.body.matches("\"status\":200").count(), 50, "{}", answers.body);
+    let responses = send(stream.body(lines)).await.unwrap();
+    assert_eq!(responses.body.matches("\"status\":200").count(), 50, "{}", responses.body);
     assert_eq!(get(&client, &server.base, "/health/live").await.unwrap().status, 200);
 }
 
 #[tokio::test]
 async fn admin_routes_can_have_a_separate_address() {
-    let Some(place) = Place::sqlite() else { return };
+    let Some(db) = TestDb::sqlite() else { return };
     let operators = format!("127.0.0.1:{}", crate::support::port::free());
-    let server = place.setup().set("admin.listen", &operators).start();
+    let server = db.setup().set("admin.listen", &operators).start();
     let (client, operators) = (client(), format!("http://{operators}"));
     for (path, for_clients, for_operators) in [
         ("/health/ready", 200, 200),
@@ -199,7 +199,7 @@ async fn admin_routes_can_have_a_separate_address() {
         ("/v1/cluster", 404, 200),
     ] {
         let statuses = [&server.base, &operators].map(|base| get(&client, base, path));
-        let [here, there] = statuses.map(|asked| async { asked.await.unwrap().status });
+        let [here, there] = statuses.map(|result| async { result.await.unwrap().status });
         assert_eq!((here.await, there.await), (for_clients, for_operators), "{path}");
     }
     assert!(server.stop().success());
@@ -207,14 +207,14 @@ async fn admin_routes_can_have_a_separate_address() {
 
 #[test]
 fn check_reports_access_rules_that_allow_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("quokka.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("quokka.toml");
     let rules = r#"["command:account.*", "read:acount", "command:account.chrge", "view:owners"]"#;
     std::fs::write(&file, format!("[auth.roles.till]\nrules = {rules}")).unwrap();
     let mut check = Command::new(env!("CARGO_BIN_EXE_quokka"));
-    check.arg("check").arg("--config").arg(&file).current_dir(folder.path());
-    let told = String::from_utf8(check.output().unwrap().stdout).unwrap();
-    let useless: Vec<&str> = told.lines().filter(|line| line.contains("allows nothing")).collect();
+    check.arg("check").arg("--config").arg(&file).current_dir(directory.path());
+    let summary = String::from_utf8(check.output().unwrap().stdout).unwrap();
+    let useless: Vec<&str> = summary.lines().filter(|line| line.contains("allows nothing")).collect();
     assert_eq!(
         useless,
         [

@@ -1,7 +1,7 @@
 //! How events are batched into statements, with a `max_allowed_packet` of 4 MiB and with the
 //! engine's defaults.
 
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post, send};
 use crate::support::server::{Engine, Settings};
 use serde_json::{Value, json};
@@ -27,8 +27,8 @@ async fn batch_rows(server: &Server) -> (f64, f64) {
     (total("quokka_batch_rows_sum"), total("quokka_batch_rows_count"))
 }
 
-async fn hot_entities_share_statements(place: Place) {
-    let server = place.setup().start();
+async fn hot_entities_share_statements(db: TestDb) {
+    let server = db.setup().start();
     let line = |number: usize| {
         let request = json!({ "amount": 1 });
         json!({ "entity_type": "account", "entity_id": "hot", "command": "deposit", "command_id": number.to_string(), "request": request }).to_string() + "\n"
@@ -39,12 +39,12 @@ async fn hot_entities_share_statements(place: Place) {
         .header("content-type", "application/x-ndjson")
         .body(lines);
     let Reply { body, .. } = send(request).await.unwrap();
-    let answers: Vec<Value> =
+    let responses: Vec<Value> =
         body.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(
-        answers.len() == COMMANDS && answers.iter().all(|answer| answer["status"] == 200),
+        responses.len() == COMMANDS && responses.iter().all(|response| response["status"] == 200),
         "{:?}",
-        answers.last()
+        responses.last()
     );
     let (rows, statements) = batch_rows(&server).await;
     assert!(
@@ -55,15 +55,15 @@ async fn hot_entities_share_statements(place: Place) {
 
 /// Each string doubles in length when escaped, and nearly fills a 4 MiB statement. Oversized
 /// batches are written in parts, every command succeeds, and nothing is lost.
-async fn events_too_large_to_share_a_statement_are_written_one_by_one(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
+async fn events_too_large_to_share_a_statement_are_written_one_by_one(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
     std::fs::write(
-        folder.path().join("note.js"),
+        directory.path().join("note.js"),
         "export const commands = { put: { creates: \"if-missing\", handle(state, request) { state.text = request.text; return 1 } } };",
     )
     .unwrap();
     // About 25 MB go through one entity, which takes a while on a slow machine.
-    let server = place.setup().entities(folder.path()).set("commands.timeout", "60s").start();
+    let server = db.setup().entities(directory.path()).set("commands.timeout", "60s").start();
     let text = r#"'\""#.repeat(180_000);
     let (client, base) = (client(), server.base.as_str());
     let put = |number: usize| {
@@ -91,11 +91,11 @@ mod with_the_defaults_of_the_engine {
     use super::*;
 
     async fn both(engine: Engine) {
-        if let Some(place) = Place::on_server_with(engine, Settings::Defaults).await {
-            hot_entities_share_statements(place).await;
+        if let Some(db) = TestDb::on_server_with(engine, Settings::Defaults).await {
+            hot_entities_share_statements(db).await;
         }
-        if let Some(place) = Place::on_server_with(engine, Settings::Defaults).await {
-            events_too_large_to_share_a_statement_are_written_one_by_one(place).await;
+        if let Some(db) = TestDb::on_server_with(engine, Settings::Defaults).await {
+            events_too_large_to_share_a_statement_are_written_one_by_one(db).await;
         }
     }
 

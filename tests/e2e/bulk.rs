@@ -1,6 +1,6 @@
 //! Bulk requests: both directions are streamed, order is kept, and a bad line fails on its own.
 
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, client, get};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
@@ -26,9 +26,9 @@ async fn stream(
     let mut rest = Vec::new();
     while let Some(chunk) = bytes.next().await {
         rest.extend_from_slice(&chunk.unwrap());
-        let whole = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let full = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         for line in rest
-            .drain(..whole)
+            .drain(..full)
             .collect::<Vec<u8>>()
             .split(|byte| *byte == b'\n')
             .filter(|line| !line.is_empty())
@@ -43,8 +43,8 @@ fn deposit(entity: &str, id: usize) -> String {
     json!({ "entity_type": "account", "entity_id": entity, "command": "deposit", "command_id": id.to_string(), "request": { "amount": 1 } }).to_string() + "\n"
 }
 
-async fn lines(place: Place) {
-    let server = place.setup().start();
+async fn lines(db: TestDb) {
+    let server = db.setup().start();
     let sent = [
         deposit("a", 1),
         "{\"entity_type\":\"account\"\n".into(),
@@ -59,14 +59,14 @@ async fn lines(place: Place) {
         json!({ "entity_type": "account", "entity_id": "a b", "command": "deposit", "command_id": "3" }).to_string() + "\n",
         json!({ "entity_type": "account", "command": "open", "command_id": "fresh" }).to_string(),
     ];
-    let mut told = Vec::new();
-    stream(&server, futures_util::stream::iter(sent), |answer| {
-        let what = answer["code"]
+    let mut summary = Vec::new();
+    stream(&server, futures_util::stream::iter(sent), |response| {
+        let what = response["code"]
             .as_str()
-            .map_or_else(|| format!("v{}", answer["version"]), str::to_owned);
-        let replayed = if answer["replayed"] == true { " again" } else { "" };
-        let line = answer["line"].as_u64().map_or(String::new(), |line| format!(" in line {line}"));
-        told.push(format!("{} {what}{replayed}{line}", answer["status"]));
+            .map_or_else(|| format!("v{}", response["version"]), str::to_owned);
+        let replayed = if response["replayed"] == true { " again" } else { "" };
+        let line = response["line"].as_u64().map_or(String::new(), |line| format!(" in line {line}"));
+        summary.push(format!("{} {what}{replayed}{line}", response["status"]));
     })
     .await;
     let expected = [
@@ -80,7 +80,7 @@ async fn lines(place: Place) {
         "400 invalid-entity-id in line 9",
         "200 v1",
     ];
-    assert_eq!(told, expected);
+    assert_eq!(summary, expected);
 }
 
 on_each_engine!(one_bad_line_fails_alone, lines);
@@ -94,8 +94,8 @@ const GROWTH_MAX: u64 = 150_000_000;
 async fn bounded_a_long_stream_uses_constant_memory() {
     // The cache of states and responses has its own limit. Keep it small, so that it cannot hide
     // other growth.
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().set("commands.cache_max", "4 MiB").start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().set("commands.cache_max", "4 MiB").start();
     let before = server.memory();
     let pad = "x".repeat(4000);
     let sent = futures_util::stream::iter(0..LINES).map(move |number| {
@@ -106,11 +106,11 @@ async fn bounded_a_long_stream_uses_constant_memory() {
     });
     let mut next = 0;
     let mut largest = before;
-    stream(&server, sent, |answer| {
+    stream(&server, sent, |response| {
         assert_eq!(
-            (answer["status"].as_u64(), answer["command_id"].as_str()),
+            (response["status"].as_u64(), response["command_id"].as_str()),
             (Some(200), Some(next.to_string().as_str())),
-            "{answer}"
+            "{response}"
         );
         next += 1;
         if next % 5000 == 0 {

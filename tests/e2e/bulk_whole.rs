@@ -1,7 +1,7 @@
 //! Bulk clients that send all lines before reading any result, or never read. Nothing deadlocks,
 //! memory stays bounded, and the server never stops a request without an error.
 
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Server, client, get};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -88,19 +88,19 @@ fn curl(server: &Server, body: &std::path::Path) -> Command {
 }
 
 /// Asserts that exactly these lines were handled, in order.
-fn check(answers: &[Value], first: usize) {
-    for (number, answer) in (first..).zip(answers) {
+fn check(responses: &[Value], first: usize) {
+    for (number, response) in (first..).zip(responses) {
         assert_eq!(
-            (answer["status"].as_u64(), answer["command_id"].as_str()),
+            (response["status"].as_u64(), response["command_id"].as_str()),
             (Some(200), Some(number.to_string().as_str())),
-            "{answer}"
+            "{response}"
         );
-        assert_eq!(answer["version"].as_u64(), Some((number / ENTITIES) as u64 + 1), "{answer}");
+        assert_eq!(response["version"].as_u64(), Some((number / ENTITIES) as u64 + 1), "{response}");
     }
 }
 
-fn parse(answers: &str) -> Vec<Value> {
-    answers
+fn parse(responses: &str) -> Vec<Value> {
+    responses
         .lines()
         .map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}")))
         .collect()
@@ -121,17 +121,17 @@ async fn versions(server: &Server) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_clients_that_write_everything_before_reading_get_every_result() {
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().set("commands.cache_max", "4 MiB").start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().set("commands.cache_max", "4 MiB").start();
     let before = server.memory();
-    let folder = tempfile::tempdir().unwrap();
-    let body = folder.path().join("lines");
+    let directory = tempfile::tempdir().unwrap();
+    let body = directory.path().join("lines");
     for (round, client) in [python, curl].into_iter().enumerate() {
         let first = round * many();
         std::fs::write(&body, deposits(first..first + many())).unwrap();
-        let answers = parse(&run(client(&server, &body)).await);
-        assert_eq!(answers.len(), many());
-        check(&answers, first);
+        let responses = parse(&run(client(&server, &body)).await);
+        assert_eq!(responses.len(), many());
+        check(&responses, first);
         let memory = server.memory();
         assert!(memory < before + GROWTH_MAX, "{before} bytes before, {memory} after");
     }
@@ -141,16 +141,16 @@ async fn bounded_clients_that_write_everything_before_reading_get_every_result()
 /// At the limit, the last line reports an error. All earlier lines were applied and have results,
 /// no later line was applied, and the client can resume from there.
 async fn reports_where_it_stops(server: Server, python: fn(&Server, &std::path::Path) -> Command) {
-    let folder = tempfile::tempdir().unwrap();
-    let body = folder.path().join("lines");
+    let directory = tempfile::tempdir().unwrap();
+    let body = directory.path().join("lines");
     // Pad the lines, so that the rest of them does not fit into the socket buffers.
     std::fs::write(&body, deposits(0..60_000).replace('{', &format!("{{{}", " ".repeat(500))))
         .unwrap();
-    let answers = parse(&run(python(&server, &body)).await);
-    let (last, answers) = answers.split_last().unwrap();
-    let done = answers.len();
+    let responses = parse(&run(python(&server, &body)).await);
+    let (last, responses) = responses.split_last().unwrap();
+    let done = responses.len();
     assert!(done < 60_000);
-    check(answers, 0);
+    check(responses, 0);
     assert_eq!(
         (last["status"].as_u64(), last["code"].as_str(), last["line"].as_u64()),
         (Some(503), Some("overloaded"), Some(done as u64 + 1)),
@@ -161,23 +161,23 @@ async fn reports_where_it_stops(server: Server, python: fn(&Server, &std::path::
     // The buffer was released, so the next request can use it.
     let more = done + 2000;
     std::fs::write(&body, deposits(done..more)).unwrap();
-    let answers = parse(&run(python(&server, &body)).await);
-    check(&answers, done);
-    assert_eq!((answers.len(), versions(&server).await), (2000, more));
+    let responses = parse(&run(python(&server, &body)).await);
+    check(&responses, done);
+    assert_eq!((responses.len(), versions(&server).await), (2000, more));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_exceeding_the_spill_limit_is_reported_in_one_line() {
-    let place = Place::sqlite().unwrap();
-    reports_where_it_stops(place.setup().set("limits.bulk_spill_max", "1 MiB").start(), python)
+    let db = TestDb::sqlite().unwrap();
+    reports_where_it_stops(db.setup().set("limits.bulk_spill_max", "1 MiB").start(), python)
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_a_chunked_client_that_never_reads_gets_a_final_error_line() {
-    let place = Place::sqlite().unwrap();
+    let db = TestDb::sqlite().unwrap();
     reports_where_it_stops(
-        place.setup().set("limits.idle_timeout", "6s").start(),
+        db.setup().set("limits.idle_timeout", "6s").start(),
         python_in_chunks,
     )
     .await;
@@ -185,8 +185,8 @@ async fn bounded_a_chunked_client_that_never_reads_gets_a_final_error_line() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_without_a_temporary_directory_reports_where_it_stops() {
-    let place = Place::sqlite().unwrap();
-    let mut setup = place.setup();
+    let db = TestDb::sqlite().unwrap();
+    let mut setup = db.setup();
     setup.settings.push(("TMPDIR".into(), "/nowhere".into()));
     reports_where_it_stops(setup.start(), python).await;
 }
@@ -194,8 +194,8 @@ async fn a_server_without_a_temporary_directory_reports_where_it_stops() {
 /// Data that a client sends while the server is suspended counts as sent in time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_suspended_server_does_not_time_out_its_clients() {
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().set("limits.idle_timeout", "1s").start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().set("limits.idle_timeout", "1s").start();
     let mut stream =
         tokio::net::TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
     let head = "POST /v1/commands HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-type: application/x-ndjson\r\ntransfer-encoding: chunked\r\n\r\n";
@@ -212,14 +212,14 @@ async fn a_suspended_server_does_not_time_out_its_clients() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     stream.write_all(b"0\r\n\r\n").await.unwrap();
-    let mut answer = String::new();
-    tokio::time::timeout(HANG, stream.read_to_string(&mut answer))
+    let mut response = String::new();
+    tokio::time::timeout(HANG, stream.read_to_string(&mut response))
         .await
         .expect("the response never ends")
         .unwrap();
-    let answers = parse(&unchunked(answer.split_once("\r\n\r\n").unwrap().1));
-    assert_eq!(answers.len(), 4, "{answers:?}");
-    check(&answers, 0);
+    let responses = parse(&unchunked(response.split_once("\r\n\r\n").unwrap().1));
+    assert_eq!(responses.len(), 4, "{responses:?}");
+    check(&responses, 0);
 }
 
 /// Malformed lines. They are cheap to handle, so results accumulate as fast as possible.
@@ -228,16 +228,16 @@ fn nonsense(count: usize) -> Vec<u8> {
 }
 
 /// Asserts that every line has a result with its line number.
-fn check_nonsense(answers: &str, count: usize) {
-    let answers = parse(answers);
-    for (number, answer) in (1..).zip(&answers) {
+fn check_nonsense(responses: &str, count: usize) {
+    let responses = parse(responses);
+    for (number, response) in (1..).zip(&responses) {
         assert_eq!(
-            (answer["code"].as_str(), answer["line"].as_u64()),
+            (response["code"].as_str(), response["line"].as_u64()),
             (Some("malformed-json"), Some(number)),
-            "{answer}"
+            "{response}"
         );
     }
-    assert_eq!(answers.len(), count);
+    assert_eq!(responses.len(), count);
 }
 
 const OFFERED: usize = 96 << 20;
@@ -246,8 +246,8 @@ const TAKEN_MAX: usize = 72 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_a_chunked_client_that_does_not_read_is_slowed_down() {
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().start();
     let before = server.memory();
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(64 << 10).unwrap();
@@ -271,18 +271,18 @@ async fn bounded_a_chunked_client_that_does_not_read_is_slowed_down() {
     let (mut reader, mut writer) = stream.into_split();
     let rest = match sent % chunk.len() {
         0 => b"0\r\n\r\n".to_vec(),
-        place => [&chunk[place..], b"0\r\n\r\n"].concat(),
+        db => [&chunk[db..], b"0\r\n\r\n"].concat(),
     };
     let count = 100 * sent.div_ceil(chunk.len());
     let writing = tokio::spawn(async move { writer.write_all(&rest).await.map(|()| writer) });
-    let mut answer = Vec::new();
-    tokio::time::timeout(HANG, reader.read_to_end(&mut answer))
+    let mut response = Vec::new();
+    tokio::time::timeout(HANG, reader.read_to_end(&mut response))
         .await
         .expect("the response never ends")
         .unwrap();
     drop(writing.await.unwrap().unwrap());
-    let answer = String::from_utf8(answer).unwrap();
-    check_nonsense(&unchunked(answer.split_once("\r\n\r\n").unwrap().1), count);
+    let response = String::from_utf8(response).unwrap();
+    check_nonsense(&unchunked(response.split_once("\r\n\r\n").unwrap().1), count);
 }
 
 /// Decodes a chunked body, which must be complete.
@@ -315,11 +315,11 @@ async fn send_over_http2(
     if let Some(length) = content_length {
         request = request.header("content-length", length);
     }
-    let (answer, mut sending) =
+    let (response, mut sending) =
         requests.ready().await.unwrap().send_request(request.body(()).unwrap(), false).unwrap();
-    let answer = answer.await.unwrap().into_body();
+    let response = response.await.unwrap().into_body();
     let mut rest = bytes::Bytes::from(nonsense(lines));
-    let whole = rest.len();
+    let full = rest.len();
     while !rest.is_empty() {
         sending.reserve_capacity(rest.len());
         match tokio::time::timeout(STALL, std::future::poll_fn(|cx| sending.poll_capacity(cx)))
@@ -332,16 +332,16 @@ async fn send_over_http2(
             Err(_) => break,
         }
     }
-    (whole - rest.len(), answer, sending)
+    (full - rest.len(), response, sending)
 }
 
-async fn read_over_http2(mut answer: h2::RecvStream) -> String {
+async fn read_over_http2(mut response: h2::RecvStream) -> String {
     let mut read = Vec::new();
     while let Some(data) =
-        tokio::time::timeout(HANG, answer.data()).await.expect("the response never ends")
+        tokio::time::timeout(HANG, response.data()).await.expect("the response never ends")
     {
         let data = data.unwrap();
-        answer.flow_control().release_capacity(data.len()).unwrap();
+        response.flow_control().release_capacity(data.len()).unwrap();
         read.extend_from_slice(&data);
     }
     String::from_utf8(read).unwrap()
@@ -349,26 +349,26 @@ async fn read_over_http2(mut answer: h2::RecvStream) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_http2_throttles_a_stream_and_reads_all_of_a_body_of_known_length() {
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().start();
-    let whole = nonsense(80_000).len();
-    let (sent, answer, mut sending) = send_over_http2(&server, 80_000, None).await;
-    assert!(sent < whole / 2, "the server accepted {sent} bytes");
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().start();
+    let full = nonsense(80_000).len();
+    let (sent, response, mut sending) = send_over_http2(&server, 80_000, None).await;
+    assert!(sent < full / 2, "the server accepted {sent} bytes");
     // Finish the partially sent line.
     let last = nonsense(1)[sent % 101..].to_vec();
-    let reading = tokio::spawn(read_over_http2(answer));
+    let reading = tokio::spawn(read_over_http2(response));
     sending.send_data(last.into(), true).unwrap();
     check_nonsense(&reading.await.unwrap(), sent / 101 + 1);
-    let (sent, answer, _sending) = send_over_http2(&server, 80_000, Some(whole)).await;
-    assert_eq!(sent, whole);
-    check_nonsense(&read_over_http2(answer).await, 80_000);
+    let (sent, response, _sending) = send_over_http2(&server, 80_000, Some(full)).await;
+    assert_eq!(sent, full);
+    check_nonsense(&read_over_http2(response).await, 80_000);
 }
 
 /// nginx stops sending a request once it has received the response headers.
 #[tokio::test]
 async fn over_http_1_0_the_response_begins_after_the_whole_body() {
-    let Some(place) = Place::sqlite() else { return };
-    let server = place.setup().start();
+    let Some(db) = TestDb::sqlite() else { return };
+    let server = db.setup().start();
     let (first, rest) = (deposits(0..1), deposits(1..3));
     let head = format!(
         "POST /v1/commands HTTP/1.0\r\ncontent-type: application/x-ndjson\r\n\

@@ -1,7 +1,7 @@
 //! Bundles that are rejected, are slow, or reuse command ids. Each gets the right error, and other
 //! clients are not affected.
 
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, client, get, post, send};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -17,9 +17,9 @@ export const commands = {
 "#;
 
 fn module() -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(Path::new(folder.path()).join("tally.js"), MODULE).unwrap();
-    folder
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(Path::new(directory.path()).join("tally.js"), MODULE).unwrap();
+    directory
 }
 
 fn tally(id: &str, command: &str, command_id: &str, request: Value) -> Value {
@@ -40,11 +40,11 @@ async fn bundle(client: &reqwest::Client, base: &str, commands: &[Value]) -> Rep
 
 /// A bundle whose handlers exceed its time limit fails with `bundle-timeout` and has no effect.
 /// Meanwhile, single commands on its entities succeed.
-async fn too_slow(place: Place) {
-    let folder = module();
-    let server = place
+async fn too_slow(db: TestDb) {
+    let directory = module();
+    let server = db
         .setup()
-        .entities(folder.path())
+        .entities(directory.path())
         .set("commands.bundle_timeout", "2s")
         .set("handlers.time_limit", "10s")
         .start();
@@ -57,7 +57,7 @@ async fn too_slow(place: Place) {
     refused.extend_from_slice(&slow);
     let reply = bundle(&client, &base, &refused).await;
     assert_eq!(
-        (reply.told().as_str(), reply.json()["index"].as_u64()),
+        (reply.summary().as_str(), reply.json()["index"].as_u64()),
         ("422 bundle-rejected", Some(0)),
         "{}",
         reply.body
@@ -66,31 +66,31 @@ async fn too_slow(place: Place) {
         let (client, base) = (client.clone(), base.clone());
         async move { bundle(&client, &base, &slow).await }
     });
-    let mut answered = 0;
+    let mut responded = 0;
     while !running.is_finished() {
-        let reply = post(&client, &base, "tally/a/add", &format!("k{answered}"), r#"{"amount":1}"#)
+        let reply = post(&client, &base, "tally/a/add", &format!("k{responded}"), r#"{"amount":1}"#)
             .await
             .unwrap();
         assert_eq!(reply.status, 200, "{}", reply.body);
-        answered += 1;
+        responded += 1;
     }
     let reply = running.await.unwrap();
     assert_eq!(
-        (reply.told().as_str(), reply.header("retry-after")),
+        (reply.summary().as_str(), reply.header("retry-after")),
         ("503 bundle-timeout", Some("1")),
         "{}",
         reply.body
     );
     assert_eq!(reply.json()["limit_ms"], 2000);
-    assert!(answered >= 5, "only {answered} commands completed during the bundle");
+    assert!(responded >= 5, "only {responded} commands completed during the bundle");
     let state = get(&client, &base, "/v1/entities/tally/a").await.unwrap().json();
-    assert_eq!((&state["version"], &state["state"]["sum"]), (&json!(answered), &json!(answered)));
+    assert_eq!((&state["version"], &state["state"]["sum"]), (&json!(responded), &json!(responded)));
     assert_eq!(
-        get(&client, &base, "/v1/entities/tally/b").await.unwrap().told(),
+        get(&client, &base, "/v1/entities/tally/b").await.unwrap().summary(),
         "404 entity-not-found"
     );
     assert_eq!(
-        get(&client, &base, "/v1/entities/tally/a/commands/s0").await.unwrap().told(),
+        get(&client, &base, "/v1/entities/tally/a/commands/s0").await.unwrap().summary(),
         "404 command-not-found"
     );
 }
@@ -99,11 +99,11 @@ on_each_engine!(a_slow_bundle_times_out_without_blocking_other_commands, too_slo
 
 /// Slow bundles release the handler processes between commands, even if there are more bundles than
 /// processes.
-async fn many_slow(place: Place) {
-    let folder = module();
-    let server = place
+async fn many_slow(db: TestDb) {
+    let directory = module();
+    let server = db
         .setup()
-        .entities(folder.path())
+        .entities(directory.path())
         .set("handlers.processes", "2")
         .set("commands.timeout", "60s")
         .set("commands.bundle_timeout", "60s")
@@ -143,9 +143,9 @@ on_each_engine!(slow_bundles_leave_handler_processes_to_others, many_slow);
 
 /// With `commands.reuse = "refuse"`, a bundle that reuses a recorded id for a different request is
 /// rejected, and the error identifies the command.
-async fn reused(place: Place) {
-    let folder = module();
-    let server = place.setup().entities(folder.path()).set("commands.reuse", "refuse").start();
+async fn reused(db: TestDb) {
+    let directory = module();
+    let server = db.setup().entities(directory.path()).set("commands.reuse", "refuse").start();
     let (client, base) = (client(), server.base.as_str());
     let commands = |amount: i64| {
         [
@@ -161,10 +161,10 @@ async fn reused(place: Place) {
     );
     let other = bundle(&client, base, &commands(3)).await;
     let body = other.json();
-    let told = (other.told(), body["index"].as_u64(), body["problem"]["code"].as_str());
-    assert_eq!(told, ("422 bundle-rejected".into(), Some(1), Some("command-id-reused")), "{body}");
+    let summary = (other.summary(), body["index"].as_u64(), body["problem"]["code"].as_str());
+    assert_eq!(summary, ("422 bundle-rejected".into(), Some(1), Some("command-id-reused")), "{body}");
     assert_eq!(body["problem"]["version"], 1);
-    let replaying = place.setup().entities(folder.path()).start();
+    let replaying = db.setup().entities(directory.path()).start();
     let other = bundle(&client, &replaying.base, &commands(3)).await;
     assert_eq!(
         (other.status, other.header("idempotency-mismatch"), &other.body),
@@ -175,9 +175,9 @@ async fn reused(place: Place) {
 on_each_engine!(a_bundle_that_reuses_ids_is_rejected_if_configured, reused);
 
 /// A request may be nested 100 levels deep, whether it is sent alone, in bulk or in a bundle.
-async fn nested(place: Place) {
-    let folder = module();
-    let server = place.setup().entities(folder.path()).start();
+async fn nested(db: TestDb) {
+    let directory = module();
+    let server = db.setup().entities(directory.path()).start();
     let (client, base) = (client(), server.base.as_str());
     for (depth, fine) in [(100, true), (101, false)] {
         let request = "[".repeat(depth) + &"]".repeat(depth);
@@ -214,9 +214,9 @@ async fn nested(place: Place) {
                 .collect();
             assert_eq!(requests, vec![request; 3]);
         } else {
-            let told = (alone.told(), bulk["code"].as_str(), bundle.told());
+            let summary = (alone.summary(), bulk["code"].as_str(), bundle.summary());
             assert_eq!(
-                told,
+                summary,
                 ("400 malformed-json".into(), Some("malformed-json"), "400 malformed-json".into())
             );
         }

@@ -1,13 +1,13 @@
 //! Events name their bundle in histories and in the feed, so that a consumer can tell when it has
 //! received the whole bundle.
 
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{client, get, post, send};
 use serde_json::{Value, json};
 use std::collections::{HashMap, HashSet};
 
-async fn follow(place: Place) {
-    let servers = [place.setup().start(), place.setup().start()];
+async fn follow(db: TestDb) {
+    let servers = [db.setup().start(), db.setup().start()];
     let (client, base) = (client(), servers[0].base.as_str());
     let account = |id: &str, command: &str, command_id: &str, amount: i64| json!({ "entity_type": "account", "entity_id": id, "command": command, "command_id": command_id, "request": { "amount": amount } });
     let packet = json!({ "entity_type": "red_packet", "entity_id": "gift", "command": "create", "command_id": "c", "request": { "amount": 10, "count": 2 } });
@@ -85,7 +85,7 @@ async fn follow(place: Place) {
     }
     // The history has the same fields.
     let history = get(&client, base, "/v1/entities/account/alice/events").await.unwrap().json();
-    let told: Vec<(u64, &Value)> = history["events"]
+    let summary: Vec<(u64, &Value)> = history["events"]
         .as_array()
         .unwrap()
         .iter()
@@ -97,9 +97,9 @@ async fn follow(place: Place) {
             .find(|event| event["entity_id"] == "alice" && event["version"] == version)
             .unwrap()["bundle"]
     };
-    assert_eq!(told, (1..=4).map(|version| (version, of_feed(version))).collect::<Vec<_>>());
+    assert_eq!(summary, (1..=4).map(|version| (version, of_feed(version))).collect::<Vec<_>>());
     let sizes: HashSet<Option<u64>> =
-        told.iter().map(|(_, bundle)| bundle["size"].as_u64()).collect();
+        summary.iter().map(|(_, bundle)| bundle["size"].as_u64()).collect();
     assert_eq!(sizes, HashSet::from([Some(4), Some(2), None]));
 }
 

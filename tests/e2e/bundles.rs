@@ -1,7 +1,7 @@
 //! Bundles are atomic across entities, types and shards, and apply exactly once despite crashes.
 
 use super::load::history;
-use crate::support::place::{Place, alone_on_both, on_each_engine};
+use crate::support::place::{TestDb, alone_on_both, on_each_engine};
 use crate::support::proxy::{Fault, Proxy};
 use crate::support::quokka::{Reply, Server, Setup, client, get, send};
 use crate::support::server::{Database, Engine};
@@ -45,9 +45,9 @@ async fn balance(client: &reqwest::Client, base: &str, id: &str) -> Option<i64> 
     get(client, base, &format!("/v1/entities/account/{id}")).await.unwrap().json()["state"]["balance"].as_i64()
 }
 
-async fn atomicity(place: Place) {
-    let server = place.setup().start();
-    let other = place.setup().start();
+async fn atomicity(db: TestDb) {
+    let server = db.setup().start();
+    let other = db.setup().start();
     let (client, base) = (client(), server.base.as_str());
     // Two types, several shards, and commands that see the effects of earlier ones.
     let opening = [
@@ -60,7 +60,7 @@ async fn atomicity(place: Place) {
     let first = bundle(&client, base, &opening).await.unwrap();
     assert_eq!((first.status, first.header("idempotency-replayed")), (200, None), "{}", first.body);
     let results = first.json()["results"].as_array().unwrap().clone();
-    let told: Vec<_> = results
+    let summary: Vec<_> = results
         .iter()
         .map(|result| {
             (
@@ -70,8 +70,8 @@ async fn atomicity(place: Place) {
             )
         })
         .collect();
-    assert_eq!(told[3], ("alice", 2, &json!({ "balance": 70 })));
-    assert_eq!(told[4], ("bob", 2, &json!({ "balance": 30 })));
+    assert_eq!(summary[3], ("alice", 2, &json!({ "balance": 70 })));
+    assert_eq!(summary[4], ("bob", 2, &json!({ "balance": 30 })));
     assert!(first.json()["token"].as_str().unwrap().starts_with("s_"));
     // Each command is recorded as if it had been sent alone.
     let alone = get(&client, base, "/v1/entities/account/alice/commands/t-1").await.unwrap().json();
@@ -91,7 +91,7 @@ async fn atomicity(place: Place) {
         let refused = bundle(&client, base, commands).await.unwrap();
         let body = refused.json();
         assert_eq!(
-            (refused.told().as_str(), body["index"].as_u64()),
+            (refused.summary().as_str(), body["index"].as_u64()),
             ("422 bundle-rejected", Some(index)),
             "{body}"
         );
@@ -105,7 +105,7 @@ async fn atomicity(place: Place) {
         (Some(70), Some(30))
     );
     assert_eq!(
-        get(&client, base, "/v1/entities/account/alice/commands/t-3").await.unwrap().told(),
+        get(&client, base, "/v1/entities/account/alice/commands/t-3").await.unwrap().summary(),
         "404 command-not-found"
     );
     let smaller = [account("bob", "deposit", "t-3", 5), account("alice", "charge", "t-3", 5)];
@@ -148,25 +148,25 @@ async fn atomicity(place: Place) {
         ),
     ] {
         let body = bundle(&client, base, &commands).await.unwrap().json();
-        let told =
+        let summary =
             (body["code"].as_str(), body["index"].as_u64(), body["problem"]["code"].as_str());
-        assert_eq!(told, (Some("bundle-rejected"), Some(index), Some(code)), "{body}");
+        assert_eq!(summary, (Some("bundle-rejected"), Some(index), Some(code)), "{body}");
     }
     assert_eq!(balance(&client, base, "alice").await, Some(65));
     // Invalid bundles.
     let twice = [account("alice", "deposit", "x", 1), account("alice", "deposit", "x", 1)];
-    assert_eq!(bundle(&client, base, &twice).await.unwrap().told(), "400 invalid-request");
-    assert_eq!(bundle(&client, base, &[]).await.unwrap().told(), "400 invalid-request");
+    assert_eq!(bundle(&client, base, &twice).await.unwrap().summary(), "400 invalid-request");
+    assert_eq!(bundle(&client, base, &[]).await.unwrap().summary(), "400 invalid-request");
     let many: Vec<Value> =
         (0..1001).map(|number| account("alice", "deposit", &format!("m{number}"), 1)).collect();
-    assert_eq!(bundle(&client, base, &many).await.unwrap().told(), "413 request-too-large");
+    assert_eq!(bundle(&client, base, &many).await.unwrap().summary(), "413 request-too-large");
     // A bundle can have 1,000 commands, on one entity or on many.
     assert_eq!(bundle(&client, base, &many[..1000]).await.unwrap().status, 200);
     let spread: Vec<Value> =
         (0..1000).map(|number| account(&format!("s{number}"), "open", "o", 1)).collect();
-    let answered = bundle(&client, base, &spread).await.unwrap();
+    let responded = bundle(&client, base, &spread).await.unwrap();
     assert_eq!(
-        (answered.status, answered.json()["results"].as_array().map(Vec::len)),
+        (responded.status, responded.json()["results"].as_array().map(Vec::len)),
         (200, Some(1000))
     );
     assert_eq!(
@@ -184,7 +184,7 @@ async fn atomicity(place: Place) {
         .json(&json!({ "commands": [fresh] }));
     let refused = send(with_key).await.unwrap();
     assert_eq!(
-        (refused.told().as_str(), refused.json()["problem"]["code"].as_str()),
+        (refused.summary().as_str(), refused.json()["problem"]["code"].as_str()),
         ("422 bundle-rejected", Some("invalid-request")),
         "{}",
         refused.body
@@ -192,7 +192,7 @@ async fn atomicity(place: Place) {
     // If only some commands have ids, a retry could not get the original response.
     let some = bundle(&client, base, &[account("bob", "deposit", "some", 1), fresh]).await.unwrap();
     assert_eq!(
-        (some.told().as_str(), some.json()["index"].as_u64()),
+        (some.summary().as_str(), some.json()["index"].as_u64()),
         ("400 invalid-request", Some(1)),
         "{}",
         some.body
@@ -203,8 +203,8 @@ on_each_engine!(bundles_are_atomic, atomicity, on_vitess);
 
 /// Transfers money between a few accounts in bundles through two servers, concurrently with single
 /// commands on the same accounts. No request fails, and the total is preserved.
-async fn transfers(place: Place) {
-    let servers = [place.setup().start(), place.setup().start()];
+async fn transfers(db: TestDb) {
+    let servers = [db.setup().start(), db.setup().start()];
     let client = client();
     let names = ["a", "b", "c", "d", "e"];
     let opening: Vec<Value> = names.iter().map(|name| account(name, "open", "o", 1000)).collect();
@@ -276,7 +276,7 @@ impl Movers {
             tokio::spawn(async move {
                 let client =
                     reqwest::Client::builder().timeout(Duration::from_secs(15)).build().unwrap();
-                let mut answered = Vec::new();
+                let mut responded = Vec::new();
                 for step in 0.. {
                     if stop.load(Ordering::Relaxed) {
                         break;
@@ -308,9 +308,9 @@ impl Movers {
                         );
                     };
                     moved.fetch_add(1, Ordering::Relaxed);
-                    answered.push((id, body));
+                    responded.push((id, body));
                 }
-                answered
+                responded
             })
         };
         Movers { clients: (0..clients).map(start).collect(), stop, moved }
@@ -333,9 +333,9 @@ impl Movers {
     async fn finish(self, base: &str) {
         self.stop.store(true, Ordering::Relaxed);
         let client = client();
-        let mut answered = Vec::new();
+        let mut responded = Vec::new();
         for mover in self.clients {
-            answered.extend(mover.await.unwrap());
+            responded.extend(mover.await.unwrap());
         }
         let mut recorded: HashMap<String, usize> = HashMap::new();
         for name in ["m0", "m1", "m2"] {
@@ -353,13 +353,13 @@ impl Movers {
                     .or_default() += 1;
             }
         }
-        for (id, body) in &answered {
+        for (id, body) in &responded {
             assert_eq!(recorded.get(id), Some(&2), "both deposits of {id}");
             let packet: Value = serde_json::from_str(body).unwrap();
             assert_eq!(packet["results"][1]["entity_id"], format!("p{id}"));
         }
-        assert_eq!(recorded.len(), answered.len(), "only acknowledged bundles may be recorded");
-        for (id, body) in answered.iter().rev().take(5) {
+        assert_eq!(recorded.len(), responded.len(), "only acknowledged bundles may be recorded");
+        for (id, body) in responded.iter().rev().take(5) {
             let number: usize = id.split('-').next().unwrap().parse().unwrap();
             let commands = [
                 account(&format!("m{}", number % 3), "deposit", id, 1),
@@ -377,9 +377,9 @@ impl Movers {
     }
 }
 
-async fn kill_the_server(place: Place) {
-    let mut server = place.setup().start();
-    let setup = Setup { listen: format!("127.0.0.1:{}", server.port()), ..place.setup() };
+async fn kill_the_server(db: TestDb) {
+    let mut server = db.setup().start();
+    let setup = Setup { listen: format!("127.0.0.1:{}", server.port()), ..db.setup() };
     let base = server.base.clone();
     let movers = Movers::start(&base, 8);
     for kill in 1..=3 {
@@ -497,8 +497,8 @@ async fn a_paused_bundle_writer_blocks_no_other_on_mysql() {
 }
 
 /// A bundle succeeds even if many clients are writing to one of its entities.
-async fn with_a_hot_entity(place: Place) {
-    let server: Server = place.setup().start();
+async fn with_a_hot_entity(db: TestDb) {
+    let server: Server = db.setup().start();
     let targets = Arc::new(vec![server.base.clone()]);
     let load = super::load::Load::start("hot", &targets, 32, 1);
     load.until(200).await;

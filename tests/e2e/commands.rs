@@ -1,24 +1,24 @@
 //! Commands, replays, reads and histories on every engine, also after a restart and from a second
 //! server.
 
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post};
 use reqwest::Client;
 use serde_json::{Value, json};
 
-async fn told(
+async fn summary(
     client: &Client,
     server: &Server,
     path: &str,
     command_id: &str,
     request: &str,
 ) -> String {
-    post(client, &server.base, path, command_id, request).await.unwrap().told()
+    post(client, &server.base, path, command_id, request).await.unwrap().summary()
 }
 
 /// Takes the example account through accepted, rejected, failed and replayed commands.
-async fn journey(place: Place) {
-    let server = place.setup().start();
+async fn journey(db: TestDb) {
+    let server = db.setup().start();
     let client = client();
     let opened = post(&client, &server.base, "account/alice/open", "o-1", r#"{"amount":100}"#)
         .await
@@ -45,7 +45,7 @@ async fn journey(place: Place) {
         .await
         .unwrap();
     assert_eq!(
-        (refused.told().as_str(), refused.header("content-type")),
+        (refused.summary().as_str(), refused.header("content-type")),
         ("422 rejected", Some("application/problem+json"))
     );
     assert_eq!(
@@ -55,7 +55,7 @@ async fn journey(place: Place) {
 
     // A rejection is replayed even after the balance changes. A new id is a new command.
     assert_eq!(
-        told(&client, &server, "account/alice/deposit", "d-1", r#"{"amount":500}"#).await,
+        summary(&client, &server, "account/alice/deposit", "d-1", r#"{"amount":500}"#).await,
         "200"
     );
     let again = post(&client, &server.base, "account/alice/charge", "c-2", r#"{"amount":71}"#)
@@ -66,7 +66,7 @@ async fn journey(place: Place) {
         (&refused.body, 422, Some("true"))
     );
     assert_eq!(
-        told(&client, &server, "account/alice/charge", "c-3", r#"{"amount":71}"#).await,
+        summary(&client, &server, "account/alice/charge", "c-3", r#"{"amount":71}"#).await,
         "200"
     );
 
@@ -84,7 +84,7 @@ async fn journey(place: Place) {
         ("account/alice/charge", "c-1", r#"{"amount":"ten"}"#, "200"),
     ] {
         assert_eq!(
-            told(&client, &server, path, id, request).await,
+            summary(&client, &server, path, id, request).await,
             expected,
             "{path} {id} {request}"
         );
@@ -111,13 +111,13 @@ async fn journey(place: Place) {
 
     let before = reads(&client, &server).await;
     assert!(server.stop().success());
-    let server = place.setup().start();
+    let server = db.setup().start();
     assert_eq!(reads(&client, &server).await, before, "a restart changes nothing");
     let again = post(&client, &server.base, "account/alice/charge", "c-1", r#"{"amount":30}"#)
         .await
         .unwrap();
     assert_eq!((&again.body, again.header("idempotency-replayed")), (&charged.body, Some("true")));
-    let other = place.setup().start();
+    let other = db.setup().start();
     assert_eq!(reads(&client, &other).await, before, "another server reads the same");
     let again = post(&client, &other.base, "account/alice/charge", "c-2", r#"{"amount":71}"#)
         .await
@@ -146,11 +146,11 @@ async fn reads(client: &Client, server: &Server) -> Vec<(String, String)> {
         "account?limit=1",
     ] {
         let reply = get(client, &server.base, &format!("/v1/entities/{path}")).await.unwrap();
-        all.push((format!("{path} {}", reply.told()), reply.body));
+        all.push((format!("{path} {}", reply.summary()), reply.body));
     }
     let statuses: Vec<&str> = all
         .iter()
-        .map(|(told, _)| told.rsplit_once("alice").map_or(told.as_str(), |(_, rest)| rest))
+        .map(|(summary, _)| summary.rsplit_once("alice").map_or(summary.as_str(), |(_, rest)| rest))
         .collect();
     assert_eq!(statuses[0], " 200", "{all:?}");
     assert_eq!(
@@ -171,20 +171,20 @@ on_each_engine!(
 );
 
 /// Ids, keys, numbers and strings that databases are known to alter or confuse.
-async fn odd_data(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
+async fn odd_data(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
     std::fs::write(
-        folder.path().join("box.js"),
+        directory.path().join("box.js"),
         "export const commands = { put: { creates: 'if-missing', handle(state, request) { state.kept = request; return request; } },\n\
          touch: { handle(state) { state.touched = (state.touched ?? 0) + 1; return state.kept; } } };",
     )
     .unwrap();
     std::fs::write(
-        folder.path().join("order.js"),
+        directory.path().join("order.js"),
         "export const commands = { put: { creates: 'if-missing', handle(state, request) { state.n = request; return request; } } };",
     )
     .unwrap();
-    let server = place.setup().entities(folder.path()).start();
+    let server = db.setup().entities(directory.path()).start();
     let client = client();
     for (number, text) in [
         r#"{"m":18446744073709551615,"n":9007199254740993}"#,
@@ -237,8 +237,8 @@ async fn odd_data(place: Place) {
 on_each_engine!(unusual_data_round_trips_byte_for_byte, odd_data, on_vitess);
 
 /// Fifty concurrent attempts with one command id, through two servers that both own the entity.
-async fn duplicates(place: Place) {
-    let servers = [place.setup().start(), place.setup().start()];
+async fn duplicates(db: TestDb) {
+    let servers = [db.setup().start(), db.setup().start()];
     let client = client();
     let tries = (0..50).map(|number| {
         post(&client, &servers[number % 2].base, "account/twin/deposit", "same", r#"{"amount":5}"#)
@@ -271,10 +271,10 @@ async fn duplicates(place: Place) {
 on_each_engine!(concurrent_duplicates_are_applied_once, duplicates, on_vitess);
 
 /// Sends 100 commands concurrently, including one bad command of each kind.
-async fn neighbours(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
+async fn neighbours(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
     std::fs::write(
-        folder.path().join("tally.js"),
+        directory.path().join("tally.js"),
         "export const state = { type: 'object', properties: { n: { type: 'integer' } }, additionalProperties: false };\n\
          const n = { type: 'integer' };\n\
          export const commands = {\n\
@@ -288,9 +288,9 @@ async fn neighbours(place: Place) {
          };",
     )
     .unwrap();
-    let server = place
+    let server = db
         .setup()
-        .entities(folder.path())
+        .entities(directory.path())
         .set("limits.body_max", "16 KiB")
         .set("limits.document_max", "64 KiB");
     // The good commands wait while `spin` uses up its time limit, so allow for a slow machine.
@@ -313,14 +313,14 @@ async fn neighbours(place: Place) {
         async move { (name, post(client, base, &path, &number.to_string(), request).await.unwrap()) }
     });
     let replies = futures_util::future::join_all(sends).await;
-    let mut bad_told: Vec<String> = replies
+    let mut bad_summaries: Vec<String> = replies
         .iter()
         .filter(|(_, reply)| reply.status != 200)
-        .map(|(name, reply)| format!("{name} {}", reply.told()))
+        .map(|(name, reply)| format!("{name} {}", reply.summary()))
         .collect();
-    bad_told.sort();
+    bad_summaries.sort();
     assert_eq!(
-        bad_told,
+        bad_summaries,
         [
             "add 400 invalid-request",
             "answer 500 response-invalid",
@@ -359,7 +359,7 @@ async fn neighbours(place: Place) {
         "the request id is in the log:\n{log}"
     );
     std::fs::write(
-        folder.path().join("tally.js"),
+        directory.path().join("tally.js"),
         "export const commands = { crash: { handle(state) { state.n += 1; return state.n; } } };",
     )
     .unwrap();

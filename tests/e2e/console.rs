@@ -1,7 +1,7 @@
 //! How the server serves the console's files. `tests/console/run` tests the console in a browser.
 
 use super::access::new_token;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{client, get, send};
 
 /// The limit for the total size of the served files. It keeps the console small enough to read.
@@ -9,12 +9,12 @@ const BYTES_MAX: usize = 100_000;
 
 #[tokio::test]
 async fn the_console_is_disabled_by_default() {
-    let Some(place) = Place::sqlite() else { return };
-    let (server, client) = (place.setup().start(), client());
+    let Some(db) = TestDb::sqlite() else { return };
+    let (server, client) = (db.setup().start(), client());
     for path in ["/console", "/console/", "/console/main.js"] {
-        let told = get(&client, &server.base, path).await.unwrap();
-        assert_eq!(told.told(), "404 not-found");
-        assert!(told.body.contains("console.enabled"), "{}", told.body);
+        let summary = get(&client, &server.base, path).await.unwrap();
+        assert_eq!(summary.summary(), "404 not-found");
+        assert!(summary.body.contains("console.enabled"), "{}", summary.body);
     }
     let described = get(&client, &server.base, "/v1/openapi.json").await.unwrap().json();
     assert!(described["paths"]["/console"].is_null());
@@ -22,11 +22,11 @@ async fn the_console_is_disabled_by_default() {
 
 #[tokio::test]
 async fn anonymous_clients_get_the_console_files_but_no_data() {
-    let Some(place) = Place::sqlite() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let (file, (token, section)) = (folder.path().join("quokka.toml"), new_token("a", "admin"));
+    let Some(db) = TestDb::sqlite() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let (file, (token, section)) = (directory.path().join("quokka.toml"), new_token("a", "admin"));
     std::fs::write(&file, section).unwrap();
-    let mut setup = place.setup().set("console.enabled", "true");
+    let mut setup = db.setup().set("console.enabled", "true");
     setup.config = Some(file);
     let (server, client) = (setup.start(), client());
     let base = &server.base;
@@ -39,19 +39,19 @@ async fn anonymous_clients_get_the_console_files_but_no_data() {
             continue;
         }
         let url = format!("{base}/console/{}", path.file_name().unwrap().to_str().unwrap());
-        let told = send(client.get(&url)).await.unwrap();
+        let summary = send(client.get(&url)).await.unwrap();
         let source = std::fs::read_to_string(&path).unwrap();
-        assert_eq!(told.body.lines().count(), source.lines().count(), "{url}: {}", told.told());
-        for (served, written) in told.body.lines().zip(source.lines()) {
+        assert_eq!(summary.body.lines().count(), source.lines().count(), "{url}: {}", summary.summary());
+        for (served, written) in summary.body.lines().zip(source.lines()) {
             let is_comment =
                 ["/**", "* ", "*/", "// "].iter().any(|it| written.trim().starts_with(it));
             assert!(served == written || served.is_empty() && is_comment, "{url}: {written}");
         }
-        bytes += told.body.len();
-        let policy = told.header("content-security-policy").unwrap();
+        bytes += summary.body.len();
+        let policy = summary.header("content-security-policy").unwrap();
         assert!(policy.starts_with("default-src 'self'; frame-ancestors 'none'"), "{policy}");
-        assert!(told.header("cache-control").unwrap().contains("no-cache"));
-        let again = client.get(&url).header("if-none-match", told.header("etag").unwrap());
+        assert!(summary.header("cache-control").unwrap().contains("no-cache"));
+        let again = client.get(&url).header("if-none-match", summary.header("etag").unwrap());
         assert_eq!(send(again).await.unwrap().status, 304);
     }
     assert!((1..=BYTES_MAX).contains(&bytes), "the console has {bytes} bytes");
@@ -68,7 +68,7 @@ async fn anonymous_clients_get_the_console_files_but_no_data() {
         ("/v1/openapi.json", "401 unauthenticated"),
         ("/v1/entities/account", "401 unauthenticated"),
     ] {
-        assert_eq!(get(&client, base, path).await.unwrap().told(), expected, "{path}");
+        assert_eq!(get(&client, base, path).await.unwrap().summary(), expected, "{path}");
     }
     let described = send(client.get(format!("{base}/v1/openapi.json")).bearer_auth(token)).await;
     assert!(described.unwrap().json()["paths"]["/console"].is_object());

@@ -1,7 +1,7 @@
 //! `kill -9` of the server or the database under load. Every acknowledged command is stored once.
 
 use super::load::{Load, check};
-use crate::support::place::{Place, alone_on_both, on_each_engine};
+use crate::support::place::{TestDb, alone_on_both, on_each_engine};
 use crate::support::quokka::Setup;
 use crate::support::server::Database;
 use std::sync::Arc;
@@ -9,9 +9,9 @@ use std::sync::Arc;
 /// The number of kills in one test.
 const KILLS: usize = 5;
 
-async fn kill_the_server(place: Place) {
-    let mut server = place.setup().start();
-    let setup = Setup { listen: format!("127.0.0.1:{}", server.port()), ..place.setup() };
+async fn kill_the_server(db: TestDb) {
+    let mut server = db.setup().start();
+    let setup = Setup { listen: format!("127.0.0.1:{}", server.port()), ..db.setup() };
     let targets = Arc::new(vec![server.base.clone()]);
     let load = Load::start("hot", &targets, 16, 3);
     for kill in 1..=KILLS {
@@ -66,13 +66,13 @@ export const commands = {
 
 /// Kills the server while states are stored as patches. Every version can still be read in full,
 /// and follows from the previous one.
-async fn kill_the_server_with_large_states(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("account.js"), LARGE).unwrap();
-    let mut server = place.setup().entities(folder.path()).start();
+async fn kill_the_server_with_large_states(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("account.js"), LARGE).unwrap();
+    let mut server = db.setup().entities(directory.path()).start();
     let setup = Setup {
         listen: format!("127.0.0.1:{}", server.port()),
-        ..place.setup().entities(folder.path())
+        ..db.setup().entities(directory.path())
     };
     let targets = Arc::new(vec![server.base.clone()]);
     let load = Load::start("large", &targets, 16, 2);

@@ -2,7 +2,7 @@
 //! Also covers the adjustable clock of a test server.
 
 use super::access::new_token;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Reply, Server, client, get, post, send};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -29,8 +29,8 @@ const TAKINGS: &str = r#"export default {
 
 /// A directory with modules, and a configuration file that points to them.
 fn project(settings: &str) -> TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    let root = folder.path().display();
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path().display();
     let config = format!(
         "[entities]\npath = '{root}/entities'\n[views]\npath = '{root}/views'\n\
          [handlers]\ntime_limit = '2s'\n{settings}"
@@ -41,28 +41,28 @@ fn project(settings: &str) -> TempDir {
         ("views/takings.js", TAKINGS),
         ("quokka.toml", &config),
     ] {
-        write(&folder, name, text);
+        write(&directory, name, text);
     }
-    folder
+    directory
 }
 
-fn write(folder: &TempDir, name: &str, text: &str) {
-    let file = folder.path().join(name);
+fn write(directory: &TempDir, name: &str, text: &str) {
+    let file = directory.path().join(name);
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
     std::fs::write(file, text).unwrap();
 }
 
-fn serve(folder: &TempDir) -> (Server, Place) {
-    let place = Place::sqlite().unwrap();
-    let mut setup = place.setup();
-    setup.config = Some(folder.path().join("quokka.toml"));
-    (setup.start(), place)
+fn serve(directory: &TempDir) -> (Server, TestDb) {
+    let db = TestDb::sqlite().unwrap();
+    let mut setup = db.setup();
+    setup.config = Some(directory.path().join("quokka.toml"));
+    (setup.start(), db)
 }
 
 /// Runs the binary, and returns its exit code and output.
-fn quokka(folder: &Path, arguments: &[&str]) -> (i32, String) {
+fn quokka(directory: &Path, arguments: &[&str]) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
-    let output = command.current_dir(folder).args(arguments).output().unwrap();
+    let output = command.current_dir(directory).args(arguments).output().unwrap();
     let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     (output.status.code().unwrap(), printed)
 }
@@ -73,8 +73,8 @@ async fn get_with(server: &Server, path: &str, header: &str, value: &str) -> Rep
 
 #[tokio::test]
 async fn openapi_follows_the_active_modules() {
-    let folder = project("");
-    let ((server, _place), path) = (serve(&folder), "/v1/openapi.json");
+    let directory = project("");
+    let ((server, _db), path) = (serve(&directory), "/v1/openapi.json");
     let first = get(&client(), &server.base, path).await.unwrap();
     let document = first.json();
     let pay = &document["paths"]["/v1/entities/till/{id}/pay"]["post"];
@@ -91,8 +91,8 @@ async fn openapi_follows_the_active_modules() {
     let again = get_with(&server, path, "if-none-match", tag).await;
     assert_eq!((again.status, again.header("etag"), again.body.as_str()), (304, Some(tag), ""));
 
-    write(&folder, "entities/till.js", &TILL.replace("empty:", "clear:"));
-    std::fs::remove_file(folder.path().join("entities/vault.js")).unwrap();
+    write(&directory, "entities/till.js", &TILL.replace("empty:", "clear:"));
+    std::fs::remove_file(directory.path().join("entities/vault.js")).unwrap();
     let reload = client().post(format!("{}/v1/admin/handlers/reload", server.base));
     assert_eq!(send(reload).await.unwrap().status, 200);
     let later = get_with(&server, path, "if-none-match", tag).await;
@@ -106,18 +106,18 @@ async fn descriptions_omit_what_the_caller_may_not_access() {
     let ((admin, of_admin), (alice, of_alice)) =
         (new_token("a", "admin"), new_token("alice", "own"));
     let role = "[auth.roles.own]\nrules = ['command:till.pay']\nentity = '{sub}'\n";
-    let folder = project(&format!("{role}{of_admin}{of_alice}"));
-    let (server, _place) = serve(&folder);
-    let ask = async |token: &str, path: &str| {
+    let directory = project(&format!("{role}{of_admin}{of_alice}"));
+    let (server, _db) = serve(&directory);
+    let request = async |token: &str, path: &str| {
         get_with(&server, path, "authorization", &format!("Bearer {token}")).await
     };
-    assert_eq!(ask("none", "/v1/openapi.json").await.told(), "401 unauthenticated");
-    assert_eq!(ask(&alice, "/v1/schemas").await.told(), "403 forbidden");
+    assert_eq!(request("none", "/v1/openapi.json").await.summary(), "401 unauthenticated");
+    assert_eq!(request(&alice, "/v1/schemas").await.summary(), "403 forbidden");
     let names = ["till_pay", "till_pay_with_new_id", "till_empty", "vault", "takings", "/v1/admin"];
     for (token, expected) in
         [(&admin, [true; 6]), (&alice, [true, false, false, false, false, false])]
     {
-        let reply = ask(token, "/v1/openapi.json").await;
+        let reply = request(token, "/v1/openapi.json").await;
         assert_eq!(names.map(|name| reply.body.to_lowercase().contains(name)), expected);
         assert_eq!(reply.json()["security"], json!([{"bearer": []}]));
     }
@@ -125,29 +125,29 @@ async fn descriptions_omit_what_the_caller_may_not_access() {
     for (token, expected) in
         [(&*admin, [true; 3]), (&alice, [true, false, false]), ("", [false; 3])]
     {
-        let page = ask(token, "/problems/rejected").await;
+        let page = request(token, "/problems/rejected").await;
         assert_eq!((page.status, refusals.map(|it| page.body.contains(it))), (200, expected));
     }
 }
 
 #[tokio::test]
 async fn a_problem_type_links_to_the_output_of_explain() {
-    let folder = project("");
-    let (server, _place) = serve(&folder);
+    let directory = project("");
+    let (server, _db) = serve(&directory);
     let problem = post(&client(), &server.base, "till/a/empty", "1", "").await.unwrap().json();
     let path = problem["type"].as_str().unwrap();
     let text = get(&client(), &server.base, path).await.unwrap();
     assert_eq!(text.header("content-type"), Some("text/plain; charset=utf-8"));
     assert!(text.body.starts_with("404 entity-not-found: ") && text.body.contains("What to do"));
-    assert_eq!(quokka(folder.path(), &["explain", "entity-not-found"]), (0, text.body));
+    assert_eq!(quokka(directory.path(), &["explain", "entity-not-found"]), (0, text.body));
     let page = get_with(&server, path, "accept", "text/html,*/*;q=0.8").await;
     assert_eq!(page.header("content-type"), Some("text/html; charset=utf-8"));
     assert!(page.body.contains("<h1>404 entity-not-found: "), "{}", page.body);
 
     let unknown = get(&client(), &server.base, "/problems/rejeced").await.unwrap();
     assert_eq!((unknown.status, &unknown.json()["nearest"]), (404, &json!("rejected")));
-    assert_eq!(quokka(folder.path(), &["explain", "rejeced"]).0, 1);
-    assert!(quokka(folder.path(), &["explain"]).1.contains("\n504 outcome-unknown: "));
+    assert_eq!(quokka(directory.path(), &["explain", "rejeced"]).0, 1);
+    assert!(quokka(directory.path(), &["explain"]).1.contains("\n504 outcome-unknown: "));
 }
 
 #[test]
@@ -155,10 +155,10 @@ fn modules_are_compared_with_those_that_are_served() {
     // This role can see all types and views, but can access only entities that are not in use.
     let role = "[auth.roles.ci]\nrules = ['command:*', 'read:*', 'view:*']\nentity = '{sub}'\n";
     let (token, section) = new_token("ci", "ci");
-    let folder = project(&format!("{role}{section}"));
-    let (server, _place) = serve(&folder);
+    let directory = project(&format!("{role}{section}"));
+    let (server, _db) = serve(&directory);
     let arguments = ["check", "--config", "quokka.toml", "--url", &server.base, "--token", &token];
-    let (code, printed) = quokka(folder.path(), &arguments[..5]);
+    let (code, printed) = quokka(directory.path(), &arguments[..5]);
     assert!(code == 1 && printed.contains("401 unauthenticated"), "{printed}");
     assert!(printed.contains("pass the token with --token or QUOKKA_TOKEN"), "{printed}");
     for (from, to, expected, line) in [
@@ -172,17 +172,17 @@ fn modules_are_compared_with_those_that_are_served() {
             "cannot tell     till.empty: now accepts",
         ),
     ] {
-        write(&folder, "entities/till.js", &TILL.replace(from, to));
-        let (code, printed) = quokka(folder.path(), &arguments);
+        write(&directory, "entities/till.js", &TILL.replace(from, to));
+        let (code, printed) = quokka(directory.path(), &arguments);
         assert!(code == expected && printed.contains(line), "{code}: {printed}");
     }
-    write(&folder, "views/takings.js", &TAKINGS.replace("string", "json"));
-    let (code, printed) = quokka(folder.path(), &arguments);
+    write(&directory, "views/takings.js", &TAKINGS.replace("string", "json"));
+    let (code, printed) = quokka(directory.path(), &arguments);
     assert!(
         code == 1 && printed.contains("view takings, column last: changed from string to json"),
         "{printed}"
     );
-    assert!(!folder.path().join("quokka-data").exists());
+    assert!(!directory.path().join("quokka-data").exists());
 }
 
 async fn move_clock(base: &str, body: Value) -> Reply {
@@ -191,22 +191,22 @@ async fn move_clock(base: &str, body: Value) -> Reply {
 
 #[tokio::test]
 async fn a_regular_server_has_no_clock_route() {
-    let folder = project("");
-    let (server, _place) = serve(&folder);
+    let directory = project("");
+    let (server, _db) = serve(&directory);
     let moved = move_clock(&server.base, json!({"advance": "1s"})).await;
     for reply in [moved, get(&client(), &server.base, "/v1/admin/clock").await.unwrap()] {
-        assert_eq!(reply.told(), "404 not-found");
+        assert_eq!(reply.summary(), "404 not-found");
         assert!(!reply.body.contains("clock"), "{}", reply.body);
     }
 }
 
 #[tokio::test]
 async fn a_test_moves_the_clock_of_its_server() {
-    let folder = project("");
+    let directory = project("");
     // The script runs as long as the server does. A killed server leaves its data in TMPDIR.
     let program = "echo quokka listens on $QUOKKA_URL; while kill -0 $PPID; do sleep 0.1; done";
     let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
-    command.current_dir(&folder).env("TMPDIR", folder.path());
+    command.current_dir(&directory).env("TMPDIR", directory.path());
     command.args(["test", "--", "sh", "-c", program]);
     let server = Server::run(command).unwrap();
     let base = &server.base;
@@ -214,10 +214,10 @@ async fn a_test_moves_the_clock_of_its_server() {
     let day = |time: &Value| time.as_str().unwrap()[..10].to_owned();
     let stamp = async |id: &str, key: &str| {
         let path = format!("till/{id}/stamp");
-        let answer = post(&client(), base, &path, key, "").await.unwrap().json();
-        let seen = jiff::Timestamp::from_millisecond(answer["response"].as_i64().unwrap()).unwrap();
+        let response = post(&client(), base, &path, key, "").await.unwrap().json();
+        let received = jiff::Timestamp::from_millisecond(response["response"].as_i64().unwrap()).unwrap();
         let committed = read(&format!("/v1/entities/till/{id}")).await["committed_at"].clone();
-        ([day(&json!(seen.to_string())), day(&committed)], answer["token"].clone())
+        ([day(&json!(received.to_string())), day(&committed)], response["token"].clone())
     };
     // Before the first event, the clock can also be set back.
     let set = move_clock(base, json!({"now": "2001-02-03T01:00:00+01:00"})).await;

@@ -1,6 +1,6 @@
 //! Diagnostics for handler authors: rejections that were not thrown, and details of failures.
 
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Reply, Server, client, get, post, send};
 use serde_json::{Value, json};
 
@@ -22,17 +22,17 @@ function inner() {
 }
 "#;
 
-fn start(dev: bool) -> (Server, Place, tempfile::TempDir) {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    std::fs::write(folder.path().join("thing.js"), MODULE).unwrap();
+fn start(dev: bool) -> (Server, TestDb, tempfile::TempDir) {
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    std::fs::write(directory.path().join("thing.js"), MODULE).unwrap();
     (
-        place
+        db
             .setup()
-            .entities(folder.path())
+            .entities(directory.path())
             .set("handlers.dev", if dev { "true" } else { "false" })
             .start(),
-        place,
-        folder,
+        db,
+        directory,
     )
 }
 
@@ -50,26 +50,26 @@ async fn run(server: &Server, command: &str, request: &str) -> Reply {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejection_that_is_not_thrown_is_logged_as_an_error() {
-    let (server, _place, _folder) = start(false);
+    let (server, _db, _directory) = start(false);
     assert_eq!(run(&server, "forget", "0").await.status, 200);
     assert_eq!(run(&server, "refuse", "0").await.status, 422);
     assert!(!server.log().contains("neither thrown nor returned"), "{}", server.log());
     assert_eq!(run(&server, "forget", "1").await.status, 200);
-    let told = r#"thing: command forget: reject("too_low", …) was neither thrown nor returned; the command was accepted"#;
+    let summary = r#"thing: command forget: reject("too_low", …) was neither thrown nor returned; the command was accepted"#;
     for _ in 0..500 {
-        if server.log().contains(told) {
+        if server.log().contains(summary) {
             break;
         }
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
     let log = server.log();
-    let line = log.lines().find(|line| line.contains(told)).unwrap_or_else(|| panic!("{log}"));
+    let line = log.lines().find(|line| line.contains(summary)).unwrap_or_else(|| panic!("{log}"));
     assert!(line.contains("ERROR"), "{line}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dev_mode_returns_handler_error_details() {
-    let (server, _place, _folder) = start(true);
+    let (server, _db, _directory) = start(true);
     assert_eq!(run(&server, "forget", "0").await.status, 200);
     assert_eq!(run(&server, "refuse", "0").await.status, 422);
     let reply = run(&server, "forget", "1").await;
@@ -127,7 +127,7 @@ async fn dev_mode_returns_handler_error_details() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn handler_error_details_are_hidden_outside_dev_mode() {
-    let (server, _place, _folder) = start(false);
+    let (server, _db, _directory) = start(false);
     for command in ["fail", "spoil"] {
         let reply = run(&server, command, "0").await;
         assert_eq!((reply.status, reply.json().get("handler")), (500, None), "{}", reply.body);

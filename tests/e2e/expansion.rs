@@ -39,21 +39,21 @@ export default {
 
 struct Capped {
     server: Server,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Capped {
     fn start() -> Capped {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for (name, text) in [("entities", MODULE), ("views", VIEW)] {
-            std::fs::create_dir(folder.path().join(name)).unwrap();
-            std::fs::write(folder.path().join(name).join("doc.js"), text).unwrap();
+            std::fs::create_dir(directory.path().join(name)).unwrap();
+            std::fs::write(directory.path().join(name).join("doc.js"), text).unwrap();
         }
         let mut command = Command::new("sh");
         let script = format!("ulimit -c 0 && ulimit -v {ADDRESS_SPACE_KIB} && exec \"$0\" \"$@\"");
         command.args(["-c", &script, env!("CARGO_BIN_EXE_quokka"), "serve"]);
         command.args(["--listen", "127.0.0.1:0", "--storage", "sqlite:quokka.db"]);
-        command.args(["--entities", "entities", "--views", "views"]).current_dir(folder.path());
+        command.args(["--entities", "entities", "--views", "views"]).current_dir(directory.path());
         command.envs([
             ("QUOKKA_HANDLERS__TIME_LIMIT", "20s"),
             ("QUOKKA_HANDLERS__PROCESSES", "2"),
@@ -65,7 +65,7 @@ impl Capped {
             ("TOKIO_WORKER_THREADS", "2"),
             ("MALLOC_ARENA_MAX", "2"),
         ]);
-        Capped { server: Server::run(command).unwrap(), _folder: folder }
+        Capped { server: Server::run(command).unwrap(), _directory: directory }
     }
 
     async fn command(&self, name: &str, command_id: &str, request: Value) -> Reply {
@@ -83,7 +83,7 @@ impl Capped {
     async fn expect(&self, expected: &str, request: impl Future<Output = Reply>) -> Reply {
         let before = self.server.reset_peak();
         let reply = request.await;
-        assert_eq!(reply.told(), expected, "{:.500}", reply.body);
+        assert_eq!(reply.summary(), expected, "{:.500}", reply.body);
         let grown = self.server.peak().saturating_sub(before);
         assert!(grown < GROWTH_MAX, "{expected}: {grown} bytes more");
         reply
@@ -204,7 +204,7 @@ async fn bounded_changes_of_a_view() {
         let path = format!("/v1/views/doc/row?wait=20s&min={}", booked["token"].as_str().unwrap());
         let mut reply = get(&client(), base, &path).await.unwrap();
         for _ in 0..10 {
-            if reply.told() == "504 view-behind" {
+            if reply.summary() == "504 view-behind" {
                 reply = get(&client(), base, &path).await.unwrap();
             }
         }

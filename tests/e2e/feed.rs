@@ -1,7 +1,7 @@
 //! The change feed over HTTP: pages, long polls, streams and limits.
 
 use super::follow::{Chain, Stream};
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, client, get, post, send};
 use serde_json::Value;
 use std::time::Duration;
@@ -28,9 +28,9 @@ async fn page(base: &str, query: &str) -> Value {
     reply.json()
 }
 
-async fn told(base: &str, query: &str) -> (String, String) {
+async fn error_of(base: &str, query: &str) -> (String, String) {
     let reply = get(&client(), base, &format!("/v1/feed?{query}")).await.unwrap();
-    (reply.told(), reply.json()["detail"].as_str().unwrap_or_default().to_owned())
+    (reply.summary(), reply.json()["detail"].as_str().unwrap_or_default().to_owned())
 }
 
 fn events(page: &Value) -> Vec<String> {
@@ -46,8 +46,8 @@ fn token(page: &Value) -> String {
 }
 
 /// Feed events have all documented fields. Rejected events are included only on request.
-async fn events_are_complete(place: Place) {
-    let server = place.setup().start();
+async fn events_are_complete(db: TestDb) {
+    let server = db.setup().start();
     let base = &server.base;
     deposit(base, "alice", "d-1", 5).await;
     let refused =
@@ -59,7 +59,7 @@ async fn events_are_complete(place: Place) {
         .await
         .unwrap()
         .json();
-    for (event, told) in
+    for (event, summary) in
         all["events"].as_array().unwrap().iter().zip(history["events"].as_array().unwrap())
     {
         let mut event = event.as_object().unwrap().clone();
@@ -68,7 +68,7 @@ async fn events_are_complete(place: Place) {
             (Some("account".into()), Some("alice".into()))
         );
         assert!(event.remove("shard").unwrap().is_u64());
-        assert_eq!(Value::Object(event), *told);
+        assert_eq!(Value::Object(event), *summary);
     }
     let accepted = page(base, "types=account").await;
     assert_eq!(events(&accepted), ["alice/1"]);
@@ -85,8 +85,8 @@ async fn events_are_complete(place: Place) {
 on_each_engine!(feed_events_match_the_history, events_are_complete);
 
 /// Every page size returns each event once and in its entity's order, forward and backward.
-async fn pages_hold_everything_once(place: Place) {
-    let server = place.setup().start();
+async fn pages_hold_everything_once(db: TestDb) {
+    let server = db.setup().start();
     let base = &server.base;
     for number in 0..60 {
         deposit(base, &format!("e{}", number % 9), &format!("d-{number}"), 1).await;
@@ -95,15 +95,15 @@ async fn pages_hold_everything_once(place: Place) {
     for limit in [1, 7, 1000] {
         let mut chain = Chain::new(base, &format!("types=account&limit={limit}"));
         while chain.step().await > 0 {}
-        assert_eq!(chain.seen.len(), 60, "limit {limit}");
-        all = chain.seen.keys().cloned().collect();
+        assert_eq!(chain.received.len(), 60, "limit {limit}");
+        all = chain.received.keys().cloned().collect();
     }
     for limit in [1, 7, 1000] {
-        let (mut seen, mut since) = (Vec::new(), String::new());
+        let (mut received, mut since) = (Vec::new(), String::new());
         loop {
             let page = page(base, &format!("types=account&order=desc&limit={limit}{since}")).await;
             assert!(page["events"].as_array().unwrap().len() <= limit);
-            seen.extend(page["events"].as_array().unwrap().iter().map(|event| {
+            received.extend(page["events"].as_array().unwrap().iter().map(|event| {
                 (event["shard"].as_u64().unwrap(), event["event_id"].as_u64().unwrap())
             }));
             let times: Vec<&str> = page["events"]
@@ -116,10 +116,10 @@ async fn pages_hold_everything_once(place: Place) {
             let Some(next) = page["next_batch"].as_str() else { break };
             since = format!("&since={next}");
         }
-        seen.sort();
+        received.sort();
         let expected: Vec<(u64, u64)> =
             all.iter().map(|(_, shard, event_id)| (*shard, *event_id)).collect();
-        assert_eq!(seen, expected, "backwards, limit {limit}");
+        assert_eq!(received, expected, "backwards, limit {limit}");
     }
     let newest = page(base, "entity=account/e0&order=desc&limit=2").await;
     assert_eq!(events(&newest), ["e0/7", "e0/6"]);
@@ -139,15 +139,15 @@ async fn pages_hold_everything_once(place: Place) {
 on_each_engine!(dense_log_pages_of_every_size_hold_every_event_once, pages_hold_everything_once);
 
 /// Which tokens a feed accepts, and the errors for the others.
-async fn tokens_are_validated(place: Place) {
-    let server = place.setup().start();
+async fn tokens_are_validated(db: TestDb) {
+    let server = db.setup().start();
     let base = &server.base;
-    let answer = deposit(base, "alice", "d-1", 5).await;
-    let answer = answer["token"].as_str().unwrap();
+    let response = deposit(base, "alice", "d-1", 5).await;
+    let response = response["token"].as_str().unwrap();
     deposit(base, "alice", "d-2", 5).await;
     deposit(base, "bob", "d-1", 5).await;
     assert_eq!(
-        events(&page(base, &format!("entity=account/alice&since={answer}")).await),
+        events(&page(base, &format!("entity=account/alice&since={response}")).await),
         ["alice/2"]
     );
     let now = page(base, "types=account&since=now").await;
@@ -169,7 +169,7 @@ async fn tokens_are_validated(place: Place) {
     let (now, entity) = (token(&now), token(&entity));
     let forged = format!("{}{}", &now[..now.len() - 1], if now.ends_with('A') { "Q" } else { "A" });
     for (query, code, detail) in [
-        (format!("types=account&since={answer}"), "400 invalid-token", "entity=type/id"),
+        (format!("types=account&since={response}"), "400 invalid-token", "entity=type/id"),
         (format!("types=account&since={entity}"), "400 invalid-token", "entity=type/id"),
         (format!("entity=account/bob&since={entity}"), "400 invalid-token", "another entity"),
         (
@@ -185,16 +185,16 @@ async fn tokens_are_validated(place: Place) {
         ("types=account&rejected=yes".into(), "400 invalid-query", ""),
         ("types=nothing".into(), "404 unknown-entity-type", ""),
     ] {
-        let told = told(base, &query).await;
-        assert!(told.0 == code && told.1.contains(detail), "{query}: {told:?}");
+        let summary = error_of(base, &query).await;
+        assert!(summary.0 == code && summary.1.contains(detail), "{query}: {summary:?}");
     }
 }
 
 on_each_engine!(feed_tokens_are_validated, tokens_are_validated);
 
 /// A long poll returns after a commit on any node, or else at its timeout.
-async fn long_polls_wake_on_commits(place: Place) {
-    let servers = [place.setup().start(), place.setup().start()];
+async fn long_polls_wake_on_commits(db: TestDb) {
+    let servers = [db.setup().start(), db.setup().start()];
     deposit(&servers[0].base, "alice", "d-0", 1).await;
     let mut since = token(&page(&servers[0].base, "types=account").await);
     for (number, writer) in [0, 1, 0, 1].into_iter().enumerate() {
@@ -241,8 +241,8 @@ async fn followers(server: &Server, count: f64) {
 }
 
 /// The token advances even if a filter excludes all events. No later event is skipped or repeated.
-async fn filtered_events_move_the_token(place: Place) {
-    let server = place.setup().start();
+async fn filtered_events_move_the_token(db: TestDb) {
+    let server = db.setup().start();
     let base = &server.base;
     deposit(base, "alice", "d-1", 1).await;
     let start = token(&page(base, "types=account").await);
@@ -278,8 +278,8 @@ async fn filtered_events_move_the_token(place: Place) {
 on_each_engine!(filtered_events_advance_the_token, filtered_events_move_the_token);
 
 /// A stream delivers existing and new events, and resumes where a client left off.
-async fn streams_resume(place: Place) {
-    let server = place.setup().start();
+async fn streams_resume(db: TestDb) {
+    let server = db.setup().start();
     let base = &server.base;
     for number in 0..5 {
         deposit(base, &format!("e{number}"), "d", 1).await;
@@ -292,9 +292,9 @@ async fn streams_resume(place: Place) {
     deposit(base, "e5", "d", 1).await;
     let (last, event) = stream.event().await.unwrap();
     assert_eq!(event["entity_id"], "e5");
-    for (seen, (id, _)) in ids.iter().enumerate() {
+    for (received, (id, _)) in ids.iter().enumerate() {
         let mut resumed = Stream::open(base, "types=account", Some(id)).await;
-        for (_, expected) in &ids[seen + 1..] {
+        for (_, expected) in &ids[received + 1..] {
             assert_eq!(resumed.event().await.unwrap().1["entity_id"], expected["entity_id"]);
         }
         assert_eq!(resumed.event().await.unwrap().1["entity_id"], "e5");
@@ -307,9 +307,9 @@ async fn streams_resume(place: Place) {
 on_each_engine!(streams_resume_after_any_event, streams_resume);
 
 /// A client that does not read blocks no writer, and gets all events once it reads.
-async fn slow_readers_get_everything(place: Place) {
+async fn slow_readers_get_everything(db: TestDb) {
     let server =
-        place.setup().set("feed.memory_max", "64 KiB").set("commands.timeout", "5m").start();
+        db.setup().set("feed.memory_max", "64 KiB").set("commands.timeout", "5m").start();
     let base = &server.base;
     let mut stream = Stream::open(base, "types=account&since=now", None).await;
     let lines: String = (0..4000)
@@ -324,12 +324,12 @@ async fn slow_readers_get_everything(place: Place) {
         .post(format!("{base}/v1/commands"))
         .header("content-type", "application/x-ndjson")
         .body(lines);
-    let answers = send(bulk).await.unwrap().body;
+    let responses = send(bulk).await.unwrap().body;
     assert_eq!(
-        answers.lines().filter(|line| line.starts_with("{\"status\":200,")).count(),
+        responses.lines().filter(|line| line.starts_with("{\"status\":200,")).count(),
         4000,
         "{}",
-        answers.lines().last().unwrap()
+        responses.lines().last().unwrap()
     );
     let mut versions = std::collections::HashMap::new();
     for _ in 0..4000 {
@@ -345,12 +345,12 @@ async fn slow_readers_get_everything(place: Place) {
 on_each_engine!(dense_log_a_slow_stream_gets_everything, slow_readers_get_everything);
 
 /// Consumers beyond the limit get 503.
-async fn followers_are_bounded(place: Place) {
-    let server = place.setup().set("feed.followers_max", "2").start();
+async fn followers_are_bounded(db: TestDb) {
+    let server = db.setup().set("feed.followers_max", "2").start();
     let first = Stream::open(&server.base, "types=account", None).await;
     let _second = Stream::open(&server.base, "types=account", None).await;
     followers(&server, 2.0).await;
-    assert_eq!(told(&server.base, "types=account").await.0, "503 overloaded");
+    assert_eq!(error_of(&server.base, "types=account").await.0, "503 overloaded");
     drop(first);
     followers(&server, 1.0).await;
     assert_eq!(events(&page(&server.base, "types=account").await), [] as [&str; 0]);
@@ -368,8 +368,8 @@ async fn followers_soon(server: &Server, count: f64, what: &str) {
 /// HTTP/1 clients that close, reset or half-close the connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_a_disconnected_consumer_frees_its_slot_immediately() {
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().start();
     deposit(&server.base, "alice", "d", 1).await;
     let poll = "GET /v1/feed?since=now&timeout=5m HTTP/1.1\r\nhost: x\r\n\r\n";
     let stream = "GET /v1/feed HTTP/1.1\r\nhost: x\r\naccept: text/event-stream\r\n\r\n";
@@ -396,22 +396,22 @@ async fn bounded_a_disconnected_consumer_frees_its_slot_immediately() {
             followers_soon(&server, 0.0, &what).await;
             if let Some(mut client) = kept {
                 // The client can still read, so it gets its current position.
-                let mut answer = String::new();
-                client.read_to_string(&mut answer).await.unwrap();
+                let mut response = String::new();
+                client.read_to_string(&mut response).await.unwrap();
                 let end = if request == stream { "\r\n0\r\n\r\n" } else { "\"}" };
                 assert!(
-                    answer.starts_with("HTTP/1.1 200 ") && answer.ends_with(end),
-                    "{what}: {answer}"
+                    response.starts_with("HTTP/1.1 200 ") && response.ends_with(end),
+                    "{what}: {response}"
                 );
                 assert!(
-                    answer.contains(if request == stream {
+                    response.contains(if request == stream {
                         "id: s_"
                     } else {
                         "\"next_batch\":\"s_"
                     }),
-                    "{what}: {answer}"
+                    "{what}: {response}"
                 );
-                assert_eq!(answer.contains("\"live\""), request == behind, "{what}: {answer}");
+                assert_eq!(response.contains("\"live\""), request == behind, "{what}: {response}");
             }
         }
     }
@@ -420,14 +420,14 @@ async fn bounded_a_disconnected_consumer_frees_its_slot_immediately() {
 /// HTTP/2 clients that cancel one stream or drop the whole connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_a_disconnected_http2_consumer_frees_its_slot_immediately() {
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().start();
     deposit(&server.base, "alice", "d", 1).await;
     for (query, accept) in
         [("since=now&timeout=5m", "application/json"), ("types=account", "text/event-stream")]
     {
-        for is_whole in [false, true] {
-            let what = format!("{accept}, whole connection: {is_whole}");
+        for is_intact in [false, true] {
+            let what = format!("{accept}, whole connection: {is_intact}");
             let stream =
                 TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
             let (requests, connection) = h2::client::handshake(stream).await.unwrap();
@@ -436,13 +436,13 @@ async fn bounded_a_disconnected_http2_consumer_frees_its_slot_immediately() {
                 .header("accept", accept)
                 .body(())
                 .unwrap();
-            let (answer, _) = requests.ready().await.unwrap().send_request(request, true).unwrap();
+            let (response, _) = requests.ready().await.unwrap().send_request(request, true).unwrap();
             followers_soon(&server, 1.0, &what).await;
-            if is_whole {
+            if is_intact {
                 connection.abort();
                 followers_soon(&server, 0.0, &what).await;
             } else {
-                drop(answer);
+                drop(response);
                 followers_soon(&server, 0.0, &what).await;
                 connection.abort();
             }

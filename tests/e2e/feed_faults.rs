@@ -5,7 +5,7 @@
 
 use super::follow::{Chain, Stream};
 use super::load::{Load, check};
-use crate::support::place::{Place, alone_on_both, on_each_engine};
+use crate::support::place::{TestDb, alone_on_both, on_each_engine};
 use crate::support::quokka::{Server, Setup, client, get, post};
 use crate::support::server::Database;
 use mysql_async::prelude::Queryable;
@@ -78,7 +78,7 @@ impl Readers {
         all.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
         for task in self.tasks {
             let chain = task.await.unwrap();
-            let mut given: Vec<_> = chain.seen.into_values().collect();
+            let mut given: Vec<_> = chain.received.into_values().collect();
             given.sort_by_key(|event| {
                 (event["entity_id"].as_str().unwrap().to_owned(), event["version"].as_u64())
             });
@@ -98,10 +98,10 @@ fn entities() -> Vec<String> {
 }
 
 /// Eight writers and two nodes that both own everything. One node is killed repeatedly.
-async fn kill_a_node(place: Place) {
-    let mut killed = place.setup().start();
-    let other = place.setup().start();
-    let setup = Setup { listen: format!("127.0.0.1:{}", killed.port()), ..place.setup() };
+async fn kill_a_node(db: TestDb) {
+    let mut killed = db.setup().start();
+    let other = db.setup().start();
+    let setup = Setup { listen: format!("127.0.0.1:{}", killed.port()), ..db.setup() };
     let targets = Arc::new(vec![killed.base.clone(), other.base.clone()]);
     let readers = Readers::start(&targets);
     let load = Load::start("hot", &targets, 8, entities().len());
@@ -237,10 +237,10 @@ async fn idle_consumers(database: Database) {
     let began = Instant::now();
     tokio::time::sleep(Duration::from_secs(5)).await;
     let after = reads(&mut admin).await;
-    let (asked, of_tasks) = (after.0 - before.0, after.1 - before.1);
+    let (statements, of_tasks) = (after.0 - before.0, after.1 - before.1);
     let seconds = began.elapsed().as_secs_f64();
     admin.query_drop("SET GLOBAL general_log = 0").await.unwrap();
-    assert!(asked > 0 && (asked as f64) < 10.0 * seconds, "{asked} reads in {seconds} s");
+    assert!(statements > 0 && (statements as f64) < 10.0 * seconds, "{statements} reads in {seconds} s");
     assert!((of_tasks as f64) < 2.5 * seconds, "{of_tasks} task polls in {seconds} s");
     // All consumers receive the next commit.
     post(&client(), &server.base, "account/a/deposit", "d-2", r#"{"amount":1}"#).await.unwrap();
@@ -366,9 +366,9 @@ async fn a_gap_is_never_skipped(database: Database) {
     let reply = get(&client(), &server.base, &format!("/v1/feed?types=account&since={since}"))
         .await
         .unwrap();
-    assert_eq!(reply.told(), "500 internal");
+    assert_eq!(reply.summary(), "500 internal");
     let reply = get(&client(), &server.base, "/v1/feed?entity=account/a").await.unwrap();
-    assert_eq!(reply.told(), "500 internal");
+    assert_eq!(reply.summary(), "500 internal");
     server.has_logged("the log has a gap").await;
     // A token that points beyond the end of the log is invalid.
     admin.query_drop("DELETE FROM account WHERE version > 1").await.unwrap();
@@ -376,7 +376,7 @@ async fn a_gap_is_never_skipped(database: Database) {
         .await
         .unwrap();
     assert!(
-        reply.told() == "400 invalid-token" && reply.body.contains("lost commits"),
+        reply.summary() == "400 invalid-token" && reply.body.contains("lost commits"),
         "{}",
         reply.body
     );

@@ -16,7 +16,7 @@ pub struct Chain {
     pub query: String,
     pub since: Option<String>,
     /// All events received so far.
-    pub seen: BTreeMap<Name, Value>,
+    pub received: BTreeMap<Name, Value>,
     heads: HashMap<(String, u64), u64>,
     versions: HashMap<String, u64>,
 }
@@ -29,7 +29,7 @@ impl Chain {
             base: base.into(),
             query: query.into(),
             since: None,
-            seen: BTreeMap::new(),
+            received: BTreeMap::new(),
             heads: HashMap::new(),
             versions: HashMap::new(),
         }
@@ -70,7 +70,7 @@ impl Chain {
             self.versions.entry(format!("{entity_type}/{}", event["entity_id"])).or_default();
         assert_eq!(event["version"].as_u64(), Some(*version + 1), "{}", event["entity_id"]);
         *version += 1;
-        assert!(self.seen.insert((entity_type, shard, event_id), event.clone()).is_none());
+        assert!(self.received.insert((entity_type, shard, event_id), event.clone()).is_none());
     }
 }
 

@@ -1,6 +1,6 @@
 //! Unknown names: errors list the names that exist, and `quokka check` finds misspellings.
 
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{client, get, post, send};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -8,8 +8,8 @@ use std::process::Command;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_for_unknown_names_list_the_available_ones() {
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().start();
     let check = |problem: &Value, code: &str, available: Value, nearest: Option<&str>| {
         assert_eq!(
             (problem["code"].as_str(), problem["nearest"].as_str()),
@@ -73,10 +73,10 @@ async fn errors_for_unknown_names_list_the_available_ones() {
     );
 }
 
-fn check(storage: &str, folder: &Path) -> (bool, String) {
+fn check(storage: &str, directory: &Path) -> (bool, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_quokka"))
         .args(["check", "--storage", storage, "--entities"])
-        .arg(folder)
+        .arg(directory)
         .output()
         .unwrap();
     (
@@ -88,58 +88,58 @@ fn check(storage: &str, folder: &Path) -> (bool, String) {
 
 #[test]
 fn unknown_schema_keywords_are_reported_with_file_and_line() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let module = "export const state = {\n  properties: { n: { maximun: 3 } },\n};\nexport const commands = { a: { handle() {} } };\n";
-    std::fs::write(folder.path().join("thing.js"), module).unwrap();
-    let (is_fine, told) = check("sqlite:none.db", folder.path());
-    let place = format!("{}:2:", folder.path().join("thing.js").display());
+    std::fs::write(directory.path().join("thing.js"), module).unwrap();
+    let (is_fine, summary) = check("sqlite:none.db", directory.path());
+    let db = format!("{}:2:", directory.path().join("thing.js").display());
     assert!(
-        !is_fine && told.contains(&place) && told.contains("did you mean \"maximum\"?"),
-        "{told}"
+        !is_fine && summary.contains(&db) && summary.contains("did you mean \"maximum\"?"),
+        "{summary}"
     );
 }
 
 #[test]
 fn unknown_view_columns_are_reported_before_any_event() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let view = |member: &str| {
         format!(
             "export default {{ from: ['account'], columns: {{ owner: 'string' }},\n  map: ({{ entity_id, state }}) => ({{ key: entity_id, set: {{ {member}: state.owner }} }}) }};"
         )
     };
     for (member, is_right) in [("onwer", false), ("owner", true)] {
-        std::fs::write(folder.path().join("by_owner.js"), view(member)).unwrap();
+        std::fs::write(directory.path().join("by_owner.js"), view(member)).unwrap();
         let output = Command::new(env!("CARGO_BIN_EXE_quokka"))
             .args(["check", "--storage", "sqlite:none.db", "--views"])
-            .arg(folder.path())
+            .arg(directory.path())
             .output()
             .unwrap();
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.success(), is_right, "{told}");
+        let summary = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.success(), is_right, "{summary}");
         let expected =
             "by_owner.js:2:60: the view has no column \"onwer\"; did you mean \"owner\"?";
-        assert_eq!(told.contains(expected), !is_right, "{told}");
+        assert_eq!(summary.contains(expected), !is_right, "{summary}");
     }
 }
 
-async fn check_database(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
+async fn check_database(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
     std::fs::write(
-        folder.path().join("thing.js"),
+        directory.path().join("thing.js"),
         "export const commands = { a: { handle() {} } };\n",
     )
     .unwrap();
-    let setup = place.setup();
+    let setup = db.setup();
     // Run it twice, to show that `check` creates nothing.
     for _ in 0..2 {
-        let (is_fine, told) = check(&setup.storage, folder.path());
-        assert!(is_fine && !told.contains("retired"), "{told}");
+        let (is_fine, summary) = check(&setup.storage, directory.path());
+        assert!(is_fine && !summary.contains("retired"), "{summary}");
     }
     setup.start().stop();
-    let (is_fine, told) = check(&setup.storage, folder.path());
+    let (is_fine, summary) = check(&setup.storage, directory.path());
     assert!(
-        is_fine && told.contains("the database is usable") && told.contains("account is retired"),
-        "{told}"
+        is_fine && summary.contains("the database is usable") && summary.contains("account is retired"),
+        "{summary}"
     );
     let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
     let output = command
@@ -157,12 +157,12 @@ on_each_engine!(check_inspects_a_database_without_changing_it, check_database);
 
 #[test]
 fn check_reports_an_unreachable_database_without_its_password() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     std::fs::write(
-        folder.path().join("thing.js"),
+        directory.path().join("thing.js"),
         "export const commands = { a: { handle() {} } };\n",
     )
     .unwrap();
-    let (is_fine, told) = check("mysql://nobody:secret@127.0.0.1:1/none", folder.path());
-    assert!(!is_fine && !told.contains("secret"), "{told}");
+    let (is_fine, summary) = check("mysql://nobody:secret@127.0.0.1:1/none", directory.path());
+    assert!(!is_fine && !summary.contains("secret"), "{summary}");
 }

@@ -1,7 +1,7 @@
 //! Clients that disconnect mid-request. Their commands apply at most once, and other clients are
 //! not affected.
 
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{client, get, post};
 use std::io::Write;
 use std::net::TcpStream;
@@ -9,8 +9,8 @@ use std::net::TcpStream;
 /// The number of clients that disconnect.
 const CLIENTS: usize = 100;
 
-async fn hang_up(place: Place) {
-    let server = place.setup().start();
+async fn hang_up(db: TestDb) {
+    let server = db.setup().start();
     let client = client();
     let address = server.base.trim_start_matches("http://").to_owned();
     let steady = tokio::spawn({

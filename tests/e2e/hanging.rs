@@ -1,6 +1,6 @@
 //! Handlers that hang, concurrently with healthy commands of the same partition.
 
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{client, get, post};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -15,11 +15,11 @@ const HANGING: usize = 8;
 /// partition, so in arrival order a healthy command would wait for most of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hanging_commands_do_not_block_their_partition() {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    std::fs::write(folder.path().join("thing.js"), MODULE).unwrap();
-    let server = place
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    std::fs::write(directory.path().join("thing.js"), MODULE).unwrap();
+    let server = db
         .setup()
-        .entities(folder.path())
+        .entities(directory.path())
         .set("storage.shards", "1")
         .set("handlers.processes", "2")
         .set("handlers.time_limit", "100ms");

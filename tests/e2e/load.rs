@@ -16,7 +16,7 @@ pub struct Load {
     clients: Vec<tokio::task::JoinHandle<Vec<Deposit>>>,
     stop: Arc<AtomicBool>,
     /// The number of commands acknowledged so far.
-    pub answered: Arc<AtomicUsize>,
+    pub completed: Arc<AtomicUsize>,
 }
 
 /// One acknowledged command.
@@ -33,25 +33,25 @@ impl Load {
     /// Starts `clients` clients on `entities` entities whose ids start with `name`.
     pub fn start(name: &str, targets: &Targets, clients: usize, entities: usize) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
-        let answered = Arc::new(AtomicUsize::new(0));
+        let responded = Arc::new(AtomicUsize::new(0));
         let start = |number: usize| {
-            let (name, targets, stop, answered) =
-                (name.to_owned(), targets.clone(), stop.clone(), answered.clone());
+            let (name, targets, stop, responded) =
+                (name.to_owned(), targets.clone(), stop.clone(), responded.clone());
             tokio::spawn(async move {
-                run_client(number, &name, &targets, entities, &stop, &answered).await
+                run_client(number, &name, &targets, entities, &stop, &responded).await
             })
         };
-        Load { clients: (0..clients).map(start).collect(), stop, answered }
+        Load { clients: (0..clients).map(start).collect(), stop, completed: responded }
     }
 
     /// Waits until at least this many commands are acknowledged in total.
-    pub async fn until(&self, answered: usize) {
+    pub async fn until(&self, responded: usize) {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-        while self.answered.load(Ordering::Relaxed) < answered {
+        while self.completed.load(Ordering::Relaxed) < responded {
             assert!(
                 tokio::time::Instant::now() < deadline,
-                "only {} of {answered} commands were acknowledged within a minute",
-                self.answered.load(Ordering::Relaxed)
+                "only {} of {responded} commands were acknowledged within a minute",
+                self.completed.load(Ordering::Relaxed)
             );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -74,7 +74,7 @@ async fn run_client(
     targets: &[String],
     entities: usize,
     stop: &AtomicBool,
-    answered: &AtomicUsize,
+    responded: &AtomicUsize,
 ) -> Vec<Deposit> {
     let client = reqwest::Client::builder().timeout(Duration::from_secs(15)).build().unwrap();
     let mut deposits = Vec::new();
@@ -112,7 +112,7 @@ async fn run_client(
             );
         };
         let version = reply.json()["version"].as_u64().unwrap();
-        answered.fetch_add(1, Ordering::Relaxed);
+        responded.fetch_add(1, Ordering::Relaxed);
         deposits.push(Deposit { entity, command_id, amount, version, body: reply.body });
     }
     deposits

@@ -67,20 +67,20 @@ async fn silent(database: Database) {
     proxy.set(Fault::BlackHole);
     let unknown =
         post(&client, &server.base, "account/a/deposit", "d", r#"{"amount":1}"#).await.unwrap();
-    assert_eq!(unknown.told(), "504 outcome-unknown", "{}", unknown.body);
+    assert_eq!(unknown.summary(), "504 outcome-unknown", "{}", unknown.body);
     assert_eq!(unknown.json()["command_id"], "d");
     proxy.set(Fault::PassThrough);
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
-    let answer = loop {
-        let answer =
+    let response = loop {
+        let response =
             post(&client, &server.base, "account/a/deposit", "d", r#"{"amount":1}"#).await.unwrap();
-        if answer.status == 200 {
-            break answer;
+        if response.status == 200 {
+            break response;
         }
-        assert!(matches!(answer.status, 503 | 504), "{answer:?}");
-        assert!(tokio::time::Instant::now() < deadline, "{answer:?}");
+        assert!(matches!(response.status, 503 | 504), "{response:?}");
+        assert!(tokio::time::Instant::now() < deadline, "{response:?}");
     };
-    assert_eq!(answer.json()["response"]["balance"], 1);
+    assert_eq!(response.json()["response"]["balance"], 1);
     let state = get(&client, &server.base, "/v1/entities/account/a").await.unwrap().json();
     assert_eq!((state["state"]["balance"].as_u64(), state["version"].as_u64()), (Some(1), Some(2)));
 }

@@ -1,6 +1,6 @@
 //! Single requests that refer to a lot of data. The server's memory grows only a little.
 
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, get, send};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -28,26 +28,26 @@ fn command(id: &str, name: &str, request: Value) -> Value {
 }
 
 /// A client with a long timeout, because large responses are slow on a busy machine.
-fn patient() -> reqwest::Client {
+fn slow_client() -> reqwest::Client {
     reqwest::Client::builder().timeout(Duration::from_secs(300)).build().unwrap()
 }
 
 async fn lines(server: &Server, commands: impl Iterator<Item = Value>) -> Vec<Value> {
     let body: String = commands.map(|command| command.to_string() + "\n").collect();
-    let answer = send(
-        patient()
+    let response = send(
+        slow_client()
             .post(format!("{}/v1/commands", server.base))
             .header("content-type", "application/x-ndjson")
             .body(body),
     )
     .await
     .unwrap();
-    answer.body.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    response.body.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 async fn send_bundle(server: &Server, body: String) -> Reply {
     send(
-        patient()
+        slow_client()
             .post(format!("{}/v1/bundles", server.base))
             .header("content-type", "application/json")
             .body(body),
@@ -66,12 +66,12 @@ async fn growth<T>(server: &Server, what: &str, run: impl Future<Output = T>) ->
     ended
 }
 
-async fn requests_for_much_data(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("doc.js"), MODULE).unwrap();
-    let server = place
+async fn requests_for_much_data(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("doc.js"), MODULE).unwrap();
+    let server = db
         .setup()
-        .entities(folder.path())
+        .entities(directory.path())
         .set("commands.cache_max", "4 MiB")
         .set("feed.memory_max", "1 MiB")
         .set("storage.shards", "4")
@@ -89,7 +89,7 @@ async fn requests_for_much_data(place: Place) {
         lines(&server, [fill("big")].into_iter())
             .await
             .iter()
-            .all(|answer| answer["status"] == 200)
+            .all(|response| response["status"] == 200)
     );
     let events = (0..EVENTS).map(|number| {
         command("big", if number % 3 == 0 { "count" } else { "refuse" }, Value::Null)
@@ -110,7 +110,7 @@ async fn requests_for_much_data(place: Place) {
         "/v1/entities/doc/big/events?limit=1000&include=state&order=desc",
     ] {
         let page =
-            growth(&server, path, async { get(&patient(), &base, path).await.unwrap() }).await;
+            growth(&server, path, async { get(&slow_client(), &base, path).await.unwrap() }).await;
         assert!(
             page.status == 200 && page.body.len() > 8_000_000,
             "{path}: {} {}",
@@ -126,7 +126,7 @@ async fn requests_for_much_data(place: Place) {
         send_bundle(&server, json!({ "commands": counts }).to_string()),
     )
     .await;
-    assert_eq!(refused.told(), "413 request-too-large", "{}", refused.body);
+    assert_eq!(refused.summary(), "413 request-too-large", "{}", refused.body);
     // A recorded bundle is replayed, however large its entities have become.
     let again = send_bundle(&server, bundle).await;
     assert_eq!(
@@ -134,15 +134,15 @@ async fn requests_for_much_data(place: Place) {
         (200, Some("true"), &first.body)
     );
     // Far more data than one run holds. Each entity's commands stay in order.
-    let answers = growth(
+    let responses = growth(
         &server,
         "many commands",
         lines(&server, counts.iter().chain(&counts[..AGAIN]).cloned()),
     )
     .await;
     let counted: Vec<Option<u64>> =
-        answers.iter().map(|answer| answer["response"].as_u64()).collect();
-    assert_eq!(counted, [vec![Some(1); DOCUMENTS], vec![Some(2); AGAIN]].concat(), "{answers:?}");
+        responses.iter().map(|response| response["response"].as_u64()).collect();
+    assert_eq!(counted, [vec![Some(1); DOCUMENTS], vec![Some(2); AGAIN]].concat(), "{responses:?}");
 }
 
 on_each_engine!(bounded_requests_for_much_data, requests_for_much_data);

@@ -2,7 +2,7 @@
 //! reserves a seat and places an order.
 
 use super::load::history;
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Setup, client, get, post, send};
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -55,8 +55,8 @@ async fn buy(client: &reqwest::Client, base: &str, buyer: usize) -> bool {
     }
 }
 
-async fn sale(place: Place) {
-    let setup = place
+async fn sale(db: TestDb) {
+    let setup = db
         .setup()
         .entities(&Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/tickets/entities"));
     let mut server = setup.start();
@@ -87,8 +87,8 @@ async fn sale(place: Place) {
     server.kill();
     server = setup.start();
     let mut winners = Vec::new();
-    for (buyer, told) in buyers.into_iter().enumerate() {
-        winners.extend(told.await.unwrap().then_some(buyer));
+    for (buyer, summary) in buyers.into_iter().enumerate() {
+        winners.extend(summary.await.unwrap().then_some(buyer));
     }
     assert_eq!(winners.len(), SEATS);
     let mut seats = HashSet::new();
@@ -121,8 +121,8 @@ async fn sale(place: Place) {
 
 on_each_engine!(each_seat_is_sold_once_under_contention, sale, on_vitess);
 
-async fn references(place: Place) {
-    let server = place.setup().start();
+async fn references(db: TestDb) {
+    let server = db.setup().start();
     let client = client();
     let account = |id: &str, command: &str, key: &str| json!({ "entity_type": "account", "entity_id": id, "command": command, "command_id": key });
     let with = |mut command: Value, members: Value| {
@@ -130,7 +130,7 @@ async fn references(place: Place) {
         command
     };
     let opening = with(account("a", "open", "o"), json!({ "request": { "amount": 30 } }));
-    for (from, told) in [
+    for (from, summary) in [
         (json!({ "/amount": [0, "/balance"] }), "200"),
         (json!({ "/amount": [0, "/balance"] }), "200 again"),
         (
@@ -168,7 +168,7 @@ async fn references(place: Place) {
                 if reply.header("idempotency-replayed").is_some() { " again" } else { "" }
             ),
         };
-        assert_eq!(is, told, "{}", reply.body);
+        assert_eq!(is, summary, "{}", reply.body);
     }
     // The event records the request that the handler received.
     let events = history(&client, &server.base, "account/b").await;

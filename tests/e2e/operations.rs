@@ -1,6 +1,6 @@
 //! Operations: idle memory, graceful shutdown, readiness and startup checks.
 
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{client, get, post};
 use crate::support::server::Engine;
 
@@ -8,9 +8,9 @@ use crate::support::server::Engine;
 /// binary are left out: they measure the size of unoptimised code, which users do not run.
 const IDLE_MEMORY_MAX: u64 = 10_000_000;
 
-async fn idle_memory(place: Place) {
+async fn idle_memory(db: TestDb) {
     // Each thread has its own stack and heap, so the result would depend on the number of cores.
-    let server = place.setup().env("TOKIO_WORKER_THREADS", "2").start();
+    let server = db.setup().env("TOKIO_WORKER_THREADS", "2").start();
     let client = client();
     assert_eq!(post(&client, &server.base, "account/a/open", "o", "").await.unwrap().status, 200);
     let memory = server.anonymous_memory();
@@ -19,9 +19,9 @@ async fn idle_memory(place: Place) {
 
 on_each_engine!(bounded_an_idle_server_is_small, idle_memory);
 
-async fn another_shard_count(place: Place) {
-    drop(place.setup().start());
-    let log = place.setup().set("storage.shards", "32").try_start().err().unwrap();
+async fn another_shard_count(db: TestDb) {
+    drop(db.setup().start());
+    let log = db.setup().set("storage.shards", "32").try_start().err().unwrap();
     assert!(log.contains("storage.shards is 32") && log.contains("64"), "{log}");
 }
 
@@ -29,8 +29,8 @@ on_each_engine!(a_server_that_disagrees_on_the_shards_refuses_to_start, another_
 
 /// Shuts the server down while fifty clients send commands. Every acknowledged command is stored,
 /// and the server exits with 0.
-async fn stop_under_load(place: Place) {
-    let server = place.setup().start();
+async fn stop_under_load(db: TestDb) {
+    let server = db.setup().start();
     let base = server.base.clone();
     let targets = std::sync::Arc::new(vec![base.clone()]);
     let load = super::load::Load::start("busy", &targets, 50, 2);
@@ -38,7 +38,7 @@ async fn stop_under_load(place: Place) {
     let port = server.port();
     let status = tokio::task::spawn_blocking(move || server.stop()).await.unwrap();
     assert!(status.success(), "{status}");
-    let mut setup = place.setup();
+    let mut setup = db.setup();
     setup.listen = format!("127.0.0.1:{port}");
     let server = setup.start();
     load.until(1000).await;
@@ -62,12 +62,12 @@ async fn readiness_follows_the_database() {
     // the server generates the id, there is no earlier attempt.
     let away = post(&client, &server.base, "account/a/open", "o", "").await.unwrap();
     assert_eq!(
-        (away.told().as_str(), away.header("retry-after").is_some()),
+        (away.summary().as_str(), away.header("retry-after").is_some()),
         ("504 outcome-unknown", true)
     );
     let away = post(&client, &server.base, "account/a/open", "", "").await.unwrap();
     assert_eq!(
-        (away.told().as_str(), away.header("retry-after").is_some()),
+        (away.summary().as_str(), away.header("retry-after").is_some()),
         ("503 storage-unavailable", true)
     );
     wait_for(&client, &server.base, 503).await;
@@ -93,9 +93,9 @@ async fn wait_for(client: &reqwest::Client, base: &str, status: u16) {
 /// 503 before its deadline, not `outcome-unknown`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_locked_database_is_reported_as_unavailable_not_unknown() {
-    let place = Place::sqlite().unwrap();
-    let Place::Sqlite(folder) = &place else { unreachable!() };
-    let server = place
+    let db = TestDb::sqlite().unwrap();
+    let TestDb::Sqlite(directory) = &db else { unreachable!() };
+    let server = db
         .setup()
         .set("commands.timeout", "3s")
         .set("storage.statement_timeout", "2s")
@@ -103,11 +103,11 @@ async fn a_locked_database_is_reported_as_unavailable_not_unknown() {
         .start();
     let client = client();
     assert_eq!(post(&client, &server.base, "account/a/open", "o", "").await.unwrap().status, 200);
-    let stranger = rusqlite::Connection::open(folder.path().join("quokka.sqlite")).unwrap();
+    let stranger = rusqlite::Connection::open(directory.path().join("quokka.sqlite")).unwrap();
     stranger.execute_batch("BEGIN IMMEDIATE").unwrap();
     let locked =
         post(&client, &server.base, "account/a/deposit", "d", r#"{"amount":1}"#).await.unwrap();
-    assert_eq!(locked.told(), "503 storage-unavailable", "{}", locked.body);
+    assert_eq!(locked.summary(), "503 storage-unavailable", "{}", locked.body);
     stranger.execute_batch("ROLLBACK").unwrap();
     let free =
         post(&client, &server.base, "account/a/deposit", "d", r#"{"amount":1}"#).await.unwrap();

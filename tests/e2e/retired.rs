@@ -1,6 +1,6 @@
 //! Retired entity types, whose code was removed. They can be read, but accept no commands.
 
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post, send};
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
@@ -29,16 +29,16 @@ async fn assert_no_commands(server: &Server, id: &str) {
         .post(format!("{}/v1/commands", server.base))
         .header("content-type", "application/x-ndjson")
         .body(line.to_string());
-    let answer: Value = serde_json::from_str(&send(bulk).await.unwrap().body).unwrap();
-    assert!(answer["status"] == 410 && answer["line"] == 1 && is_refused(&answer), "{answer}");
+    let response: Value = serde_json::from_str(&send(bulk).await.unwrap().body).unwrap();
+    assert!(response["status"] == 410 && response["line"] == 1 && is_refused(&response), "{response}");
     let bundle =
         client().post(format!("{}/v1/bundles", server.base)).json(&json!({ "commands": [line] }));
     let reply = send(bundle).await.unwrap();
     assert!(is_refused(&reply.json()["problem"]), "{}", reply.body);
 }
 
-async fn types_without_code_stay_readable(place: Place) {
-    let server = place.setup().start();
+async fn types_without_code_stay_readable(db: TestDb) {
+    let server = db.setup().start();
     for id in ["a", "b"] {
         assert_eq!(deposit(&server, id).await.status, 200);
     }
@@ -64,7 +64,7 @@ async fn types_without_code_stay_readable(place: Place) {
     }
     server.stop();
 
-    if let Place::Server(database) = &place {
+    if let TestDb::Server(database) = &db {
         // Tables and SQL views that only look like event tables are ignored.
         let mut admin = database.admin().await;
         admin
@@ -75,9 +75,9 @@ async fn types_without_code_stay_readable(place: Place) {
             .unwrap();
         admin.query_drop("CREATE TABLE keyless AS SELECT * FROM account").await.unwrap();
     }
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("other.js"), OTHER).unwrap();
-    let setup = place.setup().entities(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("other.js"), OTHER).unwrap();
+    let setup = db.setup().entities(directory.path());
     let server = setup.start();
     for (path, before) in paths.iter().zip(&before) {
         assert_eq!(read(&server, path).await, *before, "{path}");
@@ -95,15 +95,15 @@ async fn types_without_code_stay_readable(place: Place) {
 
     let check = Command::new(env!("CARGO_BIN_EXE_quokka"))
         .args(["check", "--storage", &setup.storage, "--entities"])
-        .arg(folder.path())
+        .arg(directory.path())
         .output()
         .unwrap();
-    let told = String::from_utf8(check.stdout).unwrap();
+    let summary = String::from_utf8(check.stdout).unwrap();
     assert!(
         check.status.success()
-            && told.contains("account is retired")
-            && !told.contains("account_view"),
-        "{told}"
+            && summary.contains("account is retired")
+            && !summary.contains("account_view"),
+        "{summary}"
     );
 
     // Restore the code, and remove it again.
@@ -117,7 +117,7 @@ async fn types_without_code_stay_readable(place: Place) {
         )
     };
     std::fs::write(
-        folder.path().join("account.js"),
+        directory.path().join("account.js"),
         quokka_server::examples::ENTITIES.iter().find(|(name, _)| *name == "account.js").unwrap().1,
     )
     .unwrap();
@@ -127,7 +127,7 @@ async fn types_without_code_stay_readable(place: Place) {
         (reply.status, &reply.json()["version"], &reply.json()["response"]["balance"]),
         (200, &json!(4), &json!(15))
     );
-    std::fs::remove_file(folder.path().join("account.js")).unwrap();
+    std::fs::remove_file(directory.path().join("account.js")).unwrap();
     reload().await;
     assert_no_commands(&server, "e").await;
     assert_eq!(read(&server, "/v1/entities/account/alice").await["version"], 4);

@@ -3,7 +3,7 @@
 
 use crate::archive::with_archive;
 use crate::store::until;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Server, Setup, client, get, post};
 use data_encoding::HEXLOWER;
 use ring::hmac;
@@ -259,12 +259,12 @@ fn refusals() -> Vec<Case> {
     ]
 }
 
-fn setup(place: &Place, directory: &Path) -> Setup {
+fn setup(db: &TestDb, directory: &Path) -> Setup {
     for (name, file, text) in [("entities", "doc.js", DOC), ("views", "texts.js", VIEW)] {
         std::fs::create_dir(directory.join(name)).unwrap();
         std::fs::write(directory.join(name).join(file), text).unwrap();
     }
-    with_archive(place.setup(), &directory.join("archive"))
+    with_archive(db.setup(), &directory.join("archive"))
         .entities(&directory.join("entities"))
         .set("views.path", directory.join("views").to_str().unwrap())
         .set("hooks.pay", &format!("{{verify='stripe',secret='{SECRET}',run='doc.receive'}}"))
@@ -374,8 +374,8 @@ fn every_route_has_a_most_expensive_request() {
 
 #[tokio::test]
 async fn bounded_requests_of_every_route_neither_stall_nor_exhaust_a_node() {
-    let (place, directory) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    let setup = setup(&place, directory.path());
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let setup = setup(&db, directory.path());
     let server = start_capped(&setup);
     fill(&server).await;
     let mut faults = Vec::new();

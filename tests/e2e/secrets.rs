@@ -23,10 +23,10 @@ fn refuse_all() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let refuse = |mut stream: TcpStream| {
-        let mut asked = [0; 4096];
-        while let Ok(length @ 1..) = stream.read(&mut asked) {
-            let text = String::from_utf8_lossy(&asked[..length]);
-            let answer = if let Some(commands) = text.strip_prefix('*') {
+        let mut request = [0; 4096];
+        while let Ok(length @ 1..) = stream.read(&mut request) {
+            let text = String::from_utf8_lossy(&request[..length]);
+            let response = if let Some(commands) = text.strip_prefix('*') {
                 let refusal = |command: &str| {
                     format!(
                         "-ERR unknown command, with args beginning with: {}\r\n",
@@ -41,7 +41,7 @@ fn refuse_all() -> u16 {
                     body.len()
                 )
             };
-            let _ = stream.write_all(answer.as_bytes());
+            let _ = stream.write_all(response.as_bytes());
         }
     };
     std::thread::spawn(move || {
@@ -72,14 +72,14 @@ fn written(setup: &Setup, command: &str) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_output_contains_a_secret() {
     let Some(database) = Engine::MariaDb.database().await else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for (view, sink) in [("cached", "cache"), ("found", "search")] {
-        std::fs::write(folder.path().join(format!("{view}.js")), VIEW.replace("{sink}", sink))
+        std::fs::write(directory.path().join(format!("{view}.js")), VIEW.replace("{sink}", sink))
             .unwrap();
     }
     let port = refuse_all();
     let mut setup = Setup::on(database.url())
-        .set("views.path", folder.path().to_str().unwrap())
+        .set("views.path", directory.path().to_str().unwrap())
         .set("sinks.cache.kind", "redis")
         .set("sinks.cache.url", &format!("redis://app:{REDIS}@127.0.0.1:{port}"))
         .set("sinks.search.kind", "elasticsearch")
@@ -99,7 +99,7 @@ async fn no_output_contains_a_secret() {
         setup.settings.push((name.into(), value.into()));
     }
     let server = setup.start();
-    let mut told = vec![
+    let mut summary = vec![
         post(&client(), &server.base, "account/a/deposit", "k", r#"{"amount":1}"#)
             .await
             .unwrap()
@@ -107,7 +107,7 @@ async fn no_output_contains_a_secret() {
     ];
     server.has_logged("403 Forbidden").await;
     server.has_logged("$17 ***").await;
-    told.push(
+    summary.push(
         send(client().post(format!("{}/v1/admin/archive/run", server.base))).await.unwrap().body,
     );
     for path in [
@@ -120,14 +120,14 @@ async fn no_output_contains_a_secret() {
         "/v1/views/found",
         "/v1/entities/account/a/events",
     ] {
-        told.push(get(&client(), &server.base, path).await.unwrap().body);
+        summary.push(get(&client(), &server.base, path).await.unwrap().body);
     }
-    told.push(server.log());
-    told.push(written(&setup, "config"));
-    told.push(written(&setup, "check"));
-    told.push(written(&setup.clone().set("sinks.cache.kind", "rediss"), "check"));
+    summary.push(server.log());
+    summary.push(written(&setup, "config"));
+    summary.push(written(&setup, "check"));
+    summary.push(written(&setup.clone().set("sinks.cache.kind", "rediss"), "check"));
     // Include the error of a server that fails to start.
-    told.push(
+    summary.push(
         Setup { storage: database.url().replacen('_', "_x", 1), ..setup.clone() }
             .try_start()
             .err()
@@ -157,7 +157,7 @@ async fn no_output_contains_a_secret() {
             data_encoding::BASE64.encode(format!("app:{planted}").as_bytes()),
         ]);
     }
-    for text in told {
+    for text in summary {
         for secret in &secrets {
             if let Some(at) = text.to_lowercase().find(&secret.to_lowercase()) {
                 let line = text.to_lowercase()[..at].lines().count();

@@ -3,7 +3,7 @@
 
 use crate::e2e::access::new_token;
 use crate::support::front::Front;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Server, Setup, client, get};
 use serde_json::{Value, json};
 use std::process::Stdio;
@@ -22,8 +22,8 @@ struct Fixture {
     setup: Setup,
     /// The URL that files are sent to.
     url: String,
-    folder: tempfile::TempDir,
-    _place: Place,
+    directory: tempfile::TempDir,
+    _db: TestDb,
 }
 
 impl Fixture {
@@ -32,18 +32,18 @@ impl Fixture {
     }
 
     fn with(change: impl FnOnce(Setup, &std::path::Path) -> Setup) -> Fixture {
-        let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-        let setup = change(place.setup(), folder.path());
+        let (db, dir) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+        let setup = change(db.setup(), dir.path());
         let server = setup.start();
-        Fixture { url: server.base.clone(), server, setup, folder, _place: place }
+        Fixture { url: server.base.clone(), server, setup, directory: dir, _db: db }
     }
 
     fn write(&self, name: &str, text: impl AsRef<[u8]>) {
-        std::fs::write(self.folder.path().join(name), text).unwrap();
+        std::fs::write(self.directory.path().join(name), text).unwrap();
     }
 
     fn read(&self, name: &str) -> String {
-        std::fs::read_to_string(self.folder.path().join(name)).unwrap()
+        std::fs::read_to_string(self.directory.path().join(name)).unwrap()
     }
 
     fn edit(&self, name: &str, from: &str, to: &str) {
@@ -54,7 +54,7 @@ impl Fixture {
     fn start(&self, file: &str, flags: &str) -> Child {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
         command.args(["send", file, "--url", &self.url]).args(flags.split_whitespace());
-        command.current_dir(self.folder.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.current_dir(self.directory.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.kill_on_drop(true).spawn().unwrap()
     }
 
@@ -191,9 +191,9 @@ async fn cells_get_the_types_of_the_schema() {
             weight: { type: "number" }, gone: { type: ["string", "null"] }, level: { enum: [1, 2] },
             tags: { type: "array" }, home: { type: "object", properties: { zip: { type: "string" } } },
         } } } };"##;
-    let fixture = Fixture::with(|setup, folder| {
-        std::fs::write(folder.join("thing.js"), module).unwrap();
-        setup.entities(folder)
+    let fixture = Fixture::with(|setup, directory| {
+        std::fs::write(directory.join("thing.js"), module).unwrap();
+        setup.entities(directory)
     });
     let lines = "entity_id;count;on;weight;gone;level;tags;home.zip\n\
         a;18446744073709551615;TRUE;1,5;;2;\"[\"\"x\"\"]\";01067\nb;;0;; 7;;;\n\
@@ -231,7 +231,7 @@ async fn common_file_formats_are_read_and_malformed_files_send_nothing() {
         fixture.write("in.csv", saved);
         fixture.send("in.csv", &format!("{OPEN} {flags}"), 0, "0 new, 2 already recorded").await;
     }
-    for (saved, told) in [
+    for (saved, summary) in [
         (&latin[..], "line 2: it is not in UTF-8"),
         (b"no,owner\r\nc,C\r\n\r\nd,\"D\r\ne,E\r\n", "line 4: a quote is opened there"),
         (b"no,owner\nc,\"C\nC\"\nd,D,D\n", "line 4: the row has 3 cells"),
@@ -251,7 +251,7 @@ async fn common_file_formats_are_read_and_malformed_files_send_nothing() {
         (b"[{\"no\":\"c\"}]", "is a JSON array"),
     ] {
         fixture.write("in.csv", saved);
-        fixture.send("in.csv", OPEN, 1, told).await;
+        fixture.send("in.csv", OPEN, 1, summary).await;
     }
     assert_eq!(fixture.get("account/c").await["code"], "entity-not-found");
 }
@@ -261,9 +261,9 @@ async fn control_characters_from_cells_or_the_server_are_not_printed() {
     let module = r#"export const commands = { put: { creates: true,
         request: { properties: { name: { type: "string" } } },
         handle(state, request) { throw reject("no", `not for ${request.name}`) } } };"#;
-    let fixture = Fixture::with(|setup, folder| {
-        std::fs::write(folder.join("thing.js"), module).unwrap();
-        setup.entities(folder)
+    let fixture = Fixture::with(|setup, directory| {
+        std::fs::write(directory.join("thing.js"), module).unwrap();
+        setup.entities(directory)
     });
     for (text, wanted) in [
         ("entity_id,name\na,\"x\x1b[31m\nline 7: y\"\n", "not for x [31m line 7: y"),
@@ -286,7 +286,7 @@ async fn a_line_larger_than_memory_fails_with_its_line_number() {
         command.arg("-c").arg(format!("ulimit -v {MEMORY_KIB} && exec \"$0\" {arguments}"));
         // Each thread reserves address space, so their number must not depend on the machine.
         command.env("TOKIO_WORKER_THREADS", "1").env("MALLOC_ARENA_MAX", "1");
-        command.arg(env!("CARGO_BIN_EXE_quokka")).current_dir(fixture.folder.path());
+        command.arg(env!("CARGO_BIN_EXE_quokka")).current_dir(fixture.directory.path());
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     };
     let send = format!("send in.csv --url {} {DEPOSIT}", fixture.url);
@@ -297,7 +297,7 @@ async fn a_line_larger_than_memory_fails_with_its_line_number() {
         ("", "config --config in.csv", "too large"),
     ] {
         fixture.write("in.csv", start);
-        let file = std::fs::File::options().write(true).open(fixture.folder.path().join("in.csv"));
+        let file = std::fs::File::options().write(true).open(fixture.directory.path().join("in.csv"));
         // The file is sparse, so it takes no disk space.
         file.unwrap().set_len(4 * MEMORY_KIB * 1024).unwrap();
         let printed = ended(capped(arguments), 1).await;
@@ -311,9 +311,9 @@ async fn a_line_larger_than_memory_fails_with_its_line_number() {
 async fn a_killed_run_can_be_resumed() {
     let mut fixture = Fixture::new();
     // Blocks the first run halfway, however fast it is.
-    let seen = Arc::new(AtomicUsize::new(0));
+    let received = Arc::new(AtomicUsize::new(0));
     let front = Front::before(fixture.url.clone(), move |_, _| {
-        (seen.fetch_add(1, Ordering::SeqCst) > 20).then(|| (429, String::new()))
+        (received.fetch_add(1, Ordering::SeqCst) > 20).then(|| (429, String::new()))
     });
     let front = front.await;
     fixture.url = front.url.clone();
@@ -350,32 +350,32 @@ async fn an_unknown_outcome_is_never_reported_as_refused() {
     fixture.write("in.csv", "account,amount\na,1\na,2\n");
     let line = |status: u16, code: &str| (200, json!({"status": status, "code": code}).to_string());
     let (busy, forbidden) = (line(503, "overloaded"), line(403, "forbidden"));
-    for (answers, told) in [
+    for (responses, summary) in [
         (vec![(502, "Bad Gateway".into()), forbidden.clone()], "0 refused, 1 unknown, 1 not sent"),
         (vec![line(504, "outcome-unknown"), busy.clone()], "0 refused, 1 unknown, 1 not sent"),
         (vec![(200, String::new())], "0 refused, 1 unknown, 1 not sent"),
         (vec![busy], "0 refused, 2 not sent"),
         (vec![(401, String::new())], "0 refused, 2 not sent"),
     ] {
-        let seen = Arc::new(AtomicUsize::new(0));
+        let received = Arc::new(AtomicUsize::new(0));
         let front = Front::before(fixture.server.base.clone(), move |request, _| {
-            let next = || seen.fetch_add(1, Ordering::SeqCst).min(answers.len() - 1);
-            (request.method == "POST").then(|| answers[next()].clone())
+            let next = || received.fetch_add(1, Ordering::SeqCst).min(responses.len() - 1);
+            (request.method == "POST").then(|| responses[next()].clone())
         });
         let front = front.await;
         fixture.url = front.url.clone();
-        fixture.send("in.csv", &format!("{DEPOSIT} --deadline 300ms"), 1, told).await;
+        fixture.send("in.csv", &format!("{DEPOSIT} --deadline 300ms"), 1, summary).await;
     }
-    assert!(!fixture.folder.path().join("in.csv.refused").exists());
+    assert!(!fixture.directory.path().join("in.csv.refused").exists());
 }
 
 #[tokio::test]
 async fn no_line_overtakes_one_that_got_503() {
     let mut fixture = Fixture::new();
     fixture.write("in.csv", deposits(3));
-    let seen = Arc::new(AtomicUsize::new(0));
+    let received = Arc::new(AtomicUsize::new(0));
     let front = Front::before(fixture.url.clone(), move |request, body| {
-        let is_first = request.method == "POST" && seen.fetch_add(1, Ordering::SeqCst) == 0;
+        let is_first = request.method == "POST" && received.fetch_add(1, Ordering::SeqCst) == 0;
         let lines = body.split(|byte| *byte == b'\n').count();
         let taken = "{\"status\":200,\"entity_id\":\"b\"}\n".repeat(lines - 1);
         is_first.then(|| (200, format!("{{\"status\":503,\"code\":\"overloaded\"}}\n{taken}")))
@@ -389,10 +389,10 @@ async fn no_line_overtakes_one_that_got_503() {
 #[tokio::test]
 async fn permission_for_one_command_is_enough() {
     let (token, section) = new_token("payroll", "payer");
-    let fixture = Fixture::with(|mut setup, folder| {
+    let fixture = Fixture::with(|mut setup, directory| {
         let role = "[auth.roles.payer]\nrules = [\"command:account.deposit\"]\n";
-        std::fs::write(folder.join("quokka.toml"), format!("{section}{role}")).unwrap();
-        setup.config = Some(folder.join("quokka.toml"));
+        std::fs::write(directory.join("quokka.toml"), format!("{section}{role}")).unwrap();
+        setup.config = Some(directory.join("quokka.toml"));
         setup
     });
     fixture.write("in.csv", "account,amount\na,1\n");

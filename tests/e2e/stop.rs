@@ -1,6 +1,6 @@
 //! Shutdown on SIGTERM: accepted commands finish, and all other requests end promptly.
 
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Server, client, get, send};
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
@@ -61,8 +61,8 @@ const BULK: &str =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shutdown_does_not_wait_for_streams_long_polls_or_partial_bodies() {
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().set("shutdown.grace", GRACE).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().set("shutdown.grace", GRACE).start();
     // More events than the socket buffers hold, so that unread streams block.
     let lines: String = (0..20_000).map(|number| line("a", number)).collect();
     let filled = send(
@@ -106,11 +106,11 @@ async fn shutdown_does_not_wait_for_streams_long_polls_or_partial_bodies() {
         &format!("{BULK}transfer-encoding: chunked\r\n\r\n{:x}\r\n{first}\r\n", first.len()),
     )
     .await;
-    let mut bulk_answer = read_until(&mut bulk, "\"version\":1").await;
+    let mut bulk_response = read_until(&mut bulk, "\"version\":1").await;
     let mut long_bulk =
         connect(&server, &format!("{BULK}content-length: 1000000\r\n\r\n{}{{\"enti", line("b", 2)))
             .await;
-    let mut long_answer = read_until(&mut long_bulk, "\"version\":2").await;
+    let mut long_response = read_until(&mut long_bulk, "\"version\":2").await;
     let http2 = send_half_over_http2(&server).await;
     let (status, time) = stop(server).await;
     assert!(status.success() && time < STOP_MAX, "{status} after {time:?}");
@@ -120,28 +120,28 @@ async fn shutdown_does_not_wait_for_streams_long_polls_or_partial_bodies() {
     streamed.push_str(&read_to_end(stream).await);
     assert!(streamed.ends_with("\r\n0\r\n\r\n"), "the stream must end cleanly: {streamed}");
     for half in [half, half_chunked, half_bundle, half_head] {
-        let answer = read_to_end(half).await;
-        let lower = answer.to_lowercase();
+        let response = read_to_end(half).await;
+        let lower = response.to_lowercase();
         assert!(
             lower.starts_with("http/1.1 503 ")
                 && lower.contains("\"code\":\"shutting-down\"")
                 && lower.contains("connection: close"),
-            "{answer}"
+            "{response}"
         );
     }
-    bulk_answer.push_str(&read_to_end(bulk).await);
-    long_answer.push_str(&read_to_end(long_bulk).await);
-    for answer in [bulk_answer, long_answer] {
+    bulk_response.push_str(&read_to_end(bulk).await);
+    long_response.push_str(&read_to_end(long_bulk).await);
+    for response in [bulk_response, long_response] {
         assert!(
-            answer.contains("\"code\":\"shutting-down\"")
-                && answer.contains("\"line\":2")
-                && answer.ends_with("\r\n0\r\n\r\n"),
-            "{answer}"
+            response.contains("\"code\":\"shutting-down\"")
+                && response.contains("\"line\":2")
+                && response.ends_with("\r\n0\r\n\r\n"),
+            "{response}"
         );
     }
     assert_eq!(http2.await.unwrap(), (503, "shutting-down".to_owned()));
     drop(silent);
-    let server = place.setup().start();
+    let server = db.setup().start();
     assert_eq!(
         get(&client(), &server.base, "/v1/entities/account/half").await.unwrap().status,
         404
@@ -156,7 +156,7 @@ async fn send_half_over_http2(server: &Server) -> tokio::task::JoinHandle<(u16, 
     let mut requests = requests.ready().await.unwrap();
     let request = hyper::Request::post(format!("{}/v1/entities/account/half/deposit", server.base))
         .header("content-type", "application/json");
-    let (answer, mut body) = requests.send_request(request.body(()).unwrap(), false).unwrap();
+    let (response, mut body) = requests.send_request(request.body(()).unwrap(), false).unwrap();
     body.send_data("{\"amo".into(), false).unwrap();
     // A response to a later request proves that the server has received the earlier one.
     requests = requests.ready().await.unwrap();
@@ -164,9 +164,9 @@ async fn send_half_over_http2(server: &Server) -> tokio::task::JoinHandle<(u16, 
     assert_eq!(requests.send_request(live, true).unwrap().0.await.unwrap().status(), 200);
     tokio::spawn(async move {
         let _body = body;
-        let answer = answer.await.unwrap();
-        let status = answer.status().as_u16();
-        let mut content = answer.into_body();
+        let response = response.await.unwrap();
+        let status = response.status().as_u16();
+        let mut content = response.into_body();
         let mut text = Vec::new();
         while let Some(Ok(data)) = content.data().await {
             text.extend_from_slice(&data);
@@ -179,8 +179,8 @@ async fn send_half_over_http2(server: &Server) -> tokio::task::JoinHandle<(u16, 
 /// A body that arrives just after shutdown begins is still accepted, and slow commands finish.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn durable_before_response_shutdown_finishes_slow_commands() {
-    let place = Place::sqlite().unwrap();
-    let folder = tempfile::tempdir().unwrap();
+    let db = TestDb::sqlite().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let module = r#"
 export const state = { type: "object" };
 export const commands = {
@@ -192,17 +192,17 @@ export const commands = {
     return { sum };
   } },
 };"#;
-    std::fs::write(folder.path().join("thinker.js"), module).unwrap();
-    let server = place
+    std::fs::write(directory.path().join("thinker.js"), module).unwrap();
+    let server = db
         .setup()
-        .entities(folder.path())
+        .entities(directory.path())
         .set("handlers.time_limit", "1m")
         .set("commands.timeout", "2m")
         .set("shutdown.grace", GRACE)
         .set("log.level", "info,quokka::handler::console=debug")
         .start();
     let head = "POST /v1/entities/thinker/t/think HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\n\r\n";
-    let whole = connect(&server, head).await;
+    let full = connect(&server, head).await;
     // Otherwise both commands could enter one batch, and neither would wait in the queue.
     server.has_logged("thinking").await;
     let bulk_line = "{\"entity_type\":\"thinker\",\"entity_id\":\"t\",\"command\":\"think\",\"command_id\":\"b\"}\n";
@@ -224,14 +224,14 @@ export const commands = {
     }
     let (status, time) = stop(server).await;
     assert!(status.success(), "{status} after {time:?}");
-    let answers = [read_to_end(whole).await, read_to_end(bulk).await];
-    for answer in &answers {
+    let responses = [read_to_end(full).await, read_to_end(bulk).await];
+    for response in &responses {
         assert!(
-            answer.starts_with("HTTP/1.1 200 ") && answer.contains("\"response\":{\"sum\":"),
-            "{answer}"
+            response.starts_with("HTTP/1.1 200 ") && response.contains("\"response\":{\"sum\":"),
+            "{response}"
         );
     }
-    let server = place.setup().entities(folder.path()).start();
+    let server = db.setup().entities(directory.path()).start();
     let state = get(&client(), &server.base, "/v1/entities/thinker/t").await.unwrap().json();
     assert_eq!(
         (state["version"].as_u64(), state["state"]["thoughts"].as_u64()),

@@ -4,7 +4,7 @@
 use crate::support::cluster::Nodes;
 use crate::support::collector::{Collector, Span};
 use crate::support::front::Front;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
 use crate::support::server::Engine;
 use axum::http::StatusCode;
@@ -48,10 +48,10 @@ fn deposits(base: &str, prefix: &str, count: usize) -> reqwest::RequestBuilder {
         .body((0..count).map(line).collect::<String>())
 }
 
-async fn begin() -> (Place, Collector, Setup) {
-    let (place, collector) = (Place::sqlite().unwrap(), Collector::start().await);
-    let setup = place.setup().set("traces.url", &collector.url);
-    (place, collector, setup)
+async fn begin() -> (TestDb, Collector, Setup) {
+    let (db, collector) = (TestDb::sqlite().unwrap(), Collector::start().await);
+    let setup = db.setup().set("traces.url", &collector.url);
+    (db, collector, setup)
 }
 
 /// Stops a server and returns its log.
@@ -108,14 +108,14 @@ async fn until_counted(server: &Server, name: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_is_traced_from_its_caller_through_queue_handlers_and_commit() {
-    let (_place, collector, setup) = begin().await;
-    let folder = tempfile::tempdir().unwrap();
+    let (_db, collector, setup) = begin().await;
+    let directory = tempfile::tempdir().unwrap();
     let account = include_str!("../../examples/bank/entities/account.js");
     let broken = "export const commands = {
         go: { creates: true, handle() { throw new Error('classified'); } } };";
-    std::fs::write(folder.path().join("account.js"), account).unwrap();
-    std::fs::write(folder.path().join("broken.js"), broken).unwrap();
-    let server = setup.entities(folder.path()).set("cluster.node", "first").start();
+    std::fs::write(directory.path().join("account.js"), account).unwrap();
+    std::fs::write(directory.path().join("broken.js"), broken).unwrap();
+    let server = setup.entities(directory.path()).set("cluster.node", "first").start();
     let cases = [
         (
             "account/alice/deposit",
@@ -176,7 +176,7 @@ async fn a_command_is_traced_from_its_caller_through_queue_handlers_and_commit()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sampling_follows_the_caller_or_else_the_ratio() {
     for (ratio, roots) in [("0", 0), ("1", 2)] {
-        let (_place, collector, setup) = begin().await;
+        let (_db, collector, setup) = begin().await;
         let server = setup.set("traces.ratio", ratio).start();
         let deposit = |id| command(&server.base, "account/a/deposit", id, 1);
         traced(1, deposit("sampled")).await;
@@ -202,7 +202,7 @@ async fn sampling_follows_the_caller_or_else_the_ratio() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bundles_and_the_first_lines_of_bulk_requests_are_traced() {
-    let (_place, collector, setup) = begin().await;
+    let (_db, collector, setup) = begin().await;
     let server = setup.start();
     let base = &server.base;
     let both = [line("a", "deposit", "1", 5), line("b", "deposit", "1", 5)];
@@ -230,8 +230,8 @@ async fn bundles_and_the_first_lines_of_bulk_requests_are_traced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rerun_after_a_conflict_is_traced() {
-    let (place, collector, setup) = begin().await;
-    let (server, other) = (setup.start(), place.setup().start());
+    let (db, collector, setup) = begin().await;
+    let (server, other) = (setup.start(), db.setup().start());
     for (base, id) in [(&server.base, "1"), (&other.base, "2")] {
         post(&client(), base, "account/a/deposit", id, "{\"amount\":1}").await.unwrap();
     }
@@ -246,9 +246,9 @@ async fn a_rerun_after_a_conflict_is_traced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_trace_continues_at_the_owner_or_at_the_fallback_node() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
     let collector = Collector::start().await;
-    let setup = place.setup().set("cluster.topology", "elected").set("traces.url", &collector.url);
+    let setup = db.setup().set("cluster.topology", "elected").set("traces.url", &collector.url);
     let setup = setup.env("OTEL_BSP_SCHEDULE_DELAY", "20");
     let mut nodes = Nodes::start(vec![setup.clone(), setup]).await;
     nodes.agree(&nodes.all()).await;
@@ -296,20 +296,20 @@ async fn a_trace_continues_at_the_owner_or_at_the_fallback_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failing_or_hanging_collector_only_loses_spans() {
-    let (_place, collector, setup) = begin().await;
+    let (_db, collector, setup) = begin().await;
     let server = setup.set("traces.queue_max", "100").env("OTEL_BSP_SCHEDULE_DELAY", "20").start();
     let deposit = |id| command(&server.base, "account/a/deposit", id, 1);
-    collector.answer(Some(StatusCode::UNAUTHORIZED));
+    collector.respond(Some(StatusCode::UNAUTHORIZED));
     assert_eq!(traced(1, deposit("1")).await.status, 200);
     until_counted(&server, "quokka_spans_dropped_total{reason=\"not_taken\"}").await;
-    collector.answer(Some(StatusCode::OK));
+    collector.respond(Some(StatusCode::OK));
     traced(2, deposit("2")).await;
     until_counted(&server, "quokka_spans_sent_total").await;
     server.has_logged("span export has recovered").await;
 
-    collector.answer(None);
-    let answers = traced(3, deposits(&server.base, "line-", 100)).await.body;
-    assert_eq!(answers.matches("\"status\":200").count(), 100, "{answers}");
+    collector.respond(None);
+    let responses = traced(3, deposits(&server.base, "line-", 100)).await.body;
+    assert_eq!(responses.matches("\"status\":200").count(), 100, "{responses}");
     until_counted(&server, "quokka_spans_dropped_total{reason=\"queue_full\"}").await;
     let log = stop(server).await;
     assert_eq!(log.matches("401 Unauthorized").count(), 1, "{log}");
@@ -320,9 +320,9 @@ async fn a_failing_or_hanging_collector_only_loses_spans() {
 async fn spans_rejected_in_a_partial_success_are_counted_and_logged() {
     // partial_success { rejected_spans: 1, error_message: "too old" }
     let partial = |_: &_, _: &_| Some((200, "\n\x0b\x08\x01\x12\x07too old".to_owned()));
-    let (place, collector) =
-        (Place::sqlite().unwrap(), Front::before(String::new(), partial).await);
-    let setup = place.setup().set("traces.url", &collector.url).set("traces.ratio", "0");
+    let (db, collector) =
+        (TestDb::sqlite().unwrap(), Front::before(String::new(), partial).await);
+    let setup = db.setup().set("traces.url", &collector.url).set("traces.ratio", "0");
     let server = setup.env("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "1").start();
     let dropped = "quokka_spans_dropped_total{reason=\"not_taken\"}";
     traced(1, client().get(format!("{}/v1/entities/account", server.base))).await;
@@ -335,8 +335,8 @@ async fn spans_rejected_in_a_partial_success_are_counted_and_logged() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn opentelemetry_variables_do_not_enable_tracing() {
-    let (place, collector, _) = begin().await;
-    let setup = place.setup().env("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.url);
+    let (db, collector, _) = begin().await;
+    let setup = db.setup().env("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.url);
     let server = setup.env("OTEL_TRACES_EXPORTER", "otlp").start();
     assert_eq!(traced(1, command(&server.base, "account/a/deposit", "1", 1)).await.status, 200);
     assert!(!get(&client(), &server.base, "/metrics").await.unwrap().body.contains("quokka_spans"));
@@ -346,7 +346,7 @@ async fn opentelemetry_variables_do_not_enable_tracing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn settings_name_the_service_include_ids_and_keep_headers_secret() {
-    let (_place, collector, setup) = begin().await;
+    let (_db, collector, setup) = begin().await;
     let setup = setup
         .set("traces.url", &format!("{}/v1/traces", collector.url))
         .set("traces.headers", "authorization=Bearer%20classified, x-team=bank")

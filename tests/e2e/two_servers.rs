@@ -1,20 +1,20 @@
 //! Two servers that share a database but do not know each other, writing to the same entities.
 
 use super::load::{Load, check};
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use std::sync::Arc;
 
-async fn one_entity(place: Place) {
-    both_own_everything(place, 1).await;
+async fn one_entity(db: TestDb) {
+    both_own_everything(db, 1).await;
 }
 
 /// Batches contain several entities, in arbitrary order.
-async fn ten_entities(place: Place) {
-    both_own_everything(place, 10).await;
+async fn ten_entities(db: TestDb) {
+    both_own_everything(db, 10).await;
 }
 
-async fn both_own_everything(place: Place, entities: usize) {
-    let servers = [place.setup().start(), place.setup().start()];
+async fn both_own_everything(db: TestDb, entities: usize) {
+    let servers = [db.setup().start(), db.setup().start()];
     let targets = Arc::new(servers.iter().map(|server| server.base.clone()).collect());
     let load = Load::start("both", &targets, 16, entities);
     load.until(1500).await;

@@ -1,7 +1,7 @@
 //! Clients that request large responses and never read them. The server's memory stays bounded,
 //! further large requests get 503, and the stalled clients time out.
 
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Server, client, get, post};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -25,11 +25,11 @@ const GROWTH_MAX: u64 = 120_000_000;
 const PAGES: [&str; 2] =
     ["/v1/entities/jar/full/events?limit=1000&include=state", "/v1/feed?types=jar&limit=1000"];
 
-async fn start(place: &Place, folder: &std::path::Path, idle_timeout: &str) -> Server {
-    std::fs::write(folder.join("jar.js"), MODULE).unwrap();
-    let setup = place
+async fn start(db: &TestDb, directory: &std::path::Path, idle_timeout: &str) -> Server {
+    std::fs::write(directory.join("jar.js"), MODULE).unwrap();
+    let setup = db
         .setup()
-        .entities(folder)
+        .entities(directory)
         .set("handlers.time_limit", "10s")
         .set("limits.unread_max", "32 MiB")
         .set("feed.memory_max", "1 MiB");
@@ -58,7 +58,7 @@ async fn recovered(server: &Server, page: &str) {
         match reply.status {
             200 => return,
             _ => assert_eq!(
-                (reply.told().as_str(), reply.header("retry-after")),
+                (reply.summary().as_str(), reply.header("retry-after")),
                 ("503 overloaded", Some("1"))
             ),
         }
@@ -69,8 +69,8 @@ async fn recovered(server: &Server, page: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_unread_responses_do_not_fill_memory() {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    let server = start(&place, folder.path(), "15s").await;
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let server = start(&db, directory.path(), "15s").await;
     for page in PAGES {
         let before = server.memory();
         let mut streams = Vec::new();
@@ -119,7 +119,7 @@ async fn connect(server: &Server) -> (Requests, tokio::task::JoinHandle<Result<(
     (requests, tokio::spawn(connection))
 }
 
-async fn ask(server: &Server, requests: &mut Requests) -> h2::client::ResponseFuture {
+async fn start_request(server: &Server, requests: &mut Requests) -> h2::client::ResponseFuture {
     *requests = requests.clone().ready().await.unwrap();
     let request = hyper::Request::get(format!("{}{}", server.base, PAGES[0])).body(()).unwrap();
     requests.send_request(request, true).unwrap().0
@@ -129,31 +129,31 @@ async fn ask(server: &Server, requests: &mut Requests) -> h2::client::ResponseFu
 /// client that reads gets all pages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_pages_on_one_http2_connection_wait_for_their_client() {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    let server = start(&place, folder.path(), "600s").await;
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let server = start(&db, directory.path(), "600s").await;
     let (mut requests, connection) = connect(&server).await;
     let before = server.reset_peak();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for _ in 0..PAGES_AT_ONCE {
-        answers.push(ask(&server, &mut requests).await);
+        responses.push(start_request(&server, &mut requests).await);
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
     let peak = server.peak();
     assert!(peak < before + (64 << 20), "{before} bytes before, {peak} at most");
     // Read concurrently, because unread data of one response blocks the others.
-    let read = answers.into_iter().map(async |answer| {
-        let mut answer = answer.await.unwrap();
+    let read = responses.into_iter().map(async |response| {
+        let mut response = response.await.unwrap();
         let (mut start, mut length) = (Vec::new(), 0);
-        while let Some(data) = answer.body_mut().data().await {
+        while let Some(data) = response.body_mut().data().await {
             let data = data.unwrap();
             length += data.len();
             start.extend(data.iter().take(500 - start.len().min(500)));
-            answer.body_mut().flow_control().release_capacity(data.len()).unwrap();
+            response.body_mut().flow_control().release_capacity(data.len()).unwrap();
         }
         assert!(
-            answer.status() == 200 && length > 7_000_000,
+            response.status() == 200 && length > 7_000_000,
             "{} {length} {}",
-            answer.status(),
+            response.status(),
             String::from_utf8_lossy(&start)
         );
     });
@@ -165,13 +165,13 @@ async fn bounded_pages_on_one_http2_connection_wait_for_their_client() {
 /// even if the client responds to pings.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn http2_connections_that_read_nothing_are_closed() {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    let server = start(&place, folder.path(), "2s").await;
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let server = start(&db, directory.path(), "2s").await;
     let (_idle, idle) = connect(&server).await;
     let (mut requests, unread) = connect(&server).await;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for _ in 0..CLIENTS {
-        answers.push(ask(&server, &mut requests).await);
+        responses.push(start_request(&server, &mut requests).await);
     }
     for connection in [idle, unread] {
         let _ = tokio::time::timeout(Duration::from_secs(60), connection)
@@ -183,8 +183,8 @@ async fn http2_connections_that_read_nothing_are_closed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_unread_streams_hold_few_events() {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    let server = start(&place, folder.path(), "60s").await;
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let server = start(&db, directory.path(), "60s").await;
     let before = server.memory();
     let mut streams = Vec::new();
     for _ in 0..CLIENTS {

@@ -2,7 +2,7 @@
 //! lagging replica. Guards the rollback-safe invariant.
 
 use super::load::history;
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post};
 use quokka_core::ShardId;
 use quokka_storage::store::conformance::options;
@@ -32,8 +32,8 @@ struct Copy {
 }
 
 impl Copy {
-    async fn of(place: &Place) -> Copy {
-        let store = open(&options(&place.url())).await.unwrap();
+    async fn of(db: &TestDb) -> Copy {
+        let store = open(&options(&db.url())).await.unwrap();
         let heads = store
             .select_everywhere(
                 Sql::plain("SELECT shard, MAX(event_id) FROM note GROUP BY shard"),
@@ -98,17 +98,17 @@ async fn all_events(client: &Client, server: &Server) -> usize {
     }
 }
 
-async fn lose_the_newest_events(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("note.js"), NOTE).unwrap();
-    let setup = place.setup().entities(folder.path());
+async fn lose_the_newest_events(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("note.js"), NOTE).unwrap();
+    let setup = db.setup().entities(directory.path());
     let (server, other) = (setup.start(), setup.start());
     let client = client();
     for number in 0..20 {
         add(&client, &server, "a", &format!("k{number}")).await;
         add(&client, &server, &format!("b{number}"), "k").await;
     }
-    let copy = Copy::of(&place).await;
+    let copy = Copy::of(&db).await;
     for number in 20..40 {
         add(&client, &server, "a", &format!("k{number}")).await;
         add(&client, &server, &format!("b{number}"), "k").await;
@@ -141,7 +141,7 @@ async fn lose_the_newest_events(place: Place) {
         let refused = get(&client, &server.base, &format!("/v1/feed?types=note&since={ahead}"))
             .await
             .unwrap();
-        assert_eq!(refused.told(), "400 invalid-token", "{}", refused.body);
+        assert_eq!(refused.summary(), "400 invalid-token", "{}", refused.body);
     }
 }
 
@@ -153,13 +153,13 @@ on_each_engine!(
 
 /// The log is rolled back behind an open connection while no commands arrive. The server still
 /// detects it, and a waiting consumer gets an error.
-async fn notice_while_idle(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("note.js"), NOTE).unwrap();
-    let server = place.setup().entities(folder.path()).start();
+async fn notice_while_idle(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("note.js"), NOTE).unwrap();
+    let server = db.setup().entities(directory.path()).start();
     let client = client();
     add(&client, &server, "a", "k1").await;
-    let copy = Copy::of(&place).await;
+    let copy = Copy::of(&db).await;
     add(&client, &server, "a", "k2").await;
     let now = get(&client, &server.base, "/v1/feed?types=note&since=now").await.unwrap().json()["next_batch"].as_str().unwrap().to_owned();
     let follower = tokio::spawn({
@@ -171,7 +171,7 @@ async fn notice_while_idle(place: Place) {
     while !saw_rollback(&client, &server).await {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    assert_eq!(follower.await.unwrap().told(), "400 invalid-token");
+    assert_eq!(follower.await.unwrap().summary(), "400 invalid-token");
     assert_eq!(version(&add(&client, &server, "a", "k2").await), 2);
     server.has_logged("the log was rolled back").await;
 }
@@ -180,10 +180,10 @@ on_each_engine!(a_rollback_is_detected_while_idle, notice_while_idle, on_vitess)
 
 /// A server that started after the rollback knows nothing about it. A consumer's token reveals it,
 /// even if the log has grown past the token.
-async fn detect_from_the_token(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("note.js"), NOTE).unwrap();
-    let setup = place.setup().entities(folder.path());
+async fn detect_from_the_token(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("note.js"), NOTE).unwrap();
+    let setup = db.setup().entities(directory.path());
     let (server, client) = (setup.start(), client());
     let read = async |server: &Server, since: &str| {
         get(&client, &server.base, &format!("/v1/feed?types=note{since}")).await.unwrap()
@@ -191,7 +191,7 @@ async fn detect_from_the_token(place: Place) {
     add(&client, &server, "a", "k1").await;
     add(&client, &server, "b", "k1").await;
     let kept = format!("&since={}", read(&server, "").await.json()["next_batch"].as_str().unwrap());
-    let copy = Copy::of(&place).await;
+    let copy = Copy::of(&db).await;
     add(&client, &server, "a", "k2").await;
     let lost = format!("&since={}", read(&server, "").await.json()["next_batch"].as_str().unwrap());
     server.stop();
@@ -202,7 +202,7 @@ async fn detect_from_the_token(place: Place) {
         add(&client, &server, "a", &format!("new{number}")).await;
     }
     assert_eq!(read(&server, &kept).await.json()["events"].as_array().unwrap().len(), 3);
-    assert_eq!(read(&server, &lost).await.told(), "400 invalid-token");
+    assert_eq!(read(&server, &lost).await.summary(), "400 invalid-token");
 }
 
 on_each_engine!(a_restarted_server_detects_a_rollback_from_a_token, detect_from_the_token);

@@ -38,7 +38,7 @@ async fn times_equal_those_of_zoneinfo_around_clock_changes() {
     let source = "import * as time from 'quokka:time';
         export const commands = { run: { creates: true,
             handle: (state, cases) => cases.map(([name, values]) => time[name](...values)) } };";
-    let outcomes = Module::with(source, &patient()).await.run(&[("run", &request)]).await;
+    let outcomes = Module::with(source, &slow_options()).await.run(&[("run", &request)]).await;
     let results: Vec<Value> = response(&outcomes[0]);
     let cases: Vec<(String, Value, Value)> = serde_json::from_str(&request).unwrap();
     assert!(cases.len() > 1000 && results.len() == cases.len());

@@ -169,7 +169,7 @@ fn document() -> impl Strategy<Value = Json> {
     (prop::collection::vec(value(24), 4..10), 1000..8000_usize, any::<bool>()).prop_map(
         |(parts, filler, is_array)| {
             let filler = Value::from("x".repeat(filler));
-            let whole = if is_array {
+            let full = if is_array {
                 Value::Array(parts.into_iter().chain([filler]).collect())
             } else {
                 let keys = ["a", "b", "c", "10", "9", "k1", "list", "😀", "\u{e000}", "zz"]
@@ -178,7 +178,7 @@ fn document() -> impl Strategy<Value = Json> {
                     keys.into_iter().zip(parts).chain([("filler".to_owned(), filler)]).collect(),
                 )
             };
-            Json::from_serialize(&whole).unwrap()
+            Json::from_serialize(&full).unwrap()
         },
     )
 }
@@ -248,7 +248,7 @@ fn recorded_commands_are_indistinguishable_from_plain_ones() {
                 let raw = recorded.handlers.run(work.clone()).await.unwrap();
                 patched.fetch_add(patches(&raw.outcomes), Relaxed);
                 total.fetch_add(raw.outcomes.len(), Relaxed);
-                (run_whole(&plain.handlers, work.clone()).await, whole(&work, raw))
+                (run_expanded(&plain.handlers, work.clone()).await, expand_patches(&work, raw))
             });
             for (at, (expected, found)) in expected.outcomes.iter().zip(&found.outcomes).enumerate() {
                 prop_assert_eq!(show(found), show(expected), "command {} of the batch: {}", at, &commands[at]);
@@ -326,7 +326,7 @@ async fn losing_a_resident_state_does_not_affect_results() {
             other.entities[0].id = EntityId::new("e-2", 20).unwrap();
             module.handlers.run(other).await.unwrap();
         } else {
-            processes::kill_all(&module.folder);
+            processes::kill_all(&module.directory);
         }
     }
 }
@@ -346,9 +346,9 @@ async fn small_batches_that_share_a_call_leave_large_states_in_the_process() {
         let Outcome::Accepted { response, .. } = &ran.unwrap().outcomes[0] else { panic!() };
         assert_eq!(response.as_str(), "2");
     }
-    let before = processes::bytes_read(&module.folder);
+    let before = processes::bytes_read(&module.directory);
     assert_eq!(count(&module, &state, &[COUNT_FIRST]).await.0, ["2"]);
-    let sent = processes::bytes_read(&module.folder) - before;
+    let sent = processes::bytes_read(&module.directory) - before;
     assert!(sent < 10_000, "the state was sent again, in {sent} bytes");
 }
 
@@ -668,7 +668,7 @@ async fn the_stored_state_is_the_one_that_was_validated() {
                 &[("run", "0"), ("touch", "0")][..],
                 &[("touch", "0"), ("run", "0"), ("touch", "0")],
             ] {
-                let ran = run_whole(&module.handlers, on(&state, commands)).await;
+                let ran = run_expanded(&module.handlers, on(&state, commands)).await;
                 shown.push(ran.outcomes.iter().map(show).collect::<Vec<_>>());
             }
         }

@@ -1,7 +1,7 @@
 //! Real npm packages, bundled as the manual describes.
 
 use crate::develop::project::Project;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -46,22 +46,22 @@ const CASES: [(&str, &str, &str, &str); 5] = [
 /// Installs the packages, unless an earlier run has. Returns `None` if there is no npm.
 fn installed() -> Option<PathBuf> {
     Command::new("npm").arg("--version").output().ok()?;
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("npm");
-    let note = folder.join("installed");
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("npm");
+    let note = directory.join("installed");
     if std::fs::read_to_string(&note).ok() != Some(PACKAGES.join(" ")) {
         let flags = "--no-package-lock --no-audit --no-fund --ignore-scripts --loglevel error";
         let mut npm = Command::new("npm");
-        npm.args(["install", "--prefix"]).arg(&folder).args(flags.split(' ')).args(PACKAGES);
+        npm.args(["install", "--prefix"]).arg(&directory).args(flags.split(' ')).args(PACKAGES);
         let output = npm.output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         std::fs::write(note, PACKAGES.join(" ")).unwrap();
     }
-    Some(folder)
+    Some(directory)
 }
 
-fn bundle(folder: &Path, entry: &str) -> String {
-    let mut esbuild = Command::new(folder.join("node_modules/.bin/esbuild"));
-    esbuild.args(["--bundle", "--format=esm"]).current_dir(folder);
+fn bundle(directory: &Path, entry: &str) -> String {
+    let mut esbuild = Command::new(directory.join("node_modules/.bin/esbuild"));
+    esbuild.args(["--bundle", "--format=esm"]).current_dir(directory);
     let mut child = esbuild.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(entry.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
@@ -95,8 +95,8 @@ async fn bundled_packages_run_without_a_new_realm_for_each_command() {
     // The last module shows that the warning would be logged.
     let slow = "await 0; export const commands = { run: { handle() {} } };";
     project.write("entities/zzz.js", slow);
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().entities(&project.path().join("entities")).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().entities(&project.path().join("entities")).start();
     server.has_logged("zzz.js").await;
     assert_eq!(server.log().matches("new JavaScript engine").count(), 1, "{}", server.log());
 }

@@ -7,7 +7,7 @@ const FINE: &str = "export const commands = { open: { creates: true, handle() {}
 
 #[tokio::test]
 async fn a_directory_of_modules_loads() {
-    let folder = Folder::new(&[
+    let directory = Directory::new(&[
         (
             "account.js",
             "import { fee } from './lib/money.js';
@@ -28,7 +28,7 @@ async fn a_directory_of_modules_loads() {
         ("transfer.js", FINE),
         ("readme.md", "no module"),
     ]);
-    let set = folder.load().await.unwrap();
+    let set = directory.load().await.unwrap();
     assert_eq!(set.keys().map(EntityType::as_str).collect::<Vec<_>>(), ["account", "transfer"]);
     let account = &set["account"];
     assert_eq!(
@@ -53,42 +53,42 @@ async fn a_directory_of_modules_loads() {
 
 #[tokio::test]
 async fn a_reload_picks_up_changes_and_fails_on_broken_code() {
-    let folder = Folder::new(&[
+    let directory = Directory::new(&[
         (
             "account.js",
             "import { rate } from './lib/rate.js'; export const commands = { open: { creates: true, handle: () => rate } };",
         ),
         ("lib/rate.js", "export const rate = 1;"),
     ]);
-    let first = folder.load().await.unwrap();
-    let answer = async |set: &HandlerSet| {
+    let first = directory.load().await.unwrap();
+    let response = async |set: &HandlerSet| {
         show(&set["account"].run(work(None, &[("open", "0")])).await.unwrap().outcomes[0])
     };
-    assert_eq!(answer(&first).await, "1 {}");
-    folder.write("lib/rate.js", "export const rate = 2;");
-    let second = folder.load().await.unwrap();
-    assert_eq!((answer(&first).await, answer(&second).await), ("1 {}".into(), "2 {}".into()));
+    assert_eq!(response(&first).await, "1 {}");
+    directory.write("lib/rate.js", "export const rate = 2;");
+    let second = directory.load().await.unwrap();
+    assert_eq!((response(&first).await, response(&second).await), ("1 {}".into(), "2 {}".into()));
     assert_ne!(first["account"].version(), second["account"].version());
-    folder.write("lib/rate.js", "export const rate = ;");
+    directory.write("lib/rate.js", "export const rate = ;");
     assert_eq!(
-        folder.problems().await,
+        directory.problems().await,
         "lib/rate.js:1:21: SyntaxError: unexpected token in expression: ';'"
     );
-    assert_eq!(answer(&second).await, "2 {}");
-    folder.write("lib/rate.js", "export const rate = 1;");
-    assert_eq!(folder.load().await.unwrap()["account"].version(), first["account"].version());
+    assert_eq!(response(&second).await, "2 {}");
+    directory.write("lib/rate.js", "export const rate = 1;");
+    assert_eq!(directory.load().await.unwrap()["account"].version(), first["account"].version());
 }
 
 #[tokio::test]
 async fn a_directory_without_modules_is_an_error() {
-    assert!(Folder::new(&[]).problems().await.contains("contains no module"));
-    assert!(Folder::new(&[("lib/money.js", FINE)]).problems().await.contains("contains no module"));
-    let folder = Folder::new(&[]);
-    let missing = load(&folder.path().join("missing"), &options()).await.err().unwrap().to_string();
+    assert!(Directory::new(&[]).problems().await.contains("contains no module"));
+    assert!(Directory::new(&[("lib/money.js", FINE)]).problems().await.contains("contains no module"));
+    let directory = Directory::new(&[]);
+    let missing = load(&directory.path().join("missing"), &options()).await.err().unwrap().to_string();
     assert!(missing.contains("missing cannot be read"), "{missing}");
     let program = Options { program: "/nonexistent".into(), ..options() };
-    let folder = Folder::new(&[("account.js", FINE)]);
-    assert!(matches!(load(folder.path(), &program).await, Err(LoadError::Process(_))));
+    let directory = Directory::new(&[("account.js", FINE)]);
+    assert!(matches!(load(directory.path(), &program).await, Err(LoadError::Process(_))));
 }
 
 /// Invalid modules, each with all of its errors.
@@ -206,9 +206,9 @@ const BROKEN: &[(&str, &[&str])] = &[
 #[tokio::test]
 async fn every_error_is_reported_with_its_location() {
     let checks = BROKEN.iter().map(|(source, expected)| async move {
-        let folder =
-            Folder::new(&[("thing.js", source), ("lib/fine.js", "export const fine = 1;")]);
-        let problems = folder.problems().await;
+        let directory =
+            Directory::new(&[("thing.js", source), ("lib/fine.js", "export const fine = 1;")]);
+        let problems = directory.problems().await;
         let is_expected = |line: &str| {
             line.starts_with("thing.js:") && expected.iter().any(|part| line.contains(part))
         };
@@ -223,7 +223,7 @@ async fn every_error_is_reported_with_its_location() {
 
 #[tokio::test]
 async fn the_errors_of_all_modules_are_reported() {
-    let folder = Folder::new(&[
+    let directory = Directory::new(&[
         ("first.js", "export const commands = {"),
         ("fine.js", FINE),
         ("third.js", "import './lib/broken.js';"),
@@ -231,26 +231,26 @@ async fn the_errors_of_all_modules_are_reported() {
         ("lib/broken.js", "\nnew;"),
         ("fifth.js", "export const commands = { open: { handel() {} } };"),
     ]);
-    let problems = folder.problems().await;
+    let problems = directory.problems().await;
     let files: Vec<&str> = problems.lines().filter_map(|line| line.split(':').next()).collect();
     assert_eq!(files, ["fifth.js", "first.js", "lib/broken.js"], "{problems}");
-    let folder = Folder::new(&[("Bad.js", FINE), ("quokka_x.js", FINE), ("fine.js", FINE)]);
-    let problems = folder.problems().await;
+    let directory = Directory::new(&[("Bad.js", FINE), ("quokka_x.js", FINE), ("fine.js", FINE)]);
+    let problems = directory.problems().await;
     assert_eq!(problems.lines().count(), 2, "{problems}");
 }
 
 #[tokio::test]
 async fn imported_values_keep_no_state_between_commands() {
-    let folder = Folder::new(&[
+    let directory = Directory::new(&[
         (
             "thing.js",
             "import { cache } from './lib/cache.js'; export const commands = { put: { creates: true, handle() { const before = cache.x; cache.x = 1; return before ?? null; } } };",
         ),
         ("lib/cache.js", "export const cache = {};"),
     ]);
-    let set = folder.load().await.unwrap();
+    let set = directory.load().await.unwrap();
     for _ in 0..2 {
-        let outcomes = run_whole(&set["thing"], work(None, &[("put", "0")])).await.outcomes;
+        let outcomes = run_expanded(&set["thing"], work(None, &[("put", "0")])).await.outcomes;
         assert_eq!(show(&outcomes[0]), "null {}");
     }
 }

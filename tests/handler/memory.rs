@@ -91,7 +91,7 @@ const COUNT: &str =
 const AGAIN: &str = "import { count } from './count.js'; export * from './count.js'; export const again = () => count();";
 const RING: &str = "import './other.js'; let n = 0; export const ring = () => ++n;";
 
-fn counter(source: &str) -> Folder {
+fn counter(source: &str) -> Directory {
     let commands = "
         const fail = (how) => ({ creates: 'if-missing', handle(state, request, context) { hit(state, request, context); how(); } });
         export const commands = {
@@ -101,7 +101,7 @@ fn counter(source: &str) -> Folder {
             loops: fail(() => { for (;;); }),
         };";
     let source = source.replace("export const start = 0;", "const start = 0;") + commands;
-    Folder::new(&[
+    Directory::new(&[
         ("thing.js", &source),
         ("lib/count.js", COUNT),
         ("lib/again.js", AGAIN),
@@ -116,13 +116,13 @@ async fn no_command_sees_what_another_kept() {
         .iter()
         .flat_map(|options| COUNTERS.iter().map(move |counter| (options, counter)))
     {
-        let folder = counter(source);
+        let directory = counter(source);
         let set =
-            load(folder.path(), options).await.unwrap_or_else(|error| panic!("{name}: {error}"));
+            load(directory.path(), options).await.unwrap_or_else(|error| panic!("{name}: {error}"));
         let names = ["hit", "hit", "throws", "hit", "rejects", "hit", "loops", "hit"];
         let commands: Vec<(&str, &str)> = names.iter().map(|name| (*name, "0")).collect();
         for _ in 0..2 {
-            let outcomes: Vec<String> = run_whole(&set["thing"], work(None, &commands))
+            let outcomes: Vec<String> = run_expanded(&set["thing"], work(None, &commands))
                 .await
                 .outcomes
                 .iter()
@@ -202,7 +202,7 @@ async fn nothing_that_commands_share_can_be_changed() {
 
 #[tokio::test]
 async fn error_locations_refer_to_the_source_files() {
-    let folder = Folder::new(&[
+    let directory = Directory::new(&[
         (
             "thing.js",
             "import { fail } from './lib/fail.js'; import * as all from './lib/fail.js'; const early = () => { throw new Error('early') };\nexport const commands = {\n\
@@ -214,13 +214,13 @@ async fn error_locations_refer_to_the_source_files() {
             "#!/usr/bin/env js\n/* A comment\n of lines. */ export { fail };\nfunction fail() {\n  throw new Error('far');\n}",
         ),
     ]);
-    let set = folder.load().await.unwrap();
+    let set = directory.load().await.unwrap();
     for (command, expected) in [
         ("far", "Exception lib/fail.js:5:13: Error: far"),
         ("near", "Exception thing.js:7:14: Error: near"),
         ("early", "Exception thing.js:1:109: Error: early"),
     ] {
-        let outcomes = run_whole(&set["thing"], work(None, &[(command, "0")])).await.outcomes;
+        let outcomes = run_expanded(&set["thing"], work(None, &[(command, "0")])).await.outcomes;
         assert_eq!(show(&outcomes[0]), expected);
     }
 }
@@ -238,7 +238,7 @@ async fn the_top_level_has_no_time_or_random_numbers() {
 
 #[tokio::test]
 async fn every_way_of_importing_and_exporting_works() {
-    let folder = Folder::new(&[
+    let directory = Directory::new(&[
         (
             "thing.js",
             "import a, { b as c, 'd e' as f } from './lib/a.js'\nimport g, * as all from './lib/b.js'\nimport './lib/c.js'\n[1].map(String)
@@ -254,8 +254,8 @@ async fn every_way_of_importing_and_exporting_works() {
         ),
         ("lib/c.js", "export const { x, y: [z] } = { x: 1, y: [2] };"),
     ]);
-    let set = folder.load().await.unwrap();
-    let outcomes = run_whole(&set["thing"], work(None, &[("run", "0")])).await.outcomes;
+    let set = directory.load().await.unwrap();
+    let outcomes = run_expanded(&set["thing"], work(None, &[("run", "0")])).await.outcomes;
     assert_eq!(
         show(&outcomes[0]),
         r#"["a","b","d","x",["b","d e","default","later","made","ns"],"b","a"] {}"#

@@ -26,15 +26,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A directory of modules.
-pub struct Folder(tempfile::TempDir);
+pub struct Directory(tempfile::TempDir);
 
-impl Folder {
-    pub fn new(files: &[(&str, &str)]) -> Folder {
-        let folder = Folder(tempfile::tempdir().unwrap());
+impl Directory {
+    pub fn new(files: &[(&str, &str)]) -> Directory {
+        let directory = Directory(tempfile::tempdir().unwrap());
         for (name, text) in files {
-            folder.write(name, text);
+            directory.write(name, text);
         }
-        folder
+        directory
     }
 
     pub fn write(&self, name: &str, text: &str) {
@@ -81,7 +81,7 @@ pub fn small_and_large() -> [Options; 2] {
 
 /// The handlers of one module.
 pub struct Module {
-    pub folder: Folder,
+    pub directory: Directory,
     pub handlers: Arc<dyn Handlers>,
 }
 
@@ -91,9 +91,9 @@ impl Module {
     }
 
     pub async fn with(source: &str, options: &Options) -> Module {
-        let folder = Folder::new(&[("thing.js", source)]);
-        let set = load(folder.path(), options).await.unwrap_or_else(|error| panic!("{error}"));
-        Module { handlers: set[&EntityType::new("thing").unwrap()].clone(), folder }
+        let dir = Directory::new(&[("thing.js", source)]);
+        let set = load(dir.path(), options).await.unwrap_or_else(|error| panic!("{error}"));
+        Module { handlers: set[&EntityType::new("thing").unwrap()].clone(), directory: dir }
     }
 
     /// A module whose command `run` has the given body.
@@ -108,7 +108,7 @@ impl Module {
 
     /// Runs commands on one entity with the given state.
     pub async fn run_on(&self, state: Option<&str>, commands: &[(&str, &str)]) -> Vec<Outcome> {
-        run_whole(&self.handlers, work(state, commands)).await.outcomes
+        run_expanded(&self.handlers, work(state, commands)).await.outcomes
     }
 
     /// Runs `run` once.
@@ -118,29 +118,29 @@ impl Module {
 }
 
 /// Runs a batch on one entity and returns full states instead of patches.
-pub async fn run_whole(handlers: &Arc<dyn Handlers>, work: Work) -> Ran {
+pub async fn run_expanded(handlers: &Arc<dyn Handlers>, work: Work) -> Ran {
     let ran = handlers.run(work.clone()).await.unwrap();
-    whole(&work, ran)
+    expand_patches(&work, ran)
 }
 
 /// Converts the patches of a run to full states.
-pub fn whole(work: &Work, mut ran: Ran) -> Ran {
+pub fn expand_patches(work: &Work, mut ran: Ran) -> Ran {
     let mut text = work.entities[0].state.as_ref().and_then(State::text).cloned();
     for outcome in &mut ran.outcomes {
         let Outcome::Accepted { state, .. } = outcome else { continue };
-        let whole = match state {
+        let full = match state {
             Change::Deleted => continue,
-            Change::Whole(whole) => whole.clone(),
+            Change::Whole(full) => full.clone(),
             Change::Patch { patch, len } => {
                 let mut draft = Draft::new(&text.unwrap_or_else(Json::empty_object)).unwrap();
                 draft.apply(patch).unwrap();
-                let whole = draft.text();
-                assert_eq!(whole.len(), *len, "{patch}");
-                whole
+                let full = draft.text();
+                assert_eq!(full.len(), *len, "{patch}");
+                full
             }
         };
-        *state = whole.clone().into();
-        text = Some(whole);
+        *state = full.clone().into();
+        text = Some(full);
     }
     assert_eq!(ran.states, [text]);
     ran
@@ -228,6 +228,6 @@ pub fn response<T: serde::de::DeserializeOwned>(outcome: &Outcome) -> T {
 }
 
 /// Options for commands that do a lot of work, in a binary that is not optimized.
-pub fn patient() -> Options {
+pub fn slow_options() -> Options {
     Options { time_limit: Duration::from_secs(20), ..options() }
 }

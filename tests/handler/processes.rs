@@ -10,8 +10,8 @@ const ADD: &str = "export const commands = {
 };";
 
 /// The running handler processes of a directory, found by their command line.
-fn processes(folder: &Folder) -> Vec<Pid> {
-    let label = folder.path().display().to_string();
+fn processes(directory: &Directory) -> Vec<Pid> {
+    let label = directory.path().display().to_string();
     let entries = std::fs::read_dir("/proc").unwrap().filter_map(Result::ok);
     let is_ours = |pid: &i32| {
         std::fs::read_to_string(format!("/proc/{pid}/cmdline"))
@@ -29,17 +29,17 @@ fn signal(pids: &[Pid], signal: Signal) {
 }
 
 /// How many bytes the handler processes of a directory have read.
-pub fn bytes_read(folder: &Folder) -> u64 {
+pub fn bytes_read(directory: &Directory) -> u64 {
     let of_one = |pid: &Pid| {
         let io = std::fs::read_to_string(format!("/proc/{}/io", pid.as_raw_nonzero())).unwrap();
         io.strip_prefix("rchar: ").unwrap().lines().next().unwrap().parse::<u64>().unwrap()
     };
-    processes(folder).iter().map(of_one).sum()
+    processes(directory).iter().map(of_one).sum()
 }
 
 /// Kills the handler processes of a directory.
-pub fn kill_all(folder: &Folder) {
-    signal(&processes(folder), Signal::KILL);
+pub fn kill_all(directory: &Directory) {
+    signal(&processes(directory), Signal::KILL);
 }
 
 async fn until(condition: impl Fn() -> bool) {
@@ -96,21 +96,21 @@ async fn a_process_that_is_killed_between_batches_is_replaced() {
     let module = Module::new(ADD).await;
     for _ in 0..3 {
         assert_eq!(show(&module.run(&[("add", "1")]).await[0]), r#"1 {"n":1}"#);
-        signal(&processes(&module.folder), Signal::KILL);
+        signal(&processes(&module.directory), Signal::KILL);
     }
 }
 
 /// Signals the process of a module during a long batch, which must still succeed. Returns the
 /// processes before and after.
 async fn signal_in_a_long_batch(module: &Module, what: Signal) -> [Vec<Pid>; 2] {
-    let before = processes(&module.folder);
+    let before = processes(&module.directory);
     let ticks = cpu_ticks(before[0]);
     let handlers = module.handlers.clone();
     let batch = tokio::spawn(async move { handlers.run(long_batch()).await.unwrap().outcomes });
     until_busy(before[0], ticks).await;
     signal(&before, what);
     assert_long_batch(&batch.await.unwrap());
-    [before, processes(&module.folder)]
+    [before, processes(&module.directory)]
 }
 
 #[tokio::test]
@@ -136,7 +136,7 @@ async fn a_command_that_crashes_its_process_is_identified() {
         tokio::spawn(async move { handlers.run(work(None, &commands)).await.unwrap().outcomes });
     while !batch.is_finished() {
         // Far more than loading takes, so the endless command is running.
-        let running: Vec<Pid> = processes(&module.folder)
+        let running: Vec<Pid> = processes(&module.directory)
             .into_iter()
             .filter(|pid| cpu_ticks(*pid) > Some(30))
             .collect();
@@ -194,7 +194,7 @@ async fn a_large_batch_succeeds() {
 #[tokio::test]
 async fn a_cancelled_batch_does_not_affect_the_next() {
     let module = generous(ADD).await;
-    let first = processes(&module.folder)[0];
+    let first = processes(&module.directory)[0];
     let before = cpu_ticks(first);
     tokio::select! {
         _ = module.handlers.run(long_batch()) => panic!("the batch is too short for this test"),
@@ -207,16 +207,16 @@ async fn a_cancelled_batch_does_not_affect_the_next() {
 async fn processes_end_with_their_handlers() {
     let module = Module::new(ADD).await;
     assert_eq!(show(&module.run(&[("add", "5")]).await[0]), r#"5 {"n":5}"#);
-    assert_eq!(processes(&module.folder).len(), 1);
-    let Module { folder, handlers } = module;
+    assert_eq!(processes(&module.directory).len(), 1);
+    let Module { directory: dir, handlers } = module;
     drop(handlers);
-    until(|| processes(&folder).is_empty()).await;
+    until(|| processes(&dir).is_empty()).await;
 }
 
 #[tokio::test]
 async fn a_process_can_open_nothing() {
     let module = Module::new(ADD).await;
-    let pid = processes(&module.folder)[0].as_raw_nonzero();
+    let pid = processes(&module.directory)[0].as_raw_nonzero();
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     assert!(status.contains("Seccomp:\t2") && status.contains("NoNewPrivs:\t1"), "{status}");
     let environment = std::fs::read_to_string(format!("/proc/{pid}/environ")).unwrap();

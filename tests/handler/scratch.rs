@@ -4,7 +4,7 @@
 use super::*;
 
 /// Expressions for an object that a handler may try to count its commands on.
-const PLACES: &[&str] = &[
+const POSITIONS: &[&str] = &[
     "self",
     "Object.getPrototypeOf(self)",
     "Object.getPrototypeOf(self).global",
@@ -31,22 +31,22 @@ const PLACES: &[&str] = &[
 #[tokio::test]
 async fn no_path_from_the_globals_leads_to_what_another_command_kept() {
     // One module for each place, so that naming a global does not change how the others are run.
-    let folder = Folder::new(&[]);
-    for (at, place) in PLACES.iter().enumerate() {
+    let directory = Directory::new(&[]);
+    for (at, db) in POSITIONS.iter().enumerate() {
         let source = format!(
             "export const commands = {{ run: {{ creates: 'if-missing', handle() {{
-                try {{ const it = {place}; return it.n = (it.n ?? 0) + 1; }}
+                try {{ const it = {db}; return it.n = (it.n ?? 0) + 1; }}
                 catch (error) {{ return error instanceof TypeError ? 1 : `${{error}}`; }}
             }} }} }};"
         );
-        folder.write(&format!("thing{at}.js"), &source);
+        directory.write(&format!("thing{at}.js"), &source);
     }
     for options in small_and_large() {
-        let set = load(folder.path(), &options).await.unwrap();
-        for (at, place) in PLACES.iter().enumerate() {
+        let set = load(directory.path(), &options).await.unwrap();
+        for (at, db) in POSITIONS.iter().enumerate() {
             let handlers = &set[format!("thing{at}").as_str()];
-            let outcomes = run_whole(handlers, work(None, &[("run", "0"); 3])).await.outcomes;
-            assert_eq!(Vec::from_iter(outcomes.iter().map(show)), ["1 {}"; 3], "{place}");
+            let outcomes = run_expanded(handlers, work(None, &[("run", "0"); 3])).await.outcomes;
+            assert_eq!(Vec::from_iter(outcomes.iter().map(show)), ["1 {}"; 3], "{db}");
         }
     }
 }
@@ -59,8 +59,8 @@ async fn a_module_and_its_imports_share_it_under_all_names() {
             Object.keys(self), global.settings.n += 1,
         ] } };";
     let setup = "globalThis.settings = { n: 1 }; globalThis.global = globalThis;";
-    let set = Folder::new(&[("thing.js", module), ("lib/setup.js", setup)]).load().await.unwrap();
-    for outcome in run_whole(&set["thing"], work(None, &[("run", "0"); 2])).await.outcomes {
+    let set = Directory::new(&[("thing.js", module), ("lib/setup.js", setup)]).load().await.unwrap();
+    for outcome in run_expanded(&set["thing"], work(None, &[("run", "0"); 2])).await.outcomes {
         assert_eq!(show(&outcome), r#"[true,true,"function",["settings","global"],2] {}"#);
     }
 }
@@ -73,7 +73,7 @@ async fn what_a_command_leaves_on_it_takes_no_memory_from_the_next() {
         try { for (;;) self.kept.push(new ArrayBuffer(100_000)); } catch { self.kept.pop(); }
         throw reject('full', '');
     } } };";
-    let options = Options { memory_limit: 8 << 20, resident_min: usize::MAX, ..patient() };
+    let options = Options { memory_limit: 8 << 20, resident_min: usize::MAX, ..slow_options() };
     let state = format!(r#"{{"text":"{}"}}"#, "a".repeat(900_000));
     let module = Module::with(source, &options).await;
     for outcome in module.run_on(Some(&state), &[("run", "0"); 2]).await {

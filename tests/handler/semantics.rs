@@ -66,7 +66,7 @@ async fn a_handler_gets_the_caller() {
         for (task, (_, caller)) in work.tasks.iter_mut().zip(commands) {
             task.caller = caller.map(Json::trusted);
         }
-        let outcomes = run_whole(&module.handlers, work).await.outcomes;
+        let outcomes = run_expanded(&module.handlers, work).await.outcomes;
         assert_eq!(fault_kind(&outcomes[1]), Some(HandlerFaultKind::Exception));
         let refused = r#"rejected {"code":"not_yours","message":"only the owner may close it"}"#;
         assert_eq!(show(&outcomes[0]), format!(r#"null {{"owner":{alice}}}"#));
@@ -345,21 +345,21 @@ fn is_expected(shown: &str, expected: &str) -> bool {
 /// Most of these modules provably keep no state, so they are not re-evaluated for each command.
 #[tokio::test]
 async fn handler_bodies_have_the_same_outcomes_in_separate_modules() {
-    let folder = Folder::new(&[]);
+    let directory = Directory::new(&[]);
     for (number, (body, _)) in BODIES.iter().enumerate() {
         let source = format!(
             "export const commands = {{ run: {{ handle(state, request, context) {{\n{body}\n}} }} }};"
         );
-        folder.write(&format!("thing{number}.js"), &source);
+        directory.write(&format!("thing{number}.js"), &source);
     }
     for options in small_and_large() {
-        let set = load(folder.path(), &options).await.unwrap_or_else(|error| panic!("{error}"));
+        let set = load(directory.path(), &options).await.unwrap_or_else(|error| panic!("{error}"));
         let mut wrong = Vec::new();
         for (number, (body, expected)) in BODIES.iter().enumerate() {
             let name = format!("thing{number}");
             let expected = expected.replace("thing.js", &format!("{name}.js"));
             let work = work(Some(r#"{"a":1}"#), &[("run", r#"{"name":"__proto__"}"#); 2]);
-            for outcome in run_whole(&set[name.as_str()], work).await.outcomes {
+            for outcome in run_expanded(&set[name.as_str()], work).await.outcomes {
                 let shown = without_column(&show(&outcome));
                 if !is_expected(&shown, &expected) {
                     wrong.push(format!("{body}\n   expected {expected}\n   got      {shown}"));
@@ -428,8 +428,8 @@ async fn check_no_trace(options: &Options) {
     let outcomes = module.run_on(Some(r#"{"a":1,"list":[1]}"#), &commands).await;
     let shown: Vec<String> =
         outcomes.iter().map(|outcome| without_column(&show(outcome))).collect();
-    for look in shown.iter().skip(1).step_by(2) {
-        assert_eq!(look, r#"{"a":1,"list":[1]} {"a":1,"list":[1]}"#, "{shown:#?}");
+    for read in shown.iter().skip(1).step_by(2) {
+        assert_eq!(read, r#"{"a":1,"list":[1]} {"a":1,"list":[1]}"#, "{shown:#?}");
     }
     let others: Vec<&str> = shown.iter().step_by(2).map(String::as_str).collect();
     assert_eq!(

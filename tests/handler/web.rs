@@ -6,10 +6,10 @@ use super::*;
 async fn results_equal_those_of_node() {
     let module = "import { run } from './corpus.mjs';
         export const commands = { run: { creates: true, handle: run } };";
-    let folder =
-        Folder::new(&[("thing.js", module), ("corpus.mjs", include_str!("web/corpus.mjs"))]);
-    let set = load(folder.path(), &patient()).await.unwrap();
-    let outcome = run_whole(&set["thing"], work(None, &[("run", "0")])).await.outcomes.remove(0);
+    let directory =
+        Directory::new(&[("thing.js", module), ("corpus.mjs", include_str!("web/corpus.mjs"))]);
+    let set = load(directory.path(), &slow_options()).await.unwrap();
+    let outcome = run_expanded(&set["thing"], work(None, &[("run", "0")])).await.outcomes.remove(0);
     let lines: Vec<String> = response(&outcome);
     let expected: Vec<&str> = include_str!("web/node.txt").lines().collect();
     let different = Vec::from_iter(lines.iter().zip(&expected).filter(|(ours, node)| ours != node));
@@ -71,7 +71,7 @@ async fn random_bytes_belong_to_the_command_and_leave_math_random_alone() {
 #[tokio::test]
 async fn only_commands_have_random_bytes() {
     let message = "TypeError: random numbers are known only while a command runs";
-    let problems = Folder::new(&[("thing.js", "crypto.randomUUID();")]).problems().await;
+    let problems = Directory::new(&[("thing.js", "crypto.randomUUID();")]).problems().await;
     assert!(problems.starts_with("thing.js:1:") && problems.contains(message), "{problems}");
     let source = "export const unique = { id: () => crypto.getRandomValues(new Uint8Array(1))[0] };
         export const commands = { run: { creates: true, handle() {} } };";
@@ -92,7 +92,7 @@ async fn results_of_the_host_count_against_the_memory_limit() {
             const kept = [];
             for (let count = 0; count < 100; count += 1) kept.push(makers[at](text()));
         } } };";
-    let module = Module::with(source, &Options { memory_limit: 8 << 20, ..patient() }).await;
+    let module = Module::with(source, &Options { memory_limit: 8 << 20, ..slow_options() }).await;
     for at in ["0", "1", "2", "3"] {
         let outcome = module.run(&[("run", at)]).await.remove(0);
         assert_eq!(fault_kind(&outcome), Some(HandlerFaultKind::MemoryLimit), "{}", show(&outcome));
@@ -119,7 +119,7 @@ async fn hostile_arguments_do_not_harm_the_process() {
                 failure(() => structuredClone(deep)),
             ];
         } } };";
-    let outcomes = Module::with(source, &patient()).await.run(&[("run", "0")]).await;
+    let outcomes = Module::with(source, &slow_options()).await.run(&[("run", "0")]).await;
     let expected = r#"["null",false,"TypeError","http://a/",0,"TypeError","RangeError"] {}"#;
     assert_eq!(show(&outcomes[0]), expected);
 }

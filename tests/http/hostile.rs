@@ -2,7 +2,7 @@
 //! smuggled request runs, and the server's memory stays bounded.
 
 use super::*;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Server, client, get};
 use std::io;
 
@@ -16,15 +16,15 @@ fn deposit(headers: &str) -> String {
 }
 
 /// The status and code of each response until the server closes the connection.
-async fn told(base: &str, request: &str) -> Vec<String> {
-    let answers = exchange(base, request.as_bytes(), "\0").await;
-    answers
+async fn summaries(base: &str, request: &str) -> Vec<String> {
+    let responses = exchange(base, request.as_bytes(), "\0").await;
+    responses
         .split("HTTP/1.1 ")
         .skip(1)
-        .map(|answer| {
+        .map(|response| {
             let code =
-                answer.split_once("\"code\":\"").and_then(|(_, rest)| rest.split('"').next());
-            format!("{} {}", &answer[..3], code.unwrap_or_default()).trim().to_owned()
+                response.split_once("\"code\":\"").and_then(|(_, rest)| rest.split('"').next());
+            format!("{} {}", &response[..3], code.unwrap_or_default()).trim().to_owned()
         })
         .collect()
 }
@@ -91,13 +91,13 @@ async fn framing(base: &str) {
             "415 unsupported-media-type",
         ),
     ] {
-        assert_eq!(told(base, &(request.clone() + HIDDEN)).await, [expected], "{request}");
+        assert_eq!(summaries(base, &(request.clone() + HIDDEN)).await, [expected], "{request}");
     }
     // Two equal lengths are not ambiguous, so the following bytes are a separate request.
     let equal = two("content-length: 12", "content-length: 12")
         + plain
         + "GET /nothing HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
-    assert_eq!(told(base, &equal).await, ["200", "404 not-found"]);
+    assert_eq!(summaries(base, &equal).await, ["200", "404 not-found"]);
 }
 
 /// Duplicate headers, unsupported encodings and invalid ids.
@@ -150,18 +150,18 @@ async fn headers_and_ids(base: &str) {
         (path("CONNECT", "smuggled:80"), "404 not-found"),
         (path("BREW", "/v1/entities/account/a"), "405 method-not-allowed"),
     ] {
-        assert_eq!(told(base, &request).await, [expected], "{request}");
+        assert_eq!(summaries(base, &request).await, [expected], "{request}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn smuggled_requests_are_never_run() {
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().start();
     framing(&server.base).await;
     headers_and_ids(&server.base).await;
     assert_eq!(
-        get(&client(), &server.base, "/v1/entities/account/smuggled").await.unwrap().told(),
+        get(&client(), &server.base, "/v1/entities/account/smuggled").await.unwrap().summary(),
         "404 entity-not-found"
     );
 }
@@ -233,17 +233,17 @@ async fn flood(server: &Server, frames: impl Fn(usize) -> Vec<u8> + Send + 'stat
     assert!(memory < before + GROWTH_MAX, "{before} bytes before, {memory} after");
     let is_closed = written.is_err();
     drop(written);
-    let is_told = tokio::time::timeout(Duration::from_secs(60), reading)
+    let is_notified = tokio::time::timeout(Duration::from_secs(60), reading)
         .await
         .expect("the connection stays open")
         .unwrap();
-    is_told || is_closed
+    is_notified || is_closed
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_floods_of_http2_frames_are_cut_off() {
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().start();
     let stream = |number: usize| 2 * number as u32 + 1;
     // Rapid reset: each request is cancelled immediately.
     let resets = move |number| {
@@ -297,7 +297,7 @@ async fn bounded_floods_of_http2_frames_are_cut_off() {
     flood(&server, |_| frame(PING, 0, 0, &[0; 8])).await;
     flood(&server, |_| frame(SETTINGS, 0, 0, &[0, 4, 0, 1, 0, 0])).await;
     assert_eq!(
-        get(&client(), &server.base, "/v1/entities/account/smuggled").await.unwrap().told(),
+        get(&client(), &server.base, "/v1/entities/account/smuggled").await.unwrap().summary(),
         "404 entity-not-found"
     );
     assert!(server.stop().success());

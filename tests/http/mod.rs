@@ -63,12 +63,12 @@ pub async fn malformed_requests_get_specific_errors(base: &str) {
         (b"GET /v1/entities/account/%f0%9f HTTP/1.1\r\nhost: x\r\n\r\n".to_vec(), 400, "invalid-entity-id"),
     ];
     for (request, status, code) in cases {
-        let answer = exchange(base, &request, "}").await;
+        let response = exchange(base, &request, "}").await;
         let shown = String::from_utf8_lossy(&request[..request.len().min(200)]).into_owned();
         assert!(
-            answer.starts_with(&format!("HTTP/1.1 {status} "))
-                && answer.contains(&format!("\"code\":\"{code}\"")),
-            "{shown}\n{answer}"
+            response.starts_with(&format!("HTTP/1.1 {status} "))
+                && response.contains(&format!("\"code\":\"{code}\"")),
+            "{shown}\n{response}"
         );
     }
     assert!(
@@ -90,12 +90,12 @@ pub async fn slow_headers_time_out(base: &str) {
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             };
-            let mut answer = Vec::new();
+            let mut response = Vec::new();
             let mut chunk = [0; 4096];
             let reading = async {
-                while !String::from_utf8_lossy(&answer).contains('}') {
+                while !String::from_utf8_lossy(&response).contains('}') {
                     match reader.read(&mut chunk).await {
-                        Ok(length @ 1..) => answer.extend_from_slice(&chunk[..length]),
+                        Ok(length @ 1..) => response.extend_from_slice(&chunk[..length]),
                         Ok(0) | Err(_) => break,
                     }
                 }
@@ -104,11 +104,11 @@ pub async fn slow_headers_time_out(base: &str) {
                 () = reading => {}
                 () = async { dripping.await; std::future::pending().await } => {}
             }
-            let answer = String::from_utf8_lossy(&answer);
+            let response = String::from_utf8_lossy(&response);
             assert!(
-                answer.starts_with("HTTP/1.1 408 ")
-                    && answer.contains("\"code\":\"request-timeout\""),
-                "{answer}"
+                response.starts_with("HTTP/1.1 408 ")
+                    && response.contains("\"code\":\"request-timeout\""),
+                "{response}"
             );
         }));
     }
@@ -140,22 +140,22 @@ pub async fn idle_connections_are_fine(base: &str, count: usize) {
 /// Pipelined requests get their responses in order.
 pub async fn pipelined_responses_are_in_order(base: &str) {
     let requests = b"GET /health/live HTTP/1.1\r\nhost: x\r\n\r\nGET /nothing HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
-    let answers = exchange(base, requests, "\0").await;
+    let responses = exchange(base, requests, "\0").await;
     let statuses: Vec<&str> =
-        answers.match_indices("HTTP/1.1 ").map(|(at, _)| &answers[at + 9..at + 12]).collect();
-    assert_eq!(statuses, ["200", "404"], "{answers}");
+        responses.match_indices("HTTP/1.1 ").map(|(at, _)| &responses[at + 9..at + 12]).collect();
+    assert_eq!(statuses, ["200", "404"], "{responses}");
 }
 
 /// HTTP/2 with prior knowledge, with many concurrent requests on one connection.
 pub async fn http2_is_supported(base: &str) {
     let client = reqwest::Client::builder().http2_prior_knowledge().build().unwrap();
-    let answers = futures_util::future::join_all(
+    let responses = futures_util::future::join_all(
         (0..100).map(|_| client.get(format!("{base}/health/live")).send()),
     )
     .await;
-    for answer in answers {
-        let answer = answer.unwrap();
-        assert_eq!((answer.version(), answer.status().as_u16()), (reqwest::Version::HTTP_2, 200));
+    for response in responses {
+        let response = response.unwrap();
+        assert_eq!((response.version(), response.status().as_u16()), (reqwest::Version::HTTP_2, 200));
     }
 }
 
@@ -165,7 +165,7 @@ pub async fn http2_keeps_commands_in_order(base: &str) {
     let stream = connect(base).await;
     let (mut requests, connection) = h2::client::handshake(stream).await.unwrap();
     tokio::spawn(connection);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for number in 0..100 {
         requests = requests.ready().await.unwrap();
         let request = hyper::Request::post(format!("{base}/v1/entities/account/in-order/deposit"))
@@ -173,15 +173,15 @@ pub async fn http2_keeps_commands_in_order(base: &str) {
             .header("idempotency-key", number.to_string())
             .body(())
             .unwrap();
-        let (answer, mut body) = requests.send_request(request, false).unwrap();
+        let (response, mut body) = requests.send_request(request, false).unwrap();
         body.send_data("{\"amount\":1}".into(), true).unwrap();
-        answers.push(answer);
+        responses.push(response);
     }
-    for (number, answer) in answers.into_iter().enumerate() {
-        let answer = answer.await.unwrap();
-        let version = answer.headers()["etag"].to_str().unwrap();
+    for (number, response) in responses.into_iter().enumerate() {
+        let response = response.await.unwrap();
+        let version = response.headers()["etag"].to_str().unwrap();
         assert_eq!(
-            (answer.status().as_u16(), version),
+            (response.status().as_u16(), version),
             (200, format!("\"{}\"", number + 1).as_str())
         );
     }
@@ -194,8 +194,8 @@ pub async fn empty_bodies_are_accepted(base: &str) {
     let announced =
         b"POST /v1/entities/account/empty-2/open HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\n\r\n";
     for request in [&chunked[..], &announced[..]] {
-        let answer = exchange(base, request, "}").await;
-        assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+        let response = exchange(base, request, "}").await;
+        assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
     }
     let lines = exchange(
         base,
@@ -209,10 +209,10 @@ pub async fn empty_bodies_are_accepted(base: &str) {
 /// A client can read the error even if the server rejects the request before reading its body.
 pub async fn early_errors_reach_the_client(base: &str) {
     let refused = post("content-type: text/plain\r\n", &vec![b'x'; 3_000_000]);
-    let answer = exchange(base, &refused, "}").await.to_lowercase();
+    let response = exchange(base, &refused, "}").await.to_lowercase();
     assert!(
-        answer.starts_with("http/1.1 415 ") && answer.contains("\r\nconnection: close\r\n"),
-        "{answer}"
+        response.starts_with("http/1.1 415 ") && response.contains("\r\nconnection: close\r\n"),
+        "{response}"
     );
     let client = reqwest::Client::builder().http2_prior_knowledge().build().unwrap();
     for (kind, status) in [("application/json", 413), ("text/plain", 415)] {
@@ -220,12 +220,12 @@ pub async fn early_errors_reach_the_client(base: &str) {
             .post(format!("{base}/v1/entities/account/a/deposit"))
             .header("content-type", kind)
             .body(vec![b'1'; 3_000_000]);
-        let answer = request.send().await.unwrap();
+        let response = request.send().await.unwrap();
         assert_eq!(
-            (answer.version(), answer.status().as_u16()),
+            (response.version(), response.status().as_u16()),
             (reqwest::Version::HTTP_2, status)
         );
-        assert!(answer.text().await.unwrap().contains("\"code\""));
+        assert!(response.text().await.unwrap().contains("\"code\""));
     }
 }
 
@@ -241,13 +241,13 @@ pub async fn expect_continue_is_supported(base: &str) {
         );
         let mut stream = connect(base).await;
         stream.write_all(format!("{head}{}\r\n\r\n", body.len()).as_bytes()).await.unwrap();
-        let mut asked = [0; 25];
-        stream.read_exact(&mut asked).await.unwrap();
-        assert_eq!(&asked, b"HTTP/1.1 100 Continue\r\n\r\n");
+        let mut request = [0; 25];
+        stream.read_exact(&mut request).await.unwrap();
+        assert_eq!(&request, b"HTTP/1.1 100 Continue\r\n\r\n");
         stream.write_all(body.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        assert!(answer.starts_with("HTTP/1.1 200 ") && answer.contains("\"version\":"), "{answer}");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with("HTTP/1.1 200 ") && response.contains("\"version\":"), "{response}");
         let refused = exchange(
             base,
             format!("{}5\r\n\r\n", head.replace(kind, "text/plain")).as_bytes(),

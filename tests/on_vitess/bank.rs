@@ -18,13 +18,13 @@ const OPENING: i64 = 1_000_000;
 
 /// Retries a request until its status is neither 503 nor 504.
 async fn with_retries(request: impl Fn() -> reqwest::RequestBuilder) -> Reply {
-    let mut answered = None;
+    let mut responded = None;
     until("a request gets a final response", async || {
-        answered = Some(send(request()).await.unwrap());
-        answered.as_ref().is_some_and(|reply| !matches!(reply.status, 503 | 504))
+        responded = Some(send(request()).await.unwrap());
+        responded.as_ref().is_some_and(|reply| !matches!(reply.status, 503 | 504))
     })
     .await;
-    let reply = answered.unwrap();
+    let reply = responded.unwrap();
     assert_eq!(reply.status, 200, "{}", reply.body);
     reply
 }
@@ -102,7 +102,7 @@ async fn run_bank_during(vitess: &Vitess, changes: &[(&str, &[&str])]) {
     let change = async {
         let makes_progress = async || {
             let before = transfers.load(Ordering::Relaxed);
-            load.until(load.answered.load(Ordering::Relaxed) + 50).await;
+            load.until(load.completed.load(Ordering::Relaxed) + 50).await;
             until("transfers continue", async || transfers.load(Ordering::Relaxed) > before + 20)
                 .await;
         };
@@ -144,8 +144,8 @@ async fn run_bank_during(vitess: &Vitess, changes: &[(&str, &[&str])]) {
         })
         .await;
     }
-    let (is_whole, report) = setup.run(&["verify"]);
-    assert!(is_whole, "{report}");
+    let (is_intact, report) = setup.run(&["verify"]);
+    assert!(is_intact, "{report}");
     for node in nodes {
         assert!(!node.log().contains("the log was rolled back"), "{}", node.log());
     }
@@ -174,7 +174,7 @@ async fn an_unavailable_shard_affects_only_its_own_entities() {
     let (client, [here, away]) = (client(), super::store::one_in_each());
     let send = async |account: &str, command: &str, id: &str| {
         let path = format!("account/{account}/{command}");
-        post(&client, &node.base, &path, id, r#"{"amount":5}"#).await.unwrap().told()
+        post(&client, &node.base, &path, id, r#"{"amount":5}"#).await.unwrap().summary()
     };
     assert_eq!([send(&here, "deposit", "a").await, send(&away, "deposit", "a").await], ["200"; 2]);
     vitess.tool("kill", &["80-"]).await;

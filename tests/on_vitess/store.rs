@@ -17,9 +17,9 @@ fn partition_of(name: &str) -> Partition {
 
 /// The name of an entity in the first database shard, and of one in the second.
 pub fn one_in_each() -> [String; 2] {
-    [0, 1].map(|place| {
+    [0, 1].map(|db| {
         let mut names = (0..).map(|number| format!("e{number}"));
-        names.find(|name| partition_of(name).shard.0 % 2 == place).unwrap()
+        names.find(|name| partition_of(name).shard.0 % 2 == db).unwrap()
     })
 }
 
@@ -34,8 +34,8 @@ fn appends(names: &[String], versions: [u64; 2]) -> Vec<(Partition, Vec<Event>)>
 
 async fn versions(store: &dyn Store, names: &[String]) -> Vec<u64> {
     let ids: Vec<EntityId> = names.iter().map(|name| id(name)).collect();
-    let places = store.newest_places(&account(), &ids).await.unwrap();
-    places.into_iter().map(|place| place.map_or(0, |place| place.version)).collect()
+    let positions = store.newest_places(&account(), &ids).await.unwrap();
+    positions.into_iter().map(|db| db.map_or(0, |db| db.version)).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -147,17 +147,17 @@ async fn reads_that_decide_a_bundle_wait_for_the_second_phase_of_a_commit() {
 async fn transparent_archive_each_shard_has_its_own_copy_of_the_fence() {
     let Some(keyspace) = Keyspace::of_two_shards().await else { return };
     let (store, names) = (store(keyspace.url()).await, one_in_each());
-    let append = async |name: &str, version, edition| {
+    let append = async |name: &str, version, fence| {
         let mut event = event(version, name, version, &format!("k{version}"));
-        event.needs.archive = edition;
+        event.needs.archive = fence;
         store.append(&partition_of(name), &[event]).await
     };
     let list = List::new(store.clone());
     list.renew().await.unwrap();
-    let (edition, _) = list.edition().await.unwrap();
+    let (fence, _) = list.edition().await.unwrap();
     for name in &names {
         assert!(matches!(append(name, 1, 0).await, Err(AppendError::Outdated)), "{name}");
-        append(name, 1, edition).await.unwrap();
+        append(name, 1, fence).await.unwrap();
     }
     assert!(matches!(store.append_all(&appends(&names, [2, 2])).await, Err(AppendError::Outdated)));
 
@@ -166,14 +166,14 @@ async fn transparent_archive_each_shard_has_its_own_copy_of_the_fence() {
     second.query_drop("BEGIN; SELECT 1 FROM quokka_editions LIMIT 1 FOR SHARE").await.unwrap();
     assert!(list.renew().await.is_err());
     second.query_drop("COMMIT").await.unwrap();
-    assert_eq!(list.edition().await.unwrap().0, edition);
+    assert_eq!(list.edition().await.unwrap().0, fence);
 
     // A node changed the fence and died before updating the copies. Reading the rules updates them.
     let mut first = keyspace.server("-80").await;
     first.query_drop("UPDATE quokka_log SET edition = 7").await.unwrap();
     quokka_storage::store::rules::prepare(&*store, &account()).await.unwrap();
     quokka_storage::store::rules::read(&*store).await.unwrap();
-    assert!(matches!(append(&names[1], 2, edition).await, Err(AppendError::Outdated)));
+    assert!(matches!(append(&names[1], 2, fence).await, Err(AppendError::Outdated)));
 
     // If a shard has lost its copies, the first writer that misses them restores them.
     second.query_drop("DELETE FROM quokka_editions").await.unwrap();

@@ -51,7 +51,7 @@ impl Pair {
 
     /// Returns the statements that the primary receives while `done` runs.
     pub async fn statements_during(&self, done: impl Future<Output = ()>) -> Vec<String> {
-        let file = tempfile::NamedTempFile::new_in(self.primary.folder()).unwrap();
+        let file = tempfile::NamedTempFile::new_in(self.primary.directory()).unwrap();
         let path = file.path().display();
         self.on_primary(&format!("SET GLOBAL general_log_file = '{path}'")).await;
         self.on_primary("SET GLOBAL general_log = 1").await;

@@ -34,7 +34,7 @@ pub async fn all(engine: Engine) {
 
     let token = the_primary_serves_reads_while_the_replica_is_down(&node).await;
     assert!(setup.run(&["check"]).1.contains("warning: the replica cannot be used"));
-    wire.set(Network::Whole);
+    wire.set(Network::Connected);
     the_replica_offloads_the_primary_with_equal_results(&pair, &node, &plain, &token).await;
     assert!(setup.run(&["check"]).1.contains("the replica is a copy of this database"));
     let strict = setup.clone().set("storage.replica_lag_max", "2s");
@@ -121,7 +121,7 @@ async fn the_primary_serves_reads_while_the_replica_is_down(node: &Node) -> Stri
         token = node.send("alice/deposit").await;
     }
     assert_eq!(node.get(&format!("{ALICE}?min={token}")).await.json()["version"], 12);
-    assert_eq!(node.get(&format!("{ALICE}?min=s_nothing")).await.told(), "400 invalid-token");
+    assert_eq!(node.get(&format!("{ALICE}?min=s_nothing")).await.summary(), "400 invalid-token");
     assert_eq!(
         (node.reads_served_by("replica").await, node.reads_served_by("primary").await),
         (0, 1)
@@ -191,7 +191,7 @@ async fn a_lagging_replica_serves_only_permitted_stale_data(
     let erased = send(node.client.delete(format!("{}{carol}", node.server.base))).await.unwrap();
     assert_eq!(erased.status, 200, "{}", erased.body);
     for path in [format!("{carol}?min=any"), format!("{carol}/events?min=any")] {
-        assert_eq!(node.get(&path).await.told(), "410 erased");
+        assert_eq!(node.get(&path).await.summary(), "410 erased");
     }
     let feed = node.get("/v1/feed?entity=account/carol&limit=2").await;
     assert!(!feed.body.contains("balance"), "{}", feed.body);

@@ -1,6 +1,6 @@
 //! Common database configurations: TLS, authentication, connection limits and privileges.
 
-use super::{deposit, read, says};
+use super::{deposit, read, assert_output};
 use crate::archive::{archive, with_archive};
 use crate::store::on_both_servers;
 use crate::support::certificates::Authority;
@@ -30,8 +30,8 @@ async fn each_ssl_mode_verifies_what_it_should() {
     let stranger = Authority::new();
     for engine in [Engine::MariaDb, Engine::MySql] {
         let Some(database) = engine.database_with(Settings::Defaults).await else { continue };
-        let folder = database.server().folder().display();
-        let (ca, other) = (format!("{folder}/ca.pem"), stranger.ca().display().to_string());
+        let directory = database.server().directory().display();
+        let (ca, other) = (format!("{directory}/ca.pem"), stranger.ca().display().to_string());
         let at = |host: &str, query: &str| {
             Setup::on(&format!("{}?{query}", database.url().replace("127.0.0.1", host)))
         };
@@ -47,20 +47,20 @@ async fn each_ssl_mode_verifies_what_it_should() {
             ("localhost", format!("ssl-ca={ca}"), ""),
             ("localhost", "ssl-mode=VERIFY_IDENTITY".into(), "?ssl-ca=FILE"),
         ] {
-            says(at(host, &query).run(&["check"]), refusal.is_empty(), &[refusal]);
+            assert_output(at(host, &query).run(&["check"]), refusal.is_empty(), &[refusal]);
         }
         let trusting = at("localhost", "ssl-mode=VERIFY_IDENTITY").env("SSL_CERT_FILE", &ca);
-        says(trusting.run(&["check"]), true, &[]);
+        assert_output(trusting.run(&["check"]), true, &[]);
         alter_user(&database, "REQUIRE X509").await;
-        says(trusting.run(&["check"]), false, &["1045"]);
+        assert_output(trusting.run(&["check"]), false, &["1045"]);
         let shown =
-            format!("ssl-ca={ca}&ssl-cert={folder}/client.pem&ssl-key={folder}/client-key.pem");
+            format!("ssl-ca={ca}&ssl-cert={directory}/client.pem&ssl-key={directory}/client-key.pem");
         deposit(&at("localhost", &shown).start(), "1").await;
 
         // This server has no certificate, or a self-signed one.
         let plain = engine.database().await.unwrap();
         let preferring = Setup::on(&format!("{}?ssl-mode=PREFERRED", plain.url()));
-        says(preferring.run(&["check"]), true, &["max_allowed_packet of the database is 4194304"]);
+        assert_output(preferring.run(&["check"]), true, &["max_allowed_packet of the database is 4194304"]);
     }
 }
 
@@ -74,7 +74,7 @@ async fn mariadb_users_can_log_in_with_ed25519() {
     }
     alter_user(&database, "IDENTIFIED VIA ed25519 USING PASSWORD('right')").await;
     deposit(&Setup::on(&url_with(&database, "right")).start(), "1").await;
-    says(Setup::on(&url_with(&database, "wrong")).run(&["check"]), false, &["1045"]);
+    assert_output(Setup::on(&url_with(&database, "wrong")).run(&["check"]), false, &["1045"]);
 }
 
 async fn sighup_activates_a_changed_password(database: Database) {
@@ -83,16 +83,16 @@ async fn sighup_activates_a_changed_password(database: Database) {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quokka"));
     command.args(["serve", "--listen", "127.0.0.1:0"]).env("QUOKKA_STORAGE__URL_FILE", file.path());
     let server = Server::run(command).unwrap();
-    let tell = async |url: String, expected: &str| {
+    let check = async |url: String, expected: &str| {
         std::fs::write(&file, url).unwrap();
         server.signal(Signal::HUP);
         server.has_logged(expected).await;
         deposit(&server, "").await;
     };
-    tell(url_with(&database, "changed"), "server error 1045").await;
-    tell(format!("{}_other", database.url()), "requires a restart").await;
+    check(url_with(&database, "changed"), "server error 1045").await;
+    check(format!("{}_other", database.url()), "requires a restart").await;
     alter_user(&database, "IDENTIFIED BY 'changed'").await;
-    tell(url_with(&database, "changed"), "reconnected to the database").await;
+    check(url_with(&database, "changed"), "reconnected to the database").await;
     assert!(!server.log().contains("changed"), "{}", server.log());
 }
 
@@ -120,10 +120,10 @@ async fn all_missing_privileges_are_listed_and_sufficient(database: Database) {
     let mut grant = async |privileges: &str| {
         admin.query_drop(format!("GRANT {privileges} ON {name}.* TO {name}_role")).await.unwrap();
     };
-    let (plain, folder) = (Setup::on(database.url()), tempfile::tempdir().unwrap());
-    let full = with_archive(plain.clone(), folder.path()).set("views.path", "benches/views");
+    let (plain, directory) = (Setup::on(database.url()), tempfile::tempdir().unwrap());
+    let full = with_archive(plain.clone(), directory.path()).set("views.path", "benches/views");
     grant("SELECT").await;
-    says(
+    assert_output(
         plain.run(&["check"]),
         false,
         &["INSERT (for everything), UPDATE", "CREATE VIEW (for views)"],
@@ -135,14 +135,14 @@ async fn all_missing_privileges_are_listed_and_sufficient(database: Database) {
     );
 
     grant("INSERT, UPDATE, CREATE").await;
-    says(plain.run(&["check"]), true, &["warning: the database user lacks the privileges ALTER"]);
-    says(full.run(&["check"]), false, &["DELETE (for the archive"]);
+    assert_output(plain.run(&["check"]), true, &["warning: the database user lacks the privileges ALTER"]);
+    assert_output(full.run(&["check"]), false, &["DELETE (for the archive"]);
 
     grant("DELETE, DROP, CREATE VIEW, EXECUTE, CREATE ROUTINE").await;
     let server = full.start();
     server.has_logged("lacks the privileges ALTER (for upgrades)\n").await;
     deposit(&server, "1").await;
-    says(plain.run(&["view", "rebuild", "account_by_owner", "--url", &server.base]), true, &[]);
+    assert_output(plain.run(&["view", "rebuild", "account_by_owner", "--url", &server.base]), true, &[]);
     assert_eq!(read(&server, "/v1/views/account_by_owner").await.status, 200);
     assert_eq!(archive(&server, "run").await.status, 200);
     let erased =

@@ -7,13 +7,13 @@ mod verify;
 mod verify_derived;
 mod watched;
 
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Reply, Server, Setup, client, get, post};
 use std::path::Path;
 
 /// Asserts whether a command succeeded, and that its output contains each of `texts`.
 #[track_caller]
-pub fn says((succeeded, printed): (bool, String), succeeds: bool, texts: &[&str]) -> String {
+pub fn assert_output((succeeded, printed): (bool, String), succeeds: bool, texts: &[&str]) -> String {
     assert_eq!(succeeded, succeeds, "{printed}");
     for text in texts {
         assert!(printed.contains(text), "{text:?} is not in\n{printed}");
@@ -32,6 +32,6 @@ async fn deposit(server: &Server, id: &str) {
 }
 
 /// A setup with the stored sample's entity type and one partition.
-fn notes(place: &Place) -> Setup {
-    place.setup().entities(Path::new("tests/samples")).set("storage.shards", "1")
+fn notes(db: &TestDb) -> Setup {
+    db.setup().entities(Path::new("tests/samples")).set("storage.shards", "1")
 }

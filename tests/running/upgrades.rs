@@ -1,10 +1,10 @@
 //! Upgrades: a new binary with the tables and nodes of other versions.
 
-use super::{deposit, notes, read, says};
+use super::{deposit, notes, read, assert_output};
 use crate::archive::execute;
 use crate::store::{on_both_servers, until};
 use crate::support::front::Front;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::port;
 use crate::support::quokka::{Server, Setup, client, post};
 use crate::support::server::Database;
@@ -20,12 +20,12 @@ on_both_servers! { database:
 
 #[tokio::test]
 async fn the_previous_format_opens_intact_and_keeps_its_hashes() {
-    let place = Place::sqlite().unwrap();
-    let file = rusqlite::Connection::open(&place.url()["sqlite:".len()..]).unwrap();
+    let db = TestDb::sqlite().unwrap();
+    let file = rusqlite::Connection::open(&db.url()["sqlite:".len()..]).unwrap();
     file.execute_batch(include_str!("../samples/schema-5.sql")).unwrap();
-    let (setup, against) = (notes(&place), ["verify", "--against", "tests/samples/schema-5.txt"]);
-    says(setup.run(&against), true, &["read 6 events", "is a prefix"]);
-    says(setup.run(&["check"]), true, &["to schema 6: note", "downgrading remains possible"]);
+    let (setup, against) = (notes(&db), ["verify", "--against", "tests/samples/schema-5.txt"]);
+    assert_output(setup.run(&against), true, &["read 6 events", "is a prefix"]);
+    assert_output(setup.run(&["check"]), true, &["to schema 6: note", "downgrading remains possible"]);
 
     let server = setup.start();
     server.has_logged("the table was migrated").await;
@@ -34,33 +34,33 @@ async fn the_previous_format_opens_intact_and_keeps_its_hashes() {
     let again = post(&client(), &server.base, "note/a/add", "c1", "\"one\"").await.unwrap();
     assert_eq!(again.header("idempotency-replayed"), Some("true"));
     post(&client(), &server.base, "note/a/add", "new", "5").await.unwrap();
-    says(setup.run(&against), true, &["read 7 events", "is a prefix"]);
+    assert_output(setup.run(&against), true, &["read 7 events", "is a prefix"]);
     let noted = "SELECT schema_version || ' ' || format || ' ' || oldest_program FROM quokka_meta, quokka_formats";
     let noted: String = file.query_row(noted, [], |row| row.get(0)).unwrap();
     assert_eq!(noted, "5 6 0.1.0 (commit caa1b03, schema 5)");
 
     // A later format that allows a downgrade, and one that does not.
-    execute(&place, "INSERT INTO quokka_formats VALUES (8, 'later', 'this')").await;
+    execute(&db, "INSERT INTO quokka_formats VALUES (8, 'later', 'this')").await;
     for (oldest, opens) in [(6, true), (8, false)] {
-        execute(&place, &format!("UPDATE quokka_meta SET schema_version = {oldest}")).await;
+        execute(&db, &format!("UPDATE quokka_meta SET schema_version = {oldest}")).await;
         assert_eq!(setup.try_start().is_ok(), opens);
     }
 }
 
 #[tokio::test]
 async fn format_6_accepts_a_release_and_keeps_its_hashes() {
-    let place = Place::sqlite().unwrap();
-    let file = rusqlite::Connection::open(&place.url()["sqlite:".len()..]).unwrap();
+    let db = TestDb::sqlite().unwrap();
+    let file = rusqlite::Connection::open(&db.url()["sqlite:".len()..]).unwrap();
     file.execute_batch(include_str!("../samples/schema-6.sql")).unwrap();
-    let setup = notes(&place).set("handlers.deploy", "true");
+    let setup = notes(&db).set("handlers.deploy", "true");
     let server = setup.start();
-    says(setup.run(&["deploy", "--url", &server.base]), true, &["release 1 is active"]);
+    assert_output(setup.run(&["deploy", "--url", &server.base]), true, &["release 1 is active"]);
     let again = post(&client(), &server.base, "note/a/add", "c1", "\"one\"").await.unwrap();
     assert_eq!(again.header("idempotency-replayed"), Some("true"));
     let added = post(&client(), &server.base, "note/a/add", "new", "5").await.unwrap();
     assert_eq!(added.json()["response"], 5);
     let against = ["verify", "--against", "tests/samples/schema-6.txt"];
-    says(setup.run(&against), true, &["read 7 events", "is a prefix"]);
+    assert_output(setup.run(&against), true, &["read 7 events", "is a prefix"]);
 }
 
 async fn an_upgrade_waits_for_a_dump_without_blocking_writes(database: Database) {
@@ -69,7 +69,7 @@ async fn an_upgrade_waits_for_a_dump_without_blocking_writes(database: Database)
     let (mut dump, mut running) = (database.admin().await, database.admin().await);
     dump.query_drop("ALTER TABLE account DROP COLUMN tasks").await.unwrap();
     dump.query_drop("START TRANSACTION; SELECT * FROM account").await.unwrap();
-    says(setup.run(&["verify"]), true, &["read 1 events"]);
+    assert_output(setup.run(&["verify"]), true, &["read 1 events"]);
     let starting = tokio::task::spawn_blocking(move || setup.start());
     let state = "Waiting for table metadata lock";
     let waits = [("db", database.name()), ("Info", "ALTER"), ("State", state)];
@@ -87,15 +87,15 @@ async fn an_upgrade_waits_for_a_dump_without_blocking_writes(database: Database)
     deposit(&server, "2").await;
 }
 
-/// Starts a leader whose heartbeat responses are replaced with `answer`, and a second node.
-async fn behind_leader(place: &Place, answer: (u16, &'static str)) -> (Front, Server, Server) {
+/// Starts a leader whose heartbeat responses are replaced with `response`, and a second node.
+async fn behind_leader(db: &TestDb, response: (u16, &'static str)) -> (Front, Server, Server) {
     let listen = format!("127.0.0.1:{}", port::free());
     let front = Front::before(format!("http://{listen}"), move |_, body| {
-        body.starts_with(br#"{"heartbeat""#).then(|| (answer.0, answer.1.to_owned()))
+        body.starts_with(br#"{"heartbeat""#).then(|| (response.0, response.1.to_owned()))
     })
     .await;
     let node = |name| {
-        place
+        db
             .setup()
             .set("cluster.topology", "elected")
             .set("cluster.node", name)
@@ -108,24 +108,24 @@ async fn behind_leader(place: &Place, answer: (u16, &'static str)) -> (Front, Se
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_support_schema_2_heartbeats_and_report_their_versions() {
-    let place = Place::sqlite().unwrap();
+    let db = TestDb::sqlite().unwrap();
     let refusal = r#"{"detail":"this is no heartbeat: missing field `node` at line 1"}"#;
-    let (_front, leader, other) = behind_leader(&place, (400, refusal)).await;
+    let (_front, leader, other) = behind_leader(&db, (400, refusal)).await;
     let shares = async || read(&other, "/v1/cluster").await.json()["nodes"][1]["shards"] == 32;
     until("both own shards", shares).await;
     // The builder records the commit of this build.
     let _ = quokka::Quokka::builder();
     let program = Program::this();
-    let table = says(place.setup().run(&["cluster", "--url", &leader.base]), true, &[]);
+    let table = assert_output(db.setup().run(&["cluster", "--url", &leader.base]), true, &[]);
     assert!(table.contains(&format!("{program}: a, b")), "{table}");
-    says(place.setup().run(&["--version"]), true, &[&program.to_string()]);
+    assert_output(db.setup().run(&["--version"]), true, &[&program.to_string()]);
     assert_eq!(serde_json::from_value(read(&other, "/").await.json()).ok(), Some(program));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_rejected_by_a_newer_leader_reports_it() {
-    let place = Place::sqlite().unwrap();
-    let (_front, _leader, other) = behind_leader(&place, (200, r#"{"Err":"TooOld"}"#)).await;
+    let db = TestDb::sqlite().unwrap();
+    let (_front, _leader, other) = behind_leader(&db, (200, r#"{"Err":"TooOld"}"#)).await;
     other.has_logged("TooOld").await;
     until("it warns", async || {
         read(&other, "/health/ready").await.json()["warnings"][0]["code"] == "no-shards"
@@ -140,10 +140,10 @@ async fn a_node_rejected_by_a_newer_leader_reports_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_link_is_opened_with_a_schema_2_binary() {
-    let place = Place::sqlite().unwrap();
-    let (told, mut proofs) = tokio::sync::mpsc::unbounded_channel();
-    let answer = move |request: axum::extract::Request| async move {
-        let _ = told.send(request.headers()["quokka-cluster"].clone());
+    let db = TestDb::sqlite().unwrap();
+    let (summary, mut proofs) = tokio::sync::mpsc::unbounded_channel();
+    let response = move |request: axum::extract::Request| async move {
+        let _ = summary.send(request.headers()["quokka-cluster"].clone());
         match request.uri().path() {
             "/older/v1/cluster/heartbeat" => (StatusCode::BAD_REQUEST, "this is no heartbeat"),
             _ => (StatusCode::OK, "{}"),
@@ -151,12 +151,12 @@ async fn no_link_is_opened_with_a_schema_2_binary() {
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (others, listen) = (listener.local_addr().unwrap(), format!("127.0.0.1:{}", port::free()));
-    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(answer)).into_future());
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(response)).into_future());
     let nodes = format!(
         r#"[{{ id = "new", url = "http://{listen}" }}, {{ id = "old", url = "http://{others}/old" }},
             {{ id = "older", url = "http://{others}/older" }}]"#
     );
-    let setup = Setup { listen, ..place.setup() }
+    let setup = Setup { listen, ..db.setup() }
         .set("cluster.topology", "static")
         .set("cluster.node", "new");
     let server = setup.set("cluster.nodes", &nodes).set("cluster.forward_timeout", "10s").start();
@@ -173,10 +173,10 @@ async fn no_link_is_opened_with_a_schema_2_binary() {
 
 #[test]
 fn check_warns_of_broken_handlers_and_accepts_schema_annotations() {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    std::fs::create_dir(folder.path().join("lib")).unwrap();
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    std::fs::create_dir(directory.path().join("lib")).unwrap();
     std::fs::write(
-        folder.path().join("lib/add.js"),
+        directory.path().join("lib/add.js"),
         "\nexport function add(s, r) { return r.a + 1 }",
     )
     .unwrap();
@@ -188,12 +188,12 @@ export const commands = {
   add: { request, handle: add },
   wait: { async handle() {} },
 };"#;
-    std::fs::write(folder.path().join("thing.js"), module).unwrap();
+    std::fs::write(directory.path().join("thing.js"), module).unwrap();
     let expected = [
         "thing.js:5:52: five: `request.title === 5`",
         "lib/add.js:2:36: add: `r.a + 1`",
         "thing.js:7:11: wait: `async`",
     ];
-    says(place.setup().entities(folder.path()).run(&["check"]), true, &expected);
-    assert!(!says(place.setup().run(&["check"]), true, &[]).contains("warning"));
+    assert_output(db.setup().entities(directory.path()).run(&["check"]), true, &expected);
+    assert!(!assert_output(db.setup().run(&["check"]), true, &[]).contains("warning"));
 }

@@ -1,9 +1,9 @@
 //! `quokka verify` on unique values, pending tasks and views.
 
-use super::{read, says};
+use super::{read, assert_output};
 use crate::archive::{archive, execute, rows, with_archive};
 use crate::store::until;
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, Setup, client, post, send};
 use crate::support::sinks::SinkServer;
 use crate::view::served::{admin, command, with_views};
@@ -16,13 +16,13 @@ on_each_engine!(views_are_compared_with_the_log, views);
 on_each_engine!(concurrent_writes_cause_no_false_faults, concurrent_writes);
 
 const USER: &str = include_str!("verify_derived.js");
-const MEND: [&str; 3] = ["verify", "--mend", "--yes"];
+const REPAIR: [&str; 3] = ["verify", "--mend", "--yes"];
 const VIEWS: [&str; 2] = ["verify", "--views"];
 
 /// The type `user`, and in each sink a view with one row for each user and one for each team.
-fn project(place: &Place, sinks: &[&str]) -> (TempDir, Setup) {
-    let folder = tempfile::tempdir().unwrap();
-    let (entities, views) = (folder.path().join("entities"), folder.path().join("views"));
+fn project(db: &TestDb, sinks: &[&str]) -> (TempDir, Setup) {
+    let directory = tempfile::tempdir().unwrap();
+    let (entities, views) = (directory.path().join("entities"), directory.path().join("views"));
     std::fs::create_dir(&entities).unwrap();
     std::fs::create_dir(&views).unwrap();
     std::fs::write(entities.join("user.js"), USER).unwrap();
@@ -39,8 +39,8 @@ fn project(place: &Place, sinks: &[&str]) -> (TempDir, Setup) {
         );
         std::fs::write(views.join(format!("in_{sink}.js")), view).unwrap();
     }
-    let setup = place.setup().entities(&entities).set("storage.shards", "4");
-    (folder, if sinks.is_empty() { setup } else { with_views(setup, &views) })
+    let setup = db.setup().entities(&entities).set("storage.shards", "4");
+    (directory, if sinks.is_empty() { setup } else { with_views(setup, &views) })
 }
 
 async fn put(server: &Server, id: &str, request: Value) {
@@ -68,17 +68,17 @@ async fn caught_up(setup: &Setup) -> (bool, String) {
     output
 }
 
-async fn unique_values(place: Place) {
-    let (_folder, setup) = project(&place, &[]);
+async fn unique_values(db: TestDb) {
+    let (_directory, setup) = project(&db, &[]);
     let server = setup.start();
     for id in ["ann", "bob", "cat", "dan", "gone"] {
         put(&server, id, json!({ "email": id })).await;
     }
     command(&server, "user/gone/remove", &Value::Null).await;
-    says(setup.run(&["verify"]), true, &["no faults"]);
+    assert_output(setup.run(&["verify"]), true, &["no faults"]);
 
-    execute(&place, "DELETE FROM quokka_unique WHERE entity_id IN ('ann', 'cat')").await;
-    execute(&place, "UPDATE quokka_unique SET entity_id = 'zoe' WHERE entity_id = 'bob'").await;
+    execute(&db, "DELETE FROM quokka_unique WHERE entity_id IN ('ann', 'cat')").await;
+    execute(&db, "UPDATE quokka_unique SET entity_id = 'zoe' WHERE entity_id = 'bob'").await;
     put(&server, "eve", json!({ "email": "cat" })).await;
     let duplicate = "user/cat: has the same unique email as user/eve";
     let faults = [
@@ -87,28 +87,28 @@ async fn unique_values(place: Place) {
         "user/zoe: quokka_unique assigns it a value that it does not have",
         duplicate,
     ];
-    says(
+    assert_output(
         setup.run(&["verify", "--mend"]),
         false,
         &[&faults[..], &["nothing was changed"]].concat(),
     );
-    assert_eq!(rows(&place, "quokka_unique").await, 3);
-    says(setup.run(&["verify", "--sample", "100%"]), true, &["not checked: only a sample"]);
-    says(setup.run(&MEND), false, &["repaired", duplicate, "faults: 1\n"]);
+    assert_eq!(rows(&db, "quokka_unique").await, 3);
+    assert_output(setup.run(&["verify", "--sample", "100%"]), true, &["not checked: only a sample"]);
+    assert_output(setup.run(&REPAIR), false, &["repaired", duplicate, "faults: 1\n"]);
     for email in ["ann", "bob"] {
         let request = json!({ "email": email }).to_string();
         let reply = post(&client(), &server.base, "user/new/put", email, &request).await.unwrap();
         assert!(reply.body.contains("not-unique"), "{}", reply.body);
     }
     put(&server, "cat", json!({ "email": "other" })).await;
-    says(setup.run(&["verify"]), true, &["no faults"]);
+    assert_output(setup.run(&["verify"]), true, &["no faults"]);
 
-    execute(&place, "UPDATE quokka_handlers SET files = NULL").await;
-    says(setup.run(&["verify"]), true, &["note: unique values of user were not checked"]);
+    execute(&db, "UPDATE quokka_handlers SET files = NULL").await;
+    assert_output(setup.run(&["verify"]), true, &["note: unique values of user were not checked"]);
 }
 
 /// Tasks that end in all possible ways, and some that stay pending.
-async fn set_tasks(place: &Place, server: &Server) {
+async fn set_tasks(db: &TestDb, server: &Server) {
     let later = json!({ "in": "1h", "run": "ring" });
     let on = |id: &str, wait: &str| json!({ "in": wait, "run": "ring", "on": ["user", id] });
     for id in ["bob", "erased"] {
@@ -125,28 +125,28 @@ async fn set_tasks(place: &Place, server: &Server) {
     put(server, "deleted", json!({ "tasks": { "orphan": later } })).await;
     command(server, "user/deleted/remove", &Value::Null).await;
     erase(server, "erased").await;
-    execute(place, "UPDATE quokka_tasks SET due_at = 1 WHERE name = 'orphan'").await;
+    execute(db, "UPDATE quokka_tasks SET due_at = 1 WHERE name = 'orphan'").await;
     // What a successful call without `then` leaves behind.
-    execute(place, "DELETE FROM quokka_tasks WHERE name = 'sent'").await;
+    execute(db, "DELETE FROM quokka_tasks WHERE name = 'sent'").await;
 }
 
-async fn pending_tasks(place: Place) {
-    let (folder, setup) = project(&place, &[]);
-    set_tasks(&place, &setup.start()).await;
-    let setup = with_archive(setup, &folder.path().join("archive"));
+async fn pending_tasks(db: TestDb) {
+    let (directory, setup) = project(&db, &[]);
+    set_tasks(&db, &setup.start()).await;
+    let setup = with_archive(setup, &directory.path().join("archive"));
     let server = setup.start();
-    until("only five tasks are left", async || rows(&place, "quokka_tasks").await == 5).await;
+    until("only five tasks are left", async || rows(&db, "quokka_tasks").await == 5).await;
     until("bob has rung twice", async || rung(&server, "bob").await == 2).await;
     assert_eq!(archive(&server, "run").await.status, 200);
-    says(setup.run(&["verify"]), true, &["without an event", "were not checked: 3", "no faults"]);
+    assert_output(setup.run(&["verify"]), true, &["without an event", "were not checked: 3", "no faults"]);
 
-    execute(&place, "CREATE TABLE kept AS SELECT * FROM quokka_tasks").await;
+    execute(&db, "CREATE TABLE kept AS SELECT * FROM quokka_tasks").await;
     for damage in [
         "DELETE FROM quokka_tasks WHERE name IN ('call', 'again')",
         "UPDATE quokka_tasks SET name = 'cancelled' WHERE name = 'lost'",
         "UPDATE quokka_tasks SET version = 1 WHERE name = 'replaced'",
     ] {
-        execute(&place, damage).await;
+        execute(&db, damage).await;
     }
     let faults = [
         "task user/ann call: set by version 1, but missing from quokka_tasks",
@@ -156,28 +156,28 @@ async fn pending_tasks(place: Place) {
         "but quokka_tasks has it at version 1\n",
         "faults: 5\n",
     ];
-    says(setup.run(&["verify"]), false, &faults);
-    says(setup.run(&MEND), true, &["repaired", "no faults"]);
+    assert_output(setup.run(&["verify"]), false, &faults);
+    assert_output(setup.run(&REPAIR), true, &["repaired", "no faults"]);
     let unchanged = "quokka_tasks AS t JOIN kept AS k USING (entity_id, name, version, origin) \
         WHERE COALESCE(t.webhook_id, '') = COALESCE(k.webhook_id, '') AND t.options = k.options \
         AND (name <> 'again' OR (t.planned_at = k.planned_at AND t.first_at = k.first_at))";
-    assert_eq!((rows(&place, unchanged).await, rows(&place, "quokka_tasks").await), (5, 5));
+    assert_eq!((rows(&db, unchanged).await, rows(&db, "quokka_tasks").await), (5, 5));
 
-    execute(&place, "UPDATE quokka_tasks SET planned_at = first_at WHERE name = 'again'").await;
-    says(setup.run(&MEND), true, &["again: quokka_tasks waits for a run that is already in"]);
-    assert_eq!(rows(&place, unchanged).await, 5);
+    execute(&db, "UPDATE quokka_tasks SET planned_at = first_at WHERE name = 'again'").await;
+    assert_output(setup.run(&REPAIR), true, &["again: quokka_tasks waits for a run that is already in"]);
+    assert_eq!(rows(&db, unchanged).await, 5);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_server_fires_a_restored_timer() {
-    let place = Place::sqlite().unwrap();
-    let (_folder, setup) = project(&place, &[]);
+    let db = TestDb::sqlite().unwrap();
+    let (_directory, setup) = project(&db, &[]);
     let server = setup.start();
     let lose = "CREATE TRIGGER lose BEFORE INSERT ON quokka_tasks BEGIN SELECT RAISE(IGNORE); END";
-    execute(&place, lose).await;
+    execute(&db, lose).await;
     put(&server, "ann", json!({ "tasks": { "ring": { "in": 0 } } })).await;
-    execute(&place, "DROP TRIGGER lose").await;
-    says(setup.run(&MEND), true, &["task user/ann ring: set by version 1, but missing"]);
+    execute(&db, "DROP TRIGGER lose").await;
+    assert_output(setup.run(&REPAIR), true, &["task user/ann ring: set by version 1, but missing"]);
     until("the timer has fired", async || rung(&server, "ann").await == 1).await;
 }
 
@@ -190,30 +190,30 @@ async fn fill_team(server: &Server) {
     erase(server, "erased").await;
 }
 
-async fn views(place: Place) {
-    let (_folder, setup) = project(&place, &["database"]);
+async fn views(db: TestDb) {
+    let (_directory, setup) = project(&db, &["database"]);
     let server = setup.start();
     fill_team(&server).await;
     for email in ["cat", "broken", "waiting"] {
         put(&server, "cat", json!({ "email": email })).await;
     }
-    says(caught_up(&setup).await, true, &["first dead letter: 1", "no faults"]);
+    assert_output(caught_up(&setup).await, true, &["first dead letter: 1", "no faults"]);
     admin(&server, "in_database/dead-letters/skip").await;
     until("the next event is applied", async || {
         read(&server, "/v1/views/in_database/cat").await.body.contains("waiting")
     })
     .await;
     server.stop();
-    says(setup.run(&VIEWS), true, &["no faults"]);
+    assert_output(setup.run(&VIEWS), true, &["no faults"]);
 
     for damage in [
         "UPDATE quokka_v1_in_database SET `key` = 'stray' WHERE `key` = 'ann'",
         "UPDATE quokka_v1_in_database SET email = 'erased' WHERE `key` = 'team'",
         "DELETE FROM quokka_views_dead_letters",
     ] {
-        execute(&place, damage).await;
+        execute(&db, damage).await;
     }
-    says(setup.run(&["verify"]), true, &["no faults"]);
+    assert_output(setup.run(&["verify"]), true, &["no faults"]);
     let faults = [
         "view in_database: row \"ann\" is missing",
         "row \"stray\" exists, but does not follow from the log",
@@ -222,50 +222,50 @@ async fn views(place: Place) {
         "run `quokka view rebuild in_database`",
         "faults: 4\n",
     ];
-    says(setup.run(&VIEWS), false, &faults);
+    assert_output(setup.run(&VIEWS), false, &faults);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn views_in_other_sinks_are_compared_with_the_log() {
     let (Some(redis), Some(search)) = (SinkServer::redis(), SinkServer::search()) else { return };
-    let place = Place::sqlite().unwrap();
-    let (_folder, bare) = project(&place, &["cache", "search"]);
+    let db = TestDb::sqlite().unwrap();
+    let (_directory, bare) = project(&db, &["cache", "search"]);
     let setup = bare.clone().set("sinks.cache.kind", "redis").set("sinks.cache.url", &redis.url());
     let setup =
         setup.set("sinks.search.kind", "elasticsearch").set("sinks.search.url", &search.url());
     let server = setup.start();
     fill_team(&server).await;
-    says(caught_up(&setup).await, true, &["in_cache: its sink cannot list rows", "no faults"]);
+    assert_output(caught_up(&setup).await, true, &["in_cache: its sink cannot list rows", "no faults"]);
     server.stop();
-    says(bare.run(&VIEWS), true, &["in_cache was not checked: the configuration has no sink"]);
+    assert_output(bare.run(&VIEWS), true, &["in_cache was not checked: the configuration has no sink"]);
     let change =
         r#"UPDATE user SET state = '{"email":"ann","team":"new"}' WHERE entity_id = 'ann'"#;
-    execute(&place, change).await;
+    execute(&db, change).await;
     let faults = ["in_cache: row \"new\" is missing", "in_search: row \"new\" is missing"];
-    says(setup.run(&VIEWS), false, &faults);
+    assert_output(setup.run(&VIEWS), false, &faults);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_row_from_an_earlier_schema_version_is_not_a_fault() {
-    let place = Place::sqlite().unwrap();
-    let (folder, setup) = project(&place, &["database"]);
+    let db = TestDb::sqlite().unwrap();
+    let (directory, setup) = project(&db, &["database"]);
     let server = setup.start();
     put(&server, "ann", json!({ "email": "ann", "team": "team" })).await;
-    says(caught_up(&setup).await, true, &["no faults"]);
+    assert_output(caught_up(&setup).await, true, &["no faults"]);
     server.stop();
     let reshape = "export const reshape = [(state) => { state.team = 'renamed'; }];";
-    std::fs::write(folder.path().join("entities/user.js"), format!("{USER}{reshape}")).unwrap();
+    std::fs::write(directory.path().join("entities/user.js"), format!("{USER}{reshape}")).unwrap();
     let _server = setup.start();
-    until("ann is migrated", async || rows(&place, "user").await == 2).await;
-    says(
+    until("ann is migrated", async || rows(&db, "user").await == 2).await;
+    assert_output(
         caught_up(&setup).await,
         true,
         &["an earlier schema version", "in progress: 1", "no faults"],
     );
 }
 
-async fn concurrent_writes(place: Place) {
-    let (_folder, setup) = project(&place, &["database"]);
+async fn concurrent_writes(db: TestDb) {
+    let (_directory, setup) = project(&db, &["database"]);
     let server = setup.start();
     let beat = json!({ "ring": { "every": 100, "on": ["user", "bob"] } });
     put(&server, "bob", json!({})).await;
@@ -282,6 +282,6 @@ async fn concurrent_writes(place: Place) {
         }
     }
     for output in verifying.await.unwrap() {
-        says(output, true, &["no faults"]);
+        assert_output(output, true, &["no faults"]);
     }
 }

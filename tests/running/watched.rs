@@ -2,7 +2,7 @@
 
 use super::{deposit, read};
 use crate::store::until;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Setup, client, send};
 use crate::support::server::Engine;
 use crate::support::wire::{Network, Wire};
@@ -12,19 +12,19 @@ use tokio::net::UnixDatagram;
 
 #[tokio::test]
 async fn a_node_that_drains_is_not_ready_and_still_serves() {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    let path = folder.path().join("notify");
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let path = directory.path().join("notify");
     let systemd = UnixDatagram::bind(&path).unwrap();
     let wait_for_state = async |state: &str| {
-        let mut said = [0; 100];
-        while !said.starts_with(state.as_bytes()) {
-            tokio::time::timeout(Duration::from_secs(60), systemd.recv(&mut said))
+        let mut printed = [0; 100];
+        while !printed.starts_with(state.as_bytes()) {
+            tokio::time::timeout(Duration::from_secs(60), systemd.recv(&mut printed))
                 .await
                 .unwrap()
                 .unwrap();
         }
     };
-    let server = place
+    let server = db
         .setup()
         .set("shutdown.delay", "10m")
         .env("NOTIFY_SOCKET", path.to_str().unwrap())
@@ -41,8 +41,8 @@ async fn a_node_that_drains_is_not_ready_and_still_serves() {
 
 #[tokio::test]
 async fn bodies_with_a_byte_order_mark_and_crlf_are_accepted() {
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().start();
     let command =
         r#"{"entity_type":"account","entity_id":"a","command":"deposit","request":{"amount":1}}"#;
     for (path, media, body) in [
@@ -88,7 +88,7 @@ async fn metrics_start_at_zero_and_show_a_database_outage() {
     assert_eq!(reply.status, 503);
     shows(&format!("{failed} 1")).await;
     shows("quokka_storage_up 0").await;
-    wire.set(Network::Whole);
+    wire.set(Network::Connected);
     shows("\nquokka_storage_up 1").await;
     server.has_logged("the slowest command entity_type=account entity_id=a command=open").await;
 }

@@ -101,7 +101,7 @@ async fn a_missing_privilege_is_reported(database: Database) {
         // MariaDB accepts the statements for several tables as a single statement.
         assert_eq!(bundle(&server, "b-1").await.status, 200);
     } else {
-        assert_eq!(bundle(&server, "b-1").await.told(), "503 storage-unavailable");
+        assert_eq!(bundle(&server, "b-1").await.summary(), "503 storage-unavailable");
         crate::store::until("the user lacks the privilege EXECUTE (", async || {
             server.log().contains("the user lacks the privilege EXECUTE (")
         })
@@ -112,7 +112,7 @@ async fn a_missing_privilege_is_reported(database: Database) {
             .unwrap();
         drop(server);
         let server = setup.start();
-        assert_eq!(bundle(&server, "b-1").await.told(), "503 storage-unavailable");
+        assert_eq!(bundle(&server, "b-1").await.summary(), "503 storage-unavailable");
         crate::store::until("need the privileges CREATE ROUTINE and EXECUTE", async || {
             server.log().contains("need the privileges CREATE ROUTINE and EXECUTE")
         })

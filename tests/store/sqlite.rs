@@ -8,15 +8,15 @@ use std::time::Duration;
 /// A file in a directory that does not exist yet.
 pub struct File {
     url: String,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl File {
     pub fn fresh() -> Option<File> {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         Some(File {
-            url: format!("sqlite:{}/data/deep/quokka.db", folder.path().display()),
-            folder,
+            url: format!("sqlite:{}/data/deep/quokka.db", dir.path().display()),
+            directory: dir,
         })
     }
 
@@ -25,7 +25,7 @@ impl File {
     }
 
     pub fn raw(&self) -> rusqlite::Connection {
-        rusqlite::Connection::open(self.folder.path().join("data/deep/quokka.db")).unwrap()
+        rusqlite::Connection::open(self.directory.path().join("data/deep/quokka.db")).unwrap()
     }
 }
 
@@ -38,9 +38,9 @@ async fn new_directories_are_accessible_only_to_their_owner() {
     use std::os::unix::fs::PermissionsExt;
     let file = File::fresh().unwrap();
     store(file.url()).await;
-    for folder in ["data", "data/deep"] {
-        let mode = std::fs::metadata(file.folder.path().join(folder)).unwrap().permissions().mode();
-        assert_eq!(mode & 0o777, 0o700, "{folder}");
+    for directory in ["data", "data/deep"] {
+        let mode = std::fs::metadata(file.directory.path().join(directory)).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o700, "{directory}");
     }
 }
 
@@ -70,7 +70,7 @@ async fn an_unrelated_table_with_the_same_name_is_an_error() {
 async fn a_replaced_file_is_detected() {
     let file = File::fresh().unwrap();
     let (path, copy) =
-        (file.folder.path().join("data/deep/quokka.db"), file.folder.path().join("copy.db"));
+        (file.directory.path().join("data/deep/quokka.db"), file.directory.path().join("copy.db"));
     let store = store(file.url()).await;
     let events: Vec<Event> =
         (1..=3).map(|event_id| event(event_id, "a", event_id, &format!("k{event_id}"))).collect();
@@ -131,8 +131,8 @@ async fn an_append_that_cannot_be_written_fails() {
 
 #[tokio::test]
 async fn a_file_that_is_not_a_database_is_not_opened() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("notes.txt");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("notes.txt");
     std::fs::write(&path, "these are notes, not a database, ".repeat(100)).unwrap();
     assert!(open(&options(&format!("sqlite:{}", path.display()))).await.is_err());
     assert!(std::fs::read_to_string(&path).unwrap().starts_with("these are notes"));

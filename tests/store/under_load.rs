@@ -25,7 +25,7 @@ struct Trial {
     load: Load,
     client: reqwest::Client,
     /// The commands that were sent during a fault.
-    asked: Vec<String>,
+    command_ids: Vec<String>,
 }
 
 impl Trial {
@@ -38,7 +38,7 @@ impl Trial {
             .start();
         let load = Load::start("busy", &Arc::new(vec![server.base.clone()]), 8, 6);
         load.until(50).await;
-        Trial { server, load, client: client(), asked: Vec::new() }
+        Trial { server, load, client: client(), command_ids: Vec::new() }
     }
 
     /// Whether the server reports that it is ready. If it does not, the database must be the cause.
@@ -64,7 +64,7 @@ impl Trial {
     /// response.
     async fn expect_fault(&mut self, fault: &str, allowed: &[&str]) {
         self.until_ready(false, fault).await;
-        let id = format!("asked-{}", self.asked.len());
+        let id = format!("asked-{}", self.command_ids.len());
         let reply = post(
             &self.client,
             &self.server.base,
@@ -74,22 +74,22 @@ impl Trial {
         )
         .await
         .unwrap();
-        assert!(allowed.contains(&reply.told().as_str()), "{fault}: {reply:?}");
-        self.asked.push(id);
+        assert!(allowed.contains(&reply.summary().as_str()), "{fault}: {reply:?}");
+        self.command_ids.push(id);
         assert!(!self.is_ready().await, "{fault} still lasts");
     }
 
     /// Asserts that the server becomes ready and handles commands again after the fault.
     async fn expect_recovery(&self, fault: &str) {
         self.until_ready(true, fault).await;
-        self.load.until(self.load.answered.load(Ordering::Relaxed) + 100).await;
+        self.load.until(self.load.completed.load(Ordering::Relaxed) + 100).await;
     }
 
     /// Asserts that nothing was lost or duplicated.
     async fn finish(self) {
         let deposits = self.load.finish().await;
         check(&self.server.base, &deposits).await;
-        for id in self.asked {
+        for id in self.command_ids {
             let again = post(
                 &self.client,
                 &self.server.base,
@@ -383,39 +383,39 @@ async fn a_full_disk_is_reported_and_recovered_from() {
 }
 
 async fn a_full_disk(database: &Database) {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("note.js"), NOTE).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("note.js"), NOTE).unwrap();
     let server =
-        Setup::on(database.url()).entities(folder.path()).set("storage.retry_for", "500ms").start();
+        Setup::on(database.url()).entities(directory.path()).set("storage.retry_for", "500ms").start();
     let client = client();
     let mut admin = database.admin().await;
     if database.server().engine() == Engine::MySql {
         set(&mut admin, &["SET GLOBAL max_binlog_size = 4194304"]).await;
     }
     database.server().limit_files(Some(FILE_MAX)).await;
-    let mut answers = Vec::new();
-    while answers.iter().all(|answer: &Value| answer["status"] == 200) {
-        assert!(answers.len() < 15_000, "the disk never fills");
-        answers.extend(write_notes(&client, &server.base, answers.len()).await);
+    let mut responses = Vec::new();
+    while responses.iter().all(|response: &Value| response["status"] == 200) {
+        assert!(responses.len() < 15_000, "the disk never fills");
+        responses.extend(write_notes(&client, &server.base, responses.len()).await);
     }
     let ready = get(&client, &server.base, "/health/ready").await.unwrap();
     database.server().limit_files(None).await;
-    for answer in answers.iter().filter(|answer| answer["status"] != 200) {
-        assert_eq!(answer["code"], "storage-unavailable", "{answer}\n{}", server.log());
+    for response in responses.iter().filter(|response| response["status"] != 200) {
+        assert_eq!(response["code"], "storage-unavailable", "{response}\n{}", server.log());
     }
-    assert_eq!(ready.told(), "503", "{ready:?}");
+    assert_eq!(ready.summary(), "503", "{ready:?}");
     crate::store::until("there is disk space again", async || {
         get(&client, &server.base, "/health/ready").await.unwrap().status == 200
     })
     .await;
-    for first in (0..answers.len()).step_by(NOTES) {
-        for (answer, again) in
-            answers[first..].iter().zip(write_notes(&client, &server.base, first).await)
+    for first in (0..responses.len()).step_by(NOTES) {
+        for (response, again) in
+            responses[first..].iter().zip(write_notes(&client, &server.base, first).await)
         {
             assert_eq!((&again["status"], &again["version"]), (&json!(200), &json!(1)), "{again}");
-            let was_there = answer["status"] == 200;
-            assert_eq!(again["replayed"] == true, was_there, "{answer} and then {again}");
-            assert!(!was_there || answer["token"] == again["token"], "{answer} and then {again}");
+            let was_there = response["status"] == 200;
+            assert_eq!(again["replayed"] == true, was_there, "{response} and then {again}");
+            assert!(!was_there || response["token"] == again["token"], "{response} and then {again}");
         }
     }
 }
@@ -443,9 +443,9 @@ async fn write_notes(client: &reqwest::Client, base: &str, from: usize) -> Vec<V
 /// All writes to the files fail for a while, and then succeed again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_of_an_embedded_database_is_reported_and_recovered_from() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut trial =
-        Trial::start(&format!("sqlite:{}", folder.path().join("q.sqlite").display())).await;
+        Trial::start(&format!("sqlite:{}", directory.path().join("q.sqlite").display())).await;
     for _ in 0..2 {
         limit_files(trial.server.pid(), Some(4096));
         trial.expect_fault("a full disk", NOT_DONE_OR_UNKNOWN).await;

@@ -11,9 +11,9 @@ pub struct Authority(tempfile::TempDir);
 
 impl Authority {
     pub fn new() -> Authority {
-        let folder = tempfile::tempdir().unwrap();
-        issue::authority(folder.path()).unwrap();
-        Authority(folder)
+        let directory = tempfile::tempdir().unwrap();
+        issue::authority(directory.path()).unwrap();
+        Authority(directory)
     }
 
     /// The path of the CA certificate.

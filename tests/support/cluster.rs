@@ -1,6 +1,6 @@
 //! Several quokka processes on one database. Each keeps its port across restarts.
 
-use super::place::Place;
+use super::place::TestDb;
 use super::port;
 use super::quokka::{Server, Setup, get};
 use super::wire::Wire;
@@ -37,8 +37,8 @@ pub struct Node {
 
 impl Nodes {
     /// Starts nodes that elect a leader through the database.
-    pub async fn elected(place: &Place, count: usize) -> Nodes {
-        Nodes::start((0..count).map(|_| place.setup().set("cluster.topology", "elected")).collect())
+    pub async fn elected(db: &TestDb, count: usize) -> Nodes {
+        Nodes::start((0..count).map(|_| db.setup().set("cluster.topology", "elected")).collect())
             .await
     }
 
@@ -135,12 +135,12 @@ impl Nodes {
 
     /// The cluster status as a node sees it, or `None` if the node does not respond.
     pub async fn status(&self, number: usize) -> Option<Status> {
-        let asked = tokio::time::timeout(
+        let response = tokio::time::timeout(
             Duration::from_secs(2),
             get(&self.client, &self.nodes[number].base, "/v1/cluster"),
         )
         .await;
-        serde_json::from_str(&asked.ok()?.ok()?.body).ok()
+        serde_json::from_str(&response.ok()?.ok()?.body).ok()
     }
 
     /// Waits until these nodes have a leader among them, and agree on a shard map in which exactly
@@ -150,9 +150,9 @@ impl Nodes {
         let mut names: Vec<String> = numbers.iter().map(|number| format!("n{number}")).collect();
         names.sort();
         loop {
-            let mut told = Vec::new();
+            let mut summary = Vec::new();
             for number in numbers {
-                told.push(self.status(*number).await);
+                summary.push(self.status(*number).await);
             }
             let owners = |status: &Status| {
                 let mut owners: Vec<String> = status
@@ -173,8 +173,8 @@ impl Nodes {
                     owners(status) == names && is_led
                 })
             };
-            if told.iter().all(is_settled)
-                && told.windows(2).all(|pair| {
+            if summary.iter().all(is_settled)
+                && summary.windows(2).all(|pair| {
                     pair[0].as_ref().unwrap().shards == pair[1].as_ref().unwrap().shards
                 })
             {
@@ -182,7 +182,7 @@ impl Nodes {
             }
             assert!(
                 since.elapsed() < Duration::from_secs(60),
-                "{names:?} do not agree: {told:?}\n{}",
+                "{names:?} do not agree: {summary:?}\n{}",
                 self.logs()
             );
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -199,31 +199,31 @@ impl Nodes {
         self.all().into_iter().filter(|other| *other != number).collect()
     }
 
-    /// The owner of an entity, according to node `seen_by`.
-    pub async fn owner(&self, entity: &str, seen_by: usize) -> usize {
+    /// The owner of an entity, according to node `observer`.
+    pub async fn owner(&self, entity: &str, observer: usize) -> usize {
         let shard = ShardCount::new(64).unwrap().shard_of(&EntityId::new(entity, 64).unwrap());
-        self.named(seen_by, |status| {
+        self.named(observer, |status| {
             status.shards[usize::from(shard.0)].as_ref().map(ToString::to_string)
         })
         .await
     }
 
-    /// The leader, according to node `seen_by`.
-    pub async fn leader(&self, seen_by: usize) -> usize {
-        self.named(seen_by, |status| status.leader.as_ref().map(ToString::to_string)).await
+    /// The leader, according to node `observer`.
+    pub async fn leader(&self, observer: usize) -> usize {
+        self.named(observer, |status| status.leader.as_ref().map(ToString::to_string)).await
     }
 
-    /// Polls the status of `seen_by` until `name` finds a node in it. On a slow machine, the
+    /// Polls the status of `observer` until `name` finds a node in it. On a slow machine, the
     /// response may be late or an election may be in progress.
-    async fn named(&self, seen_by: usize, name: impl Fn(&Status) -> Option<String>) -> usize {
+    async fn named(&self, observer: usize, name: impl Fn(&Status) -> Option<String>) -> usize {
         let since = Instant::now();
         loop {
-            if let Some(name) = self.status(seen_by).await.as_ref().and_then(&name) {
+            if let Some(name) = self.status(observer).await.as_ref().and_then(&name) {
                 return number(&name);
             }
             assert!(
                 since.elapsed() < Duration::from_secs(60),
-                "the status of n{seen_by} names no such node\n{}",
+                "the status of n{observer} names no such node\n{}",
                 self.logs()
             );
             tokio::time::sleep(Duration::from_millis(20)).await;

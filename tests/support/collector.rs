@@ -37,19 +37,19 @@ impl Span {
 pub struct Collector {
     pub url: String,
     requests: Arc<Mutex<Vec<(HeaderMap, Bytes)>>>,
-    answer: watch::Sender<Option<StatusCode>>,
+    response: watch::Sender<Option<StatusCode>>,
     _task: AbortOnDropHandle<std::io::Result<()>>,
 }
 
 impl Collector {
     pub async fn start() -> Collector {
         let requests = Arc::new(Mutex::new(Vec::new()));
-        let (answer, answers) = watch::channel(Some(StatusCode::OK));
+        let (reply, responses) = watch::channel(Some(StatusCode::OK));
         let kept = requests.clone();
         let take = move |headers: HeaderMap, body: Bytes| {
-            let (kept, mut answers) = (kept.clone(), answers.clone());
+            let (kept, mut responses) = (kept.clone(), responses.clone());
             async move {
-                let status = answers.wait_for(Option::is_some).await.ok().and_then(|found| *found);
+                let status = responses.wait_for(Option::is_some).await.ok().and_then(|found| *found);
                 if status == Some(StatusCode::OK) {
                     kept.lock().push((headers, body));
                 }
@@ -60,12 +60,12 @@ impl Collector {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let router = axum::Router::new().route("/v1/traces", axum::routing::post(take));
         let serving = tokio::spawn(axum::serve(listener, router).into_future());
-        Collector { url, requests, answer, _task: AbortOnDropHandle::new(serving) }
+        Collector { url, requests, response: reply, _task: AbortOnDropHandle::new(serving) }
     }
 
     /// Sets the status of all further responses. With `None`, requests hang.
-    pub fn answer(&self, status: Option<StatusCode>) {
-        self.answer.send_replace(status);
+    pub fn respond(&self, status: Option<StatusCode>) {
+        self.response.send_replace(status);
     }
 
     /// The accepted requests.

@@ -86,12 +86,12 @@ impl Etcd {
         let deadline = Instant::now() + Duration::from_secs(60);
         loop {
             // The health check works with or without authentication.
-            let asked = tokio::time::timeout(
+            let response = tokio::time::timeout(
                 Duration::from_secs(1),
                 reqwest::get(format!("{client}/health")),
             )
             .await;
-            if matches!(asked, Ok(Ok(reply)) if reply.status().is_success()) {
+            if matches!(response, Ok(Ok(reply)) if reply.status().is_success()) {
                 return;
             }
             assert!(

@@ -13,16 +13,16 @@ pub struct Front {
 }
 
 impl Front {
-    /// `answer` returns a status and a body, or `None` to forward the request to `behind`.
+    /// `reply` returns a status and a body, or `None` to forward the request to `behind`.
     pub async fn before(
         behind: String,
-        answer: impl Fn(&Parts, &[u8]) -> Option<(u16, String)> + Clone + Send + Sync + 'static,
+        reply: impl Fn(&Parts, &[u8]) -> Option<(u16, String)> + Clone + Send + Sync + 'static,
     ) -> Front {
         let client = super::quokka::client();
         let handle = move |request: Request| async move {
             let (parts, body) = request.into_parts();
             let body = to_bytes(body, usize::MAX).await.unwrap();
-            if let Some((status, text)) = answer(&parts, &body) {
+            if let Some((status, text)) = reply(&parts, &body) {
                 return Response::builder().status(status).body(Body::from(text)).unwrap();
             }
             let passed_on = client.request(parts.method, format!("{behind}{}", parts.uri));

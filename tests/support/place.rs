@@ -5,44 +5,44 @@ use super::server::{Database, Engine, Settings};
 use super::vitess::Keyspace;
 
 /// A fresh database for one test.
-pub enum Place {
+pub enum TestDb {
     Sqlite(tempfile::TempDir),
     Server(Database),
     Vitess(Keyspace),
 }
 
-impl Place {
-    pub fn sqlite() -> Option<Place> {
-        Some(Place::Sqlite(tempfile::tempdir().unwrap()))
+impl TestDb {
+    pub fn sqlite() -> Option<TestDb> {
+        Some(TestDb::Sqlite(tempfile::tempdir().unwrap()))
     }
 
     /// Returns `None` if the engine is not available.
-    pub async fn on(engine: Engine) -> Option<Place> {
-        engine.database().await.map(Place::Server)
+    pub async fn on(engine: Engine) -> Option<TestDb> {
+        engine.database().await.map(TestDb::Server)
     }
 
-    /// Like [`Place::on`], on a server with these settings.
-    pub async fn on_server_with(engine: Engine, settings: Settings) -> Option<Place> {
-        engine.database_with(settings).await.map(Place::Server)
+    /// Like [`TestDb::on`], on a server with these settings.
+    pub async fn on_server_with(engine: Engine, settings: Settings) -> Option<TestDb> {
+        engine.database_with(settings).await.map(TestDb::Server)
     }
 
     /// The value for `storage.url`.
     pub fn url(&self) -> String {
         match self {
-            Place::Sqlite(folder) => {
-                format!("sqlite:{}", folder.path().join("quokka.sqlite").display())
+            TestDb::Sqlite(directory) => {
+                format!("sqlite:{}", directory.path().join("quokka.sqlite").display())
             }
-            Place::Server(database) => database.url().to_owned(),
-            Place::Vitess(keyspace) => keyspace.url().to_owned(),
+            TestDb::Server(database) => database.url().to_owned(),
+            TestDb::Vitess(keyspace) => keyspace.url().to_owned(),
         }
     }
 
     /// An admin connection to each of its database servers.
     pub async fn servers(&self) -> Vec<mysql_async::Conn> {
         match self {
-            Place::Sqlite(_) => Vec::new(),
-            Place::Server(database) => vec![database.admin().await],
-            Place::Vitess(keyspace) => keyspace.servers().await,
+            TestDb::Sqlite(_) => Vec::new(),
+            TestDb::Server(database) => vec![database.admin().await],
+            TestDb::Vitess(keyspace) => keyspace.servers().await,
         }
     }
 

@@ -39,8 +39,8 @@ impl Setup {
         setup.set("handlers.time_limit", "2s")
     }
 
-    pub fn entities(mut self, folder: &Path) -> Setup {
-        self.entities = Some(folder.into());
+    pub fn entities(mut self, directory: &Path) -> Setup {
+        self.entities = Some(directory.into());
         self
     }
 
@@ -56,7 +56,7 @@ impl Setup {
     pub fn run(&self, arguments: &[&str]) -> (bool, String) {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
         command.args(arguments).env("QUOKKA_STORAGE__URL", &self.storage);
-        command.envs(self.entities.iter().map(|folder| ("QUOKKA_ENTITIES__PATH", folder)));
+        command.envs(self.entities.iter().map(|directory| ("QUOKKA_ENTITIES__PATH", directory)));
         let output = command.envs(self.settings.iter().cloned()).output().unwrap();
         (
             output.status.success(),
@@ -102,8 +102,8 @@ impl Setup {
         if let Some(file) = &self.config {
             command.arg("--config").arg(file);
         }
-        if let Some(folder) = &self.entities {
-            command.arg("--entities").arg(folder);
+        if let Some(directory) = &self.entities {
+            command.arg("--entities").arg(directory);
         }
         command.envs(self.settings.iter().cloned());
         Server::run(command)
@@ -336,7 +336,7 @@ impl Reply {
     }
 
     /// The status and problem code, such as `404 not-found`, for table-driven tests.
-    pub fn told(&self) -> String {
+    pub fn summary(&self) -> String {
         let code = serde_json::from_str::<serde_json::Value>(&self.body)
             .ok()
             .and_then(|body| Some(body.get("code")?.as_str()?.to_owned()));

@@ -231,7 +231,7 @@ impl Server {
     }
 
     /// The directory with the server's files.
-    pub fn folder(&self) -> &Path {
+    pub fn directory(&self) -> &Path {
         &self.own.as_ref().unwrap().dir
     }
 
@@ -391,7 +391,7 @@ fn find_program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
         .chain(["/usr/sbin", "/usr/local/sbin"].map(PathBuf::from))
-        .map(|folder| folder.join(name))
+        .map(|directory| directory.join(name))
         .find(|file| file.is_file())
 }
 

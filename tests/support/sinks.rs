@@ -122,25 +122,25 @@ impl SinkServer {
         let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.port)) else { return false };
         let get =
             |path| format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n");
-        let (question, expected) = match self.kind {
+        let (request, expected) = match self.kind {
             Kind::Redis => ("PING\r\n".to_owned(), "+PONG"),
             Kind::Search => return true,
             Kind::OpenSearch => (get("/_cluster/health?wait_for_status=yellow"), "HTTP/1.1 200"),
             // It returns 403 once it knows the bucket, and other statuses before that.
             Kind::Objects => (get("/quokka/"), "HTTP/1.1 403"),
         };
-        let mut answer = vec![0; expected.len()];
-        stream.write_all(question.as_bytes()).and_then(|()| stream.read_exact(&mut answer)).is_ok()
-            && answer == expected.as_bytes()
+        let mut response = vec![0; expected.len()];
+        stream.write_all(request.as_bytes()).and_then(|()| stream.read_exact(&mut response)).is_ok()
+            && response == expected.as_bytes()
     }
 
     /// Runs a Redis command.
     pub fn run(&self, command: &str) {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
         stream.write_all(format!("{command}\r\n").as_bytes()).unwrap();
-        let mut answer = [0; 1];
-        stream.read_exact(&mut answer).unwrap();
-        assert_ne!(&answer, b"-", "{command}");
+        let mut response = [0; 1];
+        stream.read_exact(&mut response).unwrap();
+        assert_ne!(&response, b"-", "{command}");
     }
 
     /// Sends SIGKILL.
@@ -152,8 +152,8 @@ impl SinkServer {
 }
 
 /// Whether `file` exists in a tool's directory: the one in `variable`, or else one in `~/.cache`.
-fn is_installed(variable: &str, folder: &str, file: &str) -> bool {
-    let in_cache = |_| format!("{}/.cache/{folder}", std::env::var("HOME").unwrap_or_default());
+fn is_installed(variable: &str, directory: &str, file: &str) -> bool {
+    let in_cache = |_| format!("{}/.cache/{directory}", std::env::var("HOME").unwrap_or_default());
     std::path::Path::new(&std::env::var(variable).unwrap_or_else(in_cache)).join(file).exists()
 }
 

@@ -22,7 +22,7 @@ static OF_TWO_SHARDS: Mutex<Option<Vitess>> = Mutex::const_new(None);
 
 /// A running Vitess with the keyspace `quokka`.
 pub struct Vitess {
-    folder: PathBuf,
+    directory: PathBuf,
     url: String,
     shards: &'static [&'static str],
     supervisor: Child,
@@ -34,17 +34,17 @@ impl Vitess {
         if !Command::new(TOOL).arg("is-installed").status().unwrap().success() {
             return super::server::missing("Vitess", "is not built");
         }
-        let folder = tempfile::Builder::new().prefix("quokka-test-").tempdir().unwrap().keep();
+        let dir = tempfile::Builder::new().prefix("quokka-test-").tempdir().unwrap().keep();
         let port = super::port::free();
         let mut shell = Command::new("bash");
-        shell.args(["-c", SUPERVISE, TOOL]).arg(&folder).arg(port.to_string()).args(shards);
+        shell.args(["-c", SUPERVISE, TOOL]).arg(&dir).arg(port.to_string()).args(shards);
         shell.env("TABLET_OPTIONS", tablet_options).process_group(0);
         let mut supervisor = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let mut said = String::new();
-        BufReader::new(supervisor.stdout.as_mut().unwrap()).read_line(&mut said).unwrap();
+        let mut printed = String::new();
+        BufReader::new(supervisor.stdout.as_mut().unwrap()).read_line(&mut printed).unwrap();
         let url = format!("mysql://root@127.0.0.1:{port}/quokka");
-        let vitess = Vitess { folder, url, shards, supervisor };
-        assert_eq!(said, "started\n");
+        let vitess = Vitess { directory: dir, url, shards, supervisor };
+        assert_eq!(printed, "started\n");
         Some(vitess)
     }
 
@@ -56,7 +56,7 @@ impl Vitess {
     /// Runs a subcommand of `tests/tools/vitess`, such as `split`.
     pub async fn tool(&self, command: &str, arguments: &[&str]) {
         let mut tool = Command::new(TOOL);
-        tool.arg(command).arg(&self.folder).args(arguments);
+        tool.arg(command).arg(&self.directory).args(arguments);
         let output = tokio::task::spawn_blocking(move || tool.output()).await.unwrap().unwrap();
         assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
     }
@@ -68,7 +68,7 @@ impl Vitess {
 
     /// A direct connection to the MySQL server of a shard, bypassing Vitess.
     pub async fn server(&self, shard: &str) -> Conn {
-        let port = std::fs::read_to_string(self.folder.join(shard).join("port")).unwrap();
+        let port = std::fs::read_to_string(self.directory.join(shard).join("port")).unwrap();
         connect(&format!("mysql://root@127.0.0.1:{}/vt_quokka", port.trim())).await
     }
 

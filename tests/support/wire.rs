@@ -9,7 +9,7 @@ use tokio::sync::watch;
 /// The state of the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Network {
-    Whole,
+    Connected,
     /// Existing connections are closed, and new ones are closed immediately.
     Refused,
     /// Connections stay open, but no data arrives in either direction.
@@ -23,7 +23,7 @@ pub enum Network {
 impl Network {
     fn lets(self, direction: Direction) -> bool {
         match self {
-            Network::Whole | Network::Refused => true,
+            Network::Connected | Network::Refused => true,
             Network::Silent => false,
             Network::NothingArrives => direction == Direction::Back,
             Network::NothingReturns => direction == Direction::There,
@@ -49,10 +49,10 @@ impl Wire {
     pub async fn to(target: u16) -> Wire {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let (network, seen) = watch::channel(Network::Whole);
+        let (network, receiver) = watch::channel(Network::Connected);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(carry(client, (Ipv4Addr::LOCALHOST, target).into(), seen.clone()));
+                tokio::spawn(carry(client, (Ipv4Addr::LOCALHOST, target).into(), receiver.clone()));
             }
         });
         Wire { port, network }

@@ -1,6 +1,6 @@
 //! How each store applies the task changes of an append.
 
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use quokka_core::tasks::{Cause, Effects, Firing, PendingTasks};
 use quokka_core::{EntityKey, Event, Json, Partition};
 use quokka_storage::store::conformance::{account, event, id, store};
@@ -25,8 +25,8 @@ async fn next(
     (partition, vec![event])
 }
 
-async fn needs_its_task(place: Place) {
-    let store = &*store(&place.url()).await;
+async fn needs_its_task(db: TestDb) {
+    let store = &*store(&db.url()).await;
     tasks::create(store).await.unwrap();
     // In shards of different parity, so on both servers of Vitess.
     let parity = |name: &str| store.shards().shard_of(&id(name)).0 % 2;
@@ -87,8 +87,8 @@ on_each_engine!(
 );
 
 /// However events are grouped into commits, the result is the same as applying them one by one.
-async fn in_any_batches(place: Place) {
-    let store = &*store(&place.url()).await;
+async fn in_any_batches(db: TestDb) {
+    let store = &*store(&db.url()).await;
     tasks::create(store).await.unwrap();
     let entity = EntityKey { entity_type: account(), entity_id: id("a") };
     let options = [

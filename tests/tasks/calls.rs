@@ -3,7 +3,7 @@
 use super::provider::Provider;
 use crate::store::until;
 use crate::support::cluster::Nodes;
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, Setup, client, get, post, send};
 use axum::http::StatusCode;
 use flate2::read::GzEncoder;
@@ -43,15 +43,15 @@ export const commands = {
 
 /// A project whose `[calls.bank]` is the provider.
 struct Shop {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     provider: Provider,
 }
 
 impl Shop {
     async fn new(more: &str) -> Shop {
-        let shop = Shop { folder: tempfile::tempdir().unwrap(), provider: Provider::start().await };
-        std::fs::create_dir(shop.folder.path().join("entities")).unwrap();
-        std::fs::write(shop.folder.path().join("entities/invoice.js"), INVOICE).unwrap();
+        let shop = Shop { directory: tempfile::tempdir().unwrap(), provider: Provider::start().await };
+        std::fs::create_dir(shop.directory.path().join("entities")).unwrap();
+        std::fs::write(shop.directory.path().join("entities/invoice.js"), INVOICE).unwrap();
         shop.configure(&shop.section("bank", SECRET, more));
         shop
     }
@@ -63,19 +63,19 @@ impl Shop {
     }
 
     fn configure(&self, text: &str) {
-        std::fs::write(self.folder.path().join("quokka.toml"), text).unwrap();
+        std::fs::write(self.directory.path().join("quokka.toml"), text).unwrap();
     }
 
-    fn setup(&self, place: &Place) -> Setup {
-        let config = Some(self.folder.path().join("quokka.toml"));
-        Setup { config, ..place.setup().entities(&self.folder.path().join("entities")) }
+    fn setup(&self, db: &TestDb) -> Setup {
+        let config = Some(self.directory.path().join("quokka.toml"));
+        Setup { config, ..db.setup().entities(&self.directory.path().join("entities")) }
     }
 
     /// A server whose clock can be moved. If it is killed, it leaves its data in TMPDIR.
     fn temporary_server(&self) -> Server {
         let program = "echo quokka listens on $QUOKKA_URL; while kill -0 $PPID; do sleep 0.1; done";
         let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
-        command.current_dir(&self.folder).env("TMPDIR", self.folder.path());
+        command.current_dir(&self.directory).env("TMPDIR", self.directory.path());
         command.env("QUOKKA_HANDLERS__TIME_LIMIT", "2s");
         command.args(["test", "--config", "quokka.toml", "--", "sh", "-c", program]);
         Server::run(command).unwrap()
@@ -86,9 +86,9 @@ impl Shop {
 struct Table(Arc<dyn Store>);
 
 impl Table {
-    async fn of(place: &Place) -> Table {
+    async fn of(db: &TestDb) -> Table {
         let options = store::Options {
-            url: place.url(),
+            url: db.url(),
             shards: ShardCount::new(64).unwrap(),
             pool: 1,
             statement_timeout: Duration::from_secs(30),
@@ -151,10 +151,10 @@ async fn has_counted(server: &Server, line: &str) {
     until(line, async || read(server, "/metrics").await.lines().any(|one| one == line)).await;
 }
 
-on_each_engine!(a_call_is_signed_and_retried_and_its_response_recorded_once, answered, on_vitess);
-async fn answered(place: Place) {
+on_each_engine!(a_call_is_signed_and_retried_and_its_response_recorded_once, responses, on_vitess);
+async fn responses(db: TestDb) {
     let mut shop = Shop::new("headers = 'authorization=Bearer hush'").await;
-    let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
+    let (server, table) = (shop.setup(&db).start(), Table::of(&db).await);
     command(&server, "a/pay", json!({"then": "paid", "path": "/charges?now=1"})).await;
     let first = shop.provider.next().await;
     assert_eq!((&*first.path, &*first.body), ("/v1/charges?now=1", r#"{"of":"a"}"#));
@@ -162,12 +162,12 @@ async fn answered(place: Place) {
     assert_eq!(first.header("authorization"), "Bearer hush");
     assert_eq!(first.header("quokka-version"), "1");
     let later = [("retry-after", "3600")];
-    let id = first.answer_with((StatusCode::TOO_MANY_REQUESTS, later, "hush"));
+    let id = first.respond_with((StatusCode::TOO_MANY_REQUESTS, later, "hush"));
     let row = table.once("a", |row| row.reason.is_some()).await;
     assert_eq!((row.attempts, row.reason.as_deref()), (1, Some("status 429")));
     assert!(row.due_at.unwrap() >= row.planned_at + 3_600_000, "{row:?}");
     table.make_due("a").await;
-    assert_eq!(shop.provider.next().await.answer(201, r#"{"charge": 7}"#), id);
+    assert_eq!(shop.provider.next().await.respond(201, r#"{"charge": 7}"#), id);
     table.is_done("a").await;
     assert_eq!(
         received(&server, "a").await,
@@ -179,7 +179,7 @@ async fn answered(place: Place) {
     // repeated.
     command(&server, "b/break", json!(true)).await;
     pay(&server, "b").await;
-    assert_ne!(shop.provider.next().await.answer(402, "no funds"), id);
+    assert_ne!(shop.provider.next().await.respond(402, "no funds"), id);
     table.once("b", |row| row.answer.is_some()).await;
     command(&server, "b/break", json!(false)).await;
     table.is_done("b").await;
@@ -187,7 +187,7 @@ async fn answered(place: Place) {
     assert_eq!(received(&server, "b").await, [declined]);
 
     command(&server, "c/pay", json!({})).await;
-    shop.provider.next().await.answer(204, "");
+    shop.provider.next().await.respond(204, "");
     table.is_done("c").await;
 
     command(&server, "d/pay", json!({"then": "paid", "path": "/%2e%2e/admin"})).await;
@@ -199,9 +199,9 @@ async fn answered(place: Place) {
 }
 
 on_each_engine!(no_response_is_recorded_after_cancellation_erasure_or_rejection, unwanted);
-async fn unwanted(place: Place) {
+async fn unwanted(db: TestDb) {
     let mut shop = Shop::new("").await;
-    let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
+    let (server, table) = (shop.setup(&db).start(), Table::of(&db).await);
     let part = |id: &str, command: &str| {
         json!({"entity_type": "invoice", "entity_id": id, "command": command, "command_id": id,
             "request": {"then": "paid"}})
@@ -220,19 +220,19 @@ async fn unwanted(place: Place) {
     assert!(send(client().delete(&erased)).await.unwrap().status < 300);
     for request in in_flight {
         assert!(!request.body.contains("refused"));
-        request.answer(200, "");
+        request.respond(200, "");
     }
     has_counted(&server, r#"quokka_tasks_total{outcome="dropped"} 2"#).await;
     assert!(received(&server, "cancelled").await.is_empty());
-    assert_eq!(send(client().get(&erased)).await.unwrap().told(), "410 erased");
+    assert_eq!(send(client().get(&erased)).await.unwrap().summary(), "410 erased");
     assert_eq!((table.row("cancelled").await, table.row("erased").await), (None, None));
 
     // The response to a replaced call is not mistaken for that of the new one.
     pay(&server, "twice").await;
     let old = shop.provider.next().await;
     pay(&server, "twice").await;
-    let old = old.answer(200, "old");
-    assert_ne!(shop.provider.next().await.answer(200, "new"), old);
+    let old = old.respond(200, "old");
+    assert_ne!(shop.provider.next().await.respond(200, "new"), old);
     table.is_done("twice").await;
     let new = json!({"status": 200, "body": "new", "attempts": 1});
     assert_eq!(received(&server, "twice").await, [new]);
@@ -240,14 +240,14 @@ async fn unwanted(place: Place) {
 }
 
 on_each_engine!(a_call_outlives_a_kill_and_waits_after_a_restore, interrupted);
-async fn interrupted(place: Place) {
+async fn interrupted(db: TestDb) {
     let mut shop = Shop::new("").await;
-    let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
+    let (server, table) = (shop.setup(&db).start(), Table::of(&db).await);
     pay(&server, "a").await;
     let first = shop.provider.next().await;
     // Stop the server, so that the response arrives but its command does not run.
     server.freeze().await;
-    let id = first.answer(200, "first");
+    let id = first.respond(200, "first");
     server.kill();
     let row = table.row("a").await.unwrap();
     assert!(row.due_at.unwrap() > row.planned_at + 300_000, "{row:?}");
@@ -256,7 +256,7 @@ async fn interrupted(place: Place) {
     let restored = Sql::plain("UPDATE quokka_log SET restored = restored + 1");
     table.0.execute(vec![restored]).await.unwrap();
     let due = table.row("a").await.unwrap().due_at;
-    let server = shop.setup(&place).start();
+    let server = shop.setup(&db).start();
     server.has_logged("calls wait for").await;
     command(&server, "a/noted", json!(null)).await;
     assert_eq!(table.row("a").await.unwrap().due_at, due);
@@ -264,20 +264,20 @@ async fn interrupted(place: Place) {
 
     tasks::release(&*table.0).await.unwrap();
     // The first attempt counts although its node never recorded a response.
-    assert_eq!(shop.provider.next().await.answer(409, "in progress"), id);
+    assert_eq!(shop.provider.next().await.respond(409, "in progress"), id);
     table.once("a", |row| row.reason.as_deref() == Some("status 409")).await;
     table.make_due("a").await;
-    assert_eq!(shop.provider.next().await.answer(200, "second"), id);
+    assert_eq!(shop.provider.next().await.respond(200, "second"), id);
     table.is_done("a").await;
     let second = json!({"status": 200, "body": "second", "attempts": 3});
     assert_eq!(received(&server, "a").await, [second]);
 }
 
 on_each_engine!(two_owners_make_each_call_once, two_owners);
-async fn two_owners(place: Place) {
+async fn two_owners(db: TestDb) {
     let mut shop = Shop::new("").await;
-    let servers = [shop.setup(&place).start(), shop.setup(&place).start()];
-    let table = Table::of(&place).await;
+    let servers = [shop.setup(&db).start(), shop.setup(&db).start()];
+    let table = Table::of(&db).await;
     let ids: Vec<String> = (0..20).map(|number| format!("i{number}")).collect();
     let paying = ids.iter().zip(servers.iter().cycle()).map(|(id, server)| pay(server, id));
     futures_util::future::join_all(paying).await;
@@ -285,7 +285,7 @@ async fn two_owners(place: Place) {
     for _ in &ids {
         let request = shop.provider.next().await;
         let body = request.body.clone();
-        assert!(called.insert(request.answer(200, &body)));
+        assert!(called.insert(request.respond(200, &body)));
     }
     for id in &ids {
         table.is_done(id).await;
@@ -296,10 +296,10 @@ async fn two_owners(place: Place) {
 }
 
 on_each_engine!(a_call_is_stuck_while_its_address_is_unknown_and_after_its_deadline, stuck);
-async fn stuck(place: Place) {
+async fn stuck(db: TestDb) {
     let mut shop = Shop::new("").await;
     shop.configure("");
-    let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
+    let (server, table) = (shop.setup(&db).start(), Table::of(&db).await);
     command(&server, "a/pay", json!({})).await;
     command(&server, "b/pay", json!({"to": "post"})).await;
     for id in ["a", "b"] {
@@ -315,28 +315,28 @@ async fn stuck(place: Place) {
     assert!(request.is_signed_with(SECRET) && request.is_signed_with(NEW_SECRET));
     let is_late = |row: &Row| row.now > row.planned_at + 1100;
     table.once("a", is_late).await;
-    request.answer(400, "");
+    request.respond(400, "");
     let given_up = table.once("a", |row| row.due_at.is_none()).await;
     assert_eq!((given_up.attempts, given_up.reason.as_deref()), (1, Some("status 400")));
 
     server.kill();
     shop.configure(&format!("{bank}{}", shop.section("post", SECRET, "")));
-    let _server = shop.setup(&place).start();
+    let _server = shop.setup(&db).start();
     let request = shop.provider.next().await;
     assert_eq!(request.body, r#"{"of":"b"}"#);
-    request.answer(200, "");
+    request.respond(200, "");
     table.is_done("b").await;
     assert_eq!(table.row("a").await.unwrap().due_at, None);
     assert!(shop.provider.is_idle());
 }
 
 on_each_engine!(a_stuck_call_resumes_when_its_shard_moves_to_a_node_that_knows_it, rolling);
-async fn rolling(place: Place) {
+async fn rolling(db: TestDb) {
     let mut shop = Shop::new("").await;
-    let new = shop.setup(&place).set("cluster.topology", "elected");
+    let new = shop.setup(&db).set("cluster.topology", "elected");
     let mut nodes = Nodes::start(vec![Setup { config: None, ..new.clone() }, new]).await;
     nodes.agree(&nodes.all()).await;
-    let table = Table::of(&place).await;
+    let table = Table::of(&db).await;
     let mut ids = (0..).map(|number| format!("i{number}"));
     let id = loop {
         let id = ids.next().unwrap();
@@ -347,14 +347,14 @@ async fn rolling(place: Place) {
     pay(nodes.server(1), &id).await;
     table.once(&id, |row| row.due_at.is_none()).await;
     nodes.stop(0).await;
-    shop.provider.next().await.answer(200, "");
+    shop.provider.next().await.respond(200, "");
     table.is_done(&id).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unnamed_calls_all_arrive_and_end_with_their_true_outcome() {
-    let (mut shop, place) = (Shop::new("").await, Place::sqlite().unwrap());
-    let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
+    let (mut shop, db) = (Shop::new("").await, TestDb::sqlite().unwrap());
+    let (server, table) = (shop.setup(&db).start(), Table::of(&db).await);
     let part = |bodies: Value| json!({"entity_type": "invoice", "entity_id": "a", "command": "notify", "request": bodies});
     let commands = json!({"commands": [part(json!(["zip", "mark"])), part(json!(["raw", "no"]))]});
     let bundle = client().post(format!("{}/v1/bundles", server.base)).json(&commands);
@@ -366,10 +366,10 @@ async fn unnamed_calls_all_arrive_and_end_with_their_true_outcome() {
         let mut zipped = Vec::new();
         GzEncoder::new(&b"[1]"[..], Default::default()).read_to_end(&mut zipped).unwrap();
         ids.insert(match request.body.trim_matches('"') {
-            "zip" => request.answer_with(([("content-encoding", "gzip")], zipped)),
-            "mark" => request.answer(201, "\u{feff}[2]"),
-            "raw" => request.answer_with((StatusCode::ACCEPTED, vec![0xfc])),
-            _ => request.answer(409, "no"),
+            "zip" => request.respond_with(([("content-encoding", "gzip")], zipped)),
+            "mark" => request.respond(201, "\u{feff}[2]"),
+            "raw" => request.respond_with((StatusCode::ACCEPTED, vec![0xfc])),
+            _ => request.respond(409, "no"),
         });
     }
     table.is_done("a").await;
@@ -386,23 +386,23 @@ async fn unnamed_calls_all_arrive_and_end_with_their_true_outcome() {
     // `Retry-After` is capped, and a call outlives its entity.
     pay(&server, "b").await;
     let for_decades = [("retry-after", "1800000000")];
-    shop.provider.next().await.answer_with((StatusCode::TOO_MANY_REQUESTS, for_decades));
+    shop.provider.next().await.respond_with((StatusCode::TOO_MANY_REQUESTS, for_decades));
     let row = table.once("b", |row| row.reason.is_some()).await;
     assert!(row.due_at.unwrap() <= row.now + 2 * 3_600_000, "{row:?}");
     command(&server, "b/remove", json!(null)).await;
     table.make_due("b").await;
-    shop.provider.next().await.answer(200, "");
+    shop.provider.next().await.respond(200, "");
     table.is_done("b").await;
     server.has_logged("dropping the outcome of a call").await;
-    let (is_whole, said) = shop.setup(&place).run(&["verify"]);
-    assert!(is_whole, "{said}");
+    let (is_intact, printed) = shop.setup(&db).run(&["verify"]);
+    assert!(is_intact, "{printed}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_form_is_sent_and_signed_as_a_form() {
     let form = "headers = 'content-type=application/x-www-form-urlencoded'";
-    let (mut shop, place) = (Shop::new(form).await, Place::sqlite().unwrap());
-    let server = shop.setup(&place).start();
+    let (mut shop, db) = (Shop::new(form).await, TestDb::sqlite().unwrap());
+    let server = shop.setup(&db).start();
     command(&server, "a/pay", json!({"body": {"amount": 100, "currency": "eur"}})).await;
     let request = shop.provider.next().await;
     assert!(request.body == "amount=100&currency=eur" && request.is_signed_with(SECRET));
@@ -410,12 +410,12 @@ async fn a_form_is_sent_and_signed_as_a_form() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_that_keeps_failing_gets_one_call_at_a_time() {
-    let (mut shop, place) = (Shop::new("").await, Place::sqlite().unwrap());
-    let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
+    let (mut shop, db) = (Shop::new("").await, TestDb::sqlite().unwrap());
+    let (server, table) = (shop.setup(&db).start(), Table::of(&db).await);
     for id in ["a", "b", "c", "d", "e"] {
         pay(&server, id).await;
         let later = [("retry-after", "3600")];
-        shop.provider.next().await.answer_with((StatusCode::SERVICE_UNAVAILABLE, later));
+        shop.provider.next().await.respond_with((StatusCode::SERVICE_UNAVAILABLE, later));
         table.once(id, |row| row.reason.is_some()).await;
     }
     pay(&server, "probe").await;
@@ -434,7 +434,7 @@ async fn a_host_that_keeps_failing_gets_one_call_at_a_time() {
     let failed = "not tried, since other calls to its host were failing";
     assert_eq!(received(&server, "f").await, [json!({"failed": failed, "attempts": 0})]);
 
-    probe.answer(200, "");
+    probe.respond(200, "");
     table.is_done("probe").await;
     pay(&server, "h").await;
     let at_once = [shop.provider.next().await, shop.provider.next().await];
@@ -444,16 +444,16 @@ async fn a_host_that_keeps_failing_gets_one_call_at_a_time() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shutdown_records_the_response_of_a_call_in_flight() {
-    let (mut shop, place) = (Shop::new("").await, Place::sqlite().unwrap());
-    let server = shop.setup(&place).set("shutdown.grace", "5m").start();
+    let (mut shop, db) = (Shop::new("").await, TestDb::sqlite().unwrap());
+    let server = shop.setup(&db).set("shutdown.grace", "5m").start();
     pay(&server, "a").await;
     let request = shop.provider.next().await;
     server.signal(Signal::TERM);
     server.has_logged("waiting for calls").await;
-    request.answer(200, "");
+    request.respond(200, "");
     let (status, log) = server.ended().await;
     assert!(status.success(), "{log}");
-    let server = shop.setup(&place).start();
+    let server = shop.setup(&db).start();
     assert_eq!(received(&server, "a").await, [json!({"status": 200, "body": "", "attempts": 1})]);
 }
 
@@ -470,7 +470,7 @@ async fn the_test_clock_runs_through_three_days_of_retries() {
             moved = &mut moved => break moved.unwrap(),
             request = shop.provider.next() => {
                 assert!(request.is_signed_with(SECRET));
-                ids.push(request.answer(500, ""));
+                ids.push(request.respond(500, ""));
             }
         }
     };
@@ -483,7 +483,7 @@ async fn the_test_clock_runs_through_three_days_of_retries() {
     assert!((45..=56).contains(&ids.len()) && ids.iter().all(|id| *id == ids[0]), "{ids:?}");
 
     command(&server, "b/pay", json!({"then": "noted"})).await;
-    shop.provider.next().await.answer(200, r#"{"id": 9007199254740993}"#);
+    shop.provider.next().await.respond(200, r#"{"id": 9007199254740993}"#);
     let is_exact = async || {
         let events = read(&server, "/v1/entities/invoice/b/events").await;
         events.contains(r#"{"attempts":1,"body":{"id":9007199254740993},"status":200}"#)
@@ -493,9 +493,9 @@ async fn the_test_clock_runs_through_three_days_of_retries() {
 
 #[tokio::test]
 async fn check_lists_the_addresses_without_their_secrets() {
-    let (shop, place) = (Shop::new("headers = 'a=hush'").await, Place::sqlite().unwrap());
-    let file = shop.folder.path().join("quokka.toml");
-    let run = |name| shop.setup(&place).run(&[name, "--config", file.to_str().unwrap()]);
+    let (shop, db) = (Shop::new("headers = 'a=hush'").await, TestDb::sqlite().unwrap());
+    let file = shop.directory.path().join("quokka.toml");
+    let run = |name| shop.setup(&db).run(&[name, "--config", file.to_str().unwrap()]);
     let ((is_valid, checked), (_, printed)) = (run("check"), run("config"));
     let line = format!("calls to bank: {}, signed", shop.provider.url.trim_end_matches("/v1"));
     assert!(is_valid && checked.contains(&line), "{checked}");

@@ -2,31 +2,31 @@
 
 use super::timed::*;
 use crate::archive::{execute, rows};
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Setup, client, get, send};
 use serde_json::{Value, json};
 
 const HOUR: i64 = 3_600_000;
 
 fn succeeds(setup: &Setup, arguments: &[&str]) -> String {
-    let (has_succeeded, said) = setup.run(arguments);
-    assert!(has_succeeded, "{said}");
-    said
+    let (has_succeeded, printed) = setup.run(arguments);
+    assert!(has_succeeded, "{printed}");
+    printed
 }
 
-async fn set_again(place: Place) {
+async fn set_again(db: TestDb) {
     let code = Code::new();
-    let setup = code.on(&place);
+    let setup = code.on(&db);
     let server = setup.start();
     let bells = Bells::at(&server.base);
     let anchor = now() - 52 * 168 * HOUR - HOUR;
     let weekly = json!({"ring": {"at": anchor, "every": "7days"}});
     bells.ok("weekly/change", weekly.clone()).await;
     let first = bells.rung("weekly", 1).await.remove(0);
-    assert_eq!((seen(&first, "planned"), seen(&first, "missed")), (anchor + 52 * 168 * HOUR, 0));
+    assert_eq!((observed(&first, "planned"), observed(&first, "missed")), (anchor + 52 * 168 * HOUR, 0));
     bells.ok("weekly/change", weekly).await;
     let next = format!("planned_at = {}", anchor + 53 * 168 * HOUR);
-    assert_eq!((pending(&place, &next).await, bells.rung("weekly", 1).await.len()), (1, 1));
+    assert_eq!((pending(&db, &next).await, bells.rung("weekly", 1).await.len()), (1, 1));
 
     // Make them stuck, so that each is certainly overdue when it is set again.
     let timers =
@@ -35,15 +35,15 @@ async fn set_again(place: Place) {
         let (path, night) = (format!("{id}/change"), now() - HOUR);
         bells.ok(&path, json!({"ring": timer})).await;
         let overdue = format!("planned_at = {night}, due_at = NULL WHERE entity_id = '{id}'");
-        execute(&place, &format!("UPDATE quokka_tasks SET {overdue}")).await;
+        execute(&db, &format!("UPDATE quokka_tasks SET {overdue}")).await;
         bells.ok(&path, json!({"ring": timer})).await;
-        assert_eq!(seen(&bells.rung(id, 1).await[0], "planned"), night);
+        assert_eq!(observed(&bells.rung(id, 1).await[0], "planned"), night);
     }
     succeeds(&setup, &["verify"]);
-    execute(&place, "DELETE FROM quokka_tasks WHERE entity_id = 'weekly'").await;
+    execute(&db, "DELETE FROM quokka_tasks WHERE entity_id = 'weekly'").await;
     assert!(!setup.run(&["verify"]).0);
     succeeds(&setup, &["verify", "--mend", "--yes"]);
-    assert_eq!(pending(&place, &next).await, 1);
+    assert_eq!(pending(&db, &next).await, 1);
 }
 
 on_each_engine!(
@@ -52,14 +52,14 @@ on_each_engine!(
     on_vitess
 );
 
-async fn listed_while_changing(place: Place) {
+async fn listed_while_changing(db: TestDb) {
     let code = Code::new();
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     Bells::at(&server.base).ok("a/change", json!({"ring": {"in": "1h"}})).await;
     let toggle = "UPDATE quokka_tasks SET due_at = CASE WHEN due_at IS NULL THEN planned_at END";
     let changing = async {
         for _ in 0..200 {
-            execute(&place, toggle).await;
+            execute(&db, toggle).await;
             tokio::task::yield_now().await;
         }
     };
@@ -75,9 +75,9 @@ async fn listed_while_changing(place: Place) {
 
 on_each_engine!(a_task_is_listed_once_while_it_becomes_stuck_or_due, listed_while_changing);
 
-async fn deleted(place: Place) {
+async fn deleted(db: TestDb) {
     let code = Code::new();
-    let setup = code.on(&place);
+    let setup = code.on(&db);
     let server = setup.start();
     let bells = Bells::at(&server.base);
     let on = |id: &str| json!({"in": "1h", "on": ["bell", id], "run": "ring"});
@@ -88,33 +88,33 @@ async fn deleted(place: Place) {
     bells.ok("a/close", json!({"last": on("b")})).await;
     let event = bells.events("a").await.pop().unwrap();
     assert_eq!(event["tasks"], json!({"*": null, "last": on("b")}));
-    assert_eq!((pending(&place, "entity_id = 'a'").await, pending(&place, "1 = 1").await), (1, 7));
-    assert_eq!(bells.send("b/change", json!({"*": null})).await.told(), "500 handler-failed");
+    assert_eq!((pending(&db, "entity_id = 'a'").await, pending(&db, "1 = 1").await), (1, 7));
+    assert_eq!(bells.send("b/change", json!({"*": null})).await.summary(), "500 handler-failed");
 
     // Timers for a deleted entity end. One for an entity that never existed waits for it.
     assert_eq!(bells.send("a/refuse_new", Value::Null).await.status, 422);
     assert_eq!(bells.send("never/refuse_new", Value::Null).await.status, 422);
     bells.ok("b/change", json!({"early": on("never")})).await;
     let due = format!("planned_at = {0}, due_at = {0}", now());
-    execute(&place, &format!("UPDATE quokka_tasks SET {due} WHERE name IN ('other', 'early')"))
+    execute(&db, &format!("UPDATE quokka_tasks SET {due} WHERE name IN ('other', 'early')"))
         .await;
-    until_pending(&place, "name = 'other'", 0).await;
-    until_pending(&place, "name = 'early' AND reason LIKE 'entity-not-found%'", 1).await;
-    assert_eq!(rows(&place, "bell WHERE command_name = 'ring'").await, 0);
+    until_pending(&db, "name = 'other'", 0).await;
+    until_pending(&db, "name = 'early' AND reason LIKE 'entity-not-found%'", 1).await;
+    assert_eq!(rows(&db, "bell WHERE command_name = 'ring'").await, 0);
     succeeds(&setup, &["verify"]);
     succeeds(&setup, &["replay"]);
 }
 
 on_each_engine!(deleting_can_cancel_tasks_and_ends_those_aimed_at_it, deleted, on_vitess);
 
-async fn long_names(place: Place) {
-    let (code, folder) = (Code::new(), tempfile::tempdir().unwrap());
-    let setup = code.on(&place);
+async fn long_names(db: TestDb) {
+    let (code, directory) = (Code::new(), tempfile::tempdir().unwrap());
+    let setup = code.on(&db);
     let server = setup.start();
     Bells::at(&server.base).ok("a/change", json!({"ring": {"in": "1h"}})).await;
     server.kill();
     // The column as versions before 0.9.0 created it.
-    for mut server in place.servers().await {
+    for mut server in db.servers().await {
         let narrow = "ALTER TABLE quokka_tasks \
             MODIFY name VARCHAR(48) CHARACTER SET ascii COLLATE ascii_bin NOT NULL";
         mysql_async::prelude::Queryable::query_drop(&mut server, narrow).await.unwrap();
@@ -132,9 +132,9 @@ async fn long_names(place: Place) {
         listed += page["tasks"].as_array().unwrap_or_else(|| panic!("{page}")).len();
         cursor = format!("&cursor={}", page["next"].as_str().unwrap_or_default());
     }
-    let file = folder.path().join("all.jsonl");
+    let file = directory.path().join("all.jsonl");
     succeeds(&setup, &["export", "--to", file.to_str().unwrap()]);
-    let copy = Place::sqlite().unwrap();
+    let copy = TestDb::sqlite().unwrap();
     succeeds(&code.on(&copy), &["import", file.to_str().unwrap()]);
     assert_eq!(pending(&copy, "1 = 1").await, 6);
 
@@ -143,7 +143,7 @@ async fn long_names(place: Place) {
     assert_eq!(bells.rung("a", 1).await[0]["response"]["name"], longest);
     let cancel = client().delete(format!("{}/v1/entities/bell/a/tasks/Order-7", server.base));
     assert_eq!(send(cancel).await.unwrap().status, 200);
-    assert_eq!(pending(&place, "1 = 1").await, 4);
+    assert_eq!(pending(&db, "1 = 1").await, 4);
 }
 
 on_each_engine!(task_names_can_be_ids_even_in_a_table_of_an_earlier_version, long_names, on_vitess);
@@ -155,12 +155,12 @@ const SEAT: &str = r#"export const commands = {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_timer_that_cannot_run_fails_its_command_and_no_other() {
-    let (place, code) = (Place::sqlite().unwrap(), Code::new());
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new());
     code.write("seat.js", SEAT);
-    let server = code.on(&place).set("handlers.dev", "true").start();
+    let server = code.on(&db).set("handlers.dev", "true").start();
     let bells = Bells::at(&server.base);
     let timer = |kind: &str, id: &str, run: &str, request: Value| json!({"t": {"in": "1h", "on": [kind, id], "run": run, "request": request}});
-    for (tasks, said) in [
+    for (tasks, printed) in [
         (timer("saet", "s", "expire", json!([])), "there is no entity type saet"),
         (timer("seat", "s", "expier", json!([])), "seat has no command expier"),
         (timer("seat", "s", "look", json!([])), "seat has no command look that writes"),
@@ -171,7 +171,7 @@ async fn a_timer_that_cannot_run_fails_its_command_and_no_other() {
         (json!({"Order-7": {"in": "1h"}}), "it needs the option run"),
     ] {
         let reply = bells.send("a/change", tasks).await;
-        assert!(reply.status == 500 && reply.body.contains(said), "{}", reply.body);
+        assert!(reply.status == 500 && reply.body.contains(printed), "{}", reply.body);
     }
 
     // In one batch, every other command counts and then fails.
@@ -179,8 +179,8 @@ async fn a_timer_that_cannot_run_fails_its_command_and_no_other() {
         timer("seat", "s", "expire", if at.is_multiple_of(2) { json!([]) } else { json!(1) })
     };
     let lines: String = (0..40).map(|at| format!("{}\n", line("a", "count", tasks(at)))).collect();
-    let answers = bells.post("commands", "application/x-ndjson", lines).await.body;
-    assert_eq!(answers.matches("does not match the schema").count(), 20, "{answers}");
+    let responses = bells.post("commands", "application/x-ndjson", lines).await.body;
+    assert_eq!(responses.matches("does not match the schema").count(), 20, "{responses}");
     let counts: Vec<Value> =
         bells.events("a").await.iter().map(|it| it["response"].clone()).collect();
     assert_eq!(counts, (1..=20).map(Value::from).collect::<Vec<_>>());
@@ -190,24 +190,24 @@ async fn a_timer_that_cannot_run_fails_its_command_and_no_other() {
         bells.post("bundles", "application/json", json!({"commands": commands}).to_string());
     let refused = bundle.await;
     assert!(refused.status == 422 && refused.body.contains("does not match"), "{}", refused.body);
-    assert_eq!(rows(&place, "bell WHERE entity_id = 'b'").await, 0);
+    assert_eq!(rows(&db, "bell WHERE entity_id = 'b'").await, 0);
 }
 
-async fn stranded(place: Place) {
+async fn stranded(db: TestDb) {
     let code = Code::new();
     code.write("seat.js", SEAT);
-    let setup = code.on(&place);
+    let setup = code.on(&db);
     let server = setup.start();
     let bells = Bells::at(&server.base);
     let expire = json!({"expire": {"in": "30days", "on": ["seat", "s"], "request": ["A1"]}});
     bells.change_all(["a", "b"].map(|id| (id.to_owned(), expire.clone())).into_iter()).await;
     bells.ok("c/change", json!({"mail": {"to": "nowhere", "then": "count"}})).await;
-    let warns_of = async |said: &[&str]| {
+    let warns_of = async |printed: &[&str]| {
         let checked = succeeds(&setup, &["check", "--documents"]);
         let reloaded = bells.post("admin/handlers/reload", "application/json", "".into()).await;
         for text in [checked, reloaded.body] {
-            assert_eq!(text.matches("this code cannot run").count(), said.len(), "{text}");
-            assert!(said.iter().all(|said| text.contains(said)), "{text}");
+            assert_eq!(text.matches("this code cannot run").count(), printed.len(), "{text}");
+            assert!(printed.iter().all(|printed| text.contains(printed)), "{text}");
         }
     };
     warns_of(&[]).await;

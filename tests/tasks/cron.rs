@@ -1,7 +1,7 @@
 //! Cron timers, against Python's `zoneinfo` and in each database.
 
 use super::timed::{Bells, Code, now, pending};
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use quokka_core::tasks::Wanted;
 use quokka_core::{CommandName, EntityId, EntityKey, EntityType};
 use serde_json::json;
@@ -40,9 +40,9 @@ fn cron_times_agree_with_python_over_the_clock_changes_of_six_zones() {
 }
 
 on_each_engine!(a_cron_timer_is_stored_with_its_first_match_and_kept_if_set_again, stored);
-async fn stored(place: Place) {
+async fn stored(db: TestDb) {
     let code = Code::new();
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     // About half a year ahead, so that the match is the same while the test runs.
     let today = jiff::Timestamp::from_millisecond(now()).unwrap().in_tz("UTC").unwrap().date();
     let day = today.saturating_add(jiff::Span::new().months(6)).first_of_month();
@@ -50,6 +50,6 @@ async fn stored(place: Place) {
     let options = json!({"cron": format!("0 0 1 {} *", day.month()), "zone": "Asia/Kathmandu"});
     for _ in 0..2 {
         Bells::at(&server.base).ok("a/change", json!({"ring": options})).await;
-        assert_eq!(pending(&place, &format!("planned_at = {planned} AND version = 1")).await, 1);
+        assert_eq!(pending(&db, &format!("planned_at = {planned} AND version = 1")).await, 1);
     }
 }

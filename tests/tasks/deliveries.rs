@@ -6,7 +6,7 @@ use crate::archive::erased::erase;
 use crate::archive::{archive, execute, feed, with_archive};
 use crate::store::until;
 use crate::support::cluster::Nodes;
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, Setup, client, get, post};
 use axum::http::StatusCode;
 use rustix::process::Signal;
@@ -32,7 +32,7 @@ async fn take(receiver: &mut Provider, count: usize) -> Vec<Value> {
     while all.len() < count {
         let request = receiver.next().await;
         all.extend(events(&request));
-        request.answer(204, "");
+        request.respond(204, "");
     }
     all
 }
@@ -51,15 +51,15 @@ async fn until_status(server: &Server, status: &str, lag: Value) {
 }
 
 on_each_engine!(a_delivery_retries_resumes_and_stops_after_a_restore, delivered, on_vitess);
-async fn delivered(place: Place) {
-    let (code, mut receiver, folder) =
+async fn delivered(db: TestDb) {
+    let (code, mut receiver, directory) =
         (Code::new(), Provider::start().await, tempfile::tempdir().unwrap());
-    let setup = with_archive(with_receiver(code.on(&place), &receiver), folder.path());
+    let setup = with_archive(with_receiver(code.on(&db), &receiver), directory.path());
     let setup = setup.set("deliveries.all", ALL);
     let server = setup.start();
     let bells = Bells::at(&server.base);
     bells.ok("a/set", json!({"name": "personal"})).await;
-    let id = receiver.next().await.answer(500, "");
+    let id = receiver.next().await.respond(500, "");
     let second = receiver.next().await;
     assert_eq!((second.header("webhook-id"), events(&second).len()), (&*id, 1));
     until_status(&server, "failing", json!(1)).await;
@@ -68,7 +68,7 @@ async fn delivered(place: Place) {
 
     // The retry has the erasure instead of the data.
     assert_eq!(erase(&server, "bell/a").await.status, 200);
-    second.answer(307, "");
+    second.respond(307, "");
     let notice = take(&mut receiver, 1).await;
     assert_eq!((&notice[0]["erased"], &notice[0]["version"]), (&json!(true), &json!(2)));
     assert!(!json!(notice).to_string().contains("personal"));
@@ -76,23 +76,23 @@ async fn delivered(place: Place) {
 
     // A batch that is not acknowledged before a crash is sent again, even from the archive.
     bells.ok("b/set", json!({})).await;
-    let unanswered = receiver.next().await;
+    let pending = receiver.next().await;
     assert_eq!(bells.send("b/refuse", json!({})).await.status, 422);
     bells.ok("b/remove", Value::Null).await;
     assert_eq!(archive(&server, "run").await.status, 200);
     server.kill();
-    drop(unanswered);
+    drop(pending);
     let server = setup.start();
     let too_large = receiver.next().await;
     assert_eq!(events(&too_large).len(), 2);
-    too_large.answer(413, "");
+    too_large.respond(413, "");
     for event in feed(&server, "entity=bell/b").await {
         assert_eq!(take(&mut receiver, 1).await, [event]);
     }
     until_status(&server, "running", json!(0)).await;
 
     server.stop();
-    execute(&place, "UPDATE quokka_log SET restored = restored + 1").await;
+    execute(&db, "UPDATE quokka_log SET restored = restored + 1").await;
     let server = setup.start();
     until_status(&server, "stopped", Value::Null).await;
     until("it alerts", async || gauge(&server, "stopped").await == Some(1.0)).await;
@@ -133,13 +133,13 @@ fn reset(setup: &Setup, server: &Server, since: &str) {
 
 #[tokio::test]
 async fn the_lag_grows_during_a_pause_that_the_receiver_asked_for() {
-    let (place, code, mut receiver) =
-        (Place::sqlite().unwrap(), Code::new(), Provider::start().await);
-    let setup = with_receiver(code.on(&place), &receiver).set("deliveries.all", ALL);
+    let (db, code, mut receiver) =
+        (TestDb::sqlite().unwrap(), Code::new(), Provider::start().await);
+    let setup = with_receiver(code.on(&db), &receiver).set("deliveries.all", ALL);
     let server = setup.start();
     let bells = Bells::at(&server.base);
     bells.ok("oldest/set", json!({})).await;
-    receiver.next().await.answer_with((StatusCode::TOO_MANY_REQUESTS, [("retry-after", "600")]));
+    receiver.next().await.respond_with((StatusCode::TOO_MANY_REQUESTS, [("retry-after", "600")]));
     let before = until_lag(&server, 1.0).await;
     // Younger events count too, whatever their partition, and even if they will not be sent.
     for id in ["a", "b", "c", "d", "e"] {
@@ -159,9 +159,9 @@ async fn the_lag_grows_during_a_pause_that_the_receiver_asked_for() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_reports_the_lag() {
-    let (place, code, mut receiver) =
-        (Place::sqlite().unwrap(), Code::new(), Provider::start().await);
-    let setup = with_receiver(code.on(&place), &receiver);
+    let (db, code, mut receiver) =
+        (TestDb::sqlite().unwrap(), Code::new(), Provider::start().await);
+    let setup = with_receiver(code.on(&db), &receiver);
     let server = setup.start();
     for path in ["a/set", "b/set"] {
         Bells::at(&server.base).ok(path, json!({})).await;
@@ -170,7 +170,7 @@ async fn every_node_reports_the_lag() {
     let nodes = Nodes::static_pair(setup.clone().set("deliveries.all", ALL)).await;
     let _failing = AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
-            receiver.next().await.answer(500, "");
+            receiver.next().await.respond(500, "");
         }
     }));
     for node in [0, 1] {
@@ -184,11 +184,11 @@ async fn every_node_reports_the_lag() {
 
 #[tokio::test]
 async fn deliveries_are_validated_and_can_be_added_by_a_reload() {
-    let (Some(place), code, mut receiver) = (Place::sqlite(), Code::new(), Provider::start().await)
+    let (Some(db), code, mut receiver) = (TestDb::sqlite(), Code::new(), Provider::start().await)
     else {
         return;
     };
-    let setup = with_receiver(code.on(&place), &receiver);
+    let setup = with_receiver(code.on(&db), &receiver);
     for (section, expected) in [
         ("{to='copy'}", "deliveries.all.types"),
         ("{types=['bell'],to='other'}", "must name a section [calls.NAME]"),
@@ -199,8 +199,8 @@ async fn deliveries_are_validated_and_can_be_added_by_a_reload() {
         let (_, printed) = setup.clone().set("deliveries.all", section).run(&["check"]);
         assert!(printed.contains(expected), "{section}: {printed}");
     }
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("quokka.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("quokka.toml");
     std::fs::write(&file, "").unwrap();
     let server = Setup { config: Some(file.clone()), ..setup }.start();
     Bells::at(&server.base).ok("before/set", json!({})).await;
@@ -215,9 +215,9 @@ async fn deliveries_are_validated_and_can_be_added_by_a_reload() {
 
 #[tokio::test]
 async fn since_now_sends_every_event_of_a_type_that_is_added_later() {
-    let (place, code, mut receiver) =
-        (Place::sqlite().unwrap(), Code::new(), Provider::start().await);
-    let setup = with_receiver(code.on(&place), &receiver);
+    let (db, code, mut receiver) =
+        (TestDb::sqlite().unwrap(), Code::new(), Provider::start().await);
+    let setup = with_receiver(code.on(&db), &receiver);
     let server = setup.start();
     Bells::at(&server.base).ok("before/set", json!({})).await;
     server.stop();
@@ -242,9 +242,9 @@ async fn since_now_sends_every_event_of_a_type_that_is_added_later() {
 
 #[tokio::test]
 async fn batches_shrink_to_the_blocking_event_and_grow_again_while_clients_hold_all_slots() {
-    let (place, code, mut receiver) =
-        (Place::sqlite().unwrap(), Code::new(), Provider::start().await);
-    let setup = with_receiver(code.on(&place), &receiver).set("feed.followers_max", "1");
+    let (db, code, mut receiver) =
+        (TestDb::sqlite().unwrap(), Code::new(), Provider::start().await);
+    let setup = with_receiver(code.on(&db), &receiver).set("feed.followers_max", "1");
     let server = setup.start();
     for _ in 0..7 {
         Bells::at(&server.base).ok("a/set", json!({})).await;
@@ -259,7 +259,7 @@ async fn batches_shrink_to_the_blocking_event_and_grow_again_while_clients_hold_
     for size in [7, 7, 4, 2, 1] {
         let request = receiver.next().await;
         assert_eq!(events(&request).len(), size);
-        request.answer(500, "");
+        request.respond(500, "");
     }
     for size in [1, 2, 4] {
         let request = receiver.next().await;
@@ -269,21 +269,21 @@ async fn batches_shrink_to_the_blocking_event_and_grow_again_while_clients_hold_
             assert_eq!(status["reason"], "status 500 (the event bell/a version 1)");
             assert_eq!(status["lag_events"], 7);
         }
-        request.answer(204, "");
+        request.respond(204, "");
     }
     until_status(&server, "running", json!(0)).await;
 }
 
 #[tokio::test]
 async fn a_damaged_log_appears_in_the_status() {
-    let (place, code, receiver) = (Place::sqlite().unwrap(), Code::new(), Provider::start().await);
-    let setup = with_receiver(code.on(&place), &receiver);
+    let (db, code, receiver) = (TestDb::sqlite().unwrap(), Code::new(), Provider::start().await);
+    let setup = with_receiver(code.on(&db), &receiver);
     let server = setup.start();
     for _ in 0..2 {
         Bells::at(&server.base).ok("a/set", json!({})).await;
     }
     server.stop();
-    execute(&place, "DELETE FROM bell WHERE version = 1").await;
+    execute(&db, "DELETE FROM bell WHERE version = 1").await;
     let server = setup.set("deliveries.all", ALL).start();
     until_status(&server, "failing", json!(2)).await;
     let reason = first_status(&server).await["reason"].to_string();
@@ -293,18 +293,18 @@ async fn a_damaged_log_appears_in_the_status() {
 
 #[tokio::test]
 async fn a_reload_restarts_only_the_sections_that_changed() {
-    let (place, code, mut receiver) =
-        (Place::sqlite().unwrap(), Code::new(), Provider::start().await);
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("quokka.toml");
+    let (db, code, mut receiver) =
+        (TestDb::sqlite().unwrap(), Code::new(), Provider::start().await);
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("quokka.toml");
     std::fs::write(&file, format!("deliveries.all = {ALL}")).unwrap();
-    let setup = with_receiver(code.on(&place), &receiver);
+    let setup = with_receiver(code.on(&db), &receiver);
     let server = Setup { config: Some(file.clone()), ..setup }.start();
     Bells::at(&server.base).ok("a/set", json!({})).await;
     let paused = receiver
         .next()
         .await
-        .answer_with((StatusCode::TOO_MANY_REQUESTS, [("retry-after", "600")]));
+        .respond_with((StatusCode::TOO_MANY_REQUESTS, [("retry-after", "600")]));
     until_status(&server, "failing", json!(1)).await;
 
     // The new section, and then its changed version, send. The paused one does not.
@@ -313,7 +313,7 @@ async fn a_reload_restarts_only_the_sections_that_changed() {
             .unwrap();
         server.signal(Signal::HUP);
         let pause = (StatusCode::TOO_MANY_REQUESTS, [("retry-after", "600")]);
-        assert_ne!(receiver.next().await.answer_with(pause), paused);
+        assert_ne!(receiver.next().await.respond_with(pause), paused);
     }
     assert!(receiver.is_idle());
 }

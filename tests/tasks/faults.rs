@@ -6,13 +6,13 @@ use crate::cluster::faults::library;
 use crate::cluster::owners::two_owners;
 use crate::store::until;
 use crate::support::cluster::Nodes;
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 /// How many runs are recorded.
-async fn runs(place: &Place) -> u64 {
-    rows(place, "bell WHERE command_name = 'ring'").await
+async fn runs(db: &TestDb) -> u64 {
+    rows(db, "bell WHERE command_name = 'ring'").await
 }
 
 /// Sets `count` timers, ten per entity, that are all due in an hour.
@@ -23,15 +23,15 @@ async fn set_many(bells: &Bells, count: u64) {
 }
 
 /// Makes all timers overdue by `more` milliseconds.
-async fn make_due(place: &Place, more: i64) {
+async fn make_due(db: &TestDb, more: i64) {
     let due = now() - more;
-    execute(place, &format!("UPDATE quokka_tasks SET planned_at = {due}, due_at = {due}")).await;
+    execute(db, &format!("UPDATE quokka_tasks SET planned_at = {due}, due_at = {due}")).await;
 }
 
 /// Both owners fire all timers, while each timer is cancelled or replaced around its due time.
-async fn both_fire(place: Place) {
+async fn both_fire(db: TestDb) {
     let code = Code::new();
-    let nodes = two_owners(code.on(&place)).await;
+    let nodes = two_owners(code.on(&db)).await;
     let bells: Vec<Bells> = nodes.bases().iter().map(|base| Bells::at(base)).collect();
     let race = async |number: u64| {
         let (id, path) = (format!("r{number}"), format!("r{number}/change"));
@@ -50,13 +50,13 @@ async fn both_fire(place: Place) {
         }
     };
     futures_util::future::join_all((0..12).map(race)).await;
-    assert_eq!(pending(&place, "1 = 1").await, 0);
-    let raced = runs(&place).await;
+    assert_eq!(pending(&db, "1 = 1").await, 0);
+    let raced = runs(&db).await;
     set_many(&bells[0], 200).await;
     set_many(&bells[1], 100).await;
-    make_due(&place, 0).await;
-    until_pending(&place, "1 = 1", 0).await;
-    assert_eq!(runs(&place).await, raced + 200);
+    make_due(&db, 0).await;
+    until_pending(&db, "1 = 1", 0).await;
+    assert_eq!(runs(&db).await, raced + 200);
     for number in 0..12 {
         // The version that set the pending timer, and the time of its last run.
         let (mut set_by, mut last) = (None, 0);
@@ -71,8 +71,8 @@ async fn both_fire(place: Place) {
             let (version, is_repeated) = set_by.clone().unwrap_or_else(|| panic!("{event}"));
             let id = event["command_id"].as_str().unwrap();
             assert!(id.starts_with(&format!("bell/r{number} ring {version} ")), "{event}");
-            assert!(seen(&event, "planned") > last, "{event}");
-            (set_by, last) = (set_by.filter(|_| is_repeated), seen(&event, "planned"));
+            assert!(observed(&event, "planned") > last, "{event}");
+            (set_by, last) = (set_by.filter(|_| is_repeated), observed(&event, "planned"));
         }
     }
 }
@@ -80,21 +80,21 @@ async fn both_fire(place: Place) {
 on_each_engine!(two_owners_run_a_timer_once_and_never_after_its_cancellation, both_fire, on_vitess);
 
 /// `TEST_LONG` makes it 10,000 timers.
-async fn frozen_and_killed(place: Place) {
+async fn frozen_and_killed(db: TestDb) {
     let count = if std::env::var_os("TEST_LONG").is_some() { 10_000 } else { 600 };
     let code = Code::new();
-    let setup = code.on(&place).set("cluster.topology", "elected").set("tasks.running_max", "16");
+    let setup = code.on(&db).set("cluster.topology", "elected").set("tasks.running_max", "16");
     let mut nodes = Nodes::start(vec![setup; 2]).await;
     nodes.agree(&nodes.all()).await;
     set_many(&Bells::at(&nodes.nodes[0].base), count).await;
-    make_due(&place, 0).await;
-    until("timers run", async || runs(&place).await > 0).await;
+    make_due(&db, 0).await;
+    until("timers run", async || runs(&db).await > 0).await;
     nodes.freeze(1).await;
     nodes.agree(&[0]).await;
     nodes.signal(1, Signal::CONT);
     nodes.kill(0);
-    until_pending(&place, "1 = 1", 0).await;
-    assert_eq!(runs(&place).await, count, "{}", nodes.logs());
+    until_pending(&db, "1 = 1", 0).await;
+    assert_eq!(runs(&db).await, count, "{}", nodes.logs());
 }
 
 on_each_engine!(timers_still_run_when_their_owner_is_frozen_or_killed, frozen_and_killed);
@@ -102,8 +102,8 @@ on_each_engine!(timers_still_run_when_their_owner_is_frozen_or_killed, frozen_an
 /// In a static cluster, a node that is down keeps its shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timers_cross_nodes_and_any_node_runs_those_overdue_by_a_minute() {
-    let (place, code) = (Place::sqlite().unwrap(), Code::new());
-    let mut nodes = Nodes::static_pair(code.on(&place)).await;
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new());
+    let mut nodes = Nodes::static_pair(code.on(&db)).await;
     let bells = Bells::at(&nodes.nodes[0].base);
     set_many(&bells, 300).await;
     // A bundle runs on the node that receives it, whichever node owns its entities.
@@ -113,37 +113,37 @@ async fn timers_cross_nodes_and_any_node_runs_those_overdue_by_a_minute() {
     };
     let bundle = json!({"commands": (0..20).map(on_next).collect::<Vec<_>>()});
     assert_eq!(bells.post("bundles", "application/json", bundle.to_string()).await.status, 200);
-    until_pending(&place, "name = 'ring'", 0).await;
+    until_pending(&db, "name = 'ring'", 0).await;
     assert!(nodes.metric(1, "quokka_forwarded_total").await > 0.0, "{}", nodes.logs());
     nodes.kill(0);
     nodes.kill(1);
-    make_due(&place, 61_000).await;
+    make_due(&db, 61_000).await;
     nodes.restart(0).await;
-    until_pending(&place, "1 = 1", 0).await;
-    assert_eq!(runs(&place).await, 320);
+    until_pending(&db, "1 = 1", 0).await;
+    assert_eq!(runs(&db).await, 320);
 }
 
-async fn clocks_are_off(place: Place) {
+async fn clocks_are_off(db: TestDb) {
     let (Some(library), code) = (library(), Code::new()) else { return };
     for (id, shift) in [("ahead", "+1h"), ("behind", "-1h")] {
-        let setup = code.on(&place).env("LD_PRELOAD", library).env("FAKETIME", shift);
+        let setup = code.on(&db).env("LD_PRELOAD", library).env("FAKETIME", shift);
         let server = setup.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").start();
         let bells = Bells::at(&server.base);
         // SQLite uses the node's clock.
-        let soon = match place {
-            Place::Sqlite(_) => json!({"in": "30m", "run": "ring"}),
+        let soon = match db {
+            TestDb::Sqlite(_) => json!({"in": "30m", "run": "ring"}),
             _ => json!({"at": now() + 1_800_000, "run": "ring"}),
         };
         let later = json!({"in": "30m", "run": "ring"});
         let tasks = json!({"ring": {"in": 200}, "soon": soon, "later": later});
         bells.ok(&format!("{id}/change"), tasks).await;
         let rung = bells.rung(id, 1).await;
-        let (set, planned) = (committed_at(&bells.events(id).await[0]), seen(&rung[0], "planned"));
+        let (set, planned) = (committed_at(&bells.events(id).await[0]), observed(&rung[0], "planned"));
         assert!(planned >= set + 200 && committed_at(&rung[0]) >= planned, "{rung:?}");
-        assert!(seen(&rung[0], "now") >= planned, "{rung:?}");
-        assert_eq!(pending(&place, &format!("entity_id = '{id}'")).await, 2);
+        assert!(observed(&rung[0], "now") >= planned, "{rung:?}");
+        assert_eq!(pending(&db, &format!("entity_id = '{id}'")).await, 2);
     }
-    assert_eq!(runs(&place).await, 2);
+    assert_eq!(runs(&db).await, 2);
 }
 
 on_each_engine!(no_timer_is_early_on_a_node_whose_clock_is_an_hour_off, clocks_are_off);

@@ -6,7 +6,7 @@ use crate::e2e::access::new_token;
 use crate::e2e::load::history;
 use crate::store::until;
 use crate::support::cluster::Nodes;
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::port;
 use crate::support::quokka::{Reply, Setup, client, get, post, send};
 use data_encoding::HEXLOWER;
@@ -62,9 +62,9 @@ async fn till(base: &str) -> Value {
 }
 
 on_each_engine!(a_delivery_runs_once_on_two_nodes_and_after_archiving_and_erasure, once, on_vitess);
-async fn once(place: Place) {
-    let (code, folder) = (code(), tempfile::tempdir().unwrap());
-    let setup = with_archive(with_hook(code.on(&place)), folder.path());
+async fn once(db: TestDb) {
+    let (code, directory) = (code(), tempfile::tempdir().unwrap());
+    let setup = with_archive(with_hook(code.on(&db)), directory.path());
     let nodes = Nodes::static_pair(setup.set("commands.reuse", "refuse")).await;
     let (bases, ids) = (nodes.bases(), ["evt_1", "evt_2", "evt_3", "not an entity id"]);
     let base = &bases[0];
@@ -72,13 +72,13 @@ async fn once(place: Place) {
     for reply in join_all(all).await {
         assert_eq!((reply.status, &*reply.body), (200, ""), "{}", nodes.logs());
     }
-    assert_eq!((rows(&place, "notice").await, till(base).await), (4, json!(4)));
+    assert_eq!((rows(&db, "notice").await, till(base).await), (4, json!(4)));
     let event = history(&client(), base, "notice/evt_1").await.remove(0);
     assert_eq!(event["command_id"], "hook pay evt_1");
     assert_eq!(event["request"], json!({"body": {"id": "evt_1", "type": "paid"}, "headers": {}}));
 
     // A failure is not recorded, so the next attempt counts. A rejection is.
-    assert_eq!(deliver(base, "evt_5", "throw").await.told(), "500 handler-failed");
+    assert_eq!(deliver(base, "evt_5", "throw").await.summary(), "500 handler-failed");
     for (id, kind) in [("evt_5", "paid"), ("evt_6", "reject"), ("evt_7", "ignored")] {
         assert_eq!(deliver(base, id, kind).await.status, 200);
     }
@@ -95,16 +95,16 @@ async fn once(place: Place) {
 
 #[tokio::test]
 async fn deliveries_are_recognized_after_an_export_and_import_and_can_be_replayed() {
-    let (Some(from), Some(to), code) = (Place::sqlite(), Place::sqlite(), code()) else { return };
+    let (Some(from), Some(to), code) = (TestDb::sqlite(), TestDb::sqlite(), code()) else { return };
     let (from, to) = (with_hook(code.on(&from)), with_hook(code.on(&to)));
-    let (server, folder) = (from.start(), tempfile::tempdir().unwrap());
+    let (server, directory) = (from.start(), tempfile::tempdir().unwrap());
     assert_eq!(deliver(&server.base, "evt_1", "paid").await.status, 200);
     let monthly = json!({"ring": {"cron": "0 0 29 2 *", "zone": "UTC"}});
     Bells::at(&server.base).ok("a/change", monthly).await;
     let tasks =
         async |base| get(&client(), base, "/v1/tasks").await.unwrap().json()["tasks"].clone();
     let pending = tasks(&server.base).await;
-    let file = folder.path().join("all.jsonl").display().to_string();
+    let file = directory.path().join("all.jsonl").display().to_string();
     for (setup, arguments) in [
         (&from, &["export", "--to", &file][..]),
         (&to, &["import", &file]),
@@ -122,8 +122,8 @@ async fn deliveries_are_recognized_after_an_export_and_import_and_can_be_replaye
 
 #[tokio::test]
 async fn only_a_genuine_delivery_is_recorded() {
-    let (Some(place), code) = (Place::sqlite(), code()) else { return };
-    let setup = with_hook(code.on(&place)).set("limits.body_max", "1KiB").set("log.level", "debug");
+    let (Some(db), code) = (TestDb::sqlite(), code()) else { return };
+    let setup = with_hook(code.on(&db)).set("limits.body_max", "1KiB").set("log.level", "debug");
     let server = setup.start();
     let (base, body) = (&server.base, r#"{"id":"evt_1","type":"paid"}"#);
     let (genuine, mut details) = (signature(SECRET, body, 0), Vec::new());
@@ -137,22 +137,22 @@ async fn only_a_genuine_delivery_is_recorded() {
         ("other", body, &genuine),
     ] {
         let reply = raw(base, name, body, signature).await;
-        assert_eq!(reply.told(), "401 unauthenticated");
+        assert_eq!(reply.summary(), "401 unauthenticated");
         details.push(reply.json()["detail"].clone());
     }
     assert!(details.iter().all(|detail| *detail == details[0]), "{details:?}");
     let large = json!({"id": "evt_1", "text": "x".repeat(1024)}).to_string();
     let reply = raw(base, "pay", &large, &signature(SECRET, &large, 0)).await;
-    assert_eq!(reply.told(), "413 request-too-large");
+    assert_eq!(reply.summary(), "413 request-too-large");
     assert_eq!(raw(base, "pay", "{}", &signature(SECRET, "{}", 0)).await.status, 400);
     // A client can neither send the command nor take its id.
     for (id, expected) in
         [("a", "404 unknown-command"), ("hook pay evt_1", "400 invalid-command-id")]
     {
         let reply = post(&client(), base, "notice/evt_1/receive", id, "{}").await.unwrap();
-        assert_eq!(reply.told(), expected);
+        assert_eq!(reply.summary(), expected);
     }
-    assert_eq!(rows(&place, "notice").await, 0);
+    assert_eq!(rows(&db, "notice").await, 0);
 
     let marked = format!("\u{feff}{body}");
     for _ in 0..2 {
@@ -191,8 +191,8 @@ async fn stall(port: u16, name: &str, signature: &str) -> TcpStream {
 
 #[tokio::test]
 async fn unverified_bodies_get_bounded_memory() {
-    let (Some(place), code) = (Place::sqlite(), code()) else { return };
-    let server = with_hook(code.on(&place)).set("limits.body_timeout", "1h").start();
+    let (Some(db), code) = (TestDb::sqlite(), code()) else { return };
+    let server = with_hook(code.on(&db)).set("limits.body_timeout", "1h").start();
     let (base, forged) = (&server.base, signature(NEW_SECRET, "", 0));
     let has_counted = async |status: u16, count: u32| {
         let start = format!(r#"quokka_http_requests_total{{route="hook",status="{status}"}} "#);
@@ -222,14 +222,14 @@ async fn unverified_bodies_get_bounded_memory() {
 
 #[tokio::test]
 async fn a_hook_needs_no_token_and_only_refusals_are_rate_limited() {
-    let (Some(place), code) = (Place::sqlite(), code()) else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let (file, secrets) = (folder.path().join("quokka.toml"), folder.path().join("secrets"));
+    let (Some(db), code) = (TestDb::sqlite(), code()) else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let (file, secrets) = (directory.path().join("quokka.toml"), directory.path().join("secrets"));
     let (_, token) = new_token("a", "admin");
     let hook = format!("verify = 'stripe'\nsecret_file = {secrets:?}\nrun = 'notice.receive'");
     std::fs::write(&file, format!("{token}\n[hooks.pay]\n{hook}")).unwrap();
     std::fs::write(&secrets, NEW_SECRET).unwrap();
-    let setup = Setup { config: Some(file), ..code.on(&place) };
+    let setup = Setup { config: Some(file), ..code.on(&db) };
     let server = setup.set("limits.caller_rate", "1").start();
     let status = async |id: &str| deliver(&server.base, id, "paid").await.status;
     assert_eq!(status("evt_1").await, 401);
@@ -243,8 +243,8 @@ async fn a_hook_needs_no_token_and_only_refusals_are_rate_limited() {
 
 #[tokio::test]
 async fn a_command_that_cannot_receive_deliveries_is_reported() {
-    let (Some(place), code) = (Place::sqlite(), code()) else { return };
-    let setup = with_hook(code.on(&place)).set("handlers.deploy", "true");
+    let (Some(db), code) = (TestDb::sqlite(), code()) else { return };
+    let setup = with_hook(code.on(&db)).set("handlers.deploy", "true");
     for (run, warnings) in [
         ("notice.receive", &[][..]),
         ("notice.missing", &["which does not exist"]),
@@ -265,21 +265,21 @@ async fn a_command_that_cannot_receive_deliveries_is_reported() {
     let refused = deploy(json!([])).await;
     assert!(refused.status == 422 && refused.body.contains("hooks.pay runs"), "{}", refused.body);
     assert_eq!(deploy(json!(["callers"])).await.status, 200);
-    assert_eq!(deliver(&server.base, "evt_1", "paid").await.told(), "500 internal");
+    assert_eq!(deliver(&server.base, "evt_1", "paid").await.summary(), "500 internal");
     server.has_logged("notice.receive, which does not exist").await;
 }
 
 #[tokio::test]
 async fn a_reload_checks_the_new_hooks_against_the_new_handlers() {
-    let (Some(place), code) = (Place::sqlite(), code()) else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("quokka.toml");
+    let (Some(db), code) = (TestDb::sqlite(), code()) else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("quokka.toml");
     let configure = |run: &str| {
         let hook = format!("[hooks.pay]\nverify = 'stripe'\nsecret = '{SECRET}'\nrun = '{run}'");
         std::fs::write(&file, hook).unwrap();
     };
     configure("notice.receive");
-    let server = Setup { config: Some(file.clone()), ..code.on(&place) }.start();
+    let server = Setup { config: Some(file.clone()), ..code.on(&db) }.start();
     configure("notice.renamed");
     code.write("notice.js", &NOTICE.replace("receive:", "renamed:"));
     server.signal(Signal::HUP);
@@ -300,9 +300,9 @@ async fn a_reload_checks_the_new_hooks_against_the_new_handlers() {
 
 #[tokio::test]
 async fn slow_and_compressed_deliveries_and_those_at_the_admin_address_are_refused() {
-    let (Some(place), code) = (Place::sqlite(), code()) else { return };
+    let (Some(db), code) = (TestDb::sqlite(), code()) else { return };
     let operators = format!("127.0.0.1:{}", port::free());
-    let setup = with_hook(code.on(&place)).set("admin.listen", &operators);
+    let setup = with_hook(code.on(&db)).set("admin.listen", &operators);
     let server = setup.set("limits.body_timeout", "2s").start();
     assert_eq!(deliver(&format!("http://{operators}"), "evt_1", "paid").await.status, 404);
     let body = r#"{"id":"evt_1"}"#;
@@ -313,5 +313,5 @@ async fn slow_and_compressed_deliveries_and_those_at_the_admin_address_are_refus
         (stall(server.port(), "pay", &signature(SECRET, "", 0)).await, [0; 12]);
     slow.read_exact(&mut start).await.unwrap();
     assert_eq!(&start, b"HTTP/1.1 408");
-    assert_eq!(rows(&place, "notice").await, 0);
+    assert_eq!(rows(&db, "notice").await, 0);
 }

@@ -2,22 +2,22 @@
 
 use super::timed::*;
 use crate::archive::{archive, execute, rows, with_archive};
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{client, get, post, send};
 use quokka_storage::store;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-async fn make_due(place: &Place, condition: &str) {
+async fn make_due(db: &TestDb, condition: &str) {
     let due = now();
     let update =
         format!("UPDATE quokka_tasks SET planned_at = {due}, due_at = {due} WHERE {condition}");
-    execute(place, &update).await;
+    execute(db, &update).await;
 }
 
-async fn erased_deleted_archived(place: Place) {
-    let (code, folder) = (Code::new(), tempfile::tempdir().unwrap());
-    let setup = with_archive(code.on(&place), folder.path());
+async fn erased_deleted_archived(db: TestDb) {
+    let (code, directory) = (Code::new(), tempfile::tempdir().unwrap());
+    let setup = with_archive(code.on(&db), directory.path());
     let server = setup.start();
     let bells = Bells::at(&server.base);
     let on = |id| json!({"in": "1h", "on": ["bell", id], "run": "ring", "request": {"secret": id}});
@@ -29,31 +29,31 @@ async fn erased_deleted_archived(place: Place) {
         bells.ok("stays/set", json!({"count": count})).await;
     }
     assert_eq!(archive(&server, "run").await.status, 200);
-    assert_eq!(rows(&place, "bell WHERE entity_id = 'stays' AND version = 1").await, 0);
+    assert_eq!(rows(&db, "bell WHERE entity_id = 'stays' AND version = 1").await, 0);
     assert_eq!(bells.events("stays").await[0]["tasks"]["other"], on("erased"));
 
     let erase = client().delete(format!("{}/v1/entities/bell/erased", server.base));
     let reply = send(erase).await.unwrap();
     assert_eq!(reply.status, 200, "{}", reply.body);
-    assert_eq!(pending(&place, "entity_id = 'erased'").await, 0);
-    assert_eq!(rows(&place, "bell WHERE entity_id = 'erased' AND tasks IS NOT NULL").await, 0);
-    make_due(&place, "1 = 1").await;
-    until_pending(&place, "1 = 1", 0).await;
+    assert_eq!(pending(&db, "entity_id = 'erased'").await, 0);
+    assert_eq!(rows(&db, "bell WHERE entity_id = 'erased' AND tasks IS NOT NULL").await, 0);
+    make_due(&db, "1 = 1").await;
+    until_pending(&db, "1 = 1", 0).await;
     let by =
         |event: &Value| event["command_id"].as_str().unwrap().split(" 1 ").next().map(String::from);
     let mut rung: Vec<_> = bells.rung("stays", 2).await.iter().filter_map(by).collect();
     rung.sort();
     assert_eq!(rung, ["bell/deleted other", "bell/stays ring"]);
-    assert_eq!(rows(&place, "bell WHERE command_name = 'ring'").await, 2);
-    let (is_whole, said) = setup.run(&["verify"]);
-    assert!(is_whole, "{said}");
+    assert_eq!(rows(&db, "bell WHERE command_name = 'ring'").await, 2);
+    let (is_intact, printed) = setup.run(&["verify"]);
+    assert!(is_intact, "{printed}");
 }
 
 on_each_engine!(timers_outlast_the_archive_and_end_with_their_entity, erased_deleted_archived);
 
 /// Timers are set, run and cancelled continuously during the export.
-async fn moved(place: Place) {
-    let (code, folder, old) = (Code::new(), tempfile::tempdir().unwrap(), Place::sqlite().unwrap());
+async fn moved(db: TestDb) {
+    let (code, directory, old) = (Code::new(), tempfile::tempdir().unwrap(), TestDb::sqlite().unwrap());
     let server = code.on(&old).start();
     let bells = Bells::at(&server.base);
     let waits = json!({"ring": {"in": "1h", "request": {"exact": u64::MAX}}});
@@ -63,17 +63,17 @@ async fn moved(place: Place) {
         .await;
     execute(&old, "UPDATE quokka_tasks SET due_at = NULL, reason = 'why' WHERE entity_id = 'w0'")
         .await;
-    let file = folder.path().join("all.jsonl").to_str().unwrap().to_owned();
+    let file = directory.path().join("all.jsonl").to_str().unwrap().to_owned();
     let (setup, to) = (code.on(&old), file.clone());
     let export = tokio::task::spawn_blocking(move || setup.run(&["export", "--to", &to]));
     for step in (0..).take_while(|_| !export.is_finished()) {
         let tasks = if step / 7 % 2 == 0 { json!({"in": "1h"}) } else { Value::Null };
         bells.ok(&format!("c{}/change", step % 7), json!({"ring": tasks})).await;
     }
-    let (has_exported, said) = export.await.unwrap();
-    assert!(has_exported, "{said}");
-    let (has_imported, said) = code.on(&place).run(&["import", &file]);
-    assert!(has_imported, "{said}");
+    let (has_exported, printed) = export.await.unwrap();
+    assert!(has_exported, "{printed}");
+    let (has_imported, printed) = code.on(&db).run(&["import", &file]);
+    assert!(has_imported, "{printed}");
 
     // The newest event of each entity determines what is pending.
     let mut newest = std::collections::BTreeMap::new();
@@ -91,28 +91,28 @@ async fn moved(place: Place) {
             (None, false) => ("1 = 1".into(), 0),
         };
         let condition = format!("entity_id = '{id}' AND {condition}");
-        assert_eq!(pending(&place, &condition).await, count, "{event}");
+        assert_eq!(pending(&db, &condition).await, count, "{event}");
     }
-    assert_eq!(pending(&place, "due_at IS NULL AND reason = 'why'").await, 1);
-    let server = code.on(&place).start();
+    assert_eq!(pending(&db, "due_at IS NULL AND reason = 'why'").await, 1);
+    let server = code.on(&db).start();
     let bells = Bells::at(&server.base);
-    make_due(&place, "entity_id LIKE 'w%'").await;
-    until_pending(&place, "entity_id LIKE 'w%'", 0).await;
-    assert_eq!(rows(&place, "bell WHERE command_name = 'ring' AND entity_id LIKE 'w%'").await, 40);
+    make_due(&db, "entity_id LIKE 'w%'").await;
+    until_pending(&db, "entity_id LIKE 'w%'", 0).await;
+    assert_eq!(rows(&db, "bell WHERE command_name = 'ring' AND entity_id LIKE 'w%'").await, 40);
     assert_eq!(bells.rung("w39", 1).await[0]["request"], waits["ring"]["request"]);
 }
 
 on_each_engine!(an_export_has_the_timers_that_were_pending_in_its_snapshot, moved, on_vitess);
 
 /// Timers still run, because the documents were rolled back too. Calls may already have been sent.
-async fn restored(place: Place) {
+async fn restored(db: TestDb) {
     let code = Code::new();
-    let setup = code.on(&place);
+    let setup = code.on(&db);
     let server = setup.start();
     Bells::at(&server.base).ok("a/change", json!({"ring": {"in": "1h"}})).await;
     server.kill();
     let options = store::Options {
-        url: place.url(),
+        url: db.url(),
         shards: quokka_core::ShardCount::new(6).unwrap(),
         pool: 2,
         statement_timeout: Duration::from_secs(30),
@@ -120,8 +120,8 @@ async fn restored(place: Place) {
     let store = store::open(&options).await.unwrap();
     let are_held = async || store::tasks::are_calls_held(&*store).await.unwrap();
     assert!(!are_held().await);
-    execute(&place, "UPDATE quokka_log SET restored = restored + 1").await;
-    make_due(&place, "1 = 1").await;
+    execute(&db, "UPDATE quokka_log SET restored = restored + 1").await;
+    make_due(&db, "1 = 1").await;
     let server = setup.start();
     let bells = Bells::at(&server.base);
     bells.rung("a", 1).await;
@@ -129,11 +129,11 @@ async fn restored(place: Place) {
     store::tasks::release(&*store).await.unwrap();
 
     // A failover loses the run, and the server detects that automatically.
-    execute(&place, "DELETE FROM bell WHERE version = 2").await;
+    execute(&db, "DELETE FROM bell WHERE version = 2").await;
     bells.ok("a/set", Value::Null).await;
     server.has_logged("the log was rolled back").await;
     crate::store::until("the rollback is recorded", async || {
-        rows(&place, "quokka_log WHERE restored > 1").await == 1
+        rows(&db, "quokka_log WHERE restored > 1").await == 1
     })
     .await;
     assert!(!are_held().await);
@@ -144,15 +144,15 @@ on_each_engine!(after_a_restore_timers_run_and_calls_are_held, restored);
 /// An imported copy simulates a database that was rolled back: the same command leads to the same
 /// calls, at other times and versions. In an unrelated database, the calls have other ids. Their
 /// address is not configured, so they stay pending.
-async fn handled_again(copy: Place) {
+async fn handled_again(copy: TestDb) {
     let (code, mut ids) = (Code::new(), Vec::new());
-    let (original, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    let file = folder.path().join("all.jsonl").to_str().unwrap().to_owned();
+    let (original, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let file = directory.path().join("all.jsonl").to_str().unwrap().to_owned();
     code.on(&original).start().kill();
     assert!(code.on(&original).run(&["export", "--to", &file]).0);
     assert!(code.on(&copy).run(&["import", &file]).0);
-    for (detours, place) in [(0, original), (2, copy), (0, Place::sqlite().unwrap())] {
-        let server = code.on(&place).start();
+    for (detours, db) in [(0, original), (2, copy), (0, TestDb::sqlite().unwrap())] {
+        let server = code.on(&db).start();
         let bells = Bells::at(&server.base);
         for _ in 0..detours {
             bells.ok("a/set", Value::Null).await;

@@ -2,9 +2,9 @@
 
 use super::provider::Provider;
 use crate::e2e::access::new_token;
-use crate::running::says;
+use crate::running::assert_output;
 use crate::store::until;
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, send};
 use quokka_core::{EntityId, EntityKey, EntityType};
 use quokka_storage::store::tasks::{self, Retry};
@@ -34,27 +34,27 @@ struct Stage {
     client: reqwest::Client,
     /// The bearer token, if the server requires one.
     token: String,
-    place: Place,
-    folder: TempDir,
+    db: TestDb,
+    directory: TempDir,
 }
 
 impl Stage {
-    fn new(place: Place, settings: &str) -> Stage {
-        let folder = tempfile::tempdir().unwrap();
-        let (entities, config) = (folder.path().join("entities"), folder.path().join("q.toml"));
+    fn new(test_db: TestDb, settings: &str) -> Stage {
+        let dir = tempfile::tempdir().unwrap();
+        let (entities, config) = (dir.path().join("entities"), dir.path().join("q.toml"));
         std::fs::create_dir(&entities).unwrap();
         for name in ["alarm.js", "bell.js"] {
             std::fs::write(entities.join(name), ALARM).unwrap();
         }
         std::fs::write(&config, settings).unwrap();
-        let mut setup = place.setup().entities(&entities);
+        let mut setup = test_db.setup().entities(&entities);
         setup.config = Some(config);
-        Stage { server: setup.start(), client: client(), token: String::new(), place, folder }
+        Stage { server: setup.start(), client: client(), token: String::new(), db: test_db, directory: dir }
     }
 
     /// Sends a request such as `GET /v1/tasks`.
-    async fn ask_at(&self, base: &str, token: &str, asked: &str, body: Value) -> Reply {
-        let (method, path) = asked.split_once(' ').unwrap();
+    async fn request_at(&self, base: &str, token: &str, sent: &str, body: Value) -> Reply {
+        let (method, path) = sent.split_once(' ').unwrap();
         let mut request = self.client.request(method.parse().unwrap(), format!("{base}{path}"));
         if !token.is_empty() {
             request = request.bearer_auth(token);
@@ -65,19 +65,19 @@ impl Stage {
         send(request).await.unwrap()
     }
 
-    async fn ask(&self, asked: &str) -> Reply {
-        self.ask_at(&self.server.base, &self.token, asked, Value::Null).await
+    async fn request(&self, request: &str) -> Reply {
+        self.request_at(&self.server.base, &self.token, request, Value::Null).await
     }
 
-    async fn told(&self, asked: &str) -> Value {
-        let reply = self.ask(asked).await;
-        assert_eq!(reply.status, 200, "{asked}: {}\n{}", reply.body, self.server.log());
+    async fn response_json(&self, request: &str) -> Value {
+        let reply = self.request(request).await;
+        assert_eq!(reply.status, 200, "{request}: {}\n{}", reply.body, self.server.log());
         reply.json()
     }
 
     async fn set(&self, entity: &str, tasks: Value) {
-        let asked = format!("POST /v1/entities/{entity}/set");
-        let reply = self.ask_at(&self.server.base, &self.token, &asked, tasks).await;
+        let request = format!("POST /v1/entities/{entity}/set");
+        let reply = self.request_at(&self.server.base, &self.token, &request, tasks).await;
         assert_eq!(reply.status, 200, "{}\n{}", reply.body, self.server.log());
     }
 
@@ -85,7 +85,7 @@ impl Stage {
     async fn listed(&self, path: &str) -> Vec<String> {
         let (mut names, mut cursor) = (Vec::new(), String::new());
         loop {
-            let page = self.told(&format!("GET {path}{cursor}")).await;
+            let page = self.response_json(&format!("GET {path}{cursor}")).await;
             for task in page["tasks"].as_array().unwrap() {
                 let text = |member: &str| task[member].as_str().unwrap();
                 names.push(format!(
@@ -102,25 +102,25 @@ impl Stage {
 
     /// The first task of an entity.
     async fn task(&self, entity: &str) -> Value {
-        self.told(&format!("GET /v1/entities/{entity}/tasks")).await["tasks"][0].clone()
+        self.response_json(&format!("GET /v1/entities/{entity}/tasks")).await["tasks"][0].clone()
     }
 
     async fn rung(&self, entity: &str) -> Value {
-        self.told(&format!("GET /v1/entities/{entity}")).await["state"]["rung"].take()
+        self.response_json(&format!("GET /v1/entities/{entity}")).await["state"]["rung"].take()
     }
 
     async fn metric(&self, name: &str) -> f64 {
-        let text = self.ask("GET /metrics").await.body;
+        let text = self.request("GET /metrics").await.body;
         text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap()
     }
 
     fn quokka(&self, arguments: &str) -> (bool, String) {
         let line = format!("tasks {arguments} --url {}", self.server.base);
-        self.place.setup().run(&line.split(' ').collect::<Vec<_>>())
+        self.db.setup().run(&line.split(' ').collect::<Vec<_>>())
     }
 
     async fn store(&self) -> Arc<dyn Store> {
-        conformance::store(&self.place.url()).await
+        conformance::store(&self.db.url()).await
     }
 }
 
@@ -147,11 +147,11 @@ fn sorted(mut names: Vec<String>) -> Vec<String> {
 
 on_each_engine!(tasks_are_listed_cancelled_run_and_released, operate, on_vitess);
 
-async fn operate(place: Place) {
+async fn operate(db: TestDb) {
     let mut provider = Provider::start().await;
     let secret = "whsec_AAECAwQFBgcICQoLDA0ODw==";
     let settings = format!("[calls.post]\nurl = '{}'\nsecret = '{secret}'", provider.url);
-    let stage = Stage::new(place, &settings);
+    let stage = Stage::new(db, &settings);
     let store = stage.store().await;
     restore(&*store).await;
     stage.set("alarm/caller", json!({"mail": {"to": "post", "body": {"n": 1}}})).await;
@@ -172,14 +172,14 @@ async fn operate(place: Place) {
     let call = stage.task("alarm/caller").await;
     assert_eq!((&call["kind"], &call["state"]), (&json!("call"), &json!("overdue")), "{call}");
     stage.set("alarm/unwanted", json!({"mail": {"to": "post"}})).await;
-    stage.told("DELETE /v1/entities/alarm/unwanted/tasks/mail").await;
-    assert_eq!(stage.told("POST /v1/entities/alarm/caller/tasks/mail/run").await["held"], true);
-    assert_eq!(stage.told("GET /v1/tasks").await["calls_held"], true);
+    stage.response_json("DELETE /v1/entities/alarm/unwanted/tasks/mail").await;
+    assert_eq!(stage.response_json("POST /v1/entities/alarm/caller/tasks/mail/run").await["held"], true);
+    assert_eq!(stage.response_json("GET /v1/tasks").await["calls_held"], true);
     for were_held in [true, false] {
-        assert_eq!(stage.told("POST /v1/admin/tasks/release").await["released"], were_held);
-        assert_eq!(stage.told("GET /v1/tasks").await["calls_held"], false);
+        assert_eq!(stage.response_json("POST /v1/admin/tasks/release").await["released"], were_held);
+        assert_eq!(stage.response_json("GET /v1/tasks").await["calls_held"], false);
     }
-    assert_eq!(provider.next().await.answer(200, ""), call["webhook_id"]);
+    assert_eq!(provider.next().await.respond(200, ""), call["webhook_id"]);
     until("the call ends", async || stage.task("alarm/caller").await.is_null()).await;
     assert!(provider.is_idle(), "a call that was cancelled while held is not sent");
 }
@@ -231,27 +231,27 @@ async fn list(stage: &Stage) {
 }
 
 async fn cancel(stage: &Stage) {
-    let asked = "DELETE /v1/entities/alarm/a/tasks/x";
+    let request = "DELETE /v1/entities/alarm/a/tasks/x";
     let expected = json!({"entity_type": "alarm", "entity_id": "a", "name": "x", "version": 2});
-    assert_eq!(stage.told(asked).await, expected);
-    assert_eq!(stage.ask(asked).await.told(), "404 task-not-found");
+    assert_eq!(stage.response_json(request).await, expected);
+    assert_eq!(stage.request(request).await.summary(), "404 task-not-found");
     assert_eq!(stage.listed("/v1/entities/alarm/a/tasks?").await, ["alarm/a y"]);
-    let event = &stage.told("GET /v1/entities/alarm/a/events").await["events"][1];
+    let event = &stage.response_json("GET /v1/entities/alarm/a/events").await["events"][1];
     let shown = ["command", "rejected", "tasks"].map(|member| event[member].clone());
     assert_eq!(shown, [json!("CANCELLED"), json!(true), json!({"x": null})]);
-    let setup = stage.place.setup().entities(&stage.folder.path().join("entities"));
-    let (is_same, said) = setup.run(&["replay"]);
-    assert!(is_same, "{said}");
+    let setup = stage.db.setup().entities(&stage.directory.path().join("entities"));
+    let (is_same, printed) = setup.run(&["replay"]);
+    assert!(is_same, "{printed}");
 
     // A cancellation that returns 200 has stopped the timer. Any other came too late.
     for id in 0..8 {
         let entity = format!("alarm/race-{id}");
         stage.set(&entity, json!({"now": {"in": id * 3}})).await;
-        let told = stage.ask(&format!("DELETE /v1/entities/{entity}/tasks/now")).await.told();
+        let summary = stage.request(&format!("DELETE /v1/entities/{entity}/tasks/now")).await.summary();
         let events =
-            stage.told(&format!("GET /v1/entities/{entity}/events")).await["events"].take();
-        let command = if told == "200" { "CANCELLED" } else { "ring" };
-        assert!(told == "200" || told == "404 task-not-found", "{told}");
+            stage.response_json(&format!("GET /v1/entities/{entity}/events")).await["events"].take();
+        let command = if summary == "200" { "CANCELLED" } else { "ring" };
+        assert!(summary == "200" || summary == "404 task-not-found", "{summary}");
         assert_eq!((&events[1]["command"], &events[2]), (&json!(command), &Value::Null));
         assert_eq!(stage.task(&entity).await, Value::Null);
     }
@@ -259,10 +259,10 @@ async fn cancel(stage: &Stage) {
 
 async fn run_now(stage: &Stage) {
     for (entity, name) in [("alarm/z", "soon"), ("alarm/stuck-1", "a")] {
-        let asked = format!("POST /v1/entities/{entity}/tasks/{name}/run");
-        assert_eq!(stage.told(&asked).await["held"], false);
+        let request = format!("POST /v1/entities/{entity}/tasks/{name}/run");
+        assert_eq!(stage.response_json(&request).await["held"], false);
         until("it runs", async || stage.rung(entity).await == json!([name])).await;
-        assert_eq!(stage.ask(&asked).await.told(), "404 task-not-found");
+        assert_eq!(stage.request(&request).await.summary(), "404 task-not-found");
     }
     stage.set("alarm/again", json!({"tick": {"every": LATER}})).await;
     let planned = async || {
@@ -270,17 +270,17 @@ async fn run_now(stage: &Stage) {
         task["planned_at"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap()
     };
     let first = planned().await;
-    stage.told("POST /v1/entities/alarm/again/tasks/tick/run").await;
+    stage.response_json("POST /v1/entities/alarm/again/tasks/tick/run").await;
     until("it runs", async || stage.rung("alarm/again").await == json!(["tick"])).await;
     assert_eq!(planned().await.duration_since(first).as_hours(), 2400, "replaces the next run");
 }
 
 #[tokio::test]
 async fn invalid_requests_fail_and_a_command_may_be_named_tasks() {
-    let stage = Stage::new(Place::sqlite().unwrap(), "");
-    assert_eq!(stage.told("POST /v1/entities/alarm/a/tasks").await["response"], "my own");
+    let stage = Stage::new(TestDb::sqlite().unwrap(), "");
+    assert_eq!(stage.response_json("POST /v1/entities/alarm/a/tasks").await["response"], "my own");
     stage.set("alarm/a", json!({"x": {"in": LATER}})).await;
-    for (asked, expected) in [
+    for (request, expected) in [
         ("GET /v1/tasks?state=late", "400 invalid-query"),
         ("GET /v1/tasks?before=tomorrow", "400 invalid-query"),
         ("GET /v1/tasks?state=stuck&before=2027-01-01T00:00:00Z", "400 invalid-query"),
@@ -295,34 +295,34 @@ async fn invalid_requests_fail_and_a_command_may_be_named_tasks() {
         ("DELETE /v1/entities/alarm/a/tasks/w", "404 task-not-found"),
         ("POST /v1/entities/alarm/nobody/tasks/x/run", "404 task-not-found"),
     ] {
-        assert_eq!(stage.ask(asked).await.told(), expected, "{asked}");
+        assert_eq!(stage.request(request).await.summary(), expected, "{request}");
     }
-    let forged = stage.ask("POST /v1/entities/alarm/a/CANCELLED").await;
-    assert_eq!(forged.told(), "404 unknown-command", "the name is reserved for cancellations");
+    let forged = stage.request("POST /v1/entities/alarm/a/CANCELLED").await;
+    assert_eq!(forged.summary(), "404 unknown-command", "the name is reserved for cancellations");
     assert_eq!(stage.listed("/v1/tasks?").await, ["alarm/a x"]);
-    let path = &stage.told("GET /v1/openapi.json").await["paths"]["/v1/entities/alarm/{id}/tasks"];
+    let path = &stage.response_json("GET /v1/openapi.json").await["paths"]["/v1/entities/alarm/{id}/tasks"];
     let ids = ["get", "post"].map(|method| path[method]["operationId"].clone());
     assert_eq!(ids, ["pending_tasks_of_alarm", "alarm_tasks"]);
 }
 
 #[tokio::test]
 async fn pages_end_early_if_tasks_are_large_or_matches_are_rare() {
-    let stage = Stage::new(Place::sqlite().unwrap(), "");
+    let stage = Stage::new(TestDb::sqlite().unwrap(), "");
     let large = json!({"in": LATER, "request": "x".repeat(60_000)});
     for id in 0..4 {
         let tasks = (0..10).map(|name| (format!("t{name}"), large.clone())).collect();
         stage.set(&format!("bell/b{id}"), Value::Object(tasks)).await;
     }
-    let first = stage.told("GET /v1/tasks").await;
+    let first = stage.response_json("GET /v1/tasks").await;
     assert!(first["tasks"].as_array().unwrap().len() < 40 && first["next"].is_string());
 
     let earlier = "WITH RECURSIVE ids(id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM ids LIMIT 6000) \
         INSERT INTO quokka_tasks (entity_type, entity_id, name, shard, version, address, planned_at, options) \
         SELECT 'alarm', CAST(id AS TEXT), 'x', id % 64, 1, '', 0, '{}' FROM ids";
     stage.store().await.execute(vec![Sql::plain(earlier)]).await.unwrap();
-    let stuck_bells = stage.told("GET /v1/tasks?type=bell&state=stuck").await;
+    let stuck_bells = stage.response_json("GET /v1/tasks?type=bell&state=stuck").await;
     assert!(stuck_bells["tasks"] == json!([]) && stuck_bells["next"].is_string());
-    says(stage.quokka("list --type bell --state stuck"), true, &["no pending tasks match"]);
+    assert_output(stage.quokka("list --type bell --state stuck"), true, &["no pending tasks match"]);
     let mut bells = sorted(stage.listed("/v1/tasks?type=bell&state=waiting").await);
     assert_eq!(bells.len(), 40);
     bells.dedup();
@@ -331,29 +331,29 @@ async fn pages_end_early_if_tasks_are_large_or_matches_are_rare() {
 
 #[tokio::test]
 async fn the_command_line_lists_runs_cancels_and_releases() {
-    let stage = Stage::new(Place::sqlite().unwrap(), "");
+    let stage = Stage::new(TestDb::sqlite().unwrap(), "");
     let store = stage.store().await;
     stage.set("alarm/a", json!({"broken": {"in": LATER, "run": "jam"}})).await;
     stage.set("bell/b", json!({"x": {"in": LATER}, "y": {"in": LATER}})).await;
     make_stuck(&*store, "a").await;
     restore(&*store).await;
-    says(stage.quokka("list"), true, &["alarm/a", "it broke", "bell/b", "calls are held"]);
-    says(stage.quokka("release"), true, &["calls released"]);
-    says(stage.quokka("release"), true, &["no calls were held"]);
+    assert_output(stage.quokka("list"), true, &["alarm/a", "it broke", "bell/b", "calls are held"]);
+    assert_output(stage.quokka("release"), true, &["calls released"]);
+    assert_output(stage.quokka("release"), true, &["no calls were held"]);
 
-    says(stage.quokka("run alarm/a broken"), true, &["broken of alarm/a is due now"]);
+    assert_output(stage.quokka("run alarm/a broken"), true, &["broken of alarm/a is due now"]);
     until("it is stuck again", async || stage.task("alarm/a").await["attempts"] == 37).await;
     assert_eq!(stage.metric("quokka_task_commands_failed_total").await, 1.0);
-    let stuck = says(stage.quokka("list --state stuck"), true, &["the bell is jammed"]);
+    let stuck = assert_output(stage.quokka("list --state stuck"), true, &["the bell is jammed"]);
     assert!(!stuck.contains("bell/b") && !stuck.contains("held"), "{stuck}");
-    says(stage.quokka("cancel alarm/a broken"), true, &["was cancelled at version 2"]);
-    says(stage.quokka("cancel alarm/a broken"), false, &["404 task-not-found"]);
-    says(stage.quokka("cancel alarm broken"), false, &["type/id"]);
+    assert_output(stage.quokka("cancel alarm/a broken"), true, &["was cancelled at version 2"]);
+    assert_output(stage.quokka("cancel alarm/a broken"), false, &["404 task-not-found"]);
+    assert_output(stage.quokka("cancel alarm broken"), false, &["type/id"]);
 
-    says(stage.quokka("list --limit 1"), true, &["there may be more"]);
-    let listed = says(stage.quokka("list --entity bell/b --json"), true, &[]);
+    assert_output(stage.quokka("list --limit 1"), true, &["there may be more"]);
+    let listed = assert_output(stage.quokka("list --entity bell/b --json"), true, &[]);
     let listed: Value = serde_json::from_str(&listed).unwrap();
-    assert_eq!(listed, stage.told("GET /v1/tasks").await);
+    assert_eq!(listed, stage.response_json("GET /v1/tasks").await);
 }
 
 #[tokio::test]
@@ -365,13 +365,13 @@ async fn options_are_visible_to_history_readers_and_reasons_to_operators() {
         "[admin]\nlisten = '{operators}'\n[auth.roles.operator]\nrules = ['admin:tasks']\n{}\n{}\n{}",
         admin.1, service.1, operator.1
     );
-    let stage = Stage { token: admin.0, ..Stage::new(Place::sqlite().unwrap(), &settings) };
+    let stage = Stage { token: admin.0, ..Stage::new(TestDb::sqlite().unwrap(), &settings) };
     stage.set("alarm/a", json!({"x": {"in": LATER, "request": "secret"}})).await;
     make_stuck(&*stage.store().await, "a").await;
     let (clients, operators) = (&stage.server.base, &format!("http://{operators}"));
     let (of_one, of_all) = ("GET /v1/entities/alarm/a/tasks", "GET /v1/tasks");
     let cancel = "DELETE /v1/entities/alarm/a/tasks/x";
-    for (base, token, asked, expected) in [
+    for (base, token, request, expected) in [
         (clients, &stage.token, of_one, "200 secret it broke"),
         (clients, &service.0, of_one, "200 secret"),
         (clients, &operator.0, of_one, "403 forbidden"),
@@ -384,17 +384,17 @@ async fn options_are_visible_to_history_readers_and_reasons_to_operators() {
         (clients, &stage.token, "POST /v1/entities/alarm/a/tasks/x/run", "404 not-found"),
         (operators, &operator.0, cancel, "200"),
     ] {
-        let reply = stage.ask_at(base, token, asked, Value::Null).await;
-        let mut seen = vec![reply.told()];
-        seen.extend(
+        let reply = stage.request_at(base, token, request, Value::Null).await;
+        let mut received = vec![reply.summary()];
+        received.extend(
             ["secret", "it broke"]
                 .map(String::from)
                 .into_iter()
                 .filter(|text| reply.body.contains(text)),
         );
-        assert_eq!(seen.join(" "), expected, "{asked} at {base}: {}", reply.body);
+        assert_eq!(received.join(" "), expected, "{request} at {base}: {}", reply.body);
     }
-    let history = stage.told("GET /v1/entities/alarm/a/events").await;
+    let history = stage.response_json("GET /v1/entities/alarm/a/events").await;
     assert_eq!(history["events"][1]["caller"]["subject"], "operator");
     stage.server.has_logged("/v1/entities/alarm/a/tasks/x").await;
 }

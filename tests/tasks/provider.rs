@@ -20,16 +20,16 @@ pub struct Request {
     pub path: String,
     pub body: String,
     pub headers: HeaderMap,
-    answer: oneshot::Sender<Response>,
+    response: oneshot::Sender<Response>,
 }
 
 impl Provider {
     pub async fn start() -> Provider {
-        let (tell, requests) = mpsc::unbounded_channel();
+        let (send_line, requests) = mpsc::unbounded_channel();
         let take = move |method: Method, uri: Uri, headers: HeaderMap, body: String| {
-            let (answer, answered) = oneshot::channel();
-            let _ = tell.send(Request { method, path: uri.to_string(), body, headers, answer });
-            async move { answered.await.unwrap_or(StatusCode::BAD_GATEWAY.into_response()) }
+            let (reply, responded) = oneshot::channel();
+            let _ = send_line.send(Request { method, path: uri.to_string(), body, headers, response: reply });
+            async move { responded.await.unwrap_or(StatusCode::BAD_GATEWAY.into_response()) }
         };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/v1", listener.local_addr().unwrap());
@@ -68,13 +68,13 @@ impl Request {
     }
 
     /// Responds to the request and returns its `webhook-id`.
-    pub fn answer(self, status: u16, body: &str) -> String {
-        self.answer_with((StatusCode::from_u16(status).unwrap(), body.to_owned()))
+    pub fn respond(self, status: u16, body: &str) -> String {
+        self.respond_with((StatusCode::from_u16(status).unwrap(), body.to_owned()))
     }
 
-    pub fn answer_with(self, response: impl IntoResponse) -> String {
+    pub fn respond_with(self, response: impl IntoResponse) -> String {
         let id = self.header("webhook-id").to_owned();
-        let _ = self.answer.send(response.into_response());
+        let _ = self.response.send(response.into_response());
         id
     }
 }

@@ -3,7 +3,7 @@
 use super::provider::Provider;
 use super::timed::{Bells, Code, until_pending};
 use crate::support::collector::Collector;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::Setup;
 use axum::http::StatusCode;
 use rustix::process::Signal;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 
-fn setup(code: &Code, place: &Place, provider: &Provider) -> Setup {
+fn setup(code: &Code, db: &TestDb, provider: &Provider) -> Setup {
     let settings = [
         ("url", &*provider.url),
         ("secret", SECRET),
@@ -20,7 +20,7 @@ fn setup(code: &Code, place: &Place, provider: &Provider) -> Setup {
         ("timeout", "5m"),
     ];
     let set = |setup: Setup, (key, value)| setup.set(&format!("calls.bank.{key}"), value);
-    settings.into_iter().fold(code.on(place), set)
+    settings.into_iter().fold(code.on(db), set)
 }
 
 async fn call(bells: &Bells, id: &str, mut options: Value) {
@@ -30,9 +30,9 @@ async fn call(bells: &Bells, id: &str, mut options: Value) {
 
 #[tokio::test]
 async fn a_call_is_sent_and_judged_as_its_options_say() {
-    let (Some(place), code) = (Place::sqlite(), Code::new()) else { return };
+    let (Some(db), code) = (TestDb::sqlite(), Code::new()) else { return };
     let mut provider = Provider::start().await;
-    let server = setup(&code, &place, &provider).start();
+    let server = setup(&code, &db, &provider).start();
     let bells = Bells::at(&server.base);
     let headers = json!({"Authorization": "mine", "Idempotency-Key": "order-7", "x-none": null});
     let form = json!({"amount": 5, "metadata": {"order": "a&b=c", "none": null}});
@@ -47,11 +47,11 @@ async fn a_call_is_sent_and_judged_as_its_options_say() {
     assert_eq!(sent, ["application/x-www-form-urlencoded", "Bearer hush", "order-7"]);
     assert!(first.is_signed_with(SECRET));
     assert!(!first.headers.contains_key("x-none") && !first.headers.contains_key("traceparent"));
-    first.answer(409, "");
-    until_pending(&place, "reason = 'status 409'", 1).await;
+    first.respond(409, "");
+    until_pending(&db, "reason = 'status 409'", 1).await;
     bells.post("entities/bell/a/tasks/pay/run", "application/json", String::new()).await;
     let moved = (StatusCode::SEE_OTHER, [("location", "/7"), ("x-other", "1")], "");
-    provider.next().await.answer_with(moved);
+    provider.next().await.respond_with(moved);
     let expected = json!({"status": 303, "body": "", "headers": {"location": "/7"}, "attempts": 2});
     assert_eq!(bells.rung("a", 1).await[0]["request"], expected);
 
@@ -67,8 +67,8 @@ async fn a_call_is_sent_and_judged_as_its_options_say() {
         let sent = request.headers.get("content-length").map(|it| it.to_str().unwrap());
         assert_eq!((request.method.as_str(), sent, &*request.body), (method, length, ""));
         assert!(request.is_signed_with(SECRET));
-        request.answer(404, "");
-        until_pending(&place, "1 = 1", 0).await;
+        request.respond(404, "");
+        until_pending(&db, "1 = 1", 0).await;
     }
 
     call(&bells, "c", json!({"method": "PUT", "then": "ring"})).await;
@@ -76,7 +76,7 @@ async fn a_call_is_sent_and_judged_as_its_options_say() {
         json!({"failed": "the method is not in the destination's methods", "attempts": 0});
     assert_eq!(bells.rung("c", 1).await[0]["request"], refused);
     let injected = json!({"pay": {"to": "bank", "headers": {"a": "1\r\nx-admin: 1"}}});
-    assert_eq!(bells.send("d/change", injected).await.told(), "500 handler-failed");
+    assert_eq!(bells.send("d/change", injected).await.summary(), "500 handler-failed");
     assert!(provider.is_idle());
     let shown = format!("{}{:?}", server.log(), bells.events("a").await);
     assert!(!shown.contains("hush") && !shown.contains(SECRET), "{shown}");
@@ -84,9 +84,9 @@ async fn a_call_is_sent_and_judged_as_its_options_say() {
 
 #[tokio::test]
 async fn timers_and_calls_have_spans_and_calls_carry_their_context() {
-    let (Some(place), code) = (Place::sqlite(), Code::new()) else { return };
+    let (Some(db), code) = (TestDb::sqlite(), Code::new()) else { return };
     let (mut provider, collector) = (Provider::start().await, Collector::start().await);
-    let setup = setup(&code, &place, &provider).set("traces.url", &collector.url);
+    let setup = setup(&code, &db, &provider).set("traces.url", &collector.url);
     let server = setup.set("traces.ratio", "1").start();
     let bells = Bells::at(&server.base);
     bells.ok("personal1/change", json!({"of_personal1": {"in": 0, "run": "ring"}})).await;
@@ -100,7 +100,7 @@ async fn timers_and_calls_have_spans_and_calls_carry_their_context() {
             .await;
         let request = provider.next().await;
         sent.push(request.header("traceparent").to_owned());
-        request.answer(402, "");
+        request.respond(402, "");
         bells.rung(id, 1).await;
     }
     server.signal(Signal::TERM);
@@ -125,15 +125,15 @@ async fn timers_and_calls_have_spans_and_calls_carry_their_context() {
 
 #[tokio::test]
 async fn a_reload_applies_methods_and_a_configured_traceparent_wins() {
-    let (Some(place), code) = (Place::sqlite(), Code::new()) else { return };
+    let (Some(db), code) = (TestDb::sqlite(), Code::new()) else { return };
     let (mut provider, collector) = (Provider::start().await, Collector::start().await);
-    let (folder, parent) =
+    let (directory, parent) =
         (tempfile::tempdir().unwrap(), format!("00-{0}{0}-{0}-01", "7".repeat(16)));
-    let file = folder.path().join("quokka.toml");
+    let file = directory.path().join("quokka.toml");
     let section =
         format!("[calls.bank]\nurl = '{}'\nheaders = 'traceparent={parent}'", provider.url);
     std::fs::write(&file, &section).unwrap();
-    let setup = Setup { config: Some(file.clone()), ..code.on(&place) };
+    let setup = Setup { config: Some(file.clone()), ..code.on(&db) };
     let server = setup.set("traces.url", &collector.url).set("traces.ratio", "1").start();
     std::fs::write(&file, format!("{section}\nmethods = ['PUT']")).unwrap();
     server.signal(Signal::HUP);

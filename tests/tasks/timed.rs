@@ -3,7 +3,7 @@
 use crate::archive::rows;
 use crate::e2e::load::history;
 use crate::store::until;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Reply, Setup, client, post, send};
 use serde_json::{Value, json};
 
@@ -12,17 +12,17 @@ pub struct Code(tempfile::TempDir);
 
 impl Code {
     pub fn new() -> Code {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("bell.js"), include_str!("timed.js")).unwrap();
-        Code(folder)
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("bell.js"), include_str!("timed.js")).unwrap();
+        Code(directory)
     }
 
     pub fn write(&self, file: &str, text: &str) {
         std::fs::write(self.0.path().join(file), text).unwrap();
     }
 
-    pub fn on(&self, place: &Place) -> Setup {
-        let setup = place.setup().entities(self.0.path()).set("storage.shards", "6");
+    pub fn on(&self, db: &TestDb) -> Setup {
+        let setup = db.setup().entities(self.0.path()).set("storage.shards", "6");
         setup.set("commands.timeout", "25s").set("commands.bundle_timeout", "25s")
     }
 }
@@ -54,8 +54,8 @@ impl Bells {
     pub async fn change_all(&self, changes: impl Iterator<Item = (String, Value)>) {
         let lines: Vec<String> =
             changes.map(|(id, tasks)| format!("{}\n", line(&id, "change", tasks))).collect();
-        let answers = self.post("commands", "application/x-ndjson", lines.concat()).await.body;
-        assert_eq!(answers.matches("\"status\":200").count(), lines.len(), "{answers}");
+        let responses = self.post("commands", "application/x-ndjson", lines.concat()).await.body;
+        assert_eq!(responses.matches("\"status\":200").count(), lines.len(), "{responses}");
     }
 
     pub async fn events(&self, id: &str) -> Vec<Value> {
@@ -81,13 +81,13 @@ pub fn line(id: &str, command: &str, request: Value) -> Value {
 }
 
 /// The number of tasks that match an SQL condition.
-pub async fn pending(place: &Place, condition: &str) -> u64 {
-    rows(place, &format!("quokka_tasks WHERE {condition}")).await
+pub async fn pending(db: &TestDb, condition: &str) -> u64 {
+    rows(db, &format!("quokka_tasks WHERE {condition}")).await
 }
 
-pub async fn until_pending(place: &Place, condition: &str, count: u64) {
+pub async fn until_pending(db: &TestDb, condition: &str, count: u64) {
     let what = format!("{count} tasks with {condition}");
-    until(&what, async || pending(place, condition).await == count).await;
+    until(&what, async || pending(db, condition).await == count).await;
 }
 
 /// In milliseconds.
@@ -97,7 +97,7 @@ pub fn committed_at(event: &Value) -> i64 {
 }
 
 /// A field of `context.task`, or `context.now`, as a run saw it.
-pub fn seen(event: &Value, member: &str) -> i64 {
+pub fn observed(event: &Value, member: &str) -> i64 {
     event["response"][member].as_i64().unwrap_or_else(|| panic!("{event}"))
 }
 

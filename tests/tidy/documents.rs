@@ -81,11 +81,11 @@ fn help(subcommand: &str) -> Option<String> {
 #[test]
 fn commands_in_documents_exist() {
     let mut known: BTreeMap<String, Option<String>> = BTreeMap::new();
-    let (mut problems, mut seen) = (Vec::new(), 0);
+    let (mut problems, mut checked) = (Vec::new(), 0);
     for path in documents() {
         for (line, text) in code_of(&read(&path)) {
             let Some(arguments) = quokka_arguments(&text) else { continue };
-            let place = format!("{}:{line}", path.display());
+            let location = format!("{}:{line}", path.display());
             let is_word = |word: &&&str| word.starts_with(|first: char| first.is_ascii_lowercase());
             let words: Vec<&str> = arguments.iter().take_while(is_word).copied().collect();
             let subcommand = words.first().copied().unwrap_or_default();
@@ -95,10 +95,10 @@ fn commands_in_documents_exist() {
                 known.entry(name.to_owned()).or_insert_with_key(|name| help(name)).clone()
             };
             let Some(help) = explained(&longer).or_else(|| explained(subcommand)) else {
-                problems.push(format!("{place}: there is no `quokka {subcommand}`"));
+                problems.push(format!("{location}: there is no `quokka {subcommand}`"));
                 continue;
             };
-            seen += 1;
+            checked += 1;
             for flag in arguments
                 .iter()
                 .take_while(|word| **word != "--")
@@ -109,12 +109,12 @@ fn commands_in_documents_exist() {
                     .split(|character: char| character.is_whitespace() || character == ',')
                     .any(|word| word == flag)
                 {
-                    problems.push(format!("{place}: `quokka {subcommand}` has no {flag}"));
+                    problems.push(format!("{location}: `quokka {subcommand}` has no {flag}"));
                 }
             }
         }
     }
-    assert!(seen > 0, "the documents show how to start quokka");
+    assert!(checked > 0, "the documents show how to start quokka");
     assert_none(problems);
 }
 

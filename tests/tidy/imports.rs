@@ -75,13 +75,13 @@ fn imports_go_one_way() {
         let layer = |module: &str| layers.iter().position(|layer| layer.contains(&module));
         for path in files(&format!("crates/{name}/src"), ".rs") {
             let Some(own) = module_path(&path).into_iter().next() else { continue };
-            let place = path.display();
+            let location = path.display();
             if layer(&own).is_none() {
-                problems.push(format!("{place}: {own} is missing from LAYERS"));
+                problems.push(format!("{location}: {own} is missing from LAYERS"));
             }
             for import in imports(&code(&path)) {
                 if import != own && layer(&import) >= layer(&own) {
-                    problems.push(format!("{place}: {own} must not import {import}"));
+                    problems.push(format!("{location}: {own} must not import {import}"));
                 }
             }
         }

@@ -1,14 +1,14 @@
 //! CLI commands over TLS, and `quokka cert`.
 
 use crate::support::certificates::{Authority, with_tls};
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use std::path::Path;
 use std::process::{Command, Output};
 
 /// Runs quokka in a directory.
-fn quokka(folder: &Path, arguments: &[&str]) -> Output {
+fn quokka(directory: &Path, arguments: &[&str]) -> Output {
     let mut quokka = Command::new(env!("CARGO_BIN_EXE_quokka"));
-    quokka.args(arguments).current_dir(folder).env_remove("QUOKKA_CA").output().unwrap()
+    quokka.args(arguments).current_dir(directory).env_remove("QUOKKA_CA").output().unwrap()
 }
 
 fn text(output: &Output) -> String {
@@ -21,13 +21,13 @@ fn text(output: &Output) -> String {
 
 #[test]
 fn cli_commands_trust_the_given_ca() {
-    let (place, authority) = (Place::sqlite().unwrap(), Authority::new());
+    let (db, authority) = (TestDb::sqlite().unwrap(), Authority::new());
     // The server does not mistake this variable for a setting.
-    let mut setup = with_tls(place.setup(), &authority.node("n"));
+    let mut setup = with_tls(db.setup(), &authority.node("n"));
     let ca = authority.ca().display().to_string();
     setup.settings.push(("QUOKKA_CA".into(), ca.clone()));
     let server = setup.start();
-    let ask = |arguments: &[&str]| {
+    let request = |arguments: &[&str]| {
         quokka(Path::new("."), &[arguments, &["--url", &server.base]].concat())
     };
     for arguments in [
@@ -37,8 +37,8 @@ fn cli_commands_trust_the_given_ca() {
         &["bench", "--duration", "500ms", "--entities", "10", "--ca", &ca],
         &["bench", "--bulk", "--duration", "500ms", "--entities", "10", "--ca", &ca],
     ] {
-        let told = ask(arguments);
-        assert!(told.status.success(), "{arguments:?}: {}", text(&told));
+        let summary = request(arguments);
+        assert!(summary.status.success(), "{arguments:?}: {}", text(&summary));
     }
     let named = Command::new(env!("CARGO_BIN_EXE_quokka"))
         .args(["cluster", "--url", &server.base])
@@ -47,33 +47,33 @@ fn cli_commands_trust_the_given_ca() {
         .unwrap();
     assert!(named.status.success(), "{}", text(&named));
     let stranger = Authority::new();
-    let told = ask(&["cluster", "--ca", &stranger.ca().display().to_string()]);
-    assert!(!told.status.success() && text(&told).contains("certificate"), "{}", text(&told));
+    let summary = request(&["cluster", "--ca", &stranger.ca().display().to_string()]);
+    assert!(!summary.status.success() && text(&summary).contains("certificate"), "{}", text(&summary));
 }
 
 /// Creates a CA, a server certificate and a client certificate from scratch.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_for_a_first_server_take_three_commands() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = |name: &str| folder.path().join(name).display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name: &str| directory.path().join(name).display().to_string();
     for (arguments, settings) in [
         (&["cert", "ca"][..], "cluster.ca"),
         (&["cert", "node", "n1", "--host", "127.0.0.1", "--host", "localhost"], "[tls]"),
         (&["cert", "client", "till"], "tls.client_ca"),
     ] {
-        let told = quokka(folder.path(), arguments);
-        assert!(told.status.success(), "{arguments:?}: {}", text(&told));
-        assert!(text(&told).contains(settings) && text(&told).contains("valid until 20"));
-        let again = quokka(folder.path(), arguments);
+        let summary = quokka(directory.path(), arguments);
+        assert!(summary.status.success(), "{arguments:?}: {}", text(&summary));
+        assert!(text(&summary).contains(settings) && text(&summary).contains("valid until 20"));
+        let again = quokka(directory.path(), arguments);
         assert!(!again.status.success() && text(&again).contains("not overwritten"));
     }
-    let place = Place::sqlite().unwrap();
-    let server = place
+    let db = TestDb::sqlite().unwrap();
+    let server = db
         .setup()
         .set("tls.certificate", &at("n1.pem"))
         .set("tls.key", &at("n1-key.pem"))
         .set("tls.client_ca", &at("ca.pem"))
         .start();
-    let told = quokka(folder.path(), &["cluster", "--ca", "ca.pem", "--url", &server.base]);
-    assert!(told.status.success(), "{}", text(&told));
+    let summary = quokka(directory.path(), &["cluster", "--ca", "ca.pem", "--url", &server.base]);
+    assert!(summary.status.success(), "{}", text(&summary));
 }

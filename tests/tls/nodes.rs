@@ -2,12 +2,12 @@
 
 use crate::support::certificates::{Authority, with_tls};
 use crate::support::cluster::Nodes;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Setup, client, post};
 use crate::support::server::Engine;
 use quokka_core::{LogIdentity, NodeId, ShardCount};
 use quokka_engine::cluster::peer::{Peer, PeerError};
-use quokka_engine::cluster::{Question, heartbeat, link};
+use quokka_engine::cluster::{HeartbeatRequest, heartbeat, link};
 use quokka_platform::tls::{Certificates, Connector, Files, Pair};
 use quokka_storage::store;
 use serde_json::{Value, json};
@@ -40,9 +40,9 @@ async fn pay(nodes: &Nodes, entity: &str) {
 }
 
 /// The secret in the database from which nodes without a CA derive their proof.
-async fn secret(place: &Place) -> LogIdentity {
+async fn secret(db: &TestDb) -> LogIdentity {
     let options = store::Options {
-        url: place.url(),
+        url: db.url(),
         shards: ShardCount::new(64).unwrap(),
         pool: 1,
         statement_timeout: Duration::from_secs(10),
@@ -53,11 +53,11 @@ async fn secret(place: &Place) -> LogIdentity {
 /// Calls each route that is only for nodes, and returns the statuses of the rejected requests.
 async fn refusals(url: &str, secret: &LogIdentity, connector: Connector) -> Vec<u16> {
     let peer = Peer::new(&NodeId::trusted("n9"), secret, connector);
-    let beat = peer.post::<_, Value>(url, heartbeat::PATH, &Question::Identity).await;
-    let question = json!({ "view": "v", "generation": 1, "places": [], "wait_ms": 0 });
-    let view = peer.post::<_, Value>(url, quokka_server::http::VIEW_QUESTION, &question).await;
+    let beat = peer.post::<_, Value>(url, heartbeat::PATH, &HeartbeatRequest::Identity).await;
+    let request = json!({ "view": "v", "generation": 1, "places": [], "wait_ms": 0 });
+    let view = peer.post::<_, Value>(url, quokka_server::http::VIEW_PATH, &request).await;
     let link = peer.open(url, link::PATH, link::MEDIA_TYPE).await.map(|_| Value::Null);
-    let refusal = |asked| match asked {
+    let refusal = |result| match result {
         Ok(_) => None,
         Err(PeerError::Refused { status, .. }) => Some(status.as_u16()),
         Err(error) => panic!("{error}"),
@@ -73,11 +73,11 @@ fn connector_with(authority: &Authority, node: Option<Pair>) -> Connector {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_with_a_ca_reject_peers_without_its_node_certificate() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
     let authority = Authority::new();
     let setups = (0..3).map(|number| {
         let own = authority.node(&format!("n{number}"));
-        let setup = place.setup().set("cluster.topology", "elected");
+        let setup = db.setup().set("cluster.topology", "elected");
         with_authority(with_tls(setup, &own), &authority)
     });
     let nodes = Nodes::start_knowing(setups.collect(), |number, setup, urls| {
@@ -94,7 +94,7 @@ async fn nodes_with_a_ca_reject_peers_without_its_node_certificate() {
         pay(&nodes, &format!("a-{round}")).await;
     }
 
-    let (url, secret) = (&nodes.bases()[0], secret(&place).await);
+    let (url, secret) = (&nodes.bases()[0], secret(&db).await);
     // The proof from the database is not enough, and neither is a client certificate.
     let nobody = Connector::to_server(url, Some(&authority.ca())).unwrap();
     assert_eq!(refusals(url, &secret, nobody).await, [403, 403, 403]);
@@ -108,24 +108,24 @@ async fn nodes_with_a_ca_reject_peers_without_its_node_certificate() {
     // A certificate that is valid only for server authentication gets a specific error.
     let server = connector_with(&authority, Some(authority.server_alone("n8")));
     let peer = Peer::new(&NodeId::trusted("n8"), &secret, server);
-    let asked = peer.post::<_, Value>(url, heartbeat::PATH, &Question::Identity).await;
-    assert!(matches!(asked, Err(PeerError::Certificate(_))), "{asked:?}");
+    let result = peer.post::<_, Value>(url, heartbeat::PATH, &HeartbeatRequest::Identity).await;
+    assert!(matches!(result, Err(PeerError::Certificate(_))), "{result:?}");
 
     // A node does not connect to a peer without TLS, or with a certificate from another CA.
     let other = Authority::new();
     let peer = Peer::new(&NodeId::trusted("n9"), &secret, connector_with(&other, None));
     for url in [url.clone(), url.replace("https://", "http://")] {
-        let asked = peer.post::<_, Value>(&url, heartbeat::PATH, &Question::Identity).await;
-        assert!(matches!(asked, Err(PeerError::Connect(_))), "{asked:?}");
+        let result = peer.post::<_, Value>(&url, heartbeat::PATH, &HeartbeatRequest::Identity).await;
+        assert!(matches!(result, Err(PeerError::Connect(_))), "{result:?}");
     }
 }
 
 /// Follows docs/operations/tls.md: first add certificates to all nodes, then set `cluster.ca`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_cluster_enables_tls_one_node_at_a_time() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
     let authority = Authority::new();
-    let mut nodes = Nodes::elected(&place, 3).await;
+    let mut nodes = Nodes::elected(&db, 3).await;
     nodes.agree(&nodes.all()).await;
     for number in nodes.all() {
         let url = format!("https://127.0.0.1:{}", nodes.nodes[number].wire.port());

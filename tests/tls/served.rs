@@ -1,7 +1,7 @@
 //! A server with a certificate, and its clients.
 
 use crate::support::certificates::{Authority, identity, with_tls};
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Server, get, post};
 use quokka_platform::tls::{Address, Connector, Pair, Stream};
 use reqwest::Version;
@@ -19,31 +19,31 @@ async fn connect(server: &Server, authority: &Authority) -> std::io::Result<Stre
 }
 
 /// Requests `/health/live`, and keeps the connection open.
-async fn ask(stream: &mut Stream) {
+async fn exchange(stream: &mut Stream) {
     stream.write_all(LIVE).await.unwrap();
     stream.flush().await.unwrap();
-    let mut answer = String::new();
-    while !answer.ends_with("live\"}") {
+    let mut response = String::new();
+    while !response.ends_with("live\"}") {
         let mut chunk = [0; 4096];
         let length = stream.read(&mut chunk).await.unwrap();
-        assert!(length > 0, "the connection was closed: {answer}");
-        answer.push_str(std::str::from_utf8(&chunk[..length]).unwrap());
+        assert!(length > 0, "the connection was closed: {response}");
+        response.push_str(std::str::from_utf8(&chunk[..length]).unwrap());
     }
-    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn http1_and_http2_work_for_clients_that_trust_the_ca() {
-    let (place, authority) = (Place::sqlite().unwrap(), Authority::new());
-    let server = with_tls(place.setup(), &authority.node("n")).start();
+    let (db, authority) = (TestDb::sqlite().unwrap(), Authority::new());
+    let server = with_tls(db.setup(), &authority.node("n")).start();
     assert!(server.base.starts_with("https://127.0.0.1:"), "{}", server.base);
     for (client, version) in [
         (authority.trusting().http1_only(), Version::HTTP_11),
         (authority.trusting(), Version::HTTP_2),
     ] {
         let client = client.build().unwrap();
-        let answer = client.get(format!("{}/health/live", server.base)).send().await.unwrap();
-        assert_eq!((answer.status().as_u16(), answer.version()), (200, version));
+        let response = client.get(format!("{}/health/live", server.base)).send().await.unwrap();
+        assert_eq!((response.status().as_u16(), response.version()), (200, version));
         let paid = post(&client, &server.base, "account/a/deposit", "", "{\"amount\":1}").await;
         assert_eq!(paid.unwrap().status, 200);
     }
@@ -53,53 +53,53 @@ async fn http1_and_http2_work_for_clients_that_trust_the_ca() {
     // A plain HTTP client gets an error that explains the problem.
     let mut plain = TcpStream::connect(server.base.trim_start_matches("https://")).await.unwrap();
     plain.write_all(LIVE).await.unwrap();
-    let mut answer = String::new();
-    plain.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains("https URL"), "{answer}");
+    let mut response = String::new();
+    plain.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 400 ") && response.contains("https URL"), "{response}");
     assert!(!server.log().contains("WARN"), "expected no warnings:\n{}", server.log());
     assert!(server.stop().success());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reloaded_certificates_apply_to_new_connections() {
-    let (place, old, new) = (Place::sqlite().unwrap(), Authority::new(), Authority::new());
+    let (db, old, new) = (TestDb::sqlite().unwrap(), Authority::new(), Authority::new());
     let own = old.node("n");
-    let server = with_tls(place.setup(), &own).start();
+    let server = with_tls(db.setup(), &own).start();
     let mut open = connect(&server, &old).await.unwrap();
-    ask(&mut open).await;
+    exchange(&mut open).await;
 
     // The certificate is replaced but the key is not yet, so the old pair stays active.
     let Pair { certificate, key } = new.node("n");
     std::fs::copy(&certificate, &own.certificate).unwrap();
     server.signal(Signal::HUP);
     server.has_logged("is not the key of the certificate in").await;
-    ask(&mut connect(&server, &old).await.unwrap()).await;
+    exchange(&mut connect(&server, &old).await.unwrap()).await;
 
     std::fs::copy(&key, &own.key).unwrap();
     server.signal(Signal::HUP);
     server.has_logged("certificates reloaded").await;
-    ask(&mut connect(&server, &new).await.unwrap()).await;
+    exchange(&mut connect(&server, &new).await.unwrap()).await;
     let error = connect(&server, &old).await.unwrap_err().to_string();
     assert!(error.contains("certificate"), "{error}");
-    ask(&mut open).await;
+    exchange(&mut open).await;
 }
 
 /// Certificates are reloaded without a signal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changed_files_are_noticed() {
-    let (place, old, new) = (Place::sqlite().unwrap(), Authority::new(), Authority::new());
+    let (db, old, new) = (TestDb::sqlite().unwrap(), Authority::new(), Authority::new());
     let own = old.node("n");
-    let server = with_tls(place.setup(), &own).start();
+    let server = with_tls(db.setup(), &own).start();
     let Pair { certificate, key } = new.node("n");
     std::fs::copy(&certificate, &own.certificate).unwrap();
     std::fs::copy(&key, &own.key).unwrap();
     server.has_logged("certificates reloaded").await;
-    ask(&mut connect(&server, &new).await.unwrap()).await;
+    exchange(&mut connect(&server, &new).await.unwrap()).await;
 }
 
 #[test]
 fn unusable_certificate_files_are_reported_at_startup() {
-    let (place, authority) = (Place::sqlite().unwrap(), Authority::new());
+    let (db, authority) = (TestDb::sqlite().unwrap(), Authority::new());
     let (own, other) = (authority.node("n"), authority.node("other"));
     for (pair, expected) in [
         (Pair { key: other.key, ..own.clone() }, "is not the key of the certificate in"),
@@ -107,15 +107,15 @@ fn unusable_certificate_files_are_reported_at_startup() {
         (Pair { certificate: own.key.clone(), ..own.clone() }, "holds no certificate"),
         (Pair { certificate: "no/such.pem".into(), ..own }, "no/such.pem: cannot be read"),
     ] {
-        let told = with_tls(place.setup(), &pair).try_start().err().unwrap();
-        assert!(told.contains("quokka: TLS: ") && told.contains(expected), "{told}");
+        let summary = with_tls(db.setup(), &pair).try_start().err().unwrap();
+        assert!(summary.contains("quokka: TLS: ") && summary.contains(expected), "{summary}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_handshakes_do_not_delay_other_clients() {
-    let (place, authority) = (Place::sqlite().unwrap(), Authority::new());
-    let setup = with_tls(place.setup(), &authority.node("n")).set("limits.header_timeout", "5m");
+    let (db, authority) = (TestDb::sqlite().unwrap(), Authority::new());
+    let setup = with_tls(db.setup(), &authority.node("n")).set("limits.header_timeout", "5m");
     let server = setup.start();
     let mut halves = Vec::new();
     for number in 0..1000 {
@@ -128,7 +128,7 @@ async fn stalled_handshakes_do_not_delay_other_clients() {
     }
     let client = authority.trusting().build().unwrap();
     for _ in 0..10 {
-        ask(&mut connect(&server, &authority).await.unwrap()).await;
+        exchange(&mut connect(&server, &authority).await.unwrap()).await;
         let paid = post(&client, &server.base, "account/a/deposit", "", "{\"amount\":1}").await;
         assert_eq!(paid.unwrap().status, 200);
     }
@@ -150,8 +150,8 @@ fn hello() -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_certificate_is_optional_but_must_be_valid() {
-    let (place, servers, clients) = (Place::sqlite().unwrap(), Authority::new(), Authority::new());
-    let setup = with_tls(place.setup(), &servers.node("n"));
+    let (db, servers, clients) = (TestDb::sqlite().unwrap(), Authority::new(), Authority::new());
+    let setup = with_tls(db.setup(), &servers.node("n"));
     let server = setup.set("tls.client_ca", &clients.ca().display().to_string()).start();
     let (good, foreign) = (clients.client("till"), servers.client("till"));
     for (shown, is_served) in [(None, true), (Some(good), true), (Some(foreign), false)] {
@@ -159,26 +159,26 @@ async fn a_client_certificate_is_optional_but_must_be_valid() {
         if let Some(pair) = &shown {
             client = client.identity(identity(pair));
         }
-        let asked = get(&client.build().unwrap(), &server.base, "/v1/cluster").await;
-        assert_eq!(asked.is_ok(), is_served, "{shown:?}: {asked:?}");
+        let result = get(&client.build().unwrap(), &server.base, "/v1/cluster").await;
+        assert_eq!(result.is_ok(), is_served, "{shown:?}: {result:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_certificate_identifies_the_caller() {
-    let (place, authority) = (Place::sqlite().unwrap(), Authority::new());
-    let setup = with_tls(place.setup(), &authority.node("n"))
+    let (db, authority) = (TestDb::sqlite().unwrap(), Authority::new());
+    let setup = with_tls(db.setup(), &authority.node("n"))
         .set("tls.client_ca", &authority.ca().display().to_string())
         .set("auth.certificates", "{ till-3 = { roles = [\"service\"] } }");
     let server = setup.start();
     let shows = |name: &str| authority.trusting().identity(identity(&authority.client(name)));
-    let ask = async |client: reqwest::ClientBuilder, path: &str| {
+    let request = async |client: reqwest::ClientBuilder, path: &str| {
         get(&client.build().unwrap(), &server.base, path).await.unwrap().status
     };
-    assert_eq!(ask(shows("till-3"), "/v1/entities/account").await, 200);
-    assert_eq!(ask(shows("till-4"), "/v1/entities/account").await, 401);
-    assert_eq!(ask(authority.trusting(), "/v1/entities/account").await, 401);
+    assert_eq!(request(shows("till-3"), "/v1/entities/account").await, 200);
+    assert_eq!(request(shows("till-4"), "/v1/entities/account").await, 401);
+    assert_eq!(request(authority.trusting(), "/v1/entities/account").await, 401);
     let client = authority.trusting().identity(identity(&authority.client("other"))).build();
-    let told = get(&client.unwrap(), &server.base, "/health/live").await.unwrap();
-    assert_eq!(told.status, 200);
+    let summary = get(&client.unwrap(), &server.base, "/health/live").await.unwrap();
+    assert_eq!(summary.status, 200);
 }

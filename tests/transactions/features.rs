@@ -5,9 +5,9 @@ use crate::store::until;
 use crate::tasks::provider::Provider;
 
 on_each_engine!(timers_and_call_results_start_transactions, tasks, on_vitess);
-async fn tasks(place: Place) {
+async fn tasks(db: TestDb) {
     let (code, mut provider) = (code(), Provider::start().await);
-    let server = setup(&place, &code).set("calls.bank.url", &provider.url).start();
+    let server = setup(&db, &code).set("calls.bank.url", &provider.url).start();
     let docs = Docs::at(&server.base);
     let has = async |id: &str, n: u64| {
         until(&format!("{id} has {n}"), async || docs.state(id).await["n"] == n).await;
@@ -22,7 +22,7 @@ async fn tasks(place: Place) {
     // The tasks of a call that was rolled back do not exist.
     let undone = json!([["run", "c", [["timer", "never", "1h", []], ["call"]]], ["reject", "no"]]);
     docs.run("a", json!([["try", ["run", "b", undone]], ["run", "order", [["call"]]]])).await;
-    provider.next().await.answer(200, r#"[["run", "b", [["add", 1]]]]"#);
+    provider.next().await.respond(200, r#"[["run", "b", [["add", 1]]]]"#);
     has("b", 2).await;
 
     // A timer is used up even if its transaction is rejected.
@@ -35,8 +35,8 @@ async fn tasks(place: Place) {
 
 #[tokio::test]
 async fn a_task_stores_no_exception_of_another_entity() {
-    let (place, code) = (Place::sqlite().unwrap(), code());
-    let server = setup(&place, &code).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server = setup(&db, &code).start();
     let docs = Docs::at(&server.base);
     let timers = json!([
         ["timer", "callee", 0, [["run", "b", [["throw"]]]]],
@@ -59,9 +59,9 @@ async fn a_task_stores_no_exception_of_another_entity() {
 }
 
 on_each_engine!(a_bulk_request_keeps_its_order_around_transactions, bulk, on_vitess);
-async fn bulk(place: Place) {
+async fn bulk(db: TestDb) {
     let code = code();
-    let server = setup(&place, &code).start();
+    let server = setup(&db, &code).start();
     let docs = Docs::at(&server.base);
     let add = json!([["add", 1]]);
     let command = |number: usize| match number % 5 {
@@ -86,11 +86,11 @@ async fn bulk(place: Place) {
 }
 
 on_each_engine!(a_view_token_covers_the_callees, views);
-async fn views(place: Place) {
+async fn views(db: TestDb) {
     let view = "export default { from: ['doc'], columns: { n: 'integer' },
       map: ({ entity_id, state }) => ({ key: entity_id, set: { n: state.n ?? 0 } }) };";
-    let (code, views) = (code(), Folder::new(&[("counts.js", view)]));
-    let server = setup(&place, &code).set("views.path", views.path().to_str().unwrap()).start();
+    let (code, views) = (code(), Directory::new(&[("counts.js", view)]));
+    let server = setup(&db, &code).set("views.path", views.path().to_str().unwrap()).start();
     let docs = Docs::at(&server.base);
     for number in 1..=12 {
         let steps = json!([["run", format!("c{number}"), [["add", number]]]]);
@@ -102,9 +102,9 @@ async fn views(place: Place) {
 }
 
 on_each_engine!(an_event_leads_to_the_others_of_its_transaction, history_and_erasure, on_vitess);
-async fn history_and_erasure(place: Place) {
+async fn history_and_erasure(db: TestDb) {
     let code = code();
-    let server = setup(&place, &code).start();
+    let server = setup(&db, &code).start();
     let docs = Docs::at(&server.base);
     let steps = json!([["run", "b", [["run", "c", []]]], ["run", "b", []]]);
     docs.send("b/plain", "", &json!([])).await;
@@ -120,7 +120,7 @@ async fn history_and_erasure(place: Place) {
         assert_eq!(list(&format!("{start}/bundle")).await, "any21 any12 any13 any01");
     }
     assert_eq!(list("b/events/1/bundle").await, "plain1");
-    assert_eq!(docs.get("entities/doc/b/events/5/bundle").await.told(), "404 version-not-found");
+    assert_eq!(docs.get("entities/doc/b/events/5/bundle").await.summary(), "404 version-not-found");
     assert_eq!(list("b/events?command=plain").await, "plain1 plain4");
     assert_eq!(list("b/events?command=any1&order=desc&limit=1").await, "any13");
     assert_eq!(docs.get("entities/doc/b/events?command=any1&limit=1").await.json()["next"], 2);
@@ -135,18 +135,18 @@ async fn history_and_erasure(place: Place) {
     assert_eq!(docs.run("a", steps).await, "erased");
     assert_eq!(docs.run("a", json!([["read", "c"]])).await, json!([null]));
     for command in ["verify", "replay"] {
-        let (is_fine, printed) = setup(&place, &code).run(&[command]);
+        let (is_fine, printed) = setup(&db, &code).run(&[command]);
         assert!(is_fine, "{printed}");
     }
 }
 
 #[tokio::test]
 async fn retries_keep_their_responses_when_a_command_becomes_a_transaction() {
-    let (place, code) = (Place::sqlite().unwrap(), code());
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
     let mut commands = ["a", "b"].map(|id| line(id, "plain", json!([["add", 1]])));
     commands.iter_mut().for_each(|command| command["command_id"] = json!("bundled"));
     let send_all = async || {
-        let server = setup(&place, &code).start();
+        let server = setup(&db, &code).start();
         let (docs, bundle) = (Docs::at(&server.base), json!({"commands": commands}).to_string());
         let single = docs.send("a/plain", "single", &json!([["add", 1]])).await;
         [single, docs.post("bundles", "application/json", bundle).await]
@@ -159,8 +159,8 @@ async fn retries_keep_their_responses_when_a_command_becomes_a_transaction() {
 }
 
 on_each_engine!(an_import_keeps_transactions_and_their_timers, export_and_import);
-async fn export_and_import(target: Place) {
-    let (source, code) = (Place::sqlite().unwrap(), code());
+async fn export_and_import(target: TestDb) {
+    let (source, code) = (TestDb::sqlite().unwrap(), code());
     let call = json!(["run", "b", [["add", 1]]]);
     let requests = [
         json!([call, ["run", "c", [["timer", "later", "1h", [call]]]]]),
@@ -177,12 +177,12 @@ async fn export_and_import(target: Place) {
     let server = setup(&source, &code).start();
     let original = send_all(&Docs::at(&server.base)).await;
     server.stop();
-    let folder = Folder::new(&[]);
-    let file = folder.path().join("all.jsonl").display().to_string();
-    for (place, arguments) in
+    let directory = Directory::new(&[]);
+    let file = directory.path().join("all.jsonl").display().to_string();
+    for (db, arguments) in
         [(&source, &["export", "--to", &file][..]), (&target, &["import", &file])]
     {
-        let (is_fine, printed) = setup(place, &code).run(arguments);
+        let (is_fine, printed) = setup(db, &code).run(arguments);
         assert!(is_fine, "{printed}");
     }
 

@@ -39,13 +39,13 @@ fn program(rng: &mut StdRng, depth: usize) -> Value {
 /// Replaces patches with whole states.
 fn expand(results: &mut [Finished]) {
     let mut states = std::collections::HashMap::new();
-    for Finished { writes, seen, .. } in results {
+    for Finished { writes, used: received, .. } in results {
         for write in writes {
             let Outcome::Accepted { state, .. } = &mut write.outcome else { continue };
-            let text = states.entry(seen[write.entity].clone()).or_insert_with(Json::empty_object);
+            let text = states.entry(received[write.entity].clone()).or_insert_with(Json::empty_object);
             *text = match &*state {
                 Change::Deleted => Json::empty_object(),
-                Change::Whole(whole) => whole.clone(),
+                Change::Whole(full) => full.clone(),
                 Change::Patch { patch, .. } => {
                     let mut draft = Draft::new(text).unwrap();
                     draft.apply(patch).unwrap();
@@ -100,9 +100,9 @@ async fn a_process_and_the_server_drive_transactions_alike() {
 on_each_engine!(keys_decide_concurrent_transactions_equal_serial_ones, serial, on_vitess);
 /// Two servers that do not know of each other run transactions concurrently. Each ends with a call
 /// of one counter, whose value therefore gives a serial order.
-async fn serial(place: Place) {
+async fn serial(db: TestDb) {
     let (code, mut rng) = (code(), StdRng::seed_from_u64(1));
-    let servers = [setup(&place, &code).start(), setup(&place, &code).start()];
+    let servers = [setup(&db, &code).start(), setup(&db, &code).start()];
     let nodes = [0, 1].map(|node| Docs::at(&servers[node].base));
     let transaction = |_| {
         let root = format!("d{}", rng.random_range(0..DOCS));
@@ -128,7 +128,7 @@ async fn serial(place: Place) {
     results.sort_by_key(|(response, _)| response[1][0].as_u64());
     assert!(results.iter().any(|(response, _)| response.to_string().contains("not-unique")));
 
-    let other = Place::sqlite().unwrap();
+    let other = TestDb::sqlite().unwrap();
     let server = setup(&other, &code).start();
     let serial = Docs::at(&server.base);
     for (response, steps) in results {
@@ -137,6 +137,6 @@ async fn serial(place: Place) {
     for id in (0..DOCS).map(|number| format!("d{number}")) {
         assert_eq!(nodes[0].state(&id).await, serial.state(&id).await);
     }
-    let (is_fine, printed) = setup(&place, &code).run(&["verify"]);
+    let (is_fine, printed) = setup(&db, &code).run(&["verify"]);
     assert!(is_fine, "{printed}");
 }

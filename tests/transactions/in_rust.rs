@@ -38,11 +38,11 @@ fn till() -> Entity {
 
 #[tokio::test]
 async fn rust_handlers_run_and_read_other_entities() {
-    let (place, timeout) = (Place::sqlite().unwrap(), Duration::from_secs(60));
+    let (db, timeout) = (TestDb::sqlite().unwrap(), Duration::from_secs(60));
     let shards = ShardCount::new(6).unwrap();
-    let options = store::Options { url: place.url(), shards, pool: 2, statement_timeout: timeout };
+    let options = store::Options { url: db.url(), shards, pool: 2, statement_timeout: timeout };
     let store = store::open(&options).await.unwrap();
-    let code = Folder::new(&[("doc.js", &DOC.replace("export const unique", "const unique"))]);
+    let code = Directory::new(&[("doc.js", &DOC.replace("export const unique", "const unique"))]);
     let (mut handlers, name) = (code.load().await.unwrap(), EntityType::trusted("till"));
     handlers.insert(name.clone(), till().build(RandomKey::of(store.identity())).unwrap());
     for entity_type in handlers.keys() {
@@ -81,7 +81,7 @@ async fn rust_handlers_run_and_read_other_entities() {
             caller: None,
         };
         let result = node.submit(&name, command, WhenFull::Wait).await.unwrap().answer().await;
-        let response = result.as_ref().map_or("failed", |(answer, _)| answer.response.as_str());
+        let response = result.as_ref().map_or("failed", |(reply, _)| reply.response.as_str());
         assert_eq!(response, expected, "{key}: {result:?}");
     }
 }

@@ -9,8 +9,8 @@ fn nested(depth: usize) -> Value {
 
 #[tokio::test]
 async fn a_failed_transaction_records_nothing_and_logs_the_cause() {
-    let (place, code) = (Place::sqlite().unwrap(), code());
-    let server = setup(&place, &code).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server = setup(&db, &code).start();
     let docs = Docs::at(&server.base);
     let large = json!(["run", "b", [["set", "n", 1], ["delete"], ["fill", 1]]]);
     let large =
@@ -37,8 +37,8 @@ async fn a_failed_transaction_records_nothing_and_logs_the_cause() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_that_hangs_fails_alone() {
-    let (place, code) = (Place::sqlite().unwrap(), code());
-    let server = setup(&place, &code).set("handlers.time_limit", "300ms").start();
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server = setup(&db, &code).set("handlers.time_limit", "300ms").start();
     let docs = Docs::at(&server.base);
     let run = async |number: usize| {
         let last = match number {
@@ -60,8 +60,8 @@ async fn a_transaction_that_hangs_fails_alone() {
 
 #[tokio::test]
 async fn bounded_a_transaction_does_not_load_more_than_its_limit() {
-    let (place, code) = (Place::sqlite().unwrap(), code());
-    let server = setup(&place, &code).set("commands.cache_max", "4 MiB");
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server = setup(&db, &code).set("commands.cache_max", "4 MiB");
     let server = server.set("feed.memory_max", "1 MiB").set("commands.timeout", "5m").start();
     // Large states are slow on a busy machine, so this client has no timeout.
     let docs = Docs(reqwest::Client::new(), server.base.clone());
@@ -92,8 +92,8 @@ async fn bounded_a_transaction_does_not_load_more_than_its_limit() {
 
 #[tokio::test]
 async fn entities_that_a_transaction_does_not_use_do_not_count() {
-    let (place, code) = (Place::sqlite().unwrap(), code());
-    let server = setup(&place, &code).set("commands.timeout", "5m").start();
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server = setup(&db, &code).set("commands.timeout", "5m").start();
     let docs = Docs(reqwest::Client::new(), server.base.clone());
     let fill = async |ids: &[&str], bytes: usize| {
         for id in ids {
@@ -115,8 +115,8 @@ async fn entities_that_a_transaction_does_not_use_do_not_count() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_transaction_commits_although_its_entity_is_busy() {
-    let (place, code) = (Place::sqlite().unwrap(), code());
-    let server = setup(&place, &code).set("commands.timeout", "2m").start();
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server = setup(&db, &code).set("commands.timeout", "2m").start();
     let (docs, add) = (Docs::at(&server.base), json!([["add", 1]]));
     let busy = async {
         loop {

@@ -9,20 +9,20 @@ mod semantics;
 mod tools;
 
 use crate::e2e::load::history;
-use crate::handler::Folder;
-use crate::support::place::{Place, on_each_engine};
+use crate::handler::Directory;
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Setup, client, get, post, send};
 use serde_json::{Value, json};
 
 const DOC: &str = include_str!("doc.js");
 
 /// A directory with the module `doc`.
-fn code() -> Folder {
-    Folder::new(&[("doc.js", DOC)])
+fn code() -> Directory {
+    Directory::new(&[("doc.js", DOC)])
 }
 
-fn setup(place: &Place, code: &Folder) -> Setup {
-    let setup = place.setup().entities(code.path()).set("storage.shards", "6");
+fn setup(db: &TestDb, code: &Directory) -> Setup {
+    let setup = db.setup().entities(code.path()).set("storage.shards", "6");
     setup.set("commands.timeout", "25s").set("commands.bundle_timeout", "25s")
 }
 
@@ -68,7 +68,7 @@ fn result(reply: &Reply) -> Value {
     match reply.json() {
         body if reply.status == 200 => body["response"].clone(),
         body if body["code"] == "rejected" => body["rejection"]["code"].clone(),
-        _ => reply.told().into(),
+        _ => reply.summary().into(),
     }
 }
 

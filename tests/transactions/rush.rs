@@ -44,16 +44,16 @@ fn token(name: &str, role: &str) -> String {
 }
 
 on_each_engine!(each_seat_is_sold_once_while_a_node_is_killed, rush);
-async fn rush(place: Place) {
+async fn rush(db: TestDb) {
     let role = "[auth.roles.customer]\nrules = ['command:customer.buy']\nentity = '{sub}'\n";
     let tokens = (0..CUSTOMERS).map(|number| token(&format!("c{number}"), "customer"));
     let config: String = tokens.chain([token("admin", "admin"), role.into()]).collect();
     let files = [("customer.js", CUSTOMER), ("show.js", SHOW), ("order.js", ORDER)];
-    let (code, folder) = (Folder::new(&files), Folder::new(&[("quokka.toml", &config)]));
-    let setup = setup(&place, &code).set("cluster.topology", "elected");
-    let with_tokens = Setup { config: Some(folder.path().join("quokka.toml")), ..setup };
+    let (code, directory) = (Directory::new(&files), Directory::new(&[("quokka.toml", &config)]));
+    let setup = setup(&db, &code).set("cluster.topology", "elected");
+    let with_tokens = Setup { config: Some(directory.path().join("quokka.toml")), ..setup };
     let mut nodes = Nodes::start(vec![with_tokens.clone(); 3]).await;
-    let (client, bases, answered) = (client(), nodes.bases(), AtomicUsize::new(0));
+    let (client, bases, responded) = (client(), nodes.bases(), AtomicUsize::new(0));
     let read = async |node: usize, path: String| {
         let request = client.get(format!("{}/v1/{path}", bases[node])).bearer_auth("admin");
         send(request).await.unwrap().json()
@@ -78,7 +78,7 @@ async fn rush(place: Place) {
         for node in number..number + 1000 {
             match request(node, &path, &token).await {
                 Ok(reply) if ![503, 504].contains(&reply.status) => {
-                    answered.fetch_add(1, Ordering::Relaxed);
+                    responded.fetch_add(1, Ordering::Relaxed);
                     return reply;
                 }
                 _ => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -86,14 +86,14 @@ async fn rush(place: Place) {
         }
         panic!("{token} got no final response");
     };
-    assert_eq!(request(0, "customer/c1/buy", "c0").await.unwrap().told(), "403 forbidden");
+    assert_eq!(request(0, "customer/c1/buy", "c0").await.unwrap().summary(), "403 forbidden");
     assert_eq!(
-        request(0, "show/jazz/reserve", "admin").await.unwrap().told(),
+        request(0, "show/jazz/reserve", "admin").await.unwrap().summary(),
         "404 unknown-command"
     );
     let all = || stream::iter(0..CUSTOMERS).map(&buy).buffered(250).collect::<Vec<_>>();
     let kill = async {
-        while answered.load(Ordering::Relaxed) == 0 {
+        while responded.load(Ordering::Relaxed) == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         nodes.kill(victim);

@@ -3,9 +3,9 @@
 use super::*;
 
 on_each_engine!(calls_commit_together_or_are_rolled_back, calls, on_vitess);
-async fn calls(place: Place) {
+async fn calls(db: TestDb) {
     let code = code();
-    let server = setup(&place, &code).start();
+    let server = setup(&db, &code).start();
     let docs = Docs::at(&server.base);
     let (add, no) = (json!([["add", 1]]), json!([["add", 1], ["reject", "no"]]));
     let nested = json!([["add", 1], ["run", "c", add], ["reject", "no"]]);
@@ -38,7 +38,7 @@ async fn calls(place: Place) {
 
     // A new server has no cached responses.
     server.kill();
-    let server = setup(&place, &code).start();
+    let server = setup(&db, &code).start();
     let docs = Docs::at(&server.base);
     for (key, (steps, _)) in cases.iter().enumerate() {
         let again = docs.send("a/any0", &key.to_string(), steps).await;
@@ -47,15 +47,15 @@ async fn calls(place: Place) {
     }
     assert_eq!(counts(&docs).await, [cases.len(), 3, 3]);
     for command in ["verify", "replay"] {
-        let (is_fine, printed) = setup(&place, &code).run(&[command]);
+        let (is_fine, printed) = setup(&db, &code).run(&[command]);
         assert!(is_fine, "{printed}");
     }
 }
 
 #[tokio::test]
 async fn a_handler_cannot_catch_its_suspension() {
-    let (place, code) = (Place::sqlite().unwrap(), code());
-    let server = setup(&place, &code).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server = setup(&db, &code).start();
     let docs = Docs::at(&server.base);
     let call = json!(["run", "b", [["add", 1]]]);
     let steps = json!([["try", call], ["add", 1], ["retry", call], ["try", ["read", "b"]]]);
@@ -64,8 +64,8 @@ async fn a_handler_cannot_catch_its_suspension() {
 
 #[tokio::test]
 async fn large_states_roll_back_like_small_ones() {
-    let (place, code) = (Place::sqlite().unwrap(), code());
-    let server = setup(&place, &code).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server = setup(&db, &code).start();
     let docs = Docs::at(&server.base);
     let (fill, add) = (json!([["fill", 80_000]]), json!(["run", "b", [["add", 1]]]));
     docs.run("a", json!([["fill", 80_000], ["run", "b", fill]])).await;
@@ -100,9 +100,9 @@ async fn results_have_the_types_and_the_schema_version_of_their_source() {
         return found.map(({ cents }) => `${typeof cents} ${cents}`);
       },
     } };";
-    let code = Folder::new(&[("wallet.js", &wallet("")), ("auditor.ts", auditor)]);
-    let place = Place::sqlite().unwrap();
-    let server = setup(&place, &code).start();
+    let code = Directory::new(&[("wallet.js", &wallet("")), ("auditor.ts", auditor)]);
+    let db = TestDb::sqlite().unwrap();
+    let server = setup(&db, &code).start();
     let run = async |path, request| post(&client(), &server.base, path, "", request).await.unwrap();
     assert_eq!(run("wallet/w/set", r#"{"cents":9007199254740993}"#).await.status, 200);
     let expected = |cents: u64| json!(vec![format!("bigint {cents}"); 3]);
@@ -130,7 +130,7 @@ async fn invalid_uses_do_not_load() {
             "export const commands = {{ first: {{ uses: ['thing.second'], handle() {{}} }},
               second: {{ {command}, handle() {{}} }}, last: {{ handle() {{}} }} }};"
         );
-        let problems = Folder::new(&[("thing.js", &module)]).problems().await;
+        let problems = Directory::new(&[("thing.js", &module)]).problems().await;
         assert!(problems.contains(expected), "{command}: {problems}");
     }
 }

@@ -22,12 +22,12 @@ fn tests_run_transactions_with_their_timers_and_unique_values() {
 
 #[tokio::test]
 async fn replay_reports_changed_calls() {
-    let (place, project) = (Place::sqlite().unwrap(), Project::with(&[(FILE, DOC)]));
-    let server = place.setup().entities(&project.path().join("entities")).start();
+    let (db, project) = (TestDb::sqlite().unwrap(), Project::with(&[(FILE, DOC)]));
+    let server = db.setup().entities(&project.path().join("entities")).start();
     let steps =
         json!([["repeat", 1, ["run", "b", []]], ["add", 1], ["next", 5, [["set", "name", "x"]]]]);
     assert_eq!(Docs::at(&server.base).run("a", steps).await, json!([1, []]));
-    let replay = |code| project.run(&["replay", "--storage", &place.url()], code);
+    let replay = |code| project.run(&["replay", "--storage", &db.url()], code);
     has(&replay(0), &["doc: 3 commands, 0 would differ"]);
     project.replace(FILE, "% count}`, steps)", "% count}`, [...steps, ['set', 'more', 1]])");
     has(&replay(1), &["the request to doc/d1 any1 had", "1 command of 3 would differ"]);
@@ -37,8 +37,8 @@ async fn replay_reports_changed_calls() {
 
 #[tokio::test]
 async fn replay_does_not_blame_the_code_for_reads_of_uncertain_order() {
-    let (place, project) = (Place::sqlite().unwrap(), Project::with(&[(FILE, DOC)]));
-    let server = place.setup().entities(&project.path().join("entities")).start();
+    let (db, project) = (TestDb::sqlite().unwrap(), Project::with(&[(FILE, DOC)]));
+    let server = db.setup().entities(&project.path().join("entities")).start();
     let docs = Docs::at(&server.base);
     let (add, delete) = (json!([["add", 1]]), json!([["delete"]]));
     for (id, steps) in [
@@ -55,8 +55,8 @@ async fn replay_does_not_blame_the_code_for_reads_of_uncertain_order() {
     // `brief` lives only during the commit of `a`. The last change of `slow` began before `b`.
     let seconds = "CASE entity_id WHEN 'slow' THEN 10 * version WHEN 'b' THEN 30 ELSE 40 END";
     let update = format!("UPDATE doc SET committed_at = 1700000000000000 + 1000000 * {seconds}");
-    crate::archive::execute(&place, &update).await;
-    let replay = |code| project.run(&["replay", "--storage", &place.url()], code);
+    crate::archive::execute(&db, &update).await;
+    let replay = |code| project.run(&["replay", "--storage", &db.url()], code);
     has(&replay(0), &["0 would differ", "or are erased): 2"]);
     project.replace(FILE, "found && (found.n ?? 0)", "found && found.n + 5");
     has(&replay(1), &["doc/b version 1", "or are erased): 1"]);

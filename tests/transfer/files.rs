@@ -9,9 +9,9 @@ const FORMAT_1: &str = "tests/samples/export-1.jsonl";
 
 #[tokio::test]
 async fn a_stored_export_is_imported() {
-    let (folder, place) = (Folder::new(), sqlite());
-    says(folder.on(&place).run(&["import", FORMAT_1]), true, &["imported 7 events of 2 types"]);
-    let server = folder.on(&place).start();
+    let (directory, db) = (Directory::new(), sqlite());
+    assert_output(directory.on(&db).run(&["import", FORMAT_1]), true, &["imported 7 events of 2 types"]);
+    let server = directory.on(&db).start();
     let again = command(&server, "note/a/add", "c2", json!("two")).await;
     assert_eq!(again.body.trim_end(), text_of("tests/samples/export-1.txt").trim_end());
     let note = read(&server, "/v1/entities/note/a").await.json();
@@ -21,7 +21,7 @@ async fn a_stored_export_is_imported() {
 
 #[test]
 fn nothing_is_imported_from_an_incomplete_or_invalid_file() {
-    let (folder, place) = (Folder::new(), sqlite());
+    let (directory, db) = (Directory::new(), sqlite());
     let text = text_of(FORMAT_1);
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
     let second = lines.iter().position(|line| line.contains("\"command_id\":\"c2\"")).unwrap();
@@ -43,19 +43,19 @@ fn nothing_is_imported_from_an_incomplete_or_invalid_file() {
         (with("\"schema\":6", "\"schema\":600"), "requires that version or a later"),
         (text.repeat(2).into_bytes(), "unexpected data after the end of the export"),
     ] {
-        std::fs::write(folder.path("file"), bytes).unwrap();
-        says(folder.on(&place).run(&["import", &folder.path("file")]), false, &[expected]);
+        std::fs::write(directory.path("file"), bytes).unwrap();
+        assert_output(directory.on(&db).run(&["import", &directory.path("file")]), false, &[expected]);
     }
-    says(folder.on(&place).run(&["import", "nothing.zst"]), false, &["nothing.zst: No such file"]);
-    assert!(!Path::new(place.url().strip_prefix("sqlite:").unwrap()).exists());
-    drop(place.setup().start());
-    says(folder.on(&place).run(&["import", FORMAT_1]), false, &["the export has 6 shards"]);
+    assert_output(directory.on(&db).run(&["import", "nothing.zst"]), false, &["nothing.zst: No such file"]);
+    assert!(!Path::new(db.url().strip_prefix("sqlite:").unwrap()).exists());
+    drop(db.setup().start());
+    assert_output(directory.on(&db).run(&["import", FORMAT_1]), false, &["the export has 6 shards"]);
 }
 
 #[tokio::test]
 async fn an_export_of_entities_has_their_full_states_and_no_other_data() {
-    let (folder, place) = (Folder::new(), sqlite());
-    let setup = with_archive(folder.on(&place), Path::new(&folder.path("archive")));
+    let (directory, db) = (Directory::new(), sqlite());
+    let setup = with_archive(directory.on(&db), Path::new(&directory.path("archive")));
     let server = setup.start();
     for (id, note) in [("c1", "ann"), ("c1", "bob"), ("c2", "ann"), ("c3", "ann"), ("c1", "gone")] {
         command(&server, &format!("note/{note}/add"), id, json!(id)).await;
@@ -63,7 +63,7 @@ async fn an_export_of_entities_has_their_full_states_and_no_other_data() {
     }
     command(&server, "user/ann/make", "c", json!({"name": "Ann"})).await;
     erase(&server, "note/gone").await;
-    let file = folder.export(&setup, "ann.jsonl", &["user/ann", "note/ann"]);
+    let file = directory.export(&setup, "ann.jsonl", &["user/ann", "note/ann"]);
     let states: Vec<Value> = events(&file).iter().map(|event| event["state"].clone()).collect();
     let counts: Vec<&Value> = states.iter().map(|state| &state["count"]).collect();
     assert_eq!(json!(counts), json!([1, 2, 3, null]));
@@ -71,46 +71,46 @@ async fn an_export_of_entities_has_their_full_states_and_no_other_data() {
     let text = text_of(&file);
     assert!(!text.contains("bob") && !text.contains("secret"), "{text}");
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-    says(setup.run(&["export", "note/ann", "user/ann"]), true, &[&text, "exported 4 events"]);
-    says(folder.on(&sqlite()).run(&["import", &file]), false, &["individual entities"]);
+    assert_output(setup.run(&["export", "note/ann", "user/ann"]), true, &[&text, "exported 4 events"]);
+    assert_output(directory.on(&sqlite()).run(&["import", &file]), false, &["individual entities"]);
     for (what, expected) in [
         (&["note/gone"][..], "note/gone was erased"),
         (&["note/ann", "note/nobody"], "note/nobody has no events"),
         (&["notes"], "has no entity type notes"),
         (&["note", "user/ann"], "either types or entities"),
         (&["all.jsonl.zst"], "use --to for the output file"),
-        (&["--to", &folder.path("entities")], "--to requires a file"),
+        (&["--to", &directory.path("entities")], "--to requires a file"),
     ] {
-        says(setup.run(&[&["export"], what].concat()), false, &[expected]);
+        assert_output(setup.run(&[&["export"], what].concat()), false, &[expected]);
     }
 }
 
 #[test]
 fn an_ambiguous_database_must_be_specified() {
-    let folder = Folder::new();
+    let directory = Directory::new();
     let sample = std::fs::canonicalize(FORMAT_1).unwrap().display().to_string();
     let run = |arguments: &[&str]| {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quokka"));
-        let output = command.args(arguments).current_dir(folder.path("")).output().unwrap();
+        let output = command.args(arguments).current_dir(directory.path("")).output().unwrap();
         (output.status.success(), String::from_utf8(output.stderr).unwrap())
     };
     let (of_dev, served) = ("sqlite:.quokka/quokka.sqlite", "sqlite:quokka-data/quokka.sqlite");
-    std::fs::write(folder.path("quokka.toml"), "").unwrap();
-    says(run(&["import", &sample]), false, &["specify the new database"]);
-    says(run(&["import", &sample, "--storage", of_dev]), true, &[]);
-    says(run(&["export"]), true, &[of_dev]);
-    says(run(&["export", "--config", "quokka.toml"]), false, &["no file quokka-data/"]);
-    says(run(&["import", &sample, "--config", "quokka.toml"]), true, &[served]);
-    says(run(&["export", "--config", "quokka.toml"]), true, &[served]);
-    says(run(&["export"]), false, &["two databases"]);
+    std::fs::write(directory.path("quokka.toml"), "").unwrap();
+    assert_output(run(&["import", &sample]), false, &["specify the new database"]);
+    assert_output(run(&["import", &sample, "--storage", of_dev]), true, &[]);
+    assert_output(run(&["export"]), true, &[of_dev]);
+    assert_output(run(&["export", "--config", "quokka.toml"]), false, &["no file quokka-data/"]);
+    assert_output(run(&["import", &sample, "--config", "quokka.toml"]), true, &[served]);
+    assert_output(run(&["export", "--config", "quokka.toml"]), true, &[served]);
+    assert_output(run(&["export"]), false, &["two databases"]);
 }
 
 #[tokio::test]
 async fn a_log_with_a_gap_produces_no_file() {
-    let (folder, place) = (Folder::new(), sqlite());
-    says(folder.on(&place).run(&["import", FORMAT_1]), true, &[]);
-    execute(&place, "DELETE FROM note WHERE command_id = 'c2'").await;
-    let file = folder.path("all.jsonl.zst");
-    says(folder.on(&place).run(&["export", "--to", &file]), false, &["has no event 2"]);
+    let (directory, db) = (Directory::new(), sqlite());
+    assert_output(directory.on(&db).run(&["import", FORMAT_1]), true, &[]);
+    execute(&db, "DELETE FROM note WHERE command_id = 'c2'").await;
+    let file = directory.path("all.jsonl.zst");
+    assert_output(directory.on(&db).run(&["export", "--to", &file]), false, &["has no event 2"]);
     assert!(!Path::new(&file).exists());
 }

@@ -4,8 +4,8 @@ mod cut_off;
 mod files;
 mod moving;
 
-use crate::running::says;
-use crate::support::place::Place;
+use crate::running::assert_output;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -14,16 +14,16 @@ const RULES: &str = "export const unique = { name: (state) => state.name };
 export const reshape = [(state) => { state.reshaped = (state.reshaped ?? 0) + 1; }];";
 
 /// A directory with the types `note` and `user`, which also holds export files.
-struct Folder(tempfile::TempDir);
+struct Directory(tempfile::TempDir);
 
-impl Folder {
-    fn new() -> Folder {
-        let folder = Folder(tempfile::tempdir().unwrap());
-        std::fs::create_dir(folder.path("entities")).unwrap();
-        std::fs::write(folder.path("entities/note.js"), include_str!("../samples/note.js"))
+impl Directory {
+    fn new() -> Directory {
+        let directory = Directory(tempfile::tempdir().unwrap());
+        std::fs::create_dir(directory.path("entities")).unwrap();
+        std::fs::write(directory.path("entities/note.js"), include_str!("../samples/note.js"))
             .unwrap();
-        folder.give_users(RULES);
-        folder
+        directory.give_users(RULES);
+        directory
     }
 
     fn give_users(&self, rules: &str) {
@@ -35,20 +35,20 @@ impl Folder {
         self.0.path().join(name).display().to_string()
     }
 
-    fn on(&self, place: &Place) -> Setup {
-        place.setup().entities(Path::new(&self.path("entities"))).set("storage.shards", "6")
+    fn on(&self, db: &TestDb) -> Setup {
+        db.setup().entities(Path::new(&self.path("entities"))).set("storage.shards", "6")
     }
 
     /// Exports to a file with this name and returns its path.
     fn export(&self, setup: &Setup, name: &str, what: &[&str]) -> String {
         let path = self.path(name);
-        says(setup.run(&[&["export", "--to", &path], what].concat()), true, &["exported"]);
+        assert_output(setup.run(&[&["export", "--to", &path], what].concat()), true, &["exported"]);
         path
     }
 }
 
-fn sqlite() -> Place {
-    Place::sqlite().unwrap()
+fn sqlite() -> TestDb {
+    TestDb::sqlite().unwrap()
 }
 
 fn text_of(path: &str) -> String {

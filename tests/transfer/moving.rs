@@ -11,7 +11,7 @@ on_each_engine!(original_response_holds_across_a_move_from_sqlite, moved, on_vit
 on_each_engine!(an_export_during_bundles_contains_no_partial_bundle, during_bundles);
 
 /// Sends commands of every kind and returns their responses.
-async fn ask(server: &Server, rounds: std::ops::Range<u32>) -> Vec<Reply> {
+async fn send_rounds(server: &Server, rounds: std::ops::Range<u32>) -> Vec<Reply> {
     let mut replies = Vec::new();
     for round in rounds {
         let (id, user) = (format!("c'\"\\?{round}"), format!("user/u{round}"));
@@ -40,59 +40,59 @@ async fn end_of_feed(server: &Server) -> String {
     format!("/v1/feed?types=note&since={}", page["next_batch"].as_str().unwrap())
 }
 
-async fn moved(place: Place) {
-    let (folder, source) = (Folder::new(), sqlite());
-    let old = with_archive(folder.on(&source), Path::new(&folder.path("archive")));
+async fn moved(db: TestDb) {
+    let (directory, source) = (Directory::new(), sqlite());
+    let old = with_archive(directory.on(&source), Path::new(&directory.path("archive")));
     drop(old.start());
     execute(&source, "UPDATE quokka_log SET restored = 7").await;
     let server = old.start();
     command(&server, "note/gone/add", "c", json!("a secret")).await;
     let mut first = Vec::new();
     for rounds in [0..3, 3..6] {
-        first.extend(ask(&server, rounds).await);
+        first.extend(send_rounds(&server, rounds).await);
         assert_eq!(archive(&server, "run").await.status, 200);
     }
-    first.extend(ask(&server, 6..8).await);
+    first.extend(send_rounds(&server, 6..8).await);
     erase(&server, "note/gone").await;
     let before = sorted_feed(&server).await;
     let follower = end_of_feed(&server).await;
     drop(server);
-    let saved = folder.path("saved.txt");
-    says(old.run(&["verify", "--save", &saved]), true, &[]);
-    says(folder.on(&source).run(&["export", "--to", &saved]), false, &["archive.url"]);
-    let file = folder.export(&old, "all.jsonl.zst", &[]);
+    let saved = directory.path("saved.txt");
+    assert_output(old.run(&["verify", "--save", &saved]), true, &[]);
+    assert_output(directory.on(&source).run(&["export", "--to", &saved]), false, &["archive.url"]);
+    let file = directory.export(&old, "all.jsonl.zst", &[]);
     assert!(!text_of(&file).contains("a secret"));
     let server = old.start();
     command(&server, "note/a/add", "too-late", json!("")).await;
     let follower_ahead = end_of_feed(&server).await;
     drop(server);
 
-    let new = folder.on(&place);
+    let new = directory.on(&db);
     assert_eq!(before.len(), 44, "the feed omits the two events of the erased note");
-    says(place.setup().run(&["import", &file]), true, &["46 events of 2 types", "shards = 6"]);
-    says(new.run(&["import", &file]), false, &["already has note, user,"]);
-    says(
+    assert_output(db.setup().run(&["import", &file]), true, &["46 events of 2 types", "shards = 6"]);
+    assert_output(new.run(&["import", &file]), false, &["already has note, user,"]);
+    assert_output(
         new.run(&["verify", "--against", &saved]),
         true,
         &["prefix of the current log\n", "no faults"],
     );
-    assert_eq!(event_lines(&folder.export(&new, "back.jsonl", &[])), event_lines(&file));
-    folder.give_users("");
+    assert_eq!(event_lines(&directory.export(&new, "back.jsonl", &[])), event_lines(&file));
+    directory.give_users("");
     let log = new.try_start().err().unwrap();
     assert!(log.contains("reshape has fewer functions than the active one"), "{log}");
-    folder.give_users(RULES);
+    directory.give_users(RULES);
     let server = new.start();
-    for (first, again) in first.iter().zip(ask(&server, 0..8).await) {
+    for (first, again) in first.iter().zip(send_rounds(&server, 0..8).await) {
         assert!([200, 422].contains(&first.status), "{}", first.body);
         assert_eq!((again.status, &again.body), (first.status, &first.body));
         assert_eq!(again.header("idempotency-replayed"), Some("true"), "{}", again.body);
     }
     assert_eq!(sorted_feed(&server).await, before);
-    assert_eq!(command(&server, "note/gone/add", "c", json!("")).await.told(), "410 erased");
+    assert_eq!(command(&server, "note/gone/add", "c", json!("")).await.summary(), "410 erased");
     assert_eq!(command(&server, "note/a/add", "new", json!("")).await.json()["response"], 17);
-    let news = read(&server, &follower).await.json()["events"].as_array().unwrap().clone();
-    assert_eq!(news.iter().map(|event| &event["command_id"]).collect::<Vec<_>>(), ["new"]);
-    assert_eq!(read(&server, &follower_ahead).await.told(), "400 invalid-token");
+    let changes = read(&server, &follower).await.json()["events"].as_array().unwrap().clone();
+    assert_eq!(changes.iter().map(|event| &event["command_id"]).collect::<Vec<_>>(), ["new"]);
+    assert_eq!(read(&server, &follower_ahead).await.summary(), "400 invalid-token");
     for (user, name, status) in [("held", "name 0", 422), ("given-up", "name 1", 200)] {
         let reply =
             command(&server, &format!("user/{user}/make"), "c", json!({"name": name})).await;
@@ -100,9 +100,9 @@ async fn moved(place: Place) {
     }
 }
 
-async fn during_bundles(place: Place) {
-    let folder = Folder::new();
-    let setup = folder.on(&place).set("storage.shards", "300");
+async fn during_bundles(db: TestDb) {
+    let directory = Directory::new();
+    let setup = directory.on(&db).set("storage.shards", "300");
     let (server, client) = (setup.start(), client());
     let (sent, has_ended) = (AtomicUsize::new(0), AtomicBool::new(false));
     let sending = join_all((0..4).map(|_| async {
@@ -113,11 +113,11 @@ async fn during_bundles(place: Place) {
         }
     }));
     let exporting = async {
-        let (mut sizes, file) = (Vec::new(), folder.path("all.jsonl"));
+        let (mut sizes, file) = (Vec::new(), directory.path("all.jsonl"));
         while sizes.len() < 4 {
             let (setup, path) = (setup.clone(), file.clone());
             let export = tokio::task::spawn_blocking(move || setup.run(&["export", "--to", &path]));
-            says(export.await.unwrap(), true, &[]);
+            assert_output(export.await.unwrap(), true, &[]);
             let mut parts: BTreeMap<String, usize> = BTreeMap::new();
             for event in events(&file) {
                 *parts.entry(event["bundle"]["id"].to_string()).or_default() += 1;
@@ -133,27 +133,27 @@ async fn during_bundles(place: Place) {
 
 #[tokio::test]
 async fn a_type_is_imported_while_servers_serve_other_types() {
-    let (folder, source, target) = (Folder::new(), sqlite(), sqlite());
-    let server = folder.on(&source).start();
+    let (directory, source, target) = (Directory::new(), sqlite(), sqlite());
+    let server = directory.on(&source).start();
     let first = command(&server, "user/ann/make", "c", json!({"name": "ann"})).await;
     command(&server, "note/a/add", "c", json!("")).await;
-    let file = folder.export(&folder.on(&source), "users.jsonl", &["user"]);
+    let file = directory.export(&directory.on(&source), "users.jsonl", &["user"]);
     assert!(!text_of(&file).contains("secret") && events(&file).len() == 1);
-    std::fs::remove_file(folder.path("entities/user.js")).unwrap();
-    let setup = folder.on(&target);
+    std::fs::remove_file(directory.path("entities/user.js")).unwrap();
+    let setup = directory.on(&target);
     let server = setup.start();
     let own = command(&server, "note/own/add", "c", json!("")).await;
 
-    let (text, half) = (text_of(&file), folder.path("half.jsonl"));
+    let (text, half) = (text_of(&file), directory.path("half.jsonl"));
     std::fs::write(&half, &text[..text.len() - 10]).unwrap();
-    says(cut_off::import_piped(&setup, &half), false, &["is truncated"]);
+    assert_output(cut_off::import_piped(&setup, &half), false, &["is truncated"]);
     drop(setup.start());
-    folder.give_users(RULES);
+    directory.give_users(RULES);
     let reload = || send(client().post(format!("{}/v1/admin/handlers/reload", server.base)));
     assert_eq!(reload().await.unwrap().status, 503);
     assert!(setup.try_start().err().unwrap().contains("the import of user has not finished"));
 
-    says(setup.run(&["import", &file]), true, &["imported 1 event of 1 type "]);
+    assert_output(setup.run(&["import", &file]), true, &["imported 1 event of 1 type "]);
     assert_eq!(reload().await.unwrap().status, 200);
     let again = command(&server, "user/ann/make", "c", json!({"name": "ann"})).await;
     assert_eq!(again.header("idempotency-replayed"), Some("true"));
@@ -161,13 +161,13 @@ async fn a_type_is_imported_while_servers_serve_other_types() {
     assert_eq!(command(&server, "user/bob/make", "c", json!({"name": "ann"})).await.status, 422);
     assert_eq!(command(&setup.start(), "note/own/add", "c", json!("")).await.body, own.body);
     execute(&target, "DROP TABLE user").await;
-    says(setup.run(&["import", &file]), false, &["already has user,"]);
+    assert_output(setup.run(&["import", &file]), false, &["already has user,"]);
 }
 
 #[tokio::test]
 async fn an_entity_erased_during_an_export_is_fully_erased_by_the_import() {
-    let (folder, source, target) = (Folder::new(), sqlite(), sqlite());
-    let server = folder.on(&source).start();
+    let (directory, source, target) = (Directory::new(), sqlite(), sqlite());
+    let server = directory.on(&source).start();
     for id in ["c1", "c2", "c3"] {
         command(&server, "note/a/add", id, json!("a secret")).await;
     }
@@ -175,8 +175,8 @@ async fn an_entity_erased_during_an_export_is_fully_erased_by_the_import() {
     let empty = "UPDATE note SET command_id = ' 3', command_name = 'ERASED', outcome = 'rejected', \
         handler_version = '', request = NULL, response = 'null', state = NULL, state_base = NULL";
     execute(&source, &format!("{empty} WHERE version = 3")).await;
-    let (file, setup) = (folder.export(&folder.on(&source), "all.jsonl", &[]), folder.on(&target));
-    says(setup.run(&["import", &file]), true, &[]);
-    let back = events(&folder.export(&setup, "back.jsonl", &[]));
+    let (file, setup) = (directory.export(&directory.on(&source), "all.jsonl", &[]), directory.on(&target));
+    assert_output(setup.run(&["import", &file]), true, &[]);
+    let back = events(&directory.export(&setup, "back.jsonl", &[]));
     assert_eq!(back.iter().map(|event| &event["command"]).collect::<Vec<_>>(), ["ERASED"; 3]);
 }

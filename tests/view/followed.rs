@@ -6,7 +6,7 @@ use crate::archive::erased::erase;
 use crate::e2e::access::new_token;
 use crate::e2e::follow::Stream;
 use crate::support::cluster::Nodes;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Server, client, send};
 use crate::support::server::Engine;
 use crate::support::sinks::SinkServer;
@@ -33,19 +33,19 @@ async fn next(stream: &mut Stream) -> Value {
 /// Opens an account and returns the query parameters that wait for that event.
 async fn open(server: &Server, id: &str, owner: &str, amount: u64) -> String {
     let request = json!({ "owner": owner, "amount": amount });
-    let answer = command(server, &format!("account/{id}/open"), &request).await;
-    format!("min={}&wait=60s", answer["token"].as_str().unwrap())
+    let response = command(server, &format!("account/{id}/open"), &request).await;
+    format!("min={}&wait=60s", response["token"].as_str().unwrap())
 }
 
 /// Covers the node that updates the view and another node, with the rows in different sinks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_live_query_updates_as_rows_are_added_reordered_and_removed() {
     let search = SinkServer::opensearch().or_else(|| SinkServer::search().map(Arc::new));
-    let (Some(place), Some(search)) = (Place::on(Engine::MariaDb).await, search) else { return };
+    let (Some(db), Some(search)) = (TestDb::on(Engine::MariaDb).await, search) else { return };
     let views = tempfile::tempdir().unwrap();
     module(views.path(), "kept", "database");
     module(views.path(), "followed", "search");
-    let setup = with_views(place.setup(), views.path())
+    let setup = with_views(db.setup(), views.path())
         .set("cluster.topology", "elected")
         .set("sinks.search.kind", "elasticsearch")
         .set("sinks.search.url", &search.url());
@@ -79,19 +79,19 @@ async fn a_live_query_updates_as_rows_are_added_reordered_and_removed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn live_rows_and_sums_survive_a_new_version_of_the_view() {
-    let (place, views) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let (db, views) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
     module(views.path(), "kept", "database");
-    let server = with_views(place.setup(), views.path()).set("feed.followers_max", "2").start();
-    let told = async |path: &str, accept: &str| {
+    let server = with_views(db.setup(), views.path()).set("feed.followers_max", "2").start();
+    let summary = async |path: &str, accept: &str| {
         send(request(&server, path).header("accept", accept)).await.unwrap()
     };
-    assert_eq!(told("kept?balance=1", "text/event-stream").await.told(), "400 invalid-query");
-    assert_eq!(told("none", "text/event-stream").await.told(), "404 unknown-view");
-    let page = told("kept", "application/json, text/event-stream").await;
+    assert_eq!(summary("kept?balance=1", "text/event-stream").await.summary(), "400 invalid-query");
+    assert_eq!(summary("none", "text/event-stream").await.summary(), "404 unknown-view");
+    let page = summary("kept", "application/json, text/event-stream").await;
     assert_eq!(page.json(), json!({ "documents": [], "next": null }));
     let mut document = Stream::of(request(&server, "kept/a")).await;
     let mut sum = Stream::of(request(&server, "kept?owner=bob&sum=balance")).await;
-    assert_eq!(told("kept", "text/event-stream").await.told(), "503 overloaded");
+    assert_eq!(summary("kept", "text/event-stream").await.summary(), "503 overloaded");
     assert_eq!(next(&mut document).await, json!({ "view": "kept", "key": "a", "document": null }));
     assert_eq!(next(&mut sum).await["groups"], json!([{ "sum": { "balance": null } }]));
     let mut both_see = async |balance: i64| {
@@ -114,13 +114,13 @@ async fn live_rows_and_sums_survive_a_new_version_of_the_view() {
 /// Identical subscriptions share results only if their callers may see the same rows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn customers_follow_their_own_rows_while_their_tokens_are_valid() {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    module(folder.path(), "kept", "database");
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    module(directory.path(), "kept", "database");
     let role = "[auth.roles.customer]\nrules = ['command:account.*', 'view:kept.owner']\nentity = '{sub}'\n";
     let [(bob, bobs), (eve, eves)] = ["bob", "eve"].map(|name| new_token(name, "customer"));
-    let file = folder.path().join("quokka.toml");
+    let file = directory.path().join("quokka.toml");
     std::fs::write(&file, format!("{role}{bobs}{eves}")).unwrap();
-    let mut setup = with_views(place.setup(), folder.path());
+    let mut setup = with_views(db.setup(), directory.path());
     setup.config = Some(file.clone());
     let server = setup.start();
     let follow = async |token: &str, path: &str| {
@@ -147,10 +147,10 @@ async fn customers_follow_their_own_rows_while_their_tokens_are_valid() {
 /// Otherwise clients would mistake a stale result for the current one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_are_aborted_when_their_sink_hangs() {
-    let (Some(place), Some(redis)) = (Place::sqlite(), SinkServer::redis()) else { return };
+    let (Some(db), Some(redis)) = (TestDb::sqlite(), SinkServer::redis()) else { return };
     let views = tempfile::tempdir().unwrap();
     module(views.path(), "cached", "cache");
-    let setup = with_views(place.setup(), views.path()).set("sinks.cache.kind", "redis");
+    let setup = with_views(db.setup(), views.path()).set("sinks.cache.kind", "redis");
     let server = setup.set("sinks.cache.url", &redis.url()).start();
     let mut document = Stream::of(request(&server, "cached/a")).await;
     assert_eq!(next(&mut document).await["key"], "a");

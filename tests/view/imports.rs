@@ -1,15 +1,15 @@
 //! Views that share code with the entity types.
 
 use super::served::{command, until, with_views};
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_view_can_import_from_the_entities_directory_but_no_other() {
     for (views, up) in [("views", ".."), ("read/lists", "../..")] {
-        let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
+        let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
         let write = |name: &str, text: &str| {
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         };
@@ -27,8 +27,8 @@ async fn a_view_can_import_from_the_entities_directory_but_no_other() {
             "import rate from './rate.js'; export const cents = (n) => n * rate;",
         );
         import_from("types/lib/money.js");
-        let setup = place.setup().entities(&folder.path().join("types"));
-        let setup = with_views(setup, &folder.path().join(views));
+        let setup = db.setup().entities(&directory.path().join("types"));
+        let setup = with_views(setup, &directory.path().join(views));
         // Changing an imported file rebuilds the view.
         for (rate, cents) in [(100, 300), (10, 30)] {
             write("types/lib/rate.js", &format!("export default {rate};"));
@@ -38,11 +38,11 @@ async fn a_view_can_import_from_the_entities_directory_but_no_other() {
                 .await;
         }
         write("types/lib/rate.js", "\nexport default (;");
-        let told = setup.try_start().err().unwrap();
-        assert!(told.contains(&format!("{views}/{up}/types/lib/rate.js:2")), "{told}");
+        let summary = setup.try_start().err().unwrap();
+        assert!(summary.contains(&format!("{views}/{up}/types/lib/rate.js:2")), "{summary}");
         write("other/money.js", "export const cents = () => 0;");
         import_from("other/money.js");
-        let told = setup.try_start().err().unwrap();
-        assert!(told.contains("cannot import") && told.contains("--entities"), "{told}");
+        let summary = setup.try_start().err().unwrap();
+        assert!(summary.contains("cannot import") && summary.contains("--entities"), "{summary}");
     }
 }

@@ -6,7 +6,7 @@ use crate::archive::erased::erase;
 use crate::archive::execute;
 use crate::store::until as wait_until;
 use crate::support::front::Front;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Server, client, get};
 use crate::support::sinks::SinkServer;
 use axum::http::request::Parts;
@@ -28,8 +28,8 @@ pub fn as_elasticsearch(request: &Parts, body: &[u8]) -> Option<(u16, String)> {
     (takes_no_body && !body.is_empty()).then(|| bad_request("illegal_argument_exception"))
 }
 
-fn serve(place: &Place, views: &Path, kind: &str, url: &str) -> Server {
-    with_views(place.setup(), views)
+fn serve(db: &TestDb, views: &Path, kind: &str, url: &str) -> Server {
+    with_views(db.setup(), views)
         .set("sinks.other.kind", kind)
         .set("sinks.other.url", url)
         .start()
@@ -37,7 +37,7 @@ fn serve(place: &Place, views: &Path, kind: &str, url: &str) -> Server {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_index_that_cannot_be_deleted_blocks_erasure_until_it_is_gone() {
-    let (Some(place), Some(search)) = (Place::sqlite(), SinkServer::search()) else { return };
+    let (Some(db), Some(search)) = (TestDb::sqlite(), SinkServer::search()) else { return };
     let is_busy = Arc::new(AtomicBool::new(true));
     let refuses = is_busy.clone();
     let front = Front::before(search.url(), move |request, _| {
@@ -47,13 +47,13 @@ async fn an_index_that_cannot_be_deleted_blocks_erasure_until_it_is_gone() {
     .await;
     let views = tempfile::tempdir().unwrap();
     module(views.path(), "found", "other");
-    let server = serve(&place, views.path(), "elasticsearch", &front.url);
+    let server = serve(&db, views.path(), "elasticsearch", &front.url);
     command(&server, "account/a1/open", &json!({ "owner": "bob", "amount": 1 })).await;
     until(&server, "/v1/views/found/a1", |found| !found.is_null()).await;
     admin(&server, "found/rebuild").await;
     until(&server, "/v1/views", |found| found["views"][0]["generation"] == 2).await;
     let status = async |path: &str| get(&client(), &search.url(), path).await.unwrap().status;
-    assert_eq!(erase(&server, "account/a1").await.told(), "503 storage-unavailable");
+    assert_eq!(erase(&server, "account/a1").await.summary(), "503 storage-unavailable");
     assert_eq!(status("/quokka-found-1/_doc/a1").await, 200);
     is_busy.store(false, SeqCst);
     assert_eq!(erase(&server, "account/a1").await.status, 200);
@@ -68,7 +68,7 @@ async fn an_index_that_cannot_be_deleted_blocks_erasure_until_it_is_gone() {
 /// A search server cannot check the fence, so the late writer has to undo its own write.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn erased_stays_erased_when_a_paused_updater_writes_to_a_search_server() {
-    let (Some(place), Some(search)) = (Place::sqlite(), SinkServer::search()) else { return };
+    let (Some(db), Some(search)) = (TestDb::sqlite(), SinkServer::search()) else { return };
     let [is_paused, may_resume, has_written] = [(); 3].map(|()| Arc::new(AtomicBool::new(false)));
     let flags = (is_paused.clone(), may_resume.clone(), has_written.clone());
     let front = Front::before(search.url(), move |request, body| {
@@ -87,10 +87,10 @@ async fn erased_stays_erased_when_a_paused_updater_writes_to_a_search_server() {
     .await;
     let views = tempfile::tempdir().unwrap();
     module(views.path(), "found", "other");
-    let paused = serve(&place, views.path(), "elasticsearch", &front.url);
+    let paused = serve(&db, views.path(), "elasticsearch", &front.url);
     command(&paused, "account/a1/open", &json!({ "owner": "bob", "amount": 1 })).await;
     wait_until("the updater pauses", async || is_paused.load(SeqCst)).await;
-    let other = serve(&place, views.path(), "elasticsearch", &search.url());
+    let other = serve(&db, views.path(), "elasticsearch", &search.url());
     assert_eq!(erase(&other, "account/a1").await.status, 200);
     let status = async |path: &str| get(&client(), &search.url(), path).await.unwrap().status;
     assert_eq!(status("/quokka-found-1/_doc/a1").await, 404);
@@ -104,7 +104,7 @@ async fn erased_stays_erased_when_a_paused_updater_writes_to_a_search_server() {
 /// An event becomes a dead letter only if the sink rejects its content.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_that_are_too_large_are_split_and_a_closed_index_is_waited_for() {
-    let (Some(place), Some(search)) = (Place::sqlite(), SinkServer::search()) else { return };
+    let (Some(db), Some(search)) = (TestDb::sqlite(), SinkServer::search()) else { return };
     let is_closed = Arc::new(AtomicBool::new(true));
     let front = Front::before(search.url(), move |request, body| {
         if body.len() > 5000 {
@@ -126,12 +126,12 @@ async fn requests_that_are_too_large_are_split_and_a_closed_index_is_waited_for(
       map: ({ entity_id, state }) => ({ key: entity_id, set: { text: 'x'.repeat(state.balance) } }) };";
     std::fs::write(views.path().join("found.js"), text).unwrap();
     // Write before the view exists, so that it applies the events in one batch.
-    let server = place.setup().start();
+    let server = db.setup().start();
     for (id, amount) in [("a", 3000), ("b", 3000), ("large", 6000), ("unfit", 3000), ("z", 3000)] {
         command(&server, &format!("account/{id}/deposit"), &json!({ "amount": amount })).await;
     }
     server.stop();
-    let server = serve(&place, views.path(), "elasticsearch", &front.url);
+    let server = serve(&db, views.path(), "elasticsearch", &front.url);
     let head = until(&server, "/v1/feed?since=now", |page| !page.is_null()).await;
     let min = head["next_batch"].as_str().unwrap();
     assert_eq!(keys(&view(&server, &format!("found?min={min}&wait=60s")).await), ["a", "b", "z"]);
@@ -144,10 +144,10 @@ async fn requests_that_are_too_large_are_split_and_a_closed_index_is_waited_for(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_redis_is_still_read() {
-    let (Some(place), Some(redis)) = (Place::sqlite(), SinkServer::redis()) else { return };
+    let (Some(db), Some(redis)) = (TestDb::sqlite(), SinkServer::redis()) else { return };
     let views = tempfile::tempdir().unwrap();
     module(views.path(), "cached", "other");
-    let server = serve(&place, views.path(), "redis", &redis.url());
+    let server = serve(&db, views.path(), "redis", &redis.url());
     command(&server, "account/a1/deposit", &json!({ "amount": 1 })).await;
     until(&server, "/v1/views/cached/a1", |found| found["document"]["balance"] == 1).await;
     redis.run("CONFIG SET maxmemory 1");
@@ -165,18 +165,18 @@ async fn a_full_redis_is_still_read() {
 /// Such a view may still hold rows until it is removed as described in docs/operations/views.md.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_erasure_reports_a_view_whose_file_and_sink_are_gone() {
-    let (Some(place), Some(redis)) = (Place::sqlite(), SinkServer::redis()) else { return };
+    let (Some(db), Some(redis)) = (TestDb::sqlite(), SinkServer::redis()) else { return };
     let views = tempfile::tempdir().unwrap();
     module(views.path(), "cached", "other");
-    let server = serve(&place, views.path(), "redis", &redis.url());
+    let server = serve(&db, views.path(), "redis", &redis.url());
     command(&server, "account/a1/deposit", &json!({ "amount": 1 })).await;
     server.stop();
-    let server = place.setup().start();
-    assert_eq!(erase(&server, "account/a1").await.told(), "503 storage-unavailable");
+    let server = db.setup().start();
+    assert_eq!(erase(&server, "account/a1").await.summary(), "503 storage-unavailable");
     server.has_logged("the view cached: ").await;
     let manual = include_str!("../../docs/operations/views.md").lines();
     for statement in manual.filter(|line| line.starts_with("DELETE FROM")) {
-        execute(&place, &statement.replace("NAME", "cached")).await;
+        execute(&db, &statement.replace("NAME", "cached")).await;
     }
     assert_eq!(erase(&server, "account/a1").await.status, 200);
 }

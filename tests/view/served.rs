@@ -1,6 +1,6 @@
 //! Servers with views, from the perspective of readers and operators.
 
-use crate::support::place::{Place, alone_on_both, on_each_engine};
+use crate::support::place::{TestDb, alone_on_both, on_each_engine};
 use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
 use crate::support::server::Database;
 use mysql_async::prelude::Queryable;
@@ -11,8 +11,8 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Sets the directory of view modules.
-pub fn with_views(setup: Setup, folder: &Path) -> Setup {
-    setup.set("views.path", folder.to_str().unwrap())
+pub fn with_views(setup: Setup, directory: &Path) -> Setup {
+    setup.set("views.path", directory.to_str().unwrap())
 }
 
 pub async fn command(server: &Server, path: &str, request: &Value) -> Value {
@@ -28,12 +28,12 @@ fn xid() -> String {
     format!("c{}", COUNT.fetch_add(1, Ordering::Relaxed))
 }
 
-async fn ask(server: &Server, path: &str) -> Reply {
+async fn query(server: &Server, path: &str) -> Reply {
     get(&client(), &server.base, path).await.unwrap()
 }
 
 pub async fn view(server: &Server, path: &str) -> Value {
-    let reply = ask(server, &format!("/v1/views/{path}")).await;
+    let reply = query(server, &format!("/v1/views/{path}")).await;
     assert_eq!(reply.status, 200, "{path}: {}\n{}", reply.body, server.log());
     reply.json()
 }
@@ -42,7 +42,7 @@ pub async fn view(server: &Server, path: &str) -> Value {
 pub async fn until(server: &Server, path: &str, mut is_right: impl FnMut(&Value) -> bool) -> Value {
     let give_up = tokio::time::Instant::now() + Duration::from_secs(60);
     loop {
-        let reply = ask(server, path).await;
+        let reply = query(server, path).await;
         let found = if reply.status == 200 { reply.json() } else { Value::Null };
         if is_right(&found) {
             return found;
@@ -68,17 +68,17 @@ pub fn keys(found: &Value) -> Vec<&str> {
         .collect()
 }
 
-async fn the_example_views_serve_queries(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
+async fn the_example_views_serve_queries(db: TestDb) {
+    let dir = tempfile::tempdir().unwrap();
     for (directory, file) in [
         ("benches/views", "account_by_owner.js"),
         ("examples/views", "customer_page.js"),
         ("examples/views", "order.js"),
         ("examples/views", "share.js"),
     ] {
-        std::fs::copy(Path::new(directory).join(file), folder.path().join(file)).unwrap();
+        std::fs::copy(Path::new(directory).join(file), dir.path().join(file)).unwrap();
     }
-    let server = with_views(place.setup(), folder.path()).start();
+    let server = with_views(db.setup(), dir.path()).start();
     let mut token = Value::Null;
     for (id, owner, amount) in
         [("a1", "bob", 100), ("a2", "bob", 300), ("a3", "alice", 50), ("a4", "bob", 200)]
@@ -110,7 +110,7 @@ async fn the_example_views_serve_queries(place: Place) {
     );
     // Its token is valid for every view, and for the feed.
     let next =
-        ask(&server, &format!("/v1/feed?types=account&since={}", one["token"].as_str().unwrap()))
+        query(&server, &format!("/v1/feed?types=account&since={}", one["token"].as_str().unwrap()))
             .await
             .json();
     assert_eq!(next["events"], json!([]));
@@ -160,9 +160,9 @@ async fn the_example_views_serve_queries(place: Place) {
         ("/v1/views/account_by_owner?min=s_x", "400 invalid-token"),
         ("/v1/views/account_by_owner?cursor=s_x", "400 invalid-query"),
     ] {
-        assert_eq!(ask(&server, path).await.told(), expected, "{path}");
+        assert_eq!(query(&server, path).await.summary(), expected, "{path}");
     }
-    let refused = ask(&server, "/v1/views/account_by_owner?vip=true").await.json();
+    let refused = query(&server, "/v1/views/account_by_owner?vip=true").await.json();
     assert!(
         refused["detail"].as_str().unwrap().contains(r#"it needs ["vip"] in the indexes"#),
         "{refused}"
@@ -182,15 +182,15 @@ async fn the_example_views_serve_queries(place: Place) {
             .collect::<Vec<_>>(),
         ["running"; 4]
     );
-    let metrics = ask(&server, "/metrics").await.body;
+    let metrics = query(&server, "/metrics").await.body;
     assert!(metrics.contains("quokka_view_lag_events{view=\"share\"} 0"), "{metrics}");
     assert_eq!(server.stop().code(), Some(0));
 }
 
 on_each_engine!(examples, the_example_views_serve_queries, on_vitess);
 
-fn module(folder: &Path, text: &str) {
-    std::fs::write(folder.join("by_owner.js"), text).unwrap();
+fn module(directory: &Path, text: &str) {
+    std::fs::write(directory.join("by_owner.js"), text).unwrap();
 }
 
 /// Fails on an account of eve's with a balance below 10.
@@ -199,10 +199,10 @@ const PICKY: &str = r#"export default { from: ["account"], columns: { balance: "
     return { key: entity_id, set: { balance: state.balance } };
 } };"#;
 
-async fn failed_events_become_dead_letters(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    module(folder.path(), PICKY);
-    let server = with_views(place.setup(), folder.path()).start();
+async fn failed_events_become_dead_letters(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    module(directory.path(), PICKY);
+    let server = with_views(db.setup(), directory.path()).start();
     command(&server, "account/a1/open", &json!({ "owner": "eve", "amount": 5 })).await;
     command(&server, "account/a1/deposit", &json!({ "amount": 50 })).await;
     let last = command(&server, "account/a2/open", &json!({ "owner": "bob", "amount": 7 })).await;
@@ -225,7 +225,7 @@ async fn failed_events_become_dead_letters(place: Place) {
             && first["reason"].as_str().unwrap().contains("by_owner.js:2"),
         "{first}"
     );
-    assert_eq!(ask(&server, "/v1/views/by_owner/a1").await.status, 404);
+    assert_eq!(query(&server, "/v1/views/by_owner/a1").await.status, 404);
 
     // The retry fails again, and the next event stays blocked.
     admin(&server, "by_owner/dead-letters/retry").await;
@@ -254,7 +254,7 @@ async fn failed_events_become_dead_letters(place: Place) {
     .await;
     assert_eq!(view(&server, "by_owner/a1").await["document"], json!({ "balance": 56 }));
     assert_eq!(
-        ask(&server, "/v1/admin/views/by_owner/dead-letters").await.json()["dead_letters"],
+        query(&server, "/v1/admin/views/by_owner/dead-letters").await.json()["dead_letters"],
         json!([])
     );
 }
@@ -262,10 +262,10 @@ async fn failed_events_become_dead_letters(place: Place) {
 on_each_engine!(dead_letters, failed_events_become_dead_letters);
 
 /// However many events a failing entity gets, other entities appear in the view and can be erased.
-async fn one_failing_entity_does_not_stop_a_view(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    module(folder.path(), PICKY);
-    let server = with_views(place.setup(), folder.path()).start();
+async fn one_failing_entity_does_not_stop_a_view(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    module(directory.path(), PICKY);
+    let server = with_views(db.setup(), directory.path()).start();
     command(&server, "account/a1/open", &json!({ "owner": "eve", "amount": 5 })).await;
     for part in 0..6 {
         let line = |number: usize| {
@@ -294,11 +294,11 @@ async fn one_failing_entity_does_not_stop_a_view(place: Place) {
         view(&server, &format!("by_owner/a2?{min}")).await["document"],
         json!({ "balance": 7 })
     );
-    assert_eq!(ask(&server, "/v1/views").await.json()["views"][0]["status"], "running");
+    assert_eq!(query(&server, "/v1/views").await.json()["views"][0]["status"], "running");
     let erased =
         send(client().delete(format!("{}/v1/entities/account/a2", server.base))).await.unwrap();
     assert_eq!(
-        (erased.status, ask(&server, "/v1/views/by_owner/a2").await.status),
+        (erased.status, query(&server, "/v1/views/by_owner/a2").await.status),
         (200, 404),
         "{}",
         erased.body
@@ -308,11 +308,11 @@ async fn one_failing_entity_does_not_stop_a_view(place: Place) {
 on_each_engine!(one_stuck_entity, one_failing_entity_does_not_stop_a_view);
 
 /// A failover may lose the commits that activated a generation, or that created it.
-async fn a_view_recovers_after_a_failover(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
-    module(folder.path(), PICKY);
-    let server = with_views(place.setup(), folder.path()).start();
-    let database = open(&options(&place.url())).await.unwrap();
+async fn a_view_recovers_after_a_failover(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
+    module(directory.path(), PICKY);
+    let server = with_views(db.setup(), directory.path()).start();
+    let database = open(&options(&db.url())).await.unwrap();
     for (number, lost) in [
         "UPDATE quokka_views SET version = version",
         "UPDATE quokka_views SET status = 'building'",
@@ -344,9 +344,9 @@ on_each_engine!(lost_generations, a_view_recovers_after_a_failover);
 /// the time since 1970.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_view_that_lags_since_startup_reports_a_plausible_lag() {
-    let Some(place) = Place::sqlite() else { return };
-    let Place::Sqlite(folder) = &place else { return };
-    let setup = place.setup().set("storage.shards", "1");
+    let Some(db) = TestDb::sqlite() else { return };
+    let TestDb::Sqlite(directory) = &db else { return };
+    let setup = db.setup().set("storage.shards", "1");
     let with_views = || with_views(setup.clone(), Path::new("benches/views")).start();
     let deposit =
         async |server: &Server| command(server, "account/a/deposit", &json!({ "amount": 1 })).await;
@@ -359,14 +359,14 @@ async fn a_view_that_lags_since_startup_reports_a_plausible_lag() {
         deposit(&server).await;
     }
     assert_eq!(server.stop().code(), Some(0));
-    rusqlite::Connection::open(folder.path().join("quokka.sqlite"))
+    rusqlite::Connection::open(directory.path().join("quokka.sqlite"))
         .unwrap()
         .execute("DELETE FROM account WHERE event_id = 2", [])
         .unwrap();
     let server = with_views();
     let seconds = loop {
-        let metrics = ask(&server, "/metrics").await.body;
-        let figure = |name: &str| {
+        let metrics = query(&server, "/metrics").await.body;
+        let measurement = |name: &str| {
             metrics.lines().find_map(|line| {
                 line.strip_prefix(&format!("{name}{{view=\"account_by_owner\"}} "))?
                     .parse::<f64>()
@@ -374,7 +374,7 @@ async fn a_view_that_lags_since_startup_reports_a_plausible_lag() {
             })
         };
         if let (Some(1.0..), Some(seconds)) =
-            (figure("quokka_view_lag_events"), figure("quokka_view_lag_seconds"))
+            (measurement("quokka_view_lag_events"), measurement("quokka_view_lag_seconds"))
         {
             break seconds;
         }
@@ -383,16 +383,16 @@ async fn a_view_that_lags_since_startup_reports_a_plausible_lag() {
     assert!(seconds < 1e6, "{seconds}");
 }
 
-async fn a_changed_view_is_built_alongside_the_old_one(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
+async fn a_changed_view_is_built_alongside_the_old_one(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
     let text = |columns: &str, more: &str| {
         format!(
             "export default {{ from: ['account'], columns: {{ balance: 'integer'{columns} }}, map({{ entity_id, state }}) {{ return {{ key: entity_id, set: {{ balance: state.balance{more} }} }}; }} }};"
         )
     };
-    module(folder.path(), &text("", ""));
+    module(directory.path(), &text("", ""));
     // Views are reloaded together with the entity types.
-    let server = with_views(place.setup(), folder.path()).start();
+    let server = with_views(db.setup(), directory.path()).start();
     for number in 0..50 {
         command(
             &server,
@@ -405,7 +405,7 @@ async fn a_changed_view_is_built_alongside_the_old_one(place: Place) {
         found["documents"].as_array().is_some_and(|documents| documents.len() == 50)
     })
     .await;
-    module(folder.path(), &text(", owner: 'string'", ", owner: state.owner"));
+    module(directory.path(), &text(", owner: 'string'", ", owner: state.owner"));
     let reload =
         send(client().post(format!("{}/v1/admin/handlers/reload", server.base))).await.unwrap();
     assert_eq!(reload.status, 200, "{}", reload.body);
@@ -426,7 +426,7 @@ async fn a_changed_view_is_built_alongside_the_old_one(place: Place) {
     })
     .await;
     // Invalid code changes nothing, and the error has its location.
-    module(folder.path(), "export default { from: ['acount'], map() {} };");
+    module(directory.path(), "export default { from: ['acount'], map() {} };");
     let reload =
         send(client().post(format!("{}/v1/admin/handlers/reload", server.base))).await.unwrap();
     assert_eq!(
@@ -443,13 +443,13 @@ async fn a_changed_view_is_built_alongside_the_old_one(place: Place) {
 
 on_each_engine!(rebuild, a_changed_view_is_built_alongside_the_old_one, on_vitess);
 
-async fn a_sync_view_includes_every_acknowledged_command(place: Place) {
-    let folder = tempfile::tempdir().unwrap();
+async fn a_sync_view_includes_every_acknowledged_command(db: TestDb) {
+    let directory = tempfile::tempdir().unwrap();
     module(
-        folder.path(),
+        directory.path(),
         "export default { from: ['account'], sync: true, columns: { balance: 'integer' }, scans: true, map({ entity_id, state }) { return { key: entity_id, set: state }; } };",
     );
-    let server = with_views(place.setup(), folder.path()).start();
+    let server = with_views(db.setup(), directory.path()).start();
     until(&server, "/v1/views/by_owner", |found| !found.is_null()).await;
     command(&server, "account/warm/deposit", &json!({ "amount": 1 })).await;
     until(&server, "/v1/views/by_owner/warm", |found| !found.is_null()).await;
@@ -472,7 +472,7 @@ on_each_engine!(sync, a_sync_view_includes_every_acknowledged_command);
 
 /// If two commands of a bundle set the same column of a row, the second one wins, whatever their
 /// entities and types.
-async fn the_later_command_of_a_bundle_wins(place: Place) {
+async fn the_later_command_of_a_bundle_wins(db: TestDb) {
     let (entities, views) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let entity = "export const commands = { put: { creates: 'if-missing', handle(state, request, context) { context.replaceState(request); } } };";
     for name in ["thing.js", "zone.js"] {
@@ -482,7 +482,7 @@ async fn the_later_command_of_a_bundle_wins(place: Place) {
         views.path(),
         "export default { from: ['thing', 'zone'], columns: { a: 'integer' }, map: ({ state }) => state };",
     );
-    let server = with_views(place.setup().entities(entities.path()), views.path()).start();
+    let server = with_views(db.setup().entities(entities.path()), views.path()).start();
     for round in 0..8 {
         let key = format!("k{round}");
         let put = |entity_type: &str, entity: String, change: Value| json!({ "entity_type": entity_type, "entity_id": entity, "command": "put", "command_id": xid(), "request": change });
@@ -522,8 +522,8 @@ async fn the_later_command_of_a_bundle_wins(place: Place) {
 on_each_engine!(bundles, the_later_command_of_a_bundle_wins);
 
 /// Servers are killed repeatedly under load. In the end, the view matches the entities.
-async fn nothing_is_lost_when_servers_are_killed(place: Place) {
-    let setup = with_views(place.setup(), Path::new("benches/views"));
+async fn nothing_is_lost_when_servers_are_killed(db: TestDb) {
+    let setup = with_views(db.setup(), Path::new("benches/views"));
     let mut server = setup.start();
     for round in 0..4 {
         let base = server.base.clone();
@@ -545,7 +545,7 @@ async fn nothing_is_lost_when_servers_are_killed(place: Place) {
         server = setup.start();
     }
     for number in 0..30 {
-        let state = ask(&server, &format!("/v1/entities/account/a{number}")).await.json();
+        let state = query(&server, &format!("/v1/entities/account/a{number}")).await.json();
         until(&server, &format!("/v1/views/account_by_owner/a{number}"), |found| {
             found["document"]["balance"] == state["state"]["balance"]
         })
@@ -557,15 +557,15 @@ on_each_engine!(killed, nothing_is_lost_when_servers_are_killed);
 
 /// This also holds for a table that has just grown, whose statistics are outdated.
 async fn a_query_reads_few_more_rows_than_it_returns(database: Database) {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     module(
-        folder.path(),
+        directory.path(),
         "export default { from: ['account'], columns: { owner: 'string', price: 'integer' }, indexes: [['owner', 'price'], ['price']], map({ entity_id, version }) {
             const ticket = (_, number) => ({ key: `${entity_id}-${version}-${number}`, set: { owner: `${version}-${number % 100}`, price: number * 20 } });
             return Array.from({ length: 500 }, ticket);
         } };",
     );
-    let server = with_views(Setup::on(database.url()), folder.path()).start();
+    let server = with_views(Setup::on(database.url()), directory.path()).start();
     let mut last = Value::Null;
     for _ in 0..20 {
         last = command(&server, "account/a/deposit", &json!({ "amount": 1 })).await;

@@ -2,7 +2,7 @@
 
 use super::served::{command, until, view, with_views};
 use crate::support::cluster::Nodes;
-use crate::support::place::{Place, alone_on_both};
+use crate::support::place::{TestDb, alone_on_both};
 use crate::support::quokka::{Server, Setup, client, get, post};
 use crate::support::server::{Database, Engine};
 use crate::support::sinks::SinkServer;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-pub fn module(folder: &Path, name: &str, sink: &str) {
+pub fn module(directory: &Path, name: &str, sink: &str) {
     let text = format!(
         "export default {{ from: ['account'], sink: '{sink}', columns: {{ owner: 'string', balance: 'integer' }}, indexes: [['owner', 'balance']],
            map({{ entity_id, state }}) {{
@@ -21,7 +21,7 @@ pub fn module(folder: &Path, name: &str, sink: &str) {
              return {{ key: entity_id, set: {{ owner: state.owner ?? null, balance: state.balance }} }};
            }} }};"
     );
-    std::fs::write(folder.join(format!("{name}.js")), text).unwrap();
+    std::fs::write(directory.join(format!("{name}.js")), text).unwrap();
 }
 
 fn with_sinks(setup: Setup, redis: &SinkServer, search: &SinkServer) -> Setup {
@@ -31,15 +31,15 @@ fn with_sinks(setup: Setup, redis: &SinkServer, search: &SinkServer) -> Setup {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_are_read_from_redis_and_opensearch() {
-    let (Some(place), Some(mut redis), Some(search)) =
-        (Place::sqlite(), SinkServer::redis(), SinkServer::search())
+    let (Some(db), Some(mut redis), Some(search)) =
+        (TestDb::sqlite(), SinkServer::redis(), SinkServer::search())
     else {
         return;
     };
-    let folder = tempfile::tempdir().unwrap();
-    module(folder.path(), "cached", "cache");
-    module(folder.path(), "searched", "search");
-    let server = with_sinks(with_views(place.setup(), folder.path()), &redis, &search).start();
+    let directory = tempfile::tempdir().unwrap();
+    module(directory.path(), "cached", "cache");
+    module(directory.path(), "searched", "search");
+    let server = with_sinks(with_views(db.setup(), directory.path()), &redis, &search).start();
     let mut token = Value::Null;
     for (id, amount) in [("a1", 7), ("a2", 12), ("a3", 10)] {
         token = command(
@@ -68,7 +68,7 @@ async fn rows_are_read_from_redis_and_opensearch() {
     );
     let refused = get(&client(), &server.base, "/v1/views/cached?owner=bob").await.unwrap();
     assert!(
-        refused.told() == "400 invalid-query"
+        refused.summary() == "400 invalid-query"
             && refused.body.contains("only supports reads by key"),
         "{}",
         refused.body
@@ -76,7 +76,7 @@ async fn rows_are_read_from_redis_and_opensearch() {
     let refused = "/v1/views/searched?by=owner&order=-sum.balance";
     let refused = get(&client(), &server.base, refused).await.unwrap();
     assert!(
-        refused.told() == "400 invalid-query"
+        refused.summary() == "400 invalid-query"
             && refused.body.contains("order groups only by the columns of by"),
         "{}",
         refused.body
@@ -111,14 +111,14 @@ async fn rows_are_read_from_redis_and_opensearch() {
 /// all rows are written again, however busy the view is.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_that_redis_drops_are_written_again() {
-    let (Some(place), Some(redis), Some(search)) =
-        (Place::sqlite(), SinkServer::redis(), SinkServer::search())
+    let (Some(db), Some(redis), Some(search)) =
+        (TestDb::sqlite(), SinkServer::redis(), SinkServer::search())
     else {
         return;
     };
-    let folder = tempfile::tempdir().unwrap();
-    module(folder.path(), "cached", "cache");
-    let server = with_sinks(with_views(place.setup(), folder.path()), &redis, &search)
+    let directory = tempfile::tempdir().unwrap();
+    module(directory.path(), "cached", "cache");
+    let server = with_sinks(with_views(db.setup(), directory.path()), &redis, &search)
         .set("storage.shards", "1")
         .start();
     let deposit = async |id: &str| {
@@ -148,19 +148,19 @@ async fn rows_that_redis_drops_are_written_again() {
 async fn a_prefix_keeps_installations_apart() {
     let search = SinkServer::opensearch().or_else(|| SinkServer::search().map(Arc::new));
     let (Some(redis), Some(search)) = (SinkServer::redis(), search) else { return };
-    let folder = tempfile::tempdir().unwrap();
-    module(folder.path(), "cached", "cache");
-    module(folder.path(), "searched", "search");
-    let places = [(); 2].map(|()| Place::sqlite().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    module(directory.path(), "cached", "cache");
+    module(directory.path(), "searched", "search");
+    let dbs = [(); 2].map(|()| TestDb::sqlite().unwrap());
     let setup =
-        |at: usize| with_sinks(with_views(places[at].setup(), folder.path()), &redis, &search);
+        |at: usize| with_sinks(with_views(dbs[at].setup(), directory.path()), &redis, &search);
     let refused = setup(1).set("sinks.cache.prefix", "shop*").try_start().err().unwrap();
     assert!(refused.contains("sinks.cache.prefix"), "{refused}");
     let shop = setup(1).set("sinks.cache.prefix", "shop").set("sinks.search.prefix", "shop");
     let servers = [(setup(0).start(), "quokka", 1), (shop.start(), "shop", 2)];
     for (server, _, amount) in &servers {
-        let answer = command(server, "account/a1/deposit", &json!({ "amount": amount })).await;
-        let min = format!("min={}&wait=60s", answer["token"].as_str().unwrap());
+        let response = command(server, "account/a1/deposit", &json!({ "amount": amount })).await;
+        let min = format!("min={}&wait=60s", response["token"].as_str().unwrap());
         assert_eq!(view(server, &format!("cached/a1?{min}")).await["document"]["balance"], *amount);
         assert_eq!(
             view(server, &format!("searched?{min}")).await["documents"][0]["balance"],
@@ -186,11 +186,11 @@ async fn kill_everything(database: Database) {
     let (Some(mut redis), Some(search)) = (SinkServer::redis(), SinkServer::search()) else {
         return;
     };
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for (name, sink) in [("cached", "cache"), ("searched", "search"), ("kept", "database")] {
-        module(folder.path(), name, sink);
+        module(directory.path(), name, sink);
     }
-    let setup = with_sinks(with_views(Setup::on(database.url()), folder.path()), &redis, &search);
+    let setup = with_sinks(with_views(Setup::on(database.url()), directory.path()), &redis, &search);
     let mut nodes: Vec<Server> = vec![setup.start(), setup.start()];
     let is_over = Arc::new(AtomicBool::new(false));
     let load = |base: String, round: u64| {
@@ -252,24 +252,24 @@ async fn kill_everything(database: Database) {
 /// for offsets to be written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_serves_every_view() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
-    let folder = tempfile::tempdir().unwrap();
-    module(folder.path(), "kept", "database");
-    let text = std::fs::read_to_string(folder.path().join("kept.js")).unwrap();
-    std::fs::write(folder.path().join("at_once.js"), text.replace("from:", "sync: true, from:"))
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let directory = tempfile::tempdir().unwrap();
+    module(directory.path(), "kept", "database");
+    let text = std::fs::read_to_string(directory.path().join("kept.js")).unwrap();
+    std::fs::write(directory.path().join("at_once.js"), text.replace("from:", "sync: true, from:"))
         .unwrap();
-    let setup = || with_views(place.setup(), folder.path()).set("cluster.topology", "elected");
+    let setup = || with_views(db.setup(), directory.path()).set("cluster.topology", "elected");
     let nodes = Nodes::start(vec![setup(), setup(), setup()]).await;
     nodes.agree(&nodes.all()).await;
     let bases = nodes.bases();
     for number in 1..=30 {
         let base = &bases[number % bases.len()];
-        let answer =
+        let response =
             post(&client(), base, "account/a1/deposit", &format!("k{number}"), r#"{"amount":1}"#)
                 .await
                 .unwrap();
-        assert_eq!(answer.status, 200, "{}", answer.body);
-        let token = answer.json()["token"].as_str().unwrap().to_owned();
+        assert_eq!(response.status, 200, "{}", response.body);
+        let token = response.json()["token"].as_str().unwrap().to_owned();
         for base in &bases {
             let found = get(&client(), base, &format!("/v1/views/kept/a1?min={token}&wait=30s"))
                 .await
@@ -284,7 +284,7 @@ async fn every_node_serves_every_view() {
 /// node updates it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn views_that_their_owner_lacks_are_updated() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
     let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     module(old.path(), "kept", "database");
     let names = ["kept", "v1", "v2", "v3", "v4", "v5"];
@@ -292,13 +292,13 @@ async fn views_that_their_owner_lacks_are_updated() {
         module(new.path(), name, "database");
     }
     let setup =
-        |folder: &Path| with_views(place.setup(), folder).set("cluster.topology", "elected");
+        |directory: &Path| with_views(db.setup(), directory).set("cluster.topology", "elected");
     let nodes = Nodes::start(vec![setup(old.path()), setup(new.path())]).await;
     nodes.agree(&nodes.all()).await;
-    let answer = post(&client(), &nodes.bases()[0], "account/a1/deposit", "k1", r#"{"amount":3}"#)
+    let response = post(&client(), &nodes.bases()[0], "account/a1/deposit", "k1", r#"{"amount":3}"#)
         .await
         .unwrap();
-    let token = answer.json()["token"].as_str().unwrap().to_owned();
+    let token = response.json()["token"].as_str().unwrap().to_owned();
     for name in names {
         let found =
             get(&client(), &nodes.bases()[1], &format!("/v1/views/{name}/a1?min={token}&wait=29s"))
@@ -312,24 +312,24 @@ async fn views_that_their_owner_lacks_are_updated() {
 /// view has already applied, so the view is rebuilt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_view_that_is_ahead_of_a_restored_database_is_rebuilt() {
-    let (Some(Place::Sqlite(data)), Some(redis), Some(search)) =
-        (Place::sqlite(), SinkServer::redis(), SinkServer::search())
+    let (Some(TestDb::Sqlite(data)), Some(redis), Some(search)) =
+        (TestDb::sqlite(), SinkServer::redis(), SinkServer::search())
     else {
         return;
     };
-    let (folder, backup) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    module(folder.path(), "cached", "cache");
-    let place = Place::Sqlite(data);
-    let setup = with_sinks(with_views(place.setup(), folder.path()), &redis, &search);
-    let Place::Sqlite(data) = &place else { unreachable!() };
+    let (directory, backup) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    module(directory.path(), "cached", "cache");
+    let db = TestDb::Sqlite(data);
+    let setup = with_sinks(with_views(db.setup(), directory.path()), &redis, &search);
+    let TestDb::Sqlite(data) = &db else { unreachable!() };
     let copy = |from: &Path, to: &Path| {
         for file in std::fs::read_dir(from).unwrap().flatten() {
             std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
         }
     };
     let deposit = async |server: &Server, amount: u64| {
-        let answer = command(server, "account/a1/deposit", &json!({ "amount": amount })).await;
-        let path = format!("cached/a1?wait=30s&min={}", answer["token"].as_str().unwrap());
+        let response = command(server, "account/a1/deposit", &json!({ "amount": amount })).await;
+        let path = format!("cached/a1?wait=30s&min={}", response["token"].as_str().unwrap());
         view(server, &path).await["document"]["balance"].clone()
     };
     let server = setup.start();

@@ -3,7 +3,7 @@
 use super::served::{admin, until, view, with_views};
 use crate::archive::erased::erase;
 use crate::archive::{execute, rows};
-use crate::support::place::{Place, on_each_engine};
+use crate::support::place::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, Setup, client, get, post};
 use futures_util::future::join_all;
 use quokka_storage::store::conformance::store;
@@ -11,7 +11,7 @@ use quokka_views::Definition;
 use quokka_views::catalog::Catalog;
 use quokka_views::change::Change;
 use quokka_views::document::Sourced;
-use quokka_views::query::{Field, Figure, GroupField, GroupOrdering, GroupQuery, Test};
+use quokka_views::query::{Field, Aggregate, GroupField, GroupOrdering, GroupQuery, Test};
 use quokka_views::sink::database::Database;
 use quokka_views::sink::{Sink, apply};
 use quokka_views::value::Value;
@@ -46,7 +46,7 @@ async fn compare(with_totals: &dyn Sink, plain: &dyn Sink) {
         (vec![], vec![(Field::Column(name), Test::Equal(Value::Text("none".into())))], None),
     ] {
         let order = first.into_iter().chain(GroupOrdering::by_columns(by.len())).collect();
-        let figures = vec![(Figure::Sum, size), (Figure::Average, size)];
+        let figures = vec![(Aggregate::Sum, size), (Aggregate::Average, size)];
         let mut query = GroupQuery { by, figures, order, limit: 7, ..GroupQuery::default() };
         query.filter.tests = tests;
         assert!(with_totals.has_total_for(&query) && !plain.has_total_for(&query));
@@ -60,8 +60,8 @@ async fn compare(with_totals: &dyn Sink, plain: &dyn Sink) {
 }
 
 on_each_engine!(totals_equal_rows_under_racing_writers, racing, on_vitess);
-async fn racing(place: Place) {
-    let store = store(&place.url()).await;
+async fn racing(db: TestDb) {
+    let store = store(&db.url()).await;
     Catalog::new(store.clone()).prepare().await.unwrap();
     let totals = json!([{"by": ["flag", "name", "time"], "sum": ["size"]}, {"sum": ["size"]}]);
     let totals: Vec<_> = serde_json::from_value(totals).unwrap();
@@ -106,7 +106,7 @@ async fn racing(place: Place) {
             assert!(sink.forget(&sink.read(&[&key]).await.unwrap().documents[0]).await.unwrap());
         }
         compare(&sink, &plain).await;
-        assert_eq!(rows(&place, &format!("quokka_t0_{generation}_things")).await, 0);
+        assert_eq!(rows(&db, &format!("quokka_t0_{generation}_things")).await, 0);
         sink.remove().await.unwrap();
     }
 }
@@ -126,11 +126,11 @@ const LEDGER: &str = r#"export default {
   ],
 };"#;
 
-fn project(place: &Place, ledger: &str) -> (Setup, [tempfile::TempDir; 2]) {
-    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    std::fs::write(folders[0].path().join("sale.js"), SALE).unwrap();
-    std::fs::write(folders[1].path().join("ledger.js"), ledger).unwrap();
-    (with_views(place.setup().entities(folders[0].path()), folders[1].path()), folders)
+fn project(db: &TestDb, ledger: &str) -> (Setup, [tempfile::TempDir; 2]) {
+    let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    std::fs::write(directories[0].path().join("sale.js"), SALE).unwrap();
+    std::fs::write(directories[1].path().join("ledger.js"), ledger).unwrap();
+    (with_views(db.setup().entities(directories[0].path()), directories[1].path()), directories)
 }
 
 async fn send(server: &Server, path: &str, shop: &str, price: i64) -> String {
@@ -140,8 +140,8 @@ async fn send(server: &Server, path: &str, shop: &str, price: i64) -> String {
 }
 
 on_each_engine!(totals_and_retained_rows_follow_deletion_erasure_and_rebuilds, served);
-async fn served(place: Place) {
-    let (setup, _folders) = project(&place, LEDGER);
+async fn served(db: TestDb) {
+    let (setup, _directories) = project(&db, LEDGER);
     let server = setup.clone().set("storage.shards", "1").set("views.scan_max", "1").start();
     let mut min = String::new();
     for (path, shop, price) in [
@@ -168,7 +168,7 @@ async fn served(place: Place) {
 
     assert_eq!(erase(&server, "sale/c").await.status, 200);
     assert_eq!(view(&server, "ledger/shared").await["document"]["last"], "b");
-    assert_eq!(rows(&place, "quokka_t0_1__sale WHERE shop = 'z'").await, 0);
+    assert_eq!(rows(&db, "quokka_t0_1__sale WHERE shop = 'z'").await, 0);
     admin(&server, "ledger/rebuild").await;
     until(&server, "/v1/views", |all| all["views"][1]["generation"] == 2).await;
     assert_eq!(sums(of_kinds).await, json!([[1, null], [1, -1], [3, 13]]));
@@ -178,7 +178,7 @@ async fn served(place: Place) {
     assert_eq!(sums(of_kinds).await, json!([[1, null], [2, 12]]));
 
     // The result does come from the totals, also in the new generation.
-    execute(&place, "UPDATE quokka_t0_2_ledger SET _count = 9 WHERE kind = 'set'").await;
+    execute(&db, "UPDATE quokka_t0_2_ledger SET _count = 9 WHERE kind = 'set'").await;
     assert_eq!(sums(of_kinds).await, json!([[1, null], [9, 12]]));
     let faults = |expected: &[&str]| {
         let (_, printed) = setup.clone().set("storage.shards", "1").run(&["verify", "--views"]);
@@ -188,19 +188,19 @@ async fn served(place: Place) {
     let differs =
         |view, count| format!("view {view}: totals[0] differs from the rows; groups: {count}");
     faults(&[&differs("ledger", 1)]);
-    execute(&place, "UPDATE quokka_t0_1__sale SET shop = 'other'").await;
-    execute(&place, "DELETE FROM quokka_t0_2_ledger WHERE kind IS NULL").await;
+    execute(&db, "UPDATE quokka_t0_1__sale SET shop = 'other'").await;
+    execute(&db, "DELETE FROM quokka_t0_2_ledger WHERE kind IS NULL").await;
     faults(&[&differs("_sale", 2), &differs("ledger", 2)]);
     // Versions without totals find no such sink.
     assert_eq!(
-        rows(&place, r#"quokka_views WHERE definition LIKE '%"sink":"database"%'"#).await,
+        rows(&db, r#"quokka_views WHERE definition LIKE '%"sink":"database"%'"#).await,
         0
     );
 }
 
 #[test]
 fn invalid_totals_are_explained() {
-    let place = Place::sqlite().unwrap();
+    let db = TestDb::sqlite().unwrap();
     for (totals, expected) in [
         ("[{ sum: ['kind'] }]", "must be an integer"),
         ("[{ by: ['knd'] }]", "did you mean \"kind\""),
@@ -212,7 +212,7 @@ fn invalid_totals_are_explained() {
         ("[], total: []", "`scans`, `totals`, `retain`"),
     ] {
         let ledger = LEDGER.replace(r#"[{ by: ["kind"], sum: ["amount"] }]"#, totals);
-        let (setup, _folders) = project(&place, &ledger);
+        let (setup, _directories) = project(&db, &ledger);
         let (is_fine, printed) = setup.run(&["check"]);
         assert!(
             !is_fine && printed.contains("ledger.js:3") && printed.contains(expected),

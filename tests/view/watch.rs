@@ -6,7 +6,7 @@ use crate::archive::erased::erase;
 use crate::e2e::access::new_token;
 use crate::e2e::follow::Stream;
 use crate::support::cluster::Nodes;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Server, client, send};
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
@@ -49,9 +49,9 @@ impl Watch {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_stream_follows_documents_rows_and_queries_on_any_node() {
-    let (place, views) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let (db, views) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
     module(views.path(), "kept", "database");
-    let nodes = Nodes::static_pair(with_views(place.setup(), views.path())).await;
+    let nodes = Nodes::static_pair(with_views(db.setup(), views.path())).await;
     let mut paths = Vec::from(
         [
             "entities/account/a",
@@ -98,8 +98,8 @@ async fn one_stream_follows_documents_rows_and_queries_on_any_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_aggregate_follows_rows_that_leave_its_filter() {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    let (entities, views) = (folder.path().join("entities"), folder.path().join("views"));
+    let (db, dir) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let (entities, views) = (dir.path().join("entities"), dir.path().join("views"));
     let item = "import { documents } from 'quokka:documents'; export const commands = documents();
         export const query = { columns: { size: 'integer' }, indexes: [['size']] };";
     let view = "export default { from: ['item'], columns: { size: 'integer' }, indexes: [['size']],
@@ -108,7 +108,7 @@ async fn an_aggregate_follows_rows_that_leave_its_filter() {
         std::fs::create_dir(directory).unwrap();
         std::fs::write(directory.join(file), text).unwrap();
     }
-    let server = with_views(place.setup().entities(&entities), &views).start();
+    let server = with_views(db.setup().entities(&entities), &views).start();
     let paths = ["/v1/entities/item?size[gte]=5&count", "/v1/views/sizes?size[gte]=5&count"];
     let mut watch = Watch::of(request(&server, json!({"paths": paths}))).await;
     for (name, size, count) in
@@ -135,8 +135,8 @@ async fn a_query_follows_a_view_that_is_dropped_and_declared_again() {
 }
 
 async fn outlasts_a_drop() -> bool {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    let file = folder.path().join("owners.js");
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let file = directory.path().join("owners.js");
     let declare = |columns: &str, set: &str| {
         let text = format!(
             "export default {{ from: ['account'], columns: {{ {columns} }},
@@ -146,8 +146,8 @@ async fn outlasts_a_drop() -> bool {
         std::fs::write(&file, text).unwrap();
     };
     declare("owner: 'string'", "owner: state.owner");
-    module(folder.path(), "kept", "database");
-    let server = with_views(place.setup(), folder.path()).start();
+    module(directory.path(), "kept", "database");
+    let server = with_views(db.setup(), directory.path()).start();
     let admin = async |method, path: &str| {
         let url = format!("{}/v1/admin/{path}", server.base);
         let reply = send(client().request(method, url)).await.unwrap();
@@ -185,23 +185,23 @@ async fn outlasts_a_drop() -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_path_is_authorized_and_the_body_is_validated() {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    module(folder.path(), "kept", "database");
-    let ((token, entry), file) = (new_token("bob", "customer"), folder.path().join("quokka.toml"));
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    module(directory.path(), "kept", "database");
+    let ((token, entry), file) = (new_token("bob", "customer"), directory.path().join("quokka.toml"));
     let role = "[auth.roles.customer]\nrules = ['read:account']\nentity = '{sub}'\n";
     std::fs::write(&file, format!("{role}{entry}")).unwrap();
-    let mut setup = with_views(place.setup(), folder.path());
+    let mut setup = with_views(db.setup(), directory.path());
     setup.config = Some(file);
     let server = setup.start();
-    let told = async |request: RequestBuilder| send(request).await.unwrap().told();
-    assert_eq!(told(request(&server, json!({"paths": ["/"]}))).await, "401 unauthenticated");
+    let summary = async |request: RequestBuilder| send(request).await.unwrap().summary();
+    assert_eq!(summary(request(&server, json!({"paths": ["/"]}))).await, "401 unauthenticated");
     for body in [
         json!({"paths": []}),
         json!({"paths": vec!["/"; 101]}),
         json!([["/"]]),
         json!({"paths": [1]}),
     ] {
-        assert_eq!(told(request(&server, body).bearer_auth(&token)).await, "400 invalid-request");
+        assert_eq!(summary(request(&server, body).bearer_auth(&token)).await, "400 invalid-request");
     }
     let (paths, codes): (Vec<_>, Vec<_>) = [
         ("/v1/entities/account/bob", "entity-not-found"),

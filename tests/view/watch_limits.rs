@@ -4,7 +4,7 @@ use super::served::command;
 use super::watch::{Watch, request};
 use crate::e2e::access::new_token;
 use crate::store::until;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Server, Setup, client, get, send};
 use crate::support::server::Engine;
 use mysql_async::prelude::Queryable;
@@ -26,13 +26,13 @@ fn declare(directory: &Path, entity_type: &str, query: &str) {
 }
 
 /// A server with the collection `item`, and the tokens of two callers who may read it.
-fn with_callers(place: &Place, directory: &Path) -> (Setup, [String; 2]) {
+fn with_callers(db: &TestDb, directory: &Path) -> (Setup, [String; 2]) {
     declare(directory, "item", INDEXED);
     let [(one, first), (other, second)] = ["one", "other"].map(|name| new_token(name, "viewer"));
     let (file, role) =
         (directory.join("quokka.toml"), "[auth.roles.viewer]\nrules = ['read:item', 'feed:item']");
     std::fs::write(&file, format!("{role}\n{first}{second}")).unwrap();
-    (Setup { config: Some(file), ..place.setup().entities(directory) }, [one, other])
+    (Setup { config: Some(file), ..db.setup().entities(directory) }, [one, other])
 }
 
 /// Watches these paths. Returns the stream, and the problem of each path that was refused.
@@ -48,12 +48,12 @@ async fn start(server: &Server, token: &str, paths: &[String]) -> (Watch, Vec<Va
 
 #[tokio::test]
 async fn bounded_followers_of_one_caller_leave_slots_for_others() {
-    let (place, directory) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    let (setup, [one, other]) = with_callers(&place, directory.path());
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let (setup, [one, other]) = with_callers(&db, directory.path());
     let server = setup.set("feed.followers_max", "100").start();
     let feed = async |token: &str| {
         let request = client().get(format!("{}/v1/feed", server.base)).bearer_auth(token);
-        send(request).await.unwrap().told()
+        send(request).await.unwrap().summary()
     };
     let paths = vec!["/v1/entities/item/a".to_owned(); 100];
     let (held, problems) = start(&server, &one, &paths).await;
@@ -66,8 +66,8 @@ async fn bounded_followers_of_one_caller_leave_slots_for_others() {
 
 #[tokio::test]
 async fn bounded_paths_of_one_caller_leave_memory_for_others() {
-    let (place, directory) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    let (setup, [one, other]) = with_callers(&place, directory.path());
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let (setup, [one, other]) = with_callers(&db, directory.path());
     let server = setup.set("limits.unread_max", "16 MiB").start();
     let list =
         |number, values| format!("/v1/entities/item?name[in]={number}{}", ",".repeat(values));
@@ -86,8 +86,8 @@ async fn bounded_paths_of_one_caller_leave_memory_for_others() {
 /// only if the server detects that.
 #[tokio::test]
 async fn a_watch_ends_when_its_client_closes_the_connection() {
-    let place = Place::sqlite().unwrap();
-    let server = place.setup().set("feed.followers_max", "1").start();
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().set("feed.followers_max", "1").start();
     let body = r#"{"paths":["/v1/entities/account/a"]}"#;
     let request = format!(
         "POST /v1/watch HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n\
@@ -108,9 +108,9 @@ async fn a_watch_ends_when_its_client_closes_the_connection() {
 
 #[tokio::test]
 async fn a_live_query_ends_with_its_own_error() {
-    let (place, directory) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
     declare(directory.path(), "item", INDEXED);
-    let server = place.setup().entities(directory.path()).start();
+    let server = db.setup().entities(directory.path()).start();
     let paths = ["/v1/entities/item?name=a&wait=60s"];
     let mut watch = Watch::of(request(&server, json!({"paths": paths}))).await;
     watch.until(0, |event| event["entities"].is_array()).await;
@@ -125,7 +125,7 @@ async fn a_live_query_ends_with_its_own_error() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn live_totals_are_updated_while_other_queries_hold_all_slots() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
     let directory = tempfile::tempdir().unwrap();
     declare(directory.path(), "item", INDEXED);
     declare(
@@ -133,7 +133,7 @@ async fn live_totals_are_updated_while_other_queries_hold_all_slots() {
         "sale",
         "{ columns: { shop: 'string' }, totals: [{ by: ['shop'] }] }",
     );
-    let setup = place.setup().entities(directory.path());
+    let setup = db.setup().entities(directory.path());
     let server = setup.set("storage.statement_timeout", "2m").start();
     let ready = get(&client(), &server.base, "/v1/entities/item?count&wait=60s").await.unwrap();
     assert_eq!(ready.status, 200);
@@ -145,7 +145,7 @@ async fn live_totals_are_updated_while_other_queries_hold_all_slots() {
     }
 
     let (mut locker, mut admin) =
-        (place.servers().await.remove(0), place.servers().await.remove(0));
+        (db.servers().await.remove(0), db.servers().await.remove(0));
     locker.query_drop("LOCK TABLES quokka_v1__item WRITE").await.unwrap();
     let mut blocked = tokio::task::JoinSet::new();
     for query in ["other=1", "name=a"].repeat(4) {

@@ -6,7 +6,7 @@
 use super::declared::{Declared, DeclaredEntity, document_schema};
 use super::model::{Api, Command, Entity, Member, Record, Type, View};
 use super::names::{Scope, pascal, pascals};
-use quokka_handler::integers::{Integers, Place, follow};
+use quokka_handler::integers::{Integers, SchemaNode, follow};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,11 +130,11 @@ fn description(parts: &[&Value]) -> Option<String> {
 }
 
 fn addresses(parts: &[&Value]) -> Addresses {
-    let says_more = |part: &&&Value| {
+    let adds_constraints = |part: &&&Value| {
         let mut keywords = part.as_object().into_iter().flatten();
         keywords.any(|(keyword, _)| !["$ref", "$defs", "description"].contains(&keyword.as_str()))
     };
-    parts.iter().filter(says_more).map(|part| std::ptr::from_ref(*part)).collect()
+    parts.iter().filter(adds_constraints).map(|part| std::ptr::from_ref(*part)).collect()
 }
 
 /// The JSON types that all parts allow. If none has a `type`, it is inferred from other keywords.
@@ -179,7 +179,7 @@ impl<'s> Converter<'s, '_> {
         &mut self,
         parts: Vec<&'s Value>,
         chosen: &[&'s Value],
-        place: Option<&Place<'_>>,
+        node: Option<&SchemaNode<'_>>,
         name: &str,
     ) -> Type {
         let parts = self.expanded(parts);
@@ -194,11 +194,11 @@ impl<'s> Converter<'s, '_> {
         let choices = [values_of(&parts, "anyOf"), values_of(&parts, "oneOf")].concat();
         let open = choices.into_iter().find(|list| !is_among(chosen, list) && self.has_types(list));
         let found = match open {
-            None => self.without_choice(&parts, place, name),
+            None => self.without_choice(&parts, node, name),
             Some(list) => Type::choice(elements(list).map(|branch| {
                 let name = format!("{name}{}", self.tag(branch).unwrap_or_default());
                 let chosen = [chosen, &[list]].concat();
-                self.value([&parts, &[branch][..]].concat(), &chosen, place, &name)
+                self.value([&parts, &[branch][..]].concat(), &chosen, node, &name)
             })),
         };
         self.depth -= 1;
@@ -223,11 +223,11 @@ impl<'s> Converter<'s, '_> {
     fn without_choice(
         &mut self,
         parts: &[&'s Value],
-        place: Option<&Place<'_>>,
+        node: Option<&SchemaNode<'_>>,
         name: &str,
     ) -> Type {
         let is_unsigned = values_of(parts, "format").iter().any(|format| *format == "uint64");
-        let big = place.filter(|place| place.is_big());
+        let big = node.filter(|node| node.is_big());
         let big = big.map(|_| if is_unsigned { Type::Uint64 } else { Type::Int64 });
         let mut constants = values_of(parts, "const");
         if constants.is_empty() {
@@ -246,8 +246,8 @@ impl<'s> Converter<'s, '_> {
             return big.unwrap_or(Type::Any);
         }
         Type::choice(kinds.into_iter().map(|kind| match kind {
-            "object" => self.object(parts, place, name),
-            "array" => self.list(parts, place, &format!("{name}Item")),
+            "object" => self.object(parts, node, name),
+            "array" => self.list(parts, node, &format!("{name}Item")),
             "string" => Type::Text,
             "integer" => big.clone().unwrap_or(Type::Integer),
             "number" if values_of(parts, "format").is_empty() => {
@@ -259,15 +259,15 @@ impl<'s> Converter<'s, '_> {
         }))
     }
 
-    fn list(&mut self, parts: &[&'s Value], place: Option<&Place<'_>>, name: &str) -> Type {
+    fn list(&mut self, parts: &[&'s Value], node: Option<&SchemaNode<'_>>, name: &str) -> Type {
         let first = values_of(parts, "prefixItems").pop().into_iter().flat_map(elements);
-        let mut places: Vec<Vec<&Value>> = first.map(|part| vec![part]).collect();
+        let mut alternatives: Vec<Vec<&Value>> = first.map(|part| vec![part]).collect();
         let rest = values_of(parts, "items");
         if !rest.contains(&&Value::Bool(false)) {
-            places.push(rest);
+            alternatives.push(rest);
         }
-        Type::List(Box::new(Type::choice(places.into_iter().enumerate().map(|(index, parts)| {
-            self.value(parts, &[], place.map(|place| place.element(index)).as_ref(), name)
+        Type::List(Box::new(Type::choice(alternatives.into_iter().enumerate().map(|(index, parts)| {
+            self.value(parts, &[], node.map(|node| node.element(index)).as_ref(), name)
         }))))
     }
 
@@ -275,7 +275,7 @@ impl<'s> Converter<'s, '_> {
     fn others(
         &mut self,
         parts: &[&'s Value],
-        place: Option<&Place<'_>>,
+        node: Option<&SchemaNode<'_>>,
         name: &str,
     ) -> Option<Type> {
         let patterns =
@@ -283,13 +283,13 @@ impl<'s> Converter<'s, '_> {
         let mut others: Vec<&Value> = patterns.flat_map(|patterns| patterns.values()).collect();
         others.extend(values_of(parts, "additionalProperties"));
         others.retain(|part| **part != false);
-        let (place, name) = (place.map(Place::unnamed_members), format!("{name}Value"));
+        let (node, name) = (node.map(SchemaNode::unnamed_members), format!("{name}Value"));
         let options: Vec<Type> =
-            others.iter().map(|part| self.value(vec![part], &[], place.as_ref(), &name)).collect();
+            others.iter().map(|part| self.value(vec![part], &[], node.as_ref(), &name)).collect();
         (!options.is_empty()).then(|| Type::choice(options))
     }
 
-    fn object(&mut self, parts: &[&'s Value], place: Option<&Place<'_>>, name: &str) -> Type {
+    fn object(&mut self, parts: &[&'s Value], node: Option<&SchemaNode<'_>>, name: &str) -> Type {
         let mut properties: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
         for (member, part) in
             values_of(parts, "properties").iter().flat_map(|all| all.as_object()).flatten()
@@ -299,7 +299,7 @@ impl<'s> Converter<'s, '_> {
         let is_closed = values_of(parts, "additionalProperties").contains(&&Value::Bool(false))
             && values_of(parts, "patternProperties").is_empty();
         if properties.is_empty() && !is_closed {
-            return Type::Map(Box::new(self.others(parts, place, name).unwrap_or(Type::Any)));
+            return Type::Map(Box::new(self.others(parts, node, name).unwrap_or(Type::Any)));
         }
         if let Some(known) = self.named.get(&addresses(parts)) {
             self.recursive.insert(known.clone());
@@ -325,15 +325,15 @@ impl<'s> Converter<'s, '_> {
         let mut members = Vec::new();
         let words = pascals(properties.keys());
         for ((member, parts), word) in properties.into_iter().zip(words) {
-            let place = place.map(|place| place.member(member));
+            let node = node.map(|node| node.member(member));
             members.push(Member {
                 name: member.to_owned(),
                 description: description(&self.expanded(parts.clone())),
-                holds: self.value(parts, &[], place.as_ref(), &format!("{name}{word}")),
+                holds: self.value(parts, &[], node.as_ref(), &format!("{name}{word}")),
                 is_required: required.contains(&member),
             });
         }
-        let others = self.others(parts, place, &name);
+        let others = self.others(parts, node, &name);
         self.above = above;
         self.records.list.push(Record {
             name: name.clone(),

@@ -109,8 +109,8 @@ pub(super) fn at(schema: &Value, root: &str, each: impl Fn(&mut Value)) -> Optio
 }
 
 /// Resolves a reference in a schema that [`at`] has rewritten for `#`.
-pub(super) fn follow<'s>(whole: &'s Value, reference: &Value) -> Option<&'s Value> {
-    integers::follow(whole, reference.as_str()?)
+pub(super) fn follow<'s>(root: &'s Value, reference: &Value) -> Option<&'s Value> {
+    integers::follow(root, reference.as_str()?)
 }
 
 #[cfg(test)]

@@ -429,7 +429,7 @@ impl Work {
         let task = &self.tasks[self.done];
         let entity = &mut self.entities[task.entity];
         self.done += 1;
-        let (answer, after) = match &outcome {
+        let (reply, after) = match &outcome {
             Outcome::Read { response, .. } => {
                 self.bytes_left = self.bytes_left.saturating_sub(response.len());
                 return outcome;
@@ -451,7 +451,7 @@ impl Work {
             + task.command_id.as_str().len()
             + task.request.len()
             + task.caller.as_ref().map_or(0, Json::len)
-            + answer.len()
+            + reply.len()
             + outcome.tasks().map_or(0, Json::len)
             + after.as_ref().map_or(0, State::len);
         if row_bytes > self.row_bytes_max {
@@ -516,7 +516,7 @@ fn decide(
         return Err(Failure::VersionMismatch { version: entity.version });
     }
     let empty = State::Whole(Json::empty_object());
-    let reshaped = reshape(entity, shape, handlers)?.map(State::Whole);
+    let migrated = migrate(entity, shape, handlers)?.map(State::Whole);
     let decision = handlers.execute(Call {
         entity_id: &entity.id,
         version: entity.version,
@@ -524,9 +524,9 @@ fn decide(
         command: &task.command,
         request: &task.request,
         caller: task.caller.as_ref(),
-        state: reshaped.as_ref().or(entity.state.as_ref()).unwrap_or(&empty),
+        state: migrated.as_ref().or(entity.state.as_ref()).unwrap_or(&empty),
         exists: entity.state.is_some(),
-        needs_whole: reshaped.is_some() || !task.taken.is_empty(),
+        needs_whole: migrated.is_some() || !task.taken.is_empty(),
         now: task.now,
     })?;
     let read = |outcome, response| Outcome::Read { outcome, response, version: entity.version };
@@ -549,7 +549,7 @@ fn decide(
 /// Migrates the state of an entity to this schema version. Returns `None` if it is up to date or
 /// does not exist. Each migration receives the state as it would have been stored, so the result
 /// does not depend on how many run at once.
-fn reshape(
+fn migrate(
     entity: &LoadedEntity,
     shape: u32,
     handlers: &mut (impl Execute + ?Sized),
@@ -583,7 +583,7 @@ fn run_system_command(
         .and_then(State::text)
         .filter(|_| system_command != SystemCommand::Reshape);
     let response = Json::null();
-    let Some(state) = reshape(entity, shape, handlers)?.or_else(|| stored.cloned()) else {
+    let Some(state) = migrate(entity, shape, handlers)?.or_else(|| stored.cloned()) else {
         let outcome =
             if entity.state.is_some() { EventOutcome::Accepted } else { EventOutcome::Rejected };
         return Ok(Outcome::Read { outcome, response, version: entity.version });

@@ -126,8 +126,8 @@ impl Head {
     /// Whether `there`, the event now at this position, is the same event, possibly erased.
     pub fn is_still(&self, there: &Head) -> bool {
         let Head { event_id, entity_id, version, handled_at, command_id } = there;
-        let place = (*event_id, entity_id, *version, *handled_at);
-        place == (self.event_id, &self.entity_id, self.version, self.handled_at)
+        let position = (*event_id, entity_id, *version, *handled_at);
+        position == (self.event_id, &self.entity_id, self.version, self.handled_at)
             && (*command_id == self.command_id || *command_id == erased_id(*version))
     }
 
@@ -318,8 +318,8 @@ pub struct StoredEvent {
 
 impl StoredEvent {
     /// Its position in the log.
-    pub fn place(&self) -> Place {
-        Place {
+    pub fn place(&self) -> EventPosition {
+        EventPosition {
             version: self.event.version,
             event_id: self.event.event_id,
             committed_at: self.committed_at,
@@ -329,7 +329,7 @@ impl StoredEvent {
 
 /// The position of one version of an entity in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct EventPosition {
     /// The version.
     pub version: Version,
     /// Its event's id in the partition.
@@ -391,9 +391,9 @@ impl LoadedEntity {
     }
 
     /// Whether the entity is up to date, given the current position of its newest event.
-    pub fn is_still(&self, newest: Option<Place>) -> bool {
-        let is_same = |seen| newest.is_some_and(|place| place.committed_at == seen);
-        newest.map_or(0, |place| place.version) == self.version && self.seen.is_none_or(is_same)
+    pub fn is_still(&self, newest: Option<EventPosition>) -> bool {
+        let is_same = |committed_at| newest.is_some_and(|position| position.committed_at == committed_at);
+        newest.map_or(0, |position| position.version) == self.version && self.seen.is_none_or(is_same)
     }
 }
 

@@ -3,7 +3,7 @@
 //! This crate owns ids, canonical JSON, events, shards, tokens and the logic that turns a command
 //! into an event. The server and its handler processes both use it, so they cannot disagree.
 
-pub mod answer;
+pub mod response;
 pub mod batch;
 pub mod calendar;
 pub mod caller;
@@ -26,13 +26,13 @@ pub mod token;
 pub mod transaction;
 pub mod unique;
 
-pub use answer::{Answer, Replay};
+pub use response::{CommandResponse, Replay};
 pub use batch::{
     AfterRefusal, Change, Creates, Failure, HandlerFault, Invocation, Outcome, Precondition, Work,
 };
 pub use event::{
     BundleId, BundlePart, Event, EventOutcome, Guards, HandlerVersion, Head, LoadedEntity, Needs,
-    Place, State, StatePatch, StateRows, StoredEvent, Unchanged, erased_id,
+    EventPosition, State, StatePatch, StateRows, StoredEvent, Unchanged, erased_id,
 };
 pub use ids::{CommandId, CommandName, EntityId, EntityKey, EntityType, IdError, NodeId, Version};
 pub use json::{Json, JsonError};

@@ -305,8 +305,8 @@ fn find(texts: &Texts, members: &[(Span, Node)], name: &str) -> Result<usize, us
 impl PatchError {
     /// The patched document does not have the length that the producer of the patches reported, so
     /// the two copies have diverged.
-    pub fn length(told: usize, is: usize) -> PatchError {
-        PatchError(format!("expected a result of {told} bytes, got {is}"))
+    pub fn length(declared: usize, is: usize) -> PatchError {
+        PatchError(format!("expected a result of {declared} bytes, got {is}"))
     }
 }
 

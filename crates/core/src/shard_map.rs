@@ -137,7 +137,7 @@ fn assign(before: &[Option<NodeId>], nodes: &BTreeSet<NodeId>) -> Vec<Option<Nod
     let mut left: BTreeMap<&NodeId, usize> = by_held
         .iter()
         .enumerate()
-        .map(|(place, (node, _))| (*node, share + usize::from(place < extra)))
+        .map(|(index, (node, _))| (*node, share + usize::from(index < extra)))
         .collect();
     let mut dealt = vec![None; before.len()];
     for (owner, dealt) in before.iter().zip(&mut dealt) {

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 const PREFIX: &str = "s_";
 const FORMAT_POSITION: u8 = 1;
 /// Formats 2 and 3 are feed tokens.
-const FORMAT_PLACE: u8 = 4;
+const FORMAT_CURSOR: u8 = 4;
 const CHECK_LENGTH: usize = 6;
 
 /// The identity of a database's log: secret random bytes, generated when the database is first
@@ -142,14 +142,14 @@ pub(super) fn unseal(token: &str, log: &LogIdentity) -> Option<Vec<u8>> {
 }
 
 /// Encodes a cursor that is not a log position, such as one into a query result, as a token.
-pub fn seal_place(log: &LogIdentity, place: &[u8]) -> String {
-    seal(log, [&[FORMAT_PLACE], place].concat())
+pub fn seal_cursor(log: &LogIdentity, cursor: &[u8]) -> String {
+    seal(log, [&[FORMAT_CURSOR], cursor].concat())
 }
 
-/// Decodes a token from [`seal_place`].
-pub fn open_place(token: &str, log: &LogIdentity) -> Option<Vec<u8>> {
+/// Decodes a token from [`seal_cursor`].
+pub fn open_cursor(token: &str, log: &LogIdentity) -> Option<Vec<u8>> {
     let mut content = unseal(token, log)?;
-    (content.first() == Some(&FORMAT_PLACE)).then(|| content.split_off(1))
+    (content.first() == Some(&FORMAT_CURSOR)).then(|| content.split_off(1))
 }
 
 fn check(log: &LogIdentity, content: &[u8]) -> [u8; CHECK_LENGTH] {

@@ -2,7 +2,7 @@
 //! them as `BigInt`, regardless of their value.
 //!
 //! Several subschemas can apply to one location in a document (`$ref`, `allOf`, `anyOf` and so on).
-//! A [`Place`] is the set of those subschemas from which such a format is still reachable. It is
+//! A [`SchemaNode`] is the set of those subschemas from which such a format is still reachable. It is
 //! empty for most fields, so their contents need no inspection.
 
 use super::path::Step;
@@ -77,7 +77,7 @@ struct Part {
 
 /// A location in a document.
 #[derive(Debug, Clone)]
-pub struct Place<'a> {
+pub struct SchemaNode<'a> {
     integers: &'a Integers,
     parts: Vec<usize>,
 }
@@ -93,7 +93,7 @@ impl Integers {
         let root = reading.part(schema);
         let raw = reading.raw;
         let unknown_reference = reading.unknown_reference;
-        let all: Vec<Vec<usize>> = (0..raw.len()).map(|part| with_same_place(&raw, part)).collect();
+        let all: Vec<Vec<usize>> = (0..raw.len()).map(|part| with_same_value(&raw, part)).collect();
         let leads = leading(&raw, &all);
         let set = |part: &usize| {
             all[*part].iter().copied().filter(|part| leads[*part]).collect::<Vec<usize>>()
@@ -129,20 +129,20 @@ impl Integers {
     }
 
     /// The root of a document.
-    pub fn root(&self) -> Place<'_> {
-        Place { integers: self, parts: self.root.clone() }
+    pub fn root(&self) -> SchemaNode<'_> {
+        SchemaNode { integers: self, parts: self.root.clone() }
     }
 
     /// The location at a path.
-    pub fn at<'s>(&self, path: impl IntoIterator<Item = &'s Step>) -> Place<'_> {
-        path.into_iter().fold(self.root(), |place, step| match step {
-            Step::Key(name) => place.member(name),
-            Step::Index(index) => place.element(*index),
+    pub fn at<'s>(&self, path: impl IntoIterator<Item = &'s Step>) -> SchemaNode<'_> {
+        path.into_iter().fold(self.root(), |node, step| match step {
+            Step::Key(name) => node.member(name),
+            Step::Index(index) => node.element(*index),
         })
     }
 }
 
-impl Place<'_> {
+impl SchemaNode<'_> {
     /// Whether an integer here is a `BigInt`.
     pub fn is_big(&self) -> bool {
         self.parts.iter().any(|part| self.integers.parts[*part].is_big)
@@ -201,7 +201,7 @@ impl Place<'_> {
     fn with(&self, mut parts: Vec<usize>) -> Self {
         parts.sort_unstable();
         parts.dedup();
-        Place { integers: self.integers, parts }
+        SchemaNode { integers: self.integers, parts }
     }
 }
 
@@ -210,7 +210,7 @@ impl Place<'_> {
 struct Raw {
     is_big: bool,
     /// Subschemas that apply to the same location.
-    same_place: Vec<usize>,
+    same_value: Vec<usize>,
     properties: BTreeMap<String, usize>,
     patterns: Vec<(String, usize)>,
     other_members: Vec<usize>,
@@ -252,14 +252,14 @@ impl<'a> Reading<'a> {
                     match value.as_str().and_then(|reference| follow(self.schema, reference)) {
                         Some(target) => {
                             let target = self.part(target);
-                            raw.same_place.push(target);
+                            raw.same_value.push(target);
                         }
                         None => self.unknown_reference = Some(value.to_string()),
                     }
                 }
-                "allOf" | "anyOf" | "oneOf" => raw.same_place.extend(self.list(value)),
-                "if" | "then" | "else" => raw.same_place.push(self.part(value)),
-                "dependentSchemas" => raw.same_place.extend(
+                "allOf" | "anyOf" | "oneOf" => raw.same_value.extend(self.list(value)),
+                "if" | "then" | "else" => raw.same_value.push(self.part(value)),
+                "dependentSchemas" => raw.same_value.extend(
                     value.as_object().into_iter().flat_map(Map::values).map(|part| self.part(part)),
                 ),
                 "properties" => raw.properties = self.named(value).collect(),
@@ -313,11 +313,11 @@ fn anchored<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
 }
 
 /// A subschema and, transitively, all that apply to the same location.
-fn with_same_place(raw: &[Raw], part: usize) -> Vec<usize> {
+fn with_same_value(raw: &[Raw], part: usize) -> Vec<usize> {
     let mut found = vec![part];
     let mut at = 0;
     while let Some(part) = found.get(at) {
-        for next in &raw[*part].same_place {
+        for next in &raw[*part].same_value {
             if !found.contains(next) {
                 found.push(*next);
             }

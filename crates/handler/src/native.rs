@@ -25,7 +25,7 @@ use super::contract::{CommandSchemas, Functions, Schemas, name_unique};
 use super::random::RandomKey;
 use super::schema::Schema;
 use super::{Description, Handlers};
-use code::{Command, Reshape, Run, Unique, call, read, write};
+use code::{Command, Migration, Run, Unique, call, read, write};
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
 use quokka_core::transaction::Uses;
 use quokka_core::{CommandName, Creates, EntityType, Failure, HandlerVersion, Json};
@@ -124,7 +124,7 @@ pub struct Entity {
     entity_id_max: usize,
     commands: BTreeMap<CommandName, Command>,
     state: Option<Schema>,
-    reshape: Vec<Reshape>,
+    reshape: Vec<Migration>,
     unique: BTreeMap<String, Unique>,
     query: Option<Json>,
     errors: Vec<String>,

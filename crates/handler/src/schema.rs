@@ -19,7 +19,7 @@ use std::sync::{Arc, OnceLock};
 /// A compiled schema.
 #[derive(Debug)]
 pub struct Schema {
-    whole: Validator,
+    root: Validator,
     text: Json,
     /// The parsed text. Only schemas of resident states need it.
     source: OnceLock<Value>,
@@ -53,7 +53,7 @@ impl Schema {
                 message: format!("{draft} is not supported; only {DRAFT} is"),
             });
         }
-        let whole = options().build(&value).map_err(|error| {
+        let full = options().build(&value).map_err(|error| {
             let mut error = schema_errors::describe(&error);
             if error.pointer.ends_with("/type") && error.message.ends_with("'anyOf' keyword") {
                 error.message = "must be object, array, string, integer, number, boolean or null, \
@@ -73,7 +73,7 @@ impl Schema {
             SchemaError { pointer: String::new(), message }
         })?;
         Ok(Schema {
-            whole,
+            root: full,
             is_local: is_local(&value, true),
             integers,
             source: OnceLock::new(),
@@ -97,10 +97,10 @@ impl Schema {
         let value: serde_json::Value = document.parse().map_err(|error| {
             vec![SchemaError { pointer: String::new(), message: error.to_string() }]
         })?;
-        if self.whole.is_valid(&value) {
+        if self.root.is_valid(&value) {
             return Ok(());
         }
-        Err(schema_errors::list(&self.whole, &self.text, &value))
+        Err(schema_errors::list(&self.root, &self.text, &value))
     }
 }
 
@@ -114,10 +114,10 @@ impl Schema {
         if !self.is_local {
             return false;
         }
-        let mut place = String::new();
+        let mut pointer = String::new();
         let mut here = self.source();
         for step in path {
-            here = match self.descend(here, step, &mut place) {
+            here = match self.descend(here, step, &mut pointer) {
                 Descent::To(part) => part,
                 Descent::Anything => return true,
                 Descent::Unsure => return false,
@@ -125,7 +125,7 @@ impl Schema {
         }
         match edit {
             Edit::Remove(step) => {
-                let Some(container) = self.container(here, &mut place) else {
+                let Some(container) = self.container(here, &mut pointer) else {
                     return *here == Value::Bool(true);
                 };
                 let required = container.get("required").and_then(Value::as_array);
@@ -136,11 +136,11 @@ impl Schema {
                     }),
                 }
             }
-            Edit::Put(step, text) => match self.descend(here, step, &mut place) {
+            Edit::Put(step, text) => match self.descend(here, step, &mut pointer) {
                 Descent::Anything => true,
                 Descent::Unsure => false,
                 Descent::To(part) => {
-                    let validator = self.part(part, place);
+                    let validator = self.part(part, pointer);
                     validator.is_some_and(|validator| {
                         serde_json::from_str(text).is_ok_and(|value| validator.is_valid(&value))
                     })
@@ -151,18 +151,18 @@ impl Schema {
 
     /// Finds the subschema that fully describes a child, given that `here` fully describes its
     /// container.
-    fn descend<'a>(&'a self, here: &'a Value, step: &Step, place: &mut String) -> Descent<'a> {
+    fn descend<'a>(&'a self, here: &'a Value, step: &Step, pointer: &mut String) -> Descent<'a> {
         if *here == Value::Bool(true) {
             return Descent::Anything;
         }
-        let Some(container) = self.container(here, place) else { return Descent::Unsure };
+        let Some(container) = self.container(here, pointer) else { return Descent::Unsure };
         let part = match step {
             Step::Index(_) => container.get("items").map(|part| ("items", part)),
             Step::Key(name) => {
                 match container.get("properties").and_then(|properties| properties.get(name)) {
                     Some(part) => {
-                        place.push_str("/properties");
-                        step.write_pointer(place);
+                        pointer.push_str("/properties");
+                        step.write_pointer(pointer);
                         return Descent::To(part);
                     }
                     None => container
@@ -174,8 +174,8 @@ impl Schema {
         match part {
             None => Descent::Anything,
             Some((keyword, part)) => {
-                place.push('/');
-                place.push_str(keyword);
+                pointer.push('/');
+                pointer.push_str(keyword);
                 Descent::To(part)
             }
         }
@@ -186,7 +186,7 @@ impl Schema {
     fn container<'a>(
         &'a self,
         mut here: &'a Value,
-        place: &mut String,
+        location: &mut String,
     ) -> Option<&'a Map<String, Value>> {
         // Treat a longer chain of references as a cycle.
         for _ in 0..8 {
@@ -207,7 +207,7 @@ impl Schema {
             }
             let pointer = reference.as_str()?.strip_prefix('#')?;
             here = self.source().pointer(pointer)?;
-            pointer.clone_into(place);
+            pointer.clone_into(location);
         }
         None
     }
@@ -217,9 +217,9 @@ impl Schema {
     }
 
     /// The validator of a subschema.
-    fn part(&self, part: &Value, place: String) -> Option<Arc<Validator>> {
+    fn part(&self, part: &Value, pointer: String) -> Option<Arc<Validator>> {
         let mut parts = self.parts.lock();
-        if let Some(known) = parts.get(&place) {
+        if let Some(known) = parts.get(&pointer) {
             return known.clone();
         }
         let mut alone = Map::from_iter([("allOf".to_owned(), Value::Array(vec![part.clone()]))]);
@@ -227,7 +227,7 @@ impl Schema {
             alone.insert("$defs".to_owned(), definitions.clone());
         }
         let validator = options().build(&Value::Object(alone)).ok().map(Arc::new);
-        parts.insert(place, validator.clone());
+        parts.insert(pointer, validator.clone());
         validator
     }
 }

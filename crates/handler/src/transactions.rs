@@ -31,8 +31,8 @@ pub async fn run(
     let mut codes = BTreeMap::new();
     for (name, code) in handlers {
         let code: &dyn Any = &**code;
-        if let Some(JsHandlers { pool, place, .. }) = code.downcast_ref() {
-            pools.insert(name, (pool, *place));
+        if let Some(JsHandlers { pool, index: location, .. }) = code.downcast_ref() {
+            pools.insert(name, (pool, *location));
         } else if let Some(NativeHandlers { code, .. }) = code.downcast_ref() {
             codes.insert(name.clone(), code.clone());
         }

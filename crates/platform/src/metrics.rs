@@ -18,10 +18,10 @@ mod tasks;
 pub use calls::{HookOutcome, count_call, expect_calls};
 pub use commands::{CommandCounters, CommandOutcome};
 pub use followers::{DeliveryMetrics, count_live_query_run};
-pub use replica::{Answered, ReplicaMetrics};
+pub use replica::{ReadCounters, ReplicaMetrics};
 pub use requests::RequestMetrics;
 pub(crate) use spans::SpanMetrics;
-pub use tasks::{TaskFigures, TaskOutcome, count_failed_task_command};
+pub use tasks::{TaskGauges, TaskOutcome, count_failed_task_command};
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
@@ -121,8 +121,8 @@ pub enum Fallback {
 }
 
 /// The counter of rollbacks of the log.
-pub fn log_went_back() -> Counter {
-    counter!(WENT_BACK)
+pub fn log_rollbacks() -> Counter {
+    counter!(LOG_ROLLBACKS)
 }
 
 /// The counter of panics of a background job. Prometheus reserves the label `job`.

@@ -7,7 +7,7 @@
 use super::catalog::{Generation, GenerationStatus};
 use super::error::Stopped;
 use super::journal::Journal;
-use super::progress::{PauseGuard, Progress, UpdateTask};
+use super::update_task::{PauseGuard, Progress, UpdateTask};
 use super::sink::Sink;
 use super::updater::{self, Updater};
 use super::views::{LiveView, Views};

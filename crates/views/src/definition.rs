@@ -262,7 +262,7 @@ impl Definition {
 
     /// How `q` matches words.
     pub(super) fn matching(&self) -> Matching {
-        if self.loose { Matching::Beginnings } else { Matching::Whole }
+        if self.loose { Matching::Beginnings } else { Matching::Words }
     }
 
     /// Whether an entity type is a source of the view.

@@ -94,8 +94,8 @@ pub fn typed(kind: Kind, json: &str) -> Option<Value> {
     kind.from_json(json).ok().or_else(|| match kind {
         // 5.0 and 1e16 are integers.
         Kind::Integer if json.contains(['.', 'e', 'E']) => {
-            let is_whole = |it: &f64| it.fract() == 0.0 && it.abs() < i64::MAX as f64;
-            json.parse().ok().filter(is_whole).map(|number| Value::Integer(number as i64))
+            let is_integer = |it: &f64| it.fract() == 0.0 && it.abs() < i64::MAX as f64;
+            json.parse().ok().filter(is_integer).map(|number| Value::Integer(number as i64))
         }
         // The years 1 and 9999 often stand for "always" and "never", so they must keep their order.
         Kind::Time if json.starts_with("\"9999-12-3") => kind.from_text("9999-12-30T22:00:00Z"),

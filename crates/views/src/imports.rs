@@ -1,6 +1,6 @@
 //! Adds the files that views import from the entities directory, under their relative paths.
 
-use quokka_handler::js::{Sources, beside};
+use quokka_handler::js::{Sources, sibling};
 use std::path::Path;
 
 /// Adds the files of `entities` that the sources in `views` may import. Blocks on the file system.
@@ -27,8 +27,8 @@ fn is_mentioned(sources: &Sources, path: &str) -> bool {
 
 /// The relative path from one directory to another, with a slash after each segment.
 fn relative_path(from: &Path, to: &Path) -> Option<String> {
-    let steps = |folder: &Path| {
-        let path = beside("", std::path::absolute(folder).ok()?.to_str()?);
+    let steps = |directory: &Path| {
+        let path = sibling("", std::path::absolute(directory).ok()?.to_str()?);
         Some(path.split_terminator('/').map(|step| format!("{step}/")).collect::<Vec<_>>())
     };
     let (from, to) = (steps(from)?, steps(to)?);

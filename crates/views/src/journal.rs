@@ -66,14 +66,14 @@ pub(super) struct Cursor {
 
 /// Asks the owner of a view which rows it has changed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct ChangesQuestion {
+pub struct ChangesRequest {
     /// The view's name.
     pub view: EntityType,
     pub(super) generation: u32,
     pub(super) since: Option<Cursor>,
 }
 
-/// The response to a [`ChangesQuestion`].
+/// The response to a [`ChangesRequest`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Changes {
     pub(super) cursor: Cursor,

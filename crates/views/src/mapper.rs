@@ -57,9 +57,9 @@ impl History<'_> {
         self.next = entries.last().map_or(0, |entry| entry.event().version - 1);
         self.limit = EVENTS_MAX.min(self.limit * 4);
         entries.retain(|entry| {
-            let place = (self.entity.clone(), entry.event().version);
+            let position = (self.entity.clone(), entry.event().version);
             entry.event().outcome == EventOutcome::Accepted
-                && self.mapper.skipped.is_none_or(|skipped| !skipped.contains(&place))
+                && self.mapper.skipped.is_none_or(|skipped| !skipped.contains(&position))
         });
         if self.since == Since::LastDeletion
             && let Some(at) =
@@ -240,11 +240,11 @@ pub(super) fn entity_of_source(source: &str) -> Option<EntityKey> {
 pub(super) fn sourced(source: &str, entry: &Entry, change: Change) -> Sourced {
     let event = entry.event();
     // The events of a bundle share a commit time, and are ordered by their index.
-    let place = event.bundle.as_ref().map_or(0, |part| i64::from(part.index).min(999));
+    let position = event.bundle.as_ref().map_or(0, |part| i64::from(part.index).min(999));
     Sourced {
         source: source.to_owned(),
         version: event.version,
-        time: entry.stored.committed_at.saturating_mul(1000).saturating_add(place),
+        time: entry.stored.committed_at.saturating_mul(1000).saturating_add(position),
         is_reshaping: SystemCommand::of(&event.command_id, &event.command).is_some(),
         change,
     }

@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use quokka_core::{EntityType, HandlerVersion};
 use quokka_engine::partition::Partitions;
-use quokka_engine::rules::in_force;
+use quokka_engine::rules::active;
 use quokka_handler::{Handlers, js};
 use quokka_storage::store::{Store, StoreError};
 use std::collections::HashMap;
@@ -42,7 +42,7 @@ impl Migrations {
         if let Some(loaded) = loaded.filter(|loaded| loaded.version == rules.handler_version) {
             return Ok(loaded.handlers);
         }
-        let handlers = in_force::code(&*self.store, entity_type, &rules, &self.js).await?;
+        let handlers = active::code(&*self.store, entity_type, &rules, &self.js).await?;
         let loaded = StoredCode { version: rules.handler_version, handlers: handlers.clone() };
         self.retired.lock().insert(entity_type.clone(), loaded);
         Ok(handlers)

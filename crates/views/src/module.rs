@@ -16,7 +16,7 @@ use quokka_core::{
     AfterRefusal, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, Failure,
     Invocation, Json, LoadedEntity, Outcome, Work,
 };
-use quokka_handler::js::{self, LoadError, Options, Problem, Sources, VIEWS_FOLDER as FOLDER};
+use quokka_handler::js::{self, LoadError, Options, Problem, Sources, VIEWS_DIRECTORY as FOLDER};
 use quokka_handler::{HandlerSet, Handlers, HandlersUnavailable};
 use quokka_storage::log::Entry;
 use serde_json::value::RawValue;
@@ -151,17 +151,17 @@ function copy(value) {{
 }
 
 /// Reads the view modules in a directory, and what they import from the entities directory.
-pub async fn read_sources(folder: &Path, entities: Option<&Path>) -> Result<Sources, LoadError> {
-    let (path, entities) = (folder.to_owned(), entities.map(Path::to_owned));
-    let read = tokio::task::spawn_blocking(move || read_beside(&path, entities.as_deref())).await;
+pub async fn read_sources(directory: &Path, entities: Option<&Path>) -> Result<Sources, LoadError> {
+    let (path, entities) = (directory.to_owned(), entities.map(Path::to_owned));
+    let read = tokio::task::spawn_blocking(move || read_with_imports(&path, entities.as_deref())).await;
     read.map_err(|error| LoadError::Process(error.to_string()))?.map_err(LoadError::Sources)
 }
 
 /// Like [`read_sources`], with blocking I/O.
-pub fn read_beside(folder: &Path, entities: Option<&Path>) -> Result<Sources, Vec<Problem>> {
-    let mut sources = Sources::read(folder)?;
+pub fn read_with_imports(directory: &Path, entities: Option<&Path>) -> Result<Sources, Vec<Problem>> {
+    let mut sources = Sources::read(directory)?;
     if let Some(entities) = entities {
-        imports::add_imported(&mut sources, folder, entities);
+        imports::add_imported(&mut sources, directory, entities);
     }
     Ok(sources)
 }
@@ -177,14 +177,14 @@ pub async fn load(
     let loaded: HandlerSet = js::load_view_wrappers(&wrapped(own), label, options).await.map_err(
         |error| match error {
             LoadError::Sources(problems) => LoadError::Sources(
-                problems.into_iter().map(|problem| in_folder(own, problem)).collect(),
+                problems.into_iter().map(|problem| in_directory(own, problem)).collect(),
             ),
             error @ LoadError::Process(_) => error,
         },
     )?;
     let (mut modules, mut problems) = (Vec::new(), Vec::new());
-    let folder = format!("{}/", label.trim_end_matches('/'));
-    let wrapped_folder = format!("{folder}{FOLDER}");
+    let directory = format!("{}/", label.trim_end_matches('/'));
+    let wrapped_directory = format!("{directory}{FOLDER}");
     let files = Arc::new(stored_files(own, &loaded));
     for (name, handlers) in loaded {
         let file = js::module_file(&own.files, name.as_str());
@@ -203,7 +203,7 @@ pub async fn load(
             }
         };
         let version = handlers.version().0.to_string();
-        let unwrapped = |warning: &String| warning.replacen(&wrapped_folder, &folder, 1);
+        let unwrapped = |warning: &String| warning.replacen(&wrapped_directory, &directory, 1);
         let warnings: Vec<String> = handlers.warnings().iter().map(unwrapped).collect();
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         modules.push(Module {
@@ -239,7 +239,7 @@ fn unknown_columns(
 fn stored_files(own: &Sources, loaded: &HandlerSet) -> Code {
     let is_imported = |file: &str| {
         let mut imports = loaded.values().filter_map(|handlers| handlers.texts());
-        imports.any(|texts| texts.contains_key(js::beside(FOLDER, file).as_str()))
+        imports.any(|texts| texts.contains_key(js::sibling(FOLDER, file).as_str()))
     };
     let mut own = own.clone();
     own.files.retain(|file, _| !file.ends_with(".mjs") || is_imported(file));
@@ -248,9 +248,9 @@ fn stored_files(own: &Sources, loaded: &HandlerSet) -> Code {
 
 /// Moves the modules into a subdirectory, and puts their wrappers at the top level.
 fn wrapped(own: &Sources) -> Sources {
-    let in_folder =
-        own.files.iter().map(|(name, text)| (js::beside(FOLDER, name), text.clone())).collect();
-    let mut sources = Sources { files: in_folder, modules: own.modules.clone() };
+    let in_directory =
+        own.files.iter().map(|(name, text)| (js::sibling(FOLDER, name), text.clone())).collect();
+    let mut sources = Sources { files: in_directory, modules: own.modules.clone() };
     for name in &sources.modules {
         let file = js::module_file(&own.files, name.as_str());
         sources.files.insert(format!("{name}.js"), wrapper(&file));
@@ -314,8 +314,8 @@ fn read<T: serde::de::DeserializeOwned>(declared: serde_json::Value) -> Result<T
     })
 }
 
-fn in_folder(own: &Sources, problem: Problem) -> Problem {
-    let file = own.files.keys().find(|name| js::beside(FOLDER, name) == problem.file).cloned();
+fn in_directory(own: &Sources, problem: Problem) -> Problem {
+    let file = own.files.keys().find(|name| js::sibling(FOLDER, name) == problem.file).cloned();
     let wrapped = own.modules.iter().find(|name| format!("{name}.js") == problem.file);
     let file = file.or_else(|| Some(js::module_file(&own.files, wrapped?.as_str())));
     let mut message = problem.message.replace(FOLDER, "");

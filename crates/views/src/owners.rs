@@ -1,6 +1,6 @@
 //! Which node updates a view. As with shards, ownership is only a hint.
 
-use super::journal::{Changes, ChangesQuestion};
+use super::journal::{Changes, ChangesRequest};
 use async_trait::async_trait;
 use quokka_core::EntityType;
 use serde::{Deserialize, Serialize};
@@ -12,17 +12,17 @@ pub trait Owners: Send + Sync + 'static {
     fn is_own(&self, view: &EntityType) -> bool;
 
     /// Queries the owner. Returns `None` if it does not respond.
-    async fn ask(&self, question: &Question) -> Option<bool>;
+    async fn ask(&self, request: &ProgressRequest) -> Option<bool>;
 
     /// Asks the owner which rows it has changed. Returns `None` if it does not say.
-    async fn changes(&self, _question: &ChangesQuestion) -> Option<Changes> {
+    async fn changes(&self, _request: &ChangesRequest) -> Option<Changes> {
         None
     }
 }
 
 /// Asks whether a generation has applied events up to these positions, or does so within a timeout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Question {
+pub struct ProgressRequest {
     /// The view's name.
     pub view: EntityType,
     /// The generation.

@@ -89,7 +89,7 @@ pub struct Query {
 
 /// An aggregate function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Figure {
+pub enum Aggregate {
     /// The sum of a column.
     Sum,
     /// Its average.
@@ -110,7 +110,7 @@ pub struct GroupQuery {
     /// The columns to group by. If it is empty, all rows form one group.
     pub by: Vec<usize>,
     /// The aggregates to return for each group, in addition to its count.
-    pub figures: Vec<(Figure, usize)>,
+    pub figures: Vec<(Aggregate, usize)>,
     /// The sort order. It includes all columns of `by`, so that it is total.
     pub order: Vec<GroupOrdering>,
     /// The cursor: the values of the sort keys in the last group of the previous page.
@@ -143,7 +143,7 @@ impl GroupOrdering {
     /// The default order of groups: ascending by the grouping columns.
     pub fn by_columns(count: usize) -> Vec<GroupOrdering> {
         let ordering =
-            |place| GroupOrdering { field: GroupField::Common(place), is_descending: false };
+            |index| GroupOrdering { field: GroupField::Common(index), is_descending: false };
         (0..count).map(ordering).collect()
     }
 }
@@ -163,9 +163,9 @@ impl Group {
     /// The values of its sort keys, for use as a cursor.
     pub fn place(&self, order: &[GroupOrdering]) -> Vec<Value> {
         let value = |ordering: &GroupOrdering| match ordering.field {
-            GroupField::Common(place) => self.by[place].clone(),
+            GroupField::Common(index) => self.by[index].clone(),
             GroupField::Count => Value::Integer(i64::try_from(self.count).unwrap_or(i64::MAX)),
-            GroupField::Figure(place) => self.figures[place].clone(),
+            GroupField::Figure(index) => self.figures[index].clone(),
         };
         order.iter().map(value).collect()
     }
@@ -357,10 +357,10 @@ fn missing_index(definition: &Definition, compared: ComparedFields, wanted: &[Or
         );
         return is_sortable.err().unwrap_or(reason);
     }
-    let place =
+    let index =
         if definition.indexes.len() < INDEXES_MAX { "" } else { ", in place of another one" };
     format!(
-        "no index serves this query: it needs {listed} in the indexes of the view{place}, or \
+        "no index serves this query: it needs {listed} in the indexes of the view{index}, or \
          scans: true"
     )
 }
@@ -381,11 +381,11 @@ mod tests {
         serde_json::from_str(text).unwrap()
     }
 
-    fn ask(equal: &[&str], range: &[&str], order: &[&str]) -> Result<String, String> {
-        ask_of(&definition(), equal, range, order)
+    fn choose(equal: &[&str], range: &[&str], order: &[&str]) -> Result<String, String> {
+        choose_for(&definition(), equal, range, order)
     }
 
-    fn ask_of(
+    fn choose_for(
         definition: &Definition,
         equal: &[&str],
         range: &[&str],
@@ -433,7 +433,7 @@ mod tests {
             (&[], &["a", "c"], &[], Err("several columns")),
             (&[], &[], &["a", "-b"], Err("mixes sort directions")),
         ] {
-            match (ask(equal, range, order), expected) {
+            match (choose(equal, range, order), expected) {
                 (Ok(found), Ok(expected)) => {
                     assert_eq!(found, expected, "{equal:?} {range:?} {order:?}")
                 }
@@ -455,12 +455,12 @@ mod tests {
         };
         let mut named = 0;
         let few = |most: u32| (0..64_usize).filter(move |bits| bits.count_ones() <= most);
-        let questions = few(6).flat_map(|equal| {
+        let queries = few(6).flat_map(|equal| {
             few(1).flat_map(move |range| few(3).map(move |order| (equal, range, order)))
         });
-        for (equal, range, order) in questions {
+        for (equal, range, order) in queries {
             let (equal, range, order) = (some(equal), some(range), some(order));
-            let Err(advice) = ask(&equal, &range, &order) else { continue };
+            let Err(advice) = choose(&equal, &range, &order) else { continue };
             let mut definition = definition();
             if let Some((_, text)) = advice.split_once("it needs ") {
                 let (index, _) = text.split_once(" in the indexes").unwrap();
@@ -473,7 +473,7 @@ mod tests {
             let known = ["a"].map(quokka_core::EntityType::trusted).into();
             let known = KnownNames { types: known, ..KnownNames::default() };
             assert!(definition.faults(&known).is_empty(), "{advice}");
-            let followed = ask_of(&definition, &equal, &range, &order);
+            let followed = choose_for(&definition, &equal, &range, &order);
             // The database cannot sort by this column, so the query runs as a bounded scan.
             if definition.scans && order.contains(&"s") {
                 continue;

@@ -4,7 +4,7 @@ use super::build;
 use super::catalog::{Catalog, Generation, GenerationStatus};
 use super::migrations::Migrations;
 use super::module::Module;
-use super::places::QueryPlaces;
+use super::slots::QuerySlots;
 use super::sink::SinkError;
 use super::versions::Arrival;
 use super::views::{Inner, LiveView, Modules, Parts, Views};
@@ -28,8 +28,8 @@ use tokio_util::task::TaskTracker;
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
 /// How long the owner of a view has to confirm that it updates the view, and after how many
 /// consecutive failures other nodes take over.
-const ASK_MAX: Duration = Duration::from_millis(500);
-const UNANSWERED_MIN: u32 = 3;
+const REQUEST_MAX: Duration = Duration::from_millis(500);
+const UNCONFIRMED_MIN: u32 = 3;
 
 impl Views {
     /// Starts updating the views that this node owns. For the arguments, see [`Views::serve`].
@@ -55,7 +55,7 @@ impl Views {
             update_tasks: Mutex::default(),
             without_updater: Mutex::default(),
             slow: Mutex::default(),
-            queries: QueryPlaces::default(),
+            queries: QuerySlots::default(),
             filled: Mutex::default(),
             own_generations: Mutex::default(),
             watchers: Mutex::default(),
@@ -222,7 +222,7 @@ impl Views {
                 // hanging sink from blocking other views.
                 let prepared = sink.clone();
                 let preparing = tokio::spawn(async move { prepared.prepare().await });
-                let _ = timeout(ASK_MAX, preparing).await;
+                let _ = timeout(REQUEST_MAX, preparing).await;
                 sink
             }
         };
@@ -264,14 +264,14 @@ impl Views {
         views: impl Iterator<Item = &Arc<LiveView>>,
     ) -> HashSet<EntityType> {
         let others = views.filter(|view| !self.0.parts.owners.is_own(&view.name));
-        let asked = others.map(|view| async {
-            let question = view.question(&[], Instant::now());
-            let is_updated = timeout(ASK_MAX, self.0.parts.owners.ask(&question)).await;
+        let requests = others.map(|view| async {
+            let request = view.progress_request(&[], Instant::now());
+            let is_updated = timeout(REQUEST_MAX, self.0.parts.owners.ask(&request)).await;
             (view.name.clone(), is_updated.ok().flatten() == Some(true))
         });
-        let answers = join_all(asked).await;
+        let responses = join_all(requests).await;
         let mut without_updater = self.0.without_updater.lock();
-        *without_updater = answers
+        *without_updater = responses
             .into_iter()
             .map(|(view, is_updated)| {
                 let times = if is_updated {
@@ -284,7 +284,7 @@ impl Views {
             .collect();
         without_updater
             .iter()
-            .filter(|(_, times)| **times >= UNANSWERED_MIN)
+            .filter(|(_, times)| **times >= UNCONFIRMED_MIN)
             .map(|(view, _)| view.clone())
             .collect()
     }

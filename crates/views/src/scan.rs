@@ -45,7 +45,7 @@ pub struct Budget {
 
 /// A page of rows or groups.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Found<T> {
+pub struct ScanPage<T> {
     /// In the order of the query.
     pub items: Vec<T>,
     /// The cursor of the next page, if there may be one.
@@ -54,14 +54,14 @@ pub struct Found<T> {
     pub scanned: Option<usize>,
 }
 
-impl Found<Document> {
+impl ScanPage<Document> {
     /// The approximate size of its values in bytes.
     pub fn weight(&self) -> usize {
         self.items.iter().map(|row| row.key.len() + weight_of(&row.values)).sum()
     }
 }
 
-impl Found<Group> {
+impl ScanPage<Group> {
     /// The approximate size of its values in bytes.
     pub fn weight(&self) -> usize {
         self.items.iter().map(|group| weight_of(&group.by) + weight_of(&group.figures)).sum()
@@ -82,7 +82,7 @@ pub(super) struct Scan {
 }
 
 /// The values of a row's sort keys.
-pub(super) fn place(row: &Document, order: &[Ordering]) -> Vec<Value> {
+pub(super) fn position(row: &Document, order: &[Ordering]) -> Vec<Value> {
     let value = |ordering: &Ordering| match ordering.field {
         Field::Key => Value::Text(row.key.clone()),
         Field::Column(column) => row.values[column].clone(),
@@ -145,7 +145,7 @@ impl Scan {
         after: Option<Vec<Value>>,
         limit: usize,
         budget: &Budget,
-    ) -> Result<Found<Document>, SinkError> {
+    ) -> Result<ScanPage<Document>, SinkError> {
         let stored = |mut row: Document| {
             row.values.truncate(fields.definition.columns.len());
             row
@@ -158,7 +158,7 @@ impl Scan {
                 items.len() < limit && bytes < RESULT_BYTES_MAX
             };
             let (scanned, next) = self.each(fields, sink, after, budget, keep).await?;
-            return Ok(Found { items, next, scanned: Some(scanned) });
+            return Ok(ScanPage { items, next, scanned: Some(scanned) });
         };
         let directions = || order.iter().map(|ordering| ordering.is_descending);
         let mut first = First::new(after.map(|after| SortKey::at(after, directions())), limit);
@@ -167,7 +167,7 @@ impl Scan {
         let keep = |row: Document| {
             if met.insert(row.key.clone()) {
                 first.offer(
-                    SortKey::of(place(&row, order), directions()),
+                    SortKey::of(position(&row, order), directions()),
                     weight(&row),
                     stored(row),
                 );
@@ -184,7 +184,7 @@ impl Scan {
         sink: &dyn Sink,
         query: &GroupQuery,
         budget: &Budget,
-    ) -> Result<Found<Group>, SinkError> {
+    ) -> Result<ScanPage<Group>, SinkError> {
         let (mut totals, mut met) = (groups::Totals::new(query), HashSet::new());
         let add = |row: Document| {
             if met.insert(row.key.clone()) {
@@ -253,7 +253,7 @@ impl Scan {
             let mut rows = page.documents.into_iter();
             let examine = || -> Result<bool, SinkError> {
                 for mut row in rows.by_ref() {
-                    query.after = Some(place(&row, &query.plan.order));
+                    query.after = Some(position(&row, &query.plan.order));
                     let stored = weight(&row);
                     let extracted = virtual_columns.append(&mut row, RESULT_BYTES_MAX);
                     let examined = stored.max(extracted.ok_or_else(keys_too_large)?);
@@ -317,9 +317,9 @@ impl<T> First<T> {
         }
     }
 
-    fn finish(self, scanned: usize) -> Found<T> {
+    fn finish(self, scanned: usize) -> ScanPage<T> {
         let next = self.end.and(self.kept.last_key_value()).map(|(key, _)| key.values());
         let items = self.kept.into_values().map(|(_, item)| item).collect();
-        Found { items, next, scanned: Some(scanned) }
+        ScanPage { items, next, scanned: Some(scanned) }
     }
 }

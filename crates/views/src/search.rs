@@ -19,7 +19,7 @@ const BYTES_MAX: usize = 41;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Matching {
     /// Whole words, with their accents.
-    Whole,
+    Words,
     /// Prefixes of words, ignoring accents.
     Beginnings,
 }
@@ -36,7 +36,7 @@ pub fn kept<'t>(texts: impl Iterator<Item = &'t str>, matching: Matching) -> BTr
     for text in texts.map(|text| folded(text, matching)) {
         for piece in pieces(&text) {
             match piece {
-                Piece::Word(word) if matching == Matching::Whole => drop(found.insert(plain(word))),
+                Piece::Word(word) if matching == Matching::Words => drop(found.insert(plain(word))),
                 Piece::Word(word) => {
                     // A search for Artagnan finds d'Artagnan.
                     let parts = word.match_indices('\'').map(|(at, _)| &word[at + 1..]);
@@ -56,7 +56,7 @@ pub fn kept<'t>(texts: impl Iterator<Item = &'t str>, matching: Matching) -> BTr
 pub fn wanted(text: &str, matching: Matching) -> Vec<String> {
     let text = folded(text, matching);
     let words = pieces(&text).into_iter().flat_map(|piece| match piece {
-        Piece::Word(word) if matching == Matching::Whole => vec![plain(word)],
+        Piece::Word(word) if matching == Matching::Words => vec![plain(word)],
         Piece::Word(word) => vec![beginning(word) + "*"],
         Piece::Run(run) if run.len() == 1 => vec![plain(&run[0].to_string())],
         Piece::Run(run) => pairs(&run).collect(),
@@ -68,7 +68,7 @@ pub fn wanted(text: &str, matching: Matching) -> Vec<String> {
 fn folded(text: &str, matching: Matching) -> String {
     let text = ComposingNormalizerBorrowed::new_nfkc().normalize(text).to_lowercase();
     match matching {
-        Matching::Whole => text,
+        Matching::Words => text,
         Matching::Beginnings => without_accents(&text),
     }
 }
@@ -203,9 +203,9 @@ mod tests {
             ("mixed测试text", &["测试", "text", "mixed"], &["ixed"]),
             (&long, &[&long], &["x"]),
         ] {
-            check(Matching::Whole, text, found, not_found);
+            check(Matching::Words, text, found, not_found);
         }
-        assert!(wanted(" !?", Matching::Whole).is_empty());
+        assert!(wanted(" !?", Matching::Words).is_empty());
     }
 
     #[test]

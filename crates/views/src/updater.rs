@@ -452,7 +452,7 @@ impl Updater {
             return Ok(failures);
         }
         let entries = &entries[..failures.len()];
-        let (mut deletions, mut places, mut failed) = (Vec::new(), Vec::new(), HashSet::new());
+        let (mut deletions, mut positions, mut failed) = (Vec::new(), Vec::new(), HashSet::new());
         for (at, entry) in entries.iter().enumerate() {
             if failures[at].is_some() {
                 failed.insert(entity_of(entry));
@@ -460,14 +460,14 @@ impl Updater {
                 let deletion = (entity_of(entry), entry.event().version);
                 if !failed.contains(&deletion.0) && !self.skipped.contains(&deletion) {
                     deletions.push(deletion);
-                    places.push(at);
+                    positions.push(at);
                 }
             }
         }
         let mut refused =
             deleted::take_out(self.mapper(), self.sink(), &deletions, self.parts.journal.record())
                 .await?;
-        for (deletion, at) in deletions.iter().zip(places) {
+        for (deletion, at) in deletions.iter().zip(positions) {
             failures[at] = refused.remove(deletion);
         }
         Ok(failures)

@@ -4,9 +4,9 @@ use super::catalog::{Catalog, Generation};
 use super::definition::{DATABASE, Definition};
 use super::migrations::Migrations;
 use super::module::Module;
-use super::owners::{Owners, Question};
-use super::places::{QueryPlace, QueryPlaces, Reads};
-use super::progress::UpdateTask;
+use super::owners::{Owners, ProgressRequest};
+use super::slots::{QuerySlot, QuerySlots, Reads};
+use super::update_task::UpdateTask;
 use super::relevance::Watcher;
 use super::scan::Budget;
 use super::sink::database::Database;
@@ -76,7 +76,7 @@ pub(super) struct Inner {
     /// Sync views that have timed out, and until when commands do not wait for them.
     pub slow: Mutex<HashMap<EntityType, Instant>>,
     /// Limits concurrent queries, which may read many rows, to leave connections for commands.
-    pub queries: QueryPlaces,
+    pub queries: QuerySlots,
     /// The generated views that are known to be filled, each with the sink of that generation.
     pub filled: Mutex<HashMap<EntityType, Weak<dyn Sink>>>,
     /// The generation of this node's code, for the views in which that is the newest one.
@@ -134,7 +134,7 @@ impl LiveView {
     }
 
     /// Builds the request that asks the owner whether it applies these events before the deadline.
-    pub(super) fn question(&self, wanted: &[(Partition, u64)], until: Instant) -> Question {
+    pub(super) fn progress_request(&self, wanted: &[(Partition, u64)], until: Instant) -> ProgressRequest {
         let of_view =
             wanted.iter().filter(|(partition, _)| self.definition.is_from(&partition.entity_type));
         let places = of_view
@@ -143,7 +143,7 @@ impl LiveView {
             })
             .collect();
         let wait_ms = until.saturating_duration_since(Instant::now()).as_millis() as u64;
-        Question { view: self.name.clone(), generation: self.generation, places, wait_ms }
+        ProgressRequest { view: self.name.clone(), generation: self.generation, places, wait_ms }
     }
 }
 
@@ -183,7 +183,7 @@ impl Views {
     }
 
     /// Waits for a query slot. Returns `None` on timeout.
-    pub async fn query_place(&self, reads: Reads) -> Option<QueryPlace<'_>> {
+    pub async fn query_slot(&self, reads: Reads) -> Option<QuerySlot<'_>> {
         self.0.queries.take(reads).await
     }
 }

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 
 convert! {
     Settings => tools::settings::ServerFlags { config, listen, storage, entities, views }
-    Folders => tools::settings::Folders { config, entities, views }
+    Folders => tools::settings::ProjectFlags { config, entities, views }
     Database => tools::database::Database { config, storage }
     Trust => tools::client::Trust { token, ca }
     NewArgs => commands::new::NewArgs { name, template }

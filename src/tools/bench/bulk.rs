@@ -105,18 +105,18 @@ impl Stream<'_> {
             if head.is_none() {
                 head = Head::take(&mut wire.input)?;
             }
-            let is_whole = match &mut head {
+            let is_complete = match &mut head {
                 Some(head) => head.body.take(&mut wire.input, &mut responses)?,
                 None => false,
             };
             match &head {
-                Some(head) if head.status != 200 && is_whole => {
+                Some(head) if head.status != 200 && is_complete => {
                     return self.refused(head, &responses);
                 }
                 Some(head) if head.status == 200 => self.take_responses(&mut responses)?,
                 _ => {}
             }
-            if is_whole {
+            if is_complete {
                 return if self.sent.is_empty() {
                     Ok(())
                 } else {

@@ -36,15 +36,15 @@ pub(super) async fn sample(
             String::from_utf8_lossy(&id),
             options.command
         );
-        let answer: Value = client.post(&path, &request).await.map_err(failed)?;
-        let answered = Instant::now();
-        let token = answer["token"].as_str().unwrap_or_default();
+        let response: Value = client.post(&path, &request).await.map_err(failed)?;
+        let responded_at = Instant::now();
+        let token = response["token"].as_str().unwrap_or_default();
         let _: Value = client
             .get(&format!("/v1/views/{view}?limit=1&min={token}&wait={WAIT}"))
             .await
             .map_err(failed)?;
         // Fails only for values too large for the histogram (centuries).
-        let _ = lag.record(answered.elapsed().as_micros().max(1) as u64);
+        let _ = lag.record(responded_at.elapsed().as_micros().max(1) as u64);
         tokio::time::sleep(PAUSE).await;
     }
     Ok(lag)

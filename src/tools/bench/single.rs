@@ -50,7 +50,7 @@ async fn settle(load: &Load, wire: &mut Option<Wire>, request: &[u8]) -> Settled
     let mut may_have_happened = false;
     let mut backoff = Backoff::between(PAUSE_MIN, PAUSE_MAX);
     loop {
-        let (kind, asked) = match attempt(load, wire, request).await {
+        let (kind, retry_after) = match attempt(load, wire, request).await {
             Attempt::Settled(Settled::Failed(kind)) if may_have_happened => {
                 return Settled::Unresolved(kind);
             }
@@ -62,7 +62,7 @@ async fn settle(load: &Load, wire: &mut Option<Wire>, request: &[u8]) -> Settled
             }
             Attempt::Unconnected { kind } => (kind, None),
         };
-        let wait = asked.unwrap_or(backoff.next_delay()).min(PAUSE_MAX);
+        let wait = retry_after.unwrap_or(backoff.next_delay()).min(PAUSE_MAX);
         if Instant::now() + wait >= load.give_up(may_have_happened) {
             return Settled::given_up(kind, may_have_happened);
         }

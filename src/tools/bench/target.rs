@@ -150,12 +150,12 @@ impl Template {
         for part in text.split_inclusive([ENTITY, COMMAND]) {
             let fixed = part.trim_end_matches([ENTITY, COMMAND]);
             template.bytes.extend_from_slice(fixed.as_bytes());
-            let places = match part.chars().last() {
+            let offsets = match part.chars().last() {
                 Some(ENTITY) => &mut template.entity,
                 Some(COMMAND) => &mut template.command,
                 _ => continue,
             };
-            places.push(template.bytes.len());
+            offsets.push(template.bytes.len());
             template.bytes.resize(template.bytes.len() + ID_LENGTH, b'_');
         }
         template
@@ -163,9 +163,9 @@ impl Template {
 
     /// Fills in the ids and returns the bytes.
     pub fn fill(&mut self, entity: &[u8; ID_LENGTH], command: &[u8; ID_LENGTH]) -> &[u8] {
-        for (places, id) in [(&self.entity, entity), (&self.command, command)] {
-            for place in places {
-                self.bytes[*place..place + ID_LENGTH].copy_from_slice(id);
+        for (offsets, id) in [(&self.entity, entity), (&self.command, command)] {
+            for offset in offsets {
+                self.bytes[*offset..offset + ID_LENGTH].copy_from_slice(id);
             }
         }
         &self.bytes

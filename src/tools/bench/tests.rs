@@ -38,12 +38,12 @@ impl Fake {
     fn handle(&self, entity: &str, id: &str) -> Option<(u16, String)> {
         let attempts = self.attempts.fetch_add(1, Ordering::Relaxed);
         // Dropped connections are rarer, because each loses the responses of a whole window.
-        let trouble = match attempts % 997 {
+        let failure = match attempts % 997 {
             _ if self.behavior != Behavior::Troubled => 0,
             at @ (4 | 500) => at,
             at => [0, 0, 2, 3, 0, 5][(at % 6) as usize],
         };
-        match (self.behavior, trouble) {
+        match (self.behavior, failure) {
             (Behavior::Refusing, _) => {
                 return Some((404, r#"{"code":"entity-not-found","status":404}"#.into()));
             }
@@ -53,19 +53,19 @@ impl Fake {
             _ => {}
         }
         let mut recorded = self.recorded.lock().unwrap();
-        let answers = recorded.entry(entity.to_string()).or_default();
-        let status = *answers.entry(id.to_string()).or_insert(
+        let responses = recorded.entry(entity.to_string()).or_default();
+        let status = *responses.entry(id.to_string()).or_insert(
             if self.behavior == Behavior::Rejecting && attempts.is_multiple_of(3) {
                 422
             } else {
                 200
             },
         );
-        let version = answers.len();
+        let version = responses.len();
         if self.behavior == Behavior::Forgetful && attempts % 10 == 9 {
-            answers.remove(id);
+            responses.remove(id);
         }
-        match trouble {
+        match failure {
             5 => Some((504, r#"{"code":"outcome-unknown","status":504}"#.into())),
             500 => None,
             _ if status == 200 => Some((200, format!(r#"{{"status":200,"version":{version}}}"#))),
@@ -124,9 +124,9 @@ async fn bulk(State(fake): State<Arc<Fake>>, body: Body) -> Response {
         |(mut body, mut rest, fake)| async move {
             let bytes = body.next().await?.ok()?;
             rest.extend_from_slice(&bytes);
-            let whole = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-            let lines: Vec<u8> = rest.drain(..whole).collect();
-            let mut answers = String::new();
+            let full = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            let lines: Vec<u8> = rest.drain(..full).collect();
+            let mut responses = String::new();
             for line in String::from_utf8(lines).unwrap().lines() {
                 let line: serde_json::Value = serde_json::from_str(line).unwrap();
                 assert_eq!(
@@ -137,13 +137,13 @@ async fn bulk(State(fake): State<Arc<Fake>>, body: Body) -> Response {
                     line["entity_id"].as_str().unwrap(),
                     line["command_id"].as_str().unwrap(),
                 ) {
-                    Some((_, answer)) => answers += &(answer + "\n"),
+                    Some((_, response)) => responses += &(response + "\n"),
                     None => {
                         return Some((Err(std::io::Error::other("broken")), (body, rest, fake)));
                     }
                 }
             }
-            Some((Ok(answers), (body, rest, fake)))
+            Some((Ok(responses), (body, rest, fake)))
         },
     );
     Response::new(Body::from_stream(lines))
@@ -193,7 +193,7 @@ fn options() -> Options {
 }
 
 fn recorded(fake: &Fake) -> u64 {
-    fake.recorded.lock().unwrap().values().map(|answers| answers.len() as u64).sum()
+    fake.recorded.lock().unwrap().values().map(|responses| responses.len() as u64).sum()
 }
 
 #[test]
@@ -338,23 +338,23 @@ fn the_json_line_has_the_promised_keys_in_order() {
 
 #[test]
 fn responses_are_parsed_at_any_split_point() {
-    let whole = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nRetry-After: 2\r\n\r\n4\r\nab\r\n\r\n3;x=y\r\nc\nd\r\n0\r\nA: b\r\n\r\nnext";
-    for cut in 0..whole.len() {
+    let full = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nRetry-After: 2\r\n\r\n4\r\nab\r\n\r\n3;x=y\r\nc\nd\r\n0\r\nA: b\r\n\r\nnext";
+    for cut in 0..full.len() {
         let (mut input, mut content, mut head) =
             (bytes::BytesMut::new(), bytes::BytesMut::new(), None);
-        let mut is_whole = false;
-        for part in [&whole[..cut], &whole[cut..]] {
+        let mut is_complete = false;
+        for part in [&full[..cut], &full[cut..]] {
             input.extend_from_slice(part);
             if head.is_none() {
                 head = wire::Head::take(&mut input).unwrap();
             }
-            is_whole |=
+            is_complete |=
                 head.as_mut().is_some_and(|head| head.body.take(&mut input, &mut content).unwrap());
         }
         let head = head.unwrap();
         assert_eq!((head.status, head.retry_after), (200, Some(Duration::from_secs(2))));
         assert_eq!(
-            (is_whole, &content[..], &input[..]),
+            (is_complete, &content[..], &input[..]),
             (true, &b"ab\r\nc\nd"[..], &b"next"[..]),
             "cut at {cut}"
         );

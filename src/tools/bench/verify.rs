@@ -57,10 +57,10 @@ fn get(target: &Target, path: &str) -> Vec<u8> {
 
 /// Checks that an HTTP server responds at the address.
 pub(super) fn reach(target: &Target, url: &str) -> Result<(), BenchError> {
-    let asked = runtime()?.block_on(async {
+    let versions = runtime()?.block_on(async {
         Wire::connect(target).await?.request(&get(target, "/health/live")).await
     });
-    asked
+    versions
         .map(drop)
         .map_err(|error| BenchError::Unreachable { url: url.into(), reason: reason(&error) })
 }

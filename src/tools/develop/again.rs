@@ -17,7 +17,7 @@ pub struct Happened {
     pub task: Invocation,
     pub outcome: EventOutcome,
     /// The response, or the rejection.
-    pub answer: Json,
+    pub response: Json,
     /// The resulting state, at the code's schema version. Compared only for an accepted command.
     pub after: Option<Json>,
     /// The tasks that it scheduled and cancelled. Compared only for an accepted command.
@@ -31,7 +31,7 @@ pub fn options(options: js::Options) -> js::Options {
 }
 
 /// Like [`options`], with a longer time limit.
-pub fn patient(plain: js::Options) -> js::Options {
+pub fn with_more_time(plain: js::Options) -> js::Options {
     js::Options { time_limit: plain.time_limit * TIME_LIMIT_FACTOR, ..options(plain) }
 }
 
@@ -83,23 +83,23 @@ pub fn state_after(before: &LoadedEntity, outcome: &Outcome) -> Option<Json> {
 
 /// Describes how an outcome and the state after it differ from the original ones.
 pub fn compare(then: &Happened, now: &Outcome, state: Option<Json>) -> String {
-    let describe = |outcome, answer: &Json| match outcome {
-        EventOutcome::Accepted => format!("accepted with {}", short(Some(answer))),
-        EventOutcome::Rejected => format!("rejected with {}", short(Some(answer))),
+    let describe = |outcome, response: &Json| match outcome {
+        EventOutcome::Accepted => format!("accepted with {}", short(Some(response))),
+        EventOutcome::Rejected => format!("rejected with {}", short(Some(response))),
     };
     let changed =
-        |now| format!("\n    was {}\n    now {now}", describe(then.outcome, &then.answer));
+        |now| format!("\n    was {}\n    now {now}", describe(then.outcome, &then.response));
     // The former holder of a unique value is unknown, so it suffices that the command claims it.
     let mut wanted = now.unique().into_iter().flat_map(|change| change.wanted());
-    if then.outcome == EventOutcome::Rejected && wanted.any(|one| one.rejection() == then.answer) {
+    if then.outcome == EventOutcome::Rejected && wanted.any(|one| one.rejection() == then.response) {
         return String::new();
     }
-    match answer_of(now) {
+    match response_of(now) {
         Err((code, message)) => changed(format!("{code}: {message}")),
-        Ok((outcome, answer)) if outcome != then.outcome => changed(describe(outcome, answer)),
-        Ok((outcome, answer)) => {
+        Ok((outcome, response)) if outcome != then.outcome => changed(describe(outcome, response)),
+        Ok((outcome, response)) => {
             let mut lines =
-                differences(["the response had", "now"], [Some(&then.answer), Some(answer)]);
+                differences(["the response had", "now"], [Some(&then.response), Some(response)]);
             if outcome == EventOutcome::Accepted {
                 lines +=
                     &differences(["the state had", "now"], [then.after.as_ref(), state.as_ref()]);
@@ -113,7 +113,7 @@ pub fn compare(then: &Happened, now: &Outcome, state: Option<Json>) -> String {
 }
 
 /// Returns the handler's response, or the error code and message that a server would return.
-pub fn answer_of(outcome: &Outcome) -> Result<(EventOutcome, &Json), (&'static str, String)> {
+pub fn response_of(outcome: &Outcome) -> Result<(EventOutcome, &Json), (&'static str, String)> {
     let failure = match outcome {
         Outcome::Accepted { response, .. } => return Ok((EventOutcome::Accepted, response)),
         Outcome::Rejected { rejection } => return Ok((EventOutcome::Rejected, rejection)),

@@ -20,11 +20,11 @@ pub fn declarations(declared: &Declared) -> Files {
 }
 
 /// Updates the files and prints which changed. With `only_check`, fails if any is outdated.
-pub fn update(folder: &Path, files: Files, only_check: bool) -> anyhow::Result<()> {
-    let changed = if only_check { outdated(folder, files)? } else { write(folder, files)? };
+pub fn update(directory: &Path, files: Files, only_check: bool) -> anyhow::Result<()> {
+    let changed = if only_check { outdated(directory, files)? } else { write(directory, files)? };
     let names: Vec<String> = changed.iter().map(|(path, _)| path.display().to_string()).collect();
     if names.is_empty() {
-        say(format!("the files in {} are up to date", folder.display()));
+        say(format!("the files in {} are up to date", directory.display()));
         return Ok(());
     }
     ensure!(!only_check, "outdated or missing: {}; run this without --check", names.join(", "));
@@ -33,8 +33,8 @@ pub fn update(folder: &Path, files: Files, only_check: bool) -> anyhow::Result<(
 }
 
 /// Writes the outdated files, and returns them.
-pub fn write(folder: &Path, files: Files) -> anyhow::Result<Vec<(PathBuf, String)>> {
-    let changed = outdated(folder, files)?;
+pub fn write(directory: &Path, files: Files) -> anyhow::Result<Vec<(PathBuf, String)>> {
+    let changed = outdated(directory, files)?;
     changed.iter().try_for_each(|(path, text)| write_file(path, text))?;
     Ok(changed)
 }
@@ -46,10 +46,10 @@ pub fn write_file(path: &Path, text: &str) -> anyhow::Result<()> {
     written.with_context(|| format!("{} cannot be written", path.display()))
 }
 
-fn outdated(folder: &Path, files: Files) -> anyhow::Result<Vec<(PathBuf, String)>> {
+fn outdated(directory: &Path, files: Files) -> anyhow::Result<Vec<(PathBuf, String)>> {
     let mut found = Vec::new();
     for (name, text) in files {
-        let path = folder.join(name);
+        let path = directory.join(name);
         let there = match quokka_platform::text_file::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             there => there.with_context(|| format!("{} cannot be read", path.display()))?,

@@ -21,9 +21,9 @@ pub struct Server {
     pub reload: Reload,
 }
 
-/// Copies the settings that affect responses, and keeps the data in `folder`. The other settings
+/// Copies the settings that affect responses, and keeps the data in `directory`. The other settings
 /// (database, archive, cluster, certificates) may be those of production.
-pub fn config(wanted: &Settings, folder: &Path) -> Settings {
+pub fn config(wanted: &Settings, directory: &Path) -> Settings {
     let mut config = Settings {
         listen: wanted.listen.clone(),
         auth: wanted.auth.clone(),
@@ -40,7 +40,7 @@ pub fn config(wanted: &Settings, folder: &Path) -> Settings {
         calls: wanted.calls.clone(),
         ..Settings::default()
     };
-    config.storage.url = StorageUrl::new(format!("sqlite:{}/quokka.sqlite", folder.display()));
+    config.storage.url = StorageUrl::new(format!("sqlite:{}/quokka.sqlite", directory.display()));
     // This lets other subcommands open the database with the same configuration.
     config.storage.shards = wanted.storage.shards;
     config.handlers.dev = true;
@@ -54,8 +54,8 @@ fn is_on_this_machine(call: &Call) -> bool {
     url.is_some_and(|url| proxy::is_loopback(&url))
 }
 
-pub async fn start(wanted: &Settings, folder: &Path) -> anyhow::Result<(Server, Serving)> {
-    let mut config = config(wanted, folder);
+pub async fn start(wanted: &Settings, directory: &Path) -> anyhow::Result<(Server, Serving)> {
+    let mut config = config(wanted, directory);
     // It always serves files.
     config.handlers.deploy = false;
     config.deliveries.retain(|_, delivery| config.calls.contains_key(&delivery.to));
@@ -70,8 +70,8 @@ pub async fn start(wanted: &Settings, folder: &Path) -> anyhow::Result<(Server, 
         let known = Token { sha256, roles: vec!["admin".into()], claims: Default::default() };
         config.auth.tokens.insert("quokka-dev".into(), known);
     }
-    let (tell, ready) = oneshot::channel();
-    let startup = Startup { ready: Some(tell), ..Startup::default() };
+    let (notify, ready) = oneshot::channel();
+    let startup = Startup { ready: Some(notify), ..Startup::default() };
     let mut serving: Serving = Box::pin(serve(config, startup));
     tokio::select! {
         Ok(Ready { url, reload }) = ready => Ok((Server { url, token, reload }, serving)),

@@ -8,7 +8,7 @@ use quokka_core::{EntityType, LogIdentity};
 use quokka_handler::js::{self, LoadError};
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_server::config::Settings;
-use quokka_server::server::code::{faultless_views, in_folder, js_options, load};
+use quokka_server::server::code::{faultless_views, in_directory, js_options, load};
 use quokka_views::{Definition, Module};
 use std::path::Path;
 
@@ -29,8 +29,8 @@ pub async fn handlers(config: &Settings, options: &js::Options) -> anyhow::Resul
     load(config, options).await.map_err(|error| shown(config.entities.path.as_deref(), error))
 }
 
-fn shown(folder: Option<&Path>, error: LoadError) -> anyhow::Error {
-    match in_folder(folder, error) {
+fn shown(directory: Option<&Path>, error: LoadError) -> anyhow::Error {
+    match in_directory(directory, error) {
         LoadError::Sources(problems) => {
             anyhow!(problems.iter().map(show::problem).collect::<Vec<_>>().join("\n"))
         }

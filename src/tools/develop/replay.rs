@@ -31,7 +31,7 @@ const ROW_BYTES_MAX: usize = 64 << 20;
 
 /// The result of replaying one entity type.
 #[derive(Default)]
-pub struct Found {
+pub struct ReplayReport {
     pub commands: u64,
     /// Events that were erased, lost, or written by quokka itself.
     skipped: u64,
@@ -40,13 +40,13 @@ pub struct Found {
     by_command: BTreeMap<CommandName, u64>,
 }
 
-impl Found {
+impl ReplayReport {
     pub fn differing(&self) -> u64 {
         self.by_command.values().sum()
     }
 }
 
-impl std::fmt::Display for Found {
+impl std::fmt::Display for ReplayReport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}, {} would differ", counted(self.commands, "command"), self.differing())?;
         for (command, count) in &self.by_command {
@@ -75,7 +75,7 @@ pub struct Replay<'r> {
     pub handlers: &'r dyn Handlers,
     /// Handlers with a longer time limit, for states of at least `large` bytes, which a server
     /// would not read and write in full.
-    pub patient: &'r dyn Handlers,
+    pub with_more_time: &'r dyn Handlers,
     pub large: usize,
     /// The handlers of all types, with the longer time limit, and the types that have a table.
     pub all: &'r HandlerSet,
@@ -93,11 +93,11 @@ fn is_command(event: &Event) -> bool {
 }
 
 impl Replay<'_> {
-    pub async fn run(&self) -> anyhow::Result<Found> {
+    pub async fn run(&self) -> anyhow::Result<ReplayReport> {
         let parts = self.parts().await?;
         let total = parts.iter().map(|(_, part)| part.end - part.start).sum();
         let bar = progress_bar(Some(total), "{pos} of {len}, {per_sec}");
-        let mut found = Found::default();
+        let mut found = ReplayReport::default();
         for (partition, Range { start: mut after, end }) in parts {
             let (sequence, mut cached) = (Sequence::Partition(&partition), EntryCache::new());
             let mut bytes = 0;
@@ -119,7 +119,7 @@ impl Replay<'_> {
                     .map(|(one, _)| one)
                     .partition(|one| one.before.state.as_ref().map_or(0, State::len) < self.large);
                 let mut differing = again::run(self.handlers, &small, ROW_BYTES_MAX).await?;
-                differing.extend(again::run(self.patient, &large, ROW_BYTES_MAX).await?);
+                differing.extend(again::run(self.with_more_time, &large, ROW_BYTES_MAX).await?);
                 for (one, entry) in &transactions {
                     match self.transaction(one, &entry.stored).await? {
                         Some(lines) if lines.is_empty() => {}
@@ -214,29 +214,29 @@ impl Replay<'_> {
         });
         let earlier: Vec<_> = stream::iter(reads).buffered(READS_MAX).try_collect().await?;
         let shape = self.handlers.description().shape;
-        let (mut commands, mut places, mut behind) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut commands, mut positions, mut behind) = (Vec::new(), Vec::new(), Vec::new());
         for (entry, before) in page.iter().zip(&earlier) {
             let (event, before) = (entry.event(), before.as_deref().map(Entry::event));
-            let is_whole =
+            let is_complete =
                 |event: &Event| is_command(event) || event.command == SystemCommand::Reshape.name();
-            if !is_command(event) || !before.is_none_or(is_whole) {
+            if !is_command(event) || !before.is_none_or(is_complete) {
                 continue;
             }
             if event.shape < shape
                 && event.outcome == EventOutcome::Accepted
                 && !event.is_deletion()
             {
-                places.push(commands.len());
+                positions.push(commands.len());
                 behind.push(event);
             }
             commands.push((happened(event, before), entry.clone()));
         }
         // A state that cannot be migrated is compared as it is.
-        let reshaped =
+        let migrated =
             system_commands::run(self.handlers, SystemCommand::Show, shape, &behind).await?;
-        for (place, made) in places.into_iter().zip(reshaped) {
+        for (position, made) in positions.into_iter().zip(migrated) {
             if let Ok(made) = made {
-                commands[place].0.after = Some(made.state);
+                commands[position].0.after = Some(made.state);
             }
         }
         Ok(commands)
@@ -263,7 +263,7 @@ fn happened(event: &Event, before: Option<&Event>) -> Happened {
             ..Invocation::new(command_id, command, request)
         },
         outcome: event.outcome,
-        answer: event.response.clone(),
+        response: event.response.clone(),
         after: event.state.clone(),
         tasks: event.tasks.clone(),
     }

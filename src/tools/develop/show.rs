@@ -12,7 +12,7 @@ const DIFFERENCES_MAX: usize = 5;
 const WIDTH_MAX: usize = 160;
 
 pub fn problem(problem: &Problem) -> String {
-    let lines = problem.place.and_then(|place| frame(Path::new(&problem.file), place));
+    let lines = problem.place.and_then(|location| frame(Path::new(&problem.file), location));
     format!("{problem}{}", lines.unwrap_or_default())
 }
 

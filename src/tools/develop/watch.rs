@@ -15,41 +15,41 @@ const SETTLED_AFTER: Duration = Duration::from_millis(10);
 const BUSY_ONE_IN: u32 = 20;
 
 /// The content (or the read error) and the modification time of each file.
-type Seen = BTreeMap<PathBuf, (Vec<u8>, Option<SystemTime>)>;
+type Snapshot = BTreeMap<PathBuf, (Vec<u8>, Option<SystemTime>)>;
 
 /// The modules of a configuration and some other files, as they were last seen.
 pub struct Watch {
-    folders: Vec<PathBuf>,
+    directories: Vec<PathBuf>,
     others: Vec<PathBuf>,
-    seen: Seen,
+    snapshot: Snapshot,
 }
 
 impl Watch {
     pub fn new(config: &Settings, others: Vec<PathBuf>) -> Watch {
-        let folders = config.entities.path.iter().chain(&config.views.path).cloned().collect();
-        let watch = Watch { folders, others, seen: BTreeMap::new() };
-        Watch { seen: watch.read(), ..watch }
+        let dirs = config.entities.path.iter().chain(&config.views.path).cloned().collect();
+        let watch = Watch { directories: dirs, others, snapshot: BTreeMap::new() };
+        Watch { snapshot: watch.read(), ..watch }
     }
 
-    fn read(&self) -> Seen {
-        let (mut texts, mut seen) = (Vec::<(PathBuf, Vec<u8>)>::new(), Seen::new());
+    fn read(&self) -> Snapshot {
+        let (mut texts, mut snapshot) = (Vec::<(PathBuf, Vec<u8>)>::new(), Snapshot::new());
         // Views come first, because they may import an `.mjs` file that no entity type does.
-        for folder in self.folders.iter().rev() {
+        for directory in self.directories.iter().rev() {
             let is_named = |path: &str| {
                 let name = path.rsplit('/').next().unwrap_or(path).as_bytes();
                 texts.iter().any(|(_, text)| memchr::memmem::find(text, name).is_some())
             };
-            let files = Sources::read_also(folder, &is_named)
+            let files = Sources::read_also(directory, &is_named)
                 .map(|sources| sources.files)
                 .unwrap_or_else(|problems| {
                     // The other files cannot be read until this is fixed, but have not been
                     // deleted.
-                    seen.extend(
-                        self.seen.clone().into_iter().filter(|(file, _)| file.starts_with(folder)),
+                    snapshot.extend(
+                        self.snapshot.clone().into_iter().filter(|(file, _)| file.starts_with(directory)),
                     );
                     problems.into_iter().map(|one| (one.file, one.message)).collect()
                 });
-            texts.extend(files.into_iter().map(|(file, text)| (folder.join(file), text.into())));
+            texts.extend(files.into_iter().map(|(file, text)| (directory.join(file), text.into())));
         }
         for file in &self.others {
             texts.extend(
@@ -58,29 +58,29 @@ impl Watch {
         }
         for (file, text) in texts {
             let written = file.metadata().and_then(|metadata| metadata.modified()).ok();
-            seen.insert(file, (text, written));
+            snapshot.insert(file, (text, written));
         }
-        seen
+        snapshot
     }
 
     pub fn has_changed(&self) -> bool {
-        self.read() != self.seen
+        self.read() != self.snapshot
     }
 
     /// Waits until files have changed, and returns their paths.
     pub async fn saved(&mut self) -> BTreeSet<PathBuf> {
         loop {
             let (began, now) = (Instant::now(), self.read());
-            if now == self.seen {
+            if now == self.snapshot {
                 sleep(POLL_EVERY.max(began.elapsed() * BUSY_ONE_IN)).await;
                 continue;
             }
             sleep(SETTLED_AFTER).await;
             if self.read() == now {
-                let before = std::mem::replace(&mut self.seen, now);
-                let all = before.keys().chain(self.seen.keys());
+                let before = std::mem::replace(&mut self.snapshot, now);
+                let all = before.keys().chain(self.snapshot.keys());
                 return all
-                    .filter(|file| before.get(*file) != self.seen.get(*file))
+                    .filter(|file| before.get(*file) != self.snapshot.get(*file))
                     .cloned()
                     .collect();
             }

@@ -28,8 +28,8 @@ impl Column {
     /// Looks up a column by name. Dots in the name select nested fields.
     pub fn of(described: &Described, request: &Value, name: &str) -> anyhow::Result<Column> {
         let mut parts = described.parts(request);
-        let is_whole = parts.iter().any(|part| part["properties"].get(name).is_some());
-        let path: Vec<&str> = if is_whole { vec![name] } else { name.split('.').collect() };
+        let is_nested = parts.iter().any(|part| part["properties"].get(name).is_some());
+        let path: Vec<&str> = if is_nested { vec![name] } else { name.split('.').collect() };
         ensure!(path.len() <= DEPTH_MAX, "the field is nested deeper than {DEPTH_MAX} levels");
         let mut is_required = true;
         for (depth, step) in path.iter().enumerate() {
@@ -104,8 +104,8 @@ impl Column {
                 _ => None,
             }),
         };
-        let place = self.path.iter().fold(request, |place, step| &mut place[step]);
-        *place = value.unwrap_or_else(|| cell.into());
+        let target = self.path.iter().fold(request, |target, step| &mut target[step]);
+        *target = value.unwrap_or_else(|| cell.into());
     }
 }
 

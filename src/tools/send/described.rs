@@ -55,7 +55,7 @@ impl Described {
     pub fn parts<'d>(&'d self, schema: &'d Value) -> Vec<&'d Value> {
         let (mut parts, mut open) = (Vec::<&Value>::new(), vec![schema]);
         while let Some(part) = open.pop() {
-            if parts.iter().any(|seen| std::ptr::eq(*seen, part)) {
+            if parts.iter().any(|visited| std::ptr::eq(*visited, part)) {
                 continue;
             }
             parts.push(part);

@@ -23,19 +23,19 @@ const COUNT: &str = "INSERT INTO quokka_seen VALUES (?, 1)
 pub struct Ids {
     batch: String,
     /// The count of each hash, in a database that spills to an anonymous file as it grows.
-    seen: Connection,
+    used: Connection,
 }
 
 impl Ids {
     pub fn new(batch: Option<&str>) -> anyhow::Result<Ids> {
-        let seen = Connection::open("")?;
-        seen.execute_batch(TABLE)?;
-        Ok(Ids { batch: batch.unwrap_or("send").to_owned(), seen })
+        let visited = Connection::open("")?;
+        visited.execute_batch(TABLE)?;
+        Ok(Ids { batch: batch.unwrap_or("send").to_owned(), used: visited })
     }
 
     pub fn next(&mut self, command: &Json) -> anyhow::Result<String> {
         let hash = &Sha256::digest(command.as_str())[..15];
-        let count: i64 = self.seen.prepare_cached(COUNT)?.query_row([hash], |row| row.get(0))?;
+        let count: i64 = self.used.prepare_cached(COUNT)?.query_row([hash], |row| row.get(0))?;
         Ok(format!("{}:{}:{count}", self.batch, BASE32_DNSSEC.encode(hash)))
     }
 }

@@ -79,10 +79,10 @@ impl Link {
             }
             Err(attempt) => return vec![attempt; lines.len()],
         };
-        let mut answers = reply.body.split(|byte| *byte == b'\n');
+        let mut responses = reply.body.split(|byte| *byte == b'\n');
         let mut next = || {
-            let answer: Value = serde_json::from_slice(answers.next()?).ok()?;
-            Some(classify(answer["status"].as_u64()?, &answer))
+            let response: Value = serde_json::from_slice(responses.next()?).ok()?;
+            Some(classify(response["status"].as_u64()?, &response))
         };
         let cut_off = || Attempt::Unknown("the response ended before this line".into());
         lines.iter().map(|_| next().unwrap_or_else(cut_off)).collect()
@@ -160,13 +160,13 @@ impl Link {
 impl Reply {
     /// Interprets it as the response to one command or bundle.
     fn result(self) -> Attempt {
-        let answer = serde_json::from_slice(&self.body).ok().filter(Value::is_object);
-        let mut answer = answer.unwrap_or(json!({}));
+        let response = serde_json::from_slice(&self.body).ok().filter(Value::is_object);
+        let mut response = response.unwrap_or(json!({}));
         for mark in ["replayed", "mismatch"] {
-            answer[mark] = self.headers.contains_key(format!("idempotency-{mark}")).into();
+            response[mark] = self.headers.contains_key(format!("idempotency-{mark}")).into();
         }
         let seconds = self.headers.get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
-        match (classify(self.status.into(), &answer), seconds) {
+        match (classify(self.status.into(), &response), seconds) {
             (Attempt::Busy { reason, .. }, Some(seconds)) => {
                 Attempt::Busy { reason, wait: Duration::from_secs(seconds) }
             }
@@ -188,22 +188,22 @@ impl Attempt {
 }
 
 /// A response without a `code` may come from a proxy, which does not know what happened.
-fn classify(status: u64, answer: &Value) -> Attempt {
+fn classify(status: u64, response: &Value) -> Attempt {
     let recorded = |rejection| Attempt::Recorded {
-        is_replayed: answer["replayed"] == true,
-        is_mismatch: answer["mismatch"] == true,
+        is_replayed: response["replayed"] == true,
+        is_mismatch: response["mismatch"] == true,
         rejection,
     };
-    let code = answer["code"].as_str();
-    let reason = || match (code, answer["index"].as_u64()) {
+    let code = response["code"].as_str();
+    let reason = || match (code, response["index"].as_u64()) {
         (None, _) => format!("status {status}, with a body that is not from quokka"),
-        (Some(_), Some(index)) if answer["problem"].is_object() => {
-            format!("command {index}: {}", fault(&answer["problem"]))
+        (Some(_), Some(index)) if response["problem"].is_object() => {
+            format!("command {index}: {}", fault(&response["problem"]))
         }
-        (Some(_), _) => fault(answer),
+        (Some(_), _) => fault(response),
     };
     match (status, code) {
-        (200, _) if answer["entity_id"].is_string() || answer["results"].is_array() => {
+        (200, _) if response["entity_id"].is_string() || response["results"].is_array() => {
             recorded(None)
         }
         (422, Some("rejected")) => recorded(Some(reason())),

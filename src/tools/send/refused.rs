@@ -51,18 +51,18 @@ impl Refused {
     }
 
     /// Saves the lines next to the input file, and returns the path.
-    pub fn save(self, beside: &Path) -> anyhow::Result<PathBuf> {
+    pub fn save(self, input: &Path) -> anyhow::Result<PathBuf> {
         let mut lines = self.writer.into_inner()?;
         let (wanted, mut number) = (hash(&mut lines)?, 1);
         loop {
-            let mut path = beside.as_os_str().to_owned();
+            let mut path = input.as_os_str().to_owned();
             path.push(if number == 1 { ".refused".into() } else { format!(".refused.{number}") });
             let path = PathBuf::from(path);
             if !path.exists() {
-                let mut whole = tempfile::NamedTempFile::new_in(path.with_file_name("."))?;
+                let mut full = tempfile::NamedTempFile::new_in(path.with_file_name("."))?;
                 lines.rewind()?;
-                io::copy(&mut lines, &mut whole)?;
-                whole.persist_noclobber(&path)?;
+                io::copy(&mut lines, &mut full)?;
+                full.persist_noclobber(&path)?;
                 return Ok(path);
             }
             if File::open(&path).and_then(|mut file| hash(&mut file)).ok() == Some(wanted) {

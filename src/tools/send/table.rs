@@ -168,10 +168,10 @@ impl Table {
         *at = end + 1;
         let (rest, closed) = (&record[*at..], self.text.line);
         if !rest.starts_with(self.header.delimiter) && !without_ending(rest).is_empty() {
-            let place = if closed == opened { String::new() } else { format!(" on line {closed}") };
+            let location = if closed == opened { String::new() } else { format!(" on line {closed}") };
             bail!(
                 "line {opened}: a quote is opened there, and text follows the closing quote\
-                 {place}; remove stray quotes, or quote the whole cell and write each quote in it \
+                 {location}; remove stray quotes, or quote the whole cell and write each quote in it \
                  as \"\""
             );
         }

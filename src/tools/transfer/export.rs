@@ -3,7 +3,7 @@
 //! Events never move within their partitions, so the heads at one moment define a snapshot, however
 //! long it takes to read.
 
-use super::format::{FORMAT, FORMAT_WITHOUT_TASKS, Header, Holds, RulesInForce, Tally, TypeLine};
+use super::format::{FORMAT, FORMAT_WITHOUT_TASKS, Header, Holds, ActiveRules, Tally, TypeLine};
 use super::output::{Output, Packing};
 use super::pending::Pending;
 use crate::tools::database;
@@ -52,7 +52,7 @@ pub async fn export(
     let is_everything = types.is_empty() && entities.is_empty();
     let is_wanted = |name: &String| {
         let mut named = types.iter().chain(entities.iter().map(|entity| &entity.entity_type));
-        is_everything || name == imports::WHOLE_LOG || named.any(|one| one.as_str() == name)
+        is_everything || name == imports::ENTIRE_LOG || named.any(|one| one.as_str() == name)
     };
     ensure!(
         !imports::unfinished(&*store).await?.keys().any(is_wanted),
@@ -193,7 +193,7 @@ impl Source {
                 let version = &rules.handler_version;
                 let files = sources::files(&*self.store, &line.entity_type, version).await?;
                 let handler_version = version.to_string();
-                line.rules = Some(RulesInForce { shape: rules.shape, handler_version, files });
+                line.rules = Some(ActiveRules { shape: rules.shape, handler_version, files });
             }
             output.add(&line)?;
         }

@@ -71,12 +71,12 @@ pub struct TypeLine {
     pub entity_type: EntityType,
     /// `None` if the type's code has never exported `reshape` or `unique`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub rules: Option<RulesInForce>,
+    pub rules: Option<ActiveRules>,
 }
 
 /// The active rules, which prevent a server from starting with code older than the documents.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct RulesInForce {
+pub struct ActiveRules {
     pub shape: u32,
     pub handler_version: String,
     pub files: Option<Files>,
@@ -143,7 +143,7 @@ impl TaskLine {
             origin: self.origin.cast_unsigned(),
             webhook_id: self.webhook_id,
             options: Json::trusted(self.options.get()),
-            answer: self.answer.map(|answer| Json::trusted(answer.get())),
+            answer: self.answer.map(|response| Json::trusted(response.get())),
             now: 0,
         })
     }

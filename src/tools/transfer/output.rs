@@ -150,8 +150,8 @@ impl Output {
         }
         if let Some((part, name)) = &self.names {
             std::fs::rename(part, name)?;
-            let folder = name.parent().filter(|folder| !folder.as_os_str().is_empty());
-            File::open(folder.unwrap_or(Path::new(".")))?.sync_all()?;
+            let directory = name.parent().filter(|directory| !directory.as_os_str().is_empty());
+            File::open(directory.unwrap_or(Path::new(".")))?.sync_all()?;
         }
         Ok(())
     }

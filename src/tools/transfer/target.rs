@@ -4,7 +4,7 @@
 //! to before the import has finished ([`imports`]). Each partition is written in order by atomic
 //! statements, so its head shows where an interrupted run resumes.
 
-use super::format::{Header, Holds, RulesInForce, Tally, TypeLine};
+use super::format::{Header, Holds, ActiveRules, Tally, TypeLine};
 use anyhow::{Context, bail, ensure};
 use quokka_core::{
     EntityId, EntityKey, EntityType, Event, HandlerVersion, LogIdentity, Partition, StoredEvent,
@@ -49,7 +49,7 @@ impl Target {
     pub async fn begin(store: Arc<dyn Store>, header: &Header) -> anyhow::Result<Target> {
         let names = match &header.holds {
             Holds::Types { types } => types.iter().map(ToString::to_string).collect(),
-            Holds::Everything { .. } | Holds::Entities { .. } => vec![imports::WHOLE_LOG.into()],
+            Holds::Everything { .. } | Holds::Entities { .. } => vec![imports::ENTIRE_LOG.into()],
         };
         let target = Target { store, names, types: HashMap::new(), passed_over: 0 };
         let store = &*target.store;
@@ -79,13 +79,13 @@ impl Target {
     }
 
     fn takes(&self, name: &str) -> bool {
-        self.names.iter().any(|own| own == imports::WHOLE_LOG || own == name)
+        self.names.iter().any(|own| own == imports::ENTIRE_LOG || own == name)
     }
 
     /// Whether an import of the same scope from the same log has begun. Fails if another one has.
     async fn has_begun(&self, header: &Header) -> anyhow::Result<bool> {
         let mut begun = imports::unfinished(&*self.store).await?;
-        begun.retain(|name, _| name == imports::WHOLE_LOG || self.takes(name));
+        begun.retain(|name, _| name == imports::ENTIRE_LOG || self.takes(name));
         let is_same = begun.keys().eq(&self.names) && begun.values().all(|of| *of == header.source);
         ensure!(
             begun.is_empty() || is_same,
@@ -133,7 +133,7 @@ impl Target {
             match self.try_write(partition, events).await {
                 // This also covers the last statement of a killed run that commits only now.
                 Err(error) if error.is::<StoreError>() && attempts < ATTEMPTS_MAX => attempts += 1,
-                written => break written.with_context(|| places(partition, events))?,
+                written => break written.with_context(|| event_range(partition, events))?,
             }
             tokio::time::sleep(PAUSE).await;
         };
@@ -216,16 +216,16 @@ impl Target {
     async fn activate_rules(
         &self,
         entity_type: &EntityType,
-        RulesInForce { shape, handler_version, files }: &RulesInForce,
+        ActiveRules { shape, handler_version, files }: &ActiveRules,
     ) -> Result<(), StoreError> {
         let (store, handler_version) = (&*self.store, HandlerVersion(handler_version.into()));
         rules::prepare(store, entity_type).await?;
         store.fence_shapeless_writers(entity_type).await?;
-        let seen = rules::read(store).await?.remove(entity_type).unwrap_or_default();
-        let revision = seen.revision + 1;
+        let expected = rules::read(store).await?.remove(entity_type).unwrap_or_default();
+        let revision = expected.revision + 1;
         sources::keep(store, entity_type, &handler_version, revision, files.as_ref()).await?;
         let next = Rules { revision, handler_version, shape: *shape, ..Rules::default() };
-        rules::swap(store, entity_type, &seen, &next).await.map(drop)
+        rules::swap(store, entity_type, &expected, &next).await.map(drop)
     }
 
     /// Counts the rows, because a failover may have lost some that were acknowledged.
@@ -236,8 +236,8 @@ impl Target {
             let count = dialect.query(&restore::count(dialect, partition, first, last));
             let rows = self.store.select_at(Whereabouts::Shard(partition.shard), count, 1).await?;
             let counted = rows.into_iter().flatten().flatten().next();
-            let is_whole = counted == Some((last + 1 - first).to_string());
-            ensure!(is_whole, "the database has lost events of {partition}: {START_OVER}");
+            let is_complete = counted == Some((last + 1 - first).to_string());
+            ensure!(is_complete, "the database has lost events of {partition}: {START_OVER}");
         }
         Ok(())
     }
@@ -267,7 +267,7 @@ fn is_same(own: &StoredEvent, row: &StoredEvent) -> bool {
         }
 }
 
-fn places(partition: &Partition, events: &[StoredEvent]) -> String {
+fn event_range(partition: &Partition, events: &[StoredEvent]) -> String {
     let id = |one: Option<&StoredEvent>| one.map_or(0, |stored| stored.event.event_id);
     format!("{partition}, events {} to {}", id(events.first()), id(events.last()))
 }

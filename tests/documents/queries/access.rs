@@ -24,7 +24,7 @@ fn with_token(base: &str, token: &str) -> Api {
 
 /// Everything that a caller can observe through these queries, including cursors and errors.
 async fn observe(caller: &Api) -> Vec<String> {
-    let mut seen = Vec::new();
+    let mut received = Vec::new();
     for query in [
         "order=key&limit=1",
         "n=1&limit=1",
@@ -41,16 +41,16 @@ async fn observe(caller: &Api) -> Vec<String> {
         "unique.name=ann",
     ] {
         let path = format!("entities/item?{query}");
-        seen.push(format!("{query}: {}", caller.get(&path).await.body));
-        seen.push(format!("{query}: {}", caller.csv(&path).await.body));
+        received.push(format!("{query}: {}", caller.get(&path).await.body));
+        received.push(format!("{query}: {}", caller.csv(&path).await.body));
     }
     let live = caller.accepting("text/event-stream", "entities/item?order=-n");
-    seen.push(next_result(&mut Stream::of(live).await).await.to_string());
-    seen
+    received.push(next_result(&mut Stream::of(live).await).await.to_string());
+    received
 }
 
 on_each_engine!(always_authorized_results_do_not_depend_on_others_documents, bound);
-async fn bound(place: Place) {
+async fn bound(db: TestDb) {
     let code = items(
         "export const query = { columns: { n: 'integer' }, indexes: [['n']], search: ['text'] };
          export const unique = { name: (state) => state.name };",
@@ -61,7 +61,7 @@ async fn bound(place: Place) {
     cy.1 = cy.1.replace("\"own\"", "\"own\", \"tenant\"");
     code.write("quokka.toml", &[ROLES, &root.1, &ann.1, &bob.1, &cy.1, &viewer.1].concat());
     let config = Some(code.0.path().join("quokka.toml"));
-    let server = Setup { config, ..code.on(&place).set("views.scan_max", "5") }.start();
+    let server = Setup { config, ..code.on(&db).set("views.scan_max", "5") }.start();
     let [root, ann, bob, cy, viewer] =
         [root, ann, bob, cy, viewer].map(|it| with_token(&server.base, &it.0));
     let item = |n: usize, id: String| {
@@ -93,9 +93,9 @@ async fn bound(place: Place) {
 }
 
 on_each_engine!(a_unique_lookup_sees_every_acknowledged_write, unique_lookup, on_vitess);
-async fn unique_lookup(place: Place) {
+async fn unique_lookup(db: TestDb) {
     let code = items("export const unique = { name: (state) => state.name };");
-    let cluster = Nodes::start(vec![code.on(&place).set("cluster.topology", "elected"); 2]).await;
+    let cluster = Nodes::start(vec![code.on(&db).set("cluster.topology", "elected"); 2]).await;
     cluster.agree(&cluster.all()).await;
     let (writer, reader) = (Api::at(&cluster.bases()[0]), Api::at(&cluster.bases()[1]));
     let holders = async |query: &str| {
@@ -132,7 +132,7 @@ async fn unique_lookup(place: Place) {
         }
     };
     // On Vitess, the shards commit a bundle one after the other.
-    let is_atomic = !matches!(place, Place::Vitess(_));
+    let is_atomic = !matches!(db, TestDb::Vitess(_));
     tokio::select! { () = moving => {}, () = watching, if is_atomic => {} }
     writer.ok("item/a/delete", Value::Null).await;
     writer.erase("item/b").await;

@@ -4,8 +4,8 @@ use super::*;
 
 #[tokio::test]
 async fn patch_follows_rfc_7396_on_small_and_large_documents() {
-    let (place, code) = (Place::sqlite().unwrap(), items(""));
-    let server = code.on(&place).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), items(""));
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     // The examples of the RFC in which both are objects, then names that prototypes have.
     let cases = [
@@ -57,13 +57,13 @@ async fn patch_follows_rfc_7396_on_small_and_large_documents() {
 
 #[tokio::test]
 async fn an_invalid_document_is_the_fault_of_its_sender_unless_a_handler_made_it() {
-    let (place, code) = (Place::sqlite().unwrap(), items(""));
+    let (db, code) = (TestDb::sqlite().unwrap(), items(""));
     let module = "import { documents } from 'quokka:documents';
         const schema = { properties: { n: { type: 'integer' } }, required: ['n'] };
         const spoil = { handle(state) { state.n = ''; } };
         export const commands = { ...documents(schema), spoil };";
     code.write("entities/item.js", module);
-    let setup = code.on(&place);
+    let setup = code.on(&db);
     let server = setup.start();
     let node = Api::at(&server.base);
     has(&node.command("item/a/put", "", json!({})).await, 400, "invalid-request");
@@ -84,8 +84,8 @@ async fn an_invalid_document_is_the_fault_of_its_sender_unless_a_handler_made_it
 
 #[tokio::test]
 async fn only_patch_accepts_the_media_type_of_a_merge_patch() {
-    let (place, code) = (Place::sqlite().unwrap(), items(""));
-    let server = code.on(&place).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), items(""));
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.ok("item/a/put", json!({"a": 1, "b": 2})).await;
     for (command, media, status) in [
@@ -103,15 +103,15 @@ async fn only_patch_accepts_the_media_type_of_a_merge_patch() {
 
 #[tokio::test]
 async fn a_field_that_no_patch_can_set_to_null_causes_a_warning() {
-    let (place, code) = (Place::sqlite().unwrap(), items(""));
-    let server = code.on(&place).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), items(""));
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     let state = "export const state = \
                  { properties: { due: { type: ['string', 'null'] } }, required: ['due'] };";
     let own_patch = format!("export const commands = {{ patch: {{ handle() {{}} }} }};\n{state}");
     for (module, warns) in [(own_patch, false), (collection(state), true)] {
         code.write("entities/item.js", &module);
-        let (_, output) = code.on(&place).run(&["check"]);
+        let (_, output) = code.on(&db).run(&["check"]);
         let has_warning = output.contains("(due), because null in a patch removes the field");
         assert_eq!(has_warning, warns, "{output}");
     }
@@ -125,7 +125,7 @@ async fn a_field_that_no_patch_can_set_to_null_causes_a_warning() {
 
 #[tokio::test]
 async fn errors_in_query_name_the_file_and_the_fix() {
-    let place = Place::sqlite().unwrap();
+    let db = TestDb::sqlite().unwrap();
     let closed = "export const state = { properties: { a: { type: 'string' }, key: {} }, \
                   additionalProperties: false };";
     let listed = "export const state = { properties: { a: { type: 'array' } } };";
@@ -146,12 +146,12 @@ async fn errors_in_query_name_the_file_and_the_fix() {
         ("{ columns: { a: 'integer' }, search: ['a'] }", "", "not a string column"),
     ] {
         let code = items(&format!("export const query = {query};\n{state}"));
-        let (is_valid, output) = code.on(&place).run(&["check"]);
+        let (is_valid, output) = code.on(&db).run(&["check"]);
         assert!(!is_valid && output.contains(expected), "{query}: {output}");
         assert!(output.contains("entities/item.js:3"), "{query}: {output}");
     }
     let code = items(&format!("export const query = {{ indexes: [['a']] }};\n{closed}"));
-    let (is_valid, output) = code.on(&place).run(&["check"]);
+    let (is_valid, output) = code.on(&db).run(&["check"]);
     assert!(is_valid && output.contains("strings over 255 characters"), "{output}");
 }
 

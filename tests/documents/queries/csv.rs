@@ -11,11 +11,11 @@ fn records(reply: &Reply) -> Vec<Vec<String>> {
 
 #[tokio::test]
 async fn cells_survive_a_parser_and_none_is_a_formula() {
-    let (place, code) = (Place::sqlite().unwrap(), items("export const query = {};"));
+    let (db, code) = (TestDb::sqlite().unwrap(), items("export const query = {};"));
     let view = "export default { from: ['item'], columns: { text: 'string', n: 'integer' },
         map: ({ entity_id, state: { text, n } }) => ({ key: entity_id, set: { text, n } }) };";
     code.write("views/texts.js", view);
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     let formulas = ["=1+1", "+1", "-1", "@SUM(A1)", "\t=1", "\r=1", "  =1", "＝1"];
     let texts = ["a,b", "say \"hi\"", "two\r\nlines", "ä;=1", "1-1", ""];
@@ -48,8 +48,8 @@ async fn cells_survive_a_parser_and_none_is_a_formula() {
 
 #[tokio::test]
 async fn a_long_result_is_streamed_whole_or_aborted() {
-    let (place, code) = (Place::sqlite().unwrap(), items("export const query = {};"));
-    let server = code.on(&place).set("views.scan_max", "40").start();
+    let (db, code) = (TestDb::sqlite().unwrap(), items("export const query = {};"));
+    let server = code.on(&db).set("views.scan_max", "40").start();
     let node = Api::at(&server.base);
     let item = |n: usize| (format!("i{n:03}"), json!({"n": n, "text": "x".repeat(100_000)}));
     node.put_items((0..400).map(item).chain([("last".into(), json!({"n": 400, "late": true}))]))
@@ -64,6 +64,6 @@ async fn a_long_result_is_streamed_whole_or_aborted() {
 
     // Socket buffers hold only a part of this, so later pages are read after the table is gone.
     let response = node.accepting("text/csv", "entities/item?n[gte]=0").send().await.unwrap();
-    assert!(execute(&place, "ALTER TABLE quokka_v1__item RENAME TO moved").await);
+    assert!(execute(&db, "ALTER TABLE quokka_v1__item RENAME TO moved").await);
     assert!(response.status() == 200 && response.bytes().await.is_err());
 }

@@ -13,15 +13,15 @@ async fn drop_view(node: &Api, name: &str) -> Reply {
 }
 
 on_each_engine!(a_new_index_reads_only_the_newest_states, seeding);
-async fn seeding(place: Place) {
+async fn seeding(db: TestDb) {
     let code = items("");
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     let put = |n: usize| line(&format!("item/i{}/put", n % 1100), "", json!({"n": n}));
     node.stream((0..3300).map(put).chain([line("item/i7/delete", "", Value::Null)])).await;
     node.erase("item/i8").await;
     // A replay would stop at this gap.
-    assert!(execute(&place, "DELETE FROM item WHERE version = 2").await);
+    assert!(execute(&db, "DELETE FROM item WHERE version = 2").await);
     code.write("entities/item.js", &collection(QUERY));
     has(&node.reload().await, 200, "");
     // No response may show only some of the documents.
@@ -29,15 +29,15 @@ async fn seeding(place: Place) {
     assert_eq!(counted["groups"][0]["count"], 1098);
     assert!(node.pages("entities/item?order=key&limit=1000").await == node.all("item").await);
     assert_eq!(
-        select(&place, "SELECT COUNT(*) FROM quokka_v1__item WHERE `key` = 'i8'").await,
+        select(&db, "SELECT COUNT(*) FROM quokka_v1__item WHERE `key` = 'i8'").await,
         "0"
     );
 
     // An interrupted copy has rows but no offsets, and the documents change before it resumes.
     server.stop();
-    assert!(execute(&place, "DELETE FROM quokka_views_offsets").await);
+    assert!(execute(&db, "DELETE FROM quokka_views_offsets").await);
     code.write("entities/item.js", &collection(""));
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.ok("item/i9/delete", Value::Null).await;
     node.ok("item/i10/patch", json!({"n": -1})).await;
@@ -51,8 +51,8 @@ async fn seeding(place: Place) {
 async fn a_cursor_survives_a_new_column_and_names_the_deploy_that_changes_its_own() {
     let query = |fields: &str| format!("export const query = {{ {fields} }};");
     let code = items(&query("columns: { n: 'integer' }, indexes: [['n']]"));
-    let place = Place::sqlite().unwrap();
-    let server = code.on(&place).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.put_items((0..4).map(|n| (format!("i{n}"), json!({"n": n, "area": -n})))).await;
     let activate = async |fields: &str, indexed: &str| {
@@ -87,13 +87,13 @@ async fn a_cursor_survives_a_new_column_and_names_the_deploy_that_changes_its_ow
 
 #[tokio::test]
 async fn the_sql_view_does_not_stay_with_a_replaced_generation() {
-    let (place, code) = (Place::sqlite().unwrap(), items(QUERY));
-    let server = code.on(&place).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), items(QUERY));
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.ok("item/a/put", json!({"n": 1})).await;
     node.caught_up().await;
     let is_listed = async |what: &str| {
-        select(&place, &format!("SELECT COUNT(*) FROM sqlite_master WHERE {what}")).await != "0"
+        select(&db, &format!("SELECT COUNT(*) FROM sqlite_master WHERE {what}")).await != "0"
     };
     let is_published = "name = 'quokka_documents_item' AND sql LIKE '%quokka_v2__item%'";
     let rebuild = node.0.post(format!("{}/v1/admin/views/_item/rebuild", node.1));
@@ -102,16 +102,16 @@ async fn the_sql_view_does_not_stay_with_a_replaced_generation() {
 
     // As an updater of the old generation does if it restarts before it notices the switch.
     let late = "CREATE VIEW quokka_documents_item AS SELECT `key` FROM quokka_v1__item";
-    assert!(execute(&place, "DROP VIEW quokka_documents_item").await);
-    assert!(execute(&place, late).await);
+    assert!(execute(&db, "DROP VIEW quokka_documents_item").await);
+    assert!(execute(&db, late).await);
     until("the old one is removed", async || !is_listed("name = 'quokka_v1__item'").await).await;
     assert!(is_listed(is_published).await);
 }
 
 on_each_engine!(a_new_index_reuses_only_current_rows_and_a_rebuild_none, reuse);
-async fn reuse(place: Place) {
+async fn reuse(db: TestDb) {
     let code = items(QUERY);
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.put_items(["a", "b", "c", "d"].map(|id| (id.into(), json!({"s": "logged"})))).await;
     for change in [
@@ -120,7 +120,7 @@ async fn reuse(place: Place) {
         "committed_at = '2020-01-01 00:00:00' WHERE `key` = 'c'",
         "`key` = 'e' WHERE `key` = 'd'",
     ] {
-        assert!(execute(&place, &format!("UPDATE quokka_v1__item SET {change}")).await);
+        assert!(execute(&db, &format!("UPDATE quokka_v1__item SET {change}")).await);
     }
     let indexed = "export const query = { columns: { s: 'string' }, indexes: [['s']] };";
     code.write("entities/item.js", &collection(indexed));
@@ -133,18 +133,18 @@ async fn reuse(place: Place) {
     assert_eq!(ids(&node.pages("entities/item?s=logged").await), ["a", "b", "c", "d"]);
 
     // The database must take the order from the index, instead of sorting all matching rows.
-    if !place.url().starts_with("sqlite") {
+    if !db.url().starts_with("sqlite") {
         let explain = "EXPLAIN FORMAT=JSON SELECT * FROM quokka_v3__item FORCE INDEX \
             (quokka_i0_3__item) WHERE _deleted = FALSE ORDER BY s DESC, `key` DESC LIMIT 2";
-        let plan = select(&place, explain).await.replace(r#""using_filesort": false"#, "");
+        let plan = select(&db, explain).await.replace(r#""using_filesort": false"#, "");
         assert!(!plan.to_lowercase().contains("sort"), "{plan}");
     }
 }
 
 #[tokio::test]
 async fn a_document_whose_migration_fails_is_shown_as_stored() {
-    let (place, code) = (Place::sqlite().unwrap(), items(""));
-    let server = code.on(&place).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), items(""));
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.ok("item/a/put", json!({"name": "x"})).await;
     node.ok("item/b/put", json!({"name": "y"})).await;
@@ -156,9 +156,9 @@ async fn a_document_whose_migration_fails_is_shown_as_stored() {
     // As if it had not been among the documents that the migration was tried on.
     let spoil =
         "UPDATE item SET state = '{\"name\":1}', shape = 0 WHERE entity_id = 'a' AND version = 2";
-    assert!(execute(&place, spoil).await);
+    assert!(execute(&db, spoil).await);
     code.write("entities/item.js", &collection(&format!("{reshape} {QUERY}")));
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.caught_up().await;
     let all = node.all("item").await;
@@ -167,10 +167,10 @@ async fn a_document_whose_migration_fails_is_shown_as_stored() {
 }
 
 on_each_engine!(queries_are_the_same_after_archiving_and_after_an_import, archived_and_imported);
-async fn archived_and_imported(target: Place) {
-    let (source, code) = (Place::sqlite().unwrap(), items(""));
-    let folder = tempfile::tempdir().unwrap();
-    let archiving = || with_archive(code.on(&source), &folder.path().join("archive"));
+async fn archived_and_imported(target: TestDb) {
+    let (source, code) = (TestDb::sqlite().unwrap(), items(""));
+    let directory = tempfile::tempdir().unwrap();
+    let archiving = || with_archive(code.on(&source), &directory.path().join("archive"));
     let server = code.on(&source).start();
     let node = Api::at(&server.base);
     // The states of `large` are stored as patches.
@@ -201,7 +201,7 @@ async fn archived_and_imported(target: Place) {
         found
     };
     let original = check(archiving()).await;
-    let file = folder.path().join("all.jsonl").display().to_string();
+    let file = directory.path().join("all.jsonl").display().to_string();
     for (is_fine, printed) in
         [archiving().run(&["export", "--to", &file]), code.on(&target).run(&["import", &file])]
     {
@@ -211,9 +211,9 @@ async fn archived_and_imported(target: Place) {
 }
 
 on_each_engine!(a_dropped_view_leaves_nothing_and_can_return, dropping);
-async fn dropping(place: Place) {
+async fn dropping(db: TestDb) {
     let codes = [items(QUERY), items(QUERY)];
-    let setups = codes.iter().map(|code| code.on(&place).set("cluster.topology", "elected"));
+    let setups = codes.iter().map(|code| code.on(&db).set("cluster.topology", "elected"));
     let cluster = Nodes::start(setups.collect()).await;
     cluster.agree(&cluster.all()).await;
     let nodes: Vec<Api> = cluster.bases().iter().map(|base| Api::at(base)).collect();
@@ -230,20 +230,20 @@ async fn dropping(place: Place) {
     export(1, "").await;
     // Until it is dropped, erasure reaches its rows.
     nodes[0].erase("item/i3").await;
-    assert_eq!(select(&place, "SELECT COUNT(*) FROM quokka_documents_item").await, "19");
-    let (is_dropped, output) = place.setup().run(&["view", "drop", "_item", "--url", &nodes[0].1]);
+    assert_eq!(select(&db, "SELECT COUNT(*) FROM quokka_documents_item").await, "19");
+    let (is_dropped, output) = db.setup().run(&["view", "drop", "_item", "--url", &nodes[0].1]);
     assert!(is_dropped, "{output}");
     for table in ["quokka_v1__item", "quokka_documents_item"] {
-        assert!(!execute(&place, &format!("CREATE TABLE copy AS SELECT * FROM {table}")).await);
+        assert!(!execute(&db, &format!("CREATE TABLE copy AS SELECT * FROM {table}")).await);
     }
     let left =
         "SELECT COUNT(*) FROM quokka_views UNION ALL SELECT COUNT(*) FROM quokka_views_offsets";
-    assert_eq!(select(&place, left).await, "0 0");
+    assert_eq!(select(&db, left).await, "0 0");
     has(&drop_view(&nodes[1], "_item").await, 404, "unknown-view");
 
     // An updater may save its offsets just after the drop.
     let late = "INSERT INTO quokka_views_offsets VALUES ('_item', 1, 'item', 0, 1, '')";
-    assert!(execute(&place, late).await);
+    assert!(execute(&db, late).await);
     export(0, QUERY).await;
     export(1, QUERY).await;
     for node in &nodes {
@@ -254,8 +254,8 @@ async fn dropping(place: Place) {
 
 #[tokio::test]
 async fn a_first_query_that_arrives_by_reload_polls_at_the_interval_of_views() {
-    let (place, codes) = (Place::sqlite().unwrap(), [items(""), items("")]);
-    let servers = codes.each_ref().map(|code| code.on(&place).set("feed.poll", "60s").start());
+    let (db, codes) = (TestDb::sqlite().unwrap(), [items(""), items("")]);
+    let servers = codes.each_ref().map(|code| code.on(&db).set("feed.poll", "60s").start());
     let [reader, writer] = servers.each_ref().map(|server| Api::at(&server.base));
     codes[0].write("entities/item.js", &collection(QUERY));
     has(&reader.reload().await, 200, "");
@@ -263,8 +263,8 @@ async fn a_first_query_that_arrives_by_reload_polls_at_the_interval_of_views() {
     let followed = async {
         for count in 1..=3 {
             writer.ok(&format!("item/i{count}/put"), json!({})).await;
-            let rows = || select(&place, "SELECT COUNT(*) FROM quokka_v1__item");
-            while !execute(&place, "UPDATE quokka_v1__item SET _deleted = 0").await
+            let rows = || select(&db, "SELECT COUNT(*) FROM quokka_v1__item");
+            while !execute(&db, "UPDATE quokka_v1__item SET _deleted = 0").await
                 || rows().await != count.to_string()
             {
                 tokio::time::sleep(Duration::from_millis(50)).await;
@@ -276,10 +276,10 @@ async fn a_first_query_that_arrives_by_reload_polls_at_the_interval_of_views() {
 
 #[tokio::test]
 async fn a_row_that_is_too_large_for_the_database_is_a_dead_letter_until_it_shrinks() {
-    let Some(place) = Place::on(Engine::MariaDb).await else { return };
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
     // The searchable text is stored a second time.
     let code = items("export const query = { search: ['a', 'b'] };");
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.ok("item/large/put", json!({"a": "x ".repeat(400_000)})).await;
     node.caught_up().await;

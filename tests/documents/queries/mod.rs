@@ -34,8 +34,8 @@ impl Api {
     /// Puts these items, and waits until queries see them.
     async fn put_items(&self, items: impl IntoIterator<Item = (String, Value)>) {
         let put = |(id, state)| line(&format!("item/{id}/put"), "", state);
-        for answer in self.stream(items.into_iter().map(put)).await {
-            assert_eq!(answer["status"], 200, "{answer}");
+        for response in self.stream(items.into_iter().map(put)).await {
+            assert_eq!(response["status"], 200, "{response}");
         }
         self.caught_up().await;
     }

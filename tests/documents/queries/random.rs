@@ -187,8 +187,8 @@ async fn change(node: &Api, random: &mut StdRng) {
             TYPES.map(|name| line(&format!("{name}/e{id}/{command}"), "", request.clone())),
         );
     }
-    for answer in node.stream(lines.into_iter()).await {
-        assert!([200, 404, 410, 422].map(Value::from).contains(&answer["status"]), "{answer}");
+    for response in node.stream(lines.into_iter()).await {
+        assert!([200, 404, 410, 422].map(Value::from).contains(&response["status"]), "{response}");
     }
 }
 
@@ -204,7 +204,7 @@ fn write_types(code: &Code, reshape: &str, random: &mut StdRng) {
 }
 
 on_each_engine!(view_catches_up_and_indexes_change_no_result, random_queries, on_vitess);
-async fn random_queries(place: Place) {
+async fn random_queries(db: TestDb) {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
     println!("to repeat this run, set SEED={seed}");
     let (random, code) = (&mut StdRng::seed_from_u64(seed), Code(tempfile::tempdir().unwrap()));
@@ -214,7 +214,7 @@ async fn random_queries(place: Place) {
     for reshape in ["", "", swap] {
         // Other indexes each time, so that a new generation is filled during the changes.
         write_types(&code, reshape, random);
-        let server = code.on(&place).start();
+        let server = code.on(&db).start();
         let node = Api::at(&server.base);
         change(&node, random).await;
         let erased = node.all("plain").await.choose(random).unwrap()["entity_id"].clone();
@@ -228,7 +228,7 @@ async fn random_queries(place: Place) {
             node.caught_up().await;
             assert!(node.pages(&format!("entities/{name}?order=key")).await == all, "{name}");
             let sql = format!("SELECT `key` FROM quokka_documents_{name} ORDER BY `key`");
-            let rows = open(&place).await.select(store::Sql::plain(sql), usize::MAX).await.unwrap();
+            let rows = open(&db).await.select(store::Sql::plain(sql), usize::MAX).await.unwrap();
             assert_eq!(rows.into_iter().flatten().flatten().collect::<Vec<_>>(), ids(&all));
         }
         for _ in 0..QUERIES {
@@ -239,6 +239,6 @@ async fn random_queries(place: Place) {
         change(&node, random).await;
     }
     assert!((QUERIES / 4..QUERIES * 3).contains(&without_scan), "{without_scan} used no scan");
-    let (is_sound, output) = code.on(&place).run(&["verify"]);
+    let (is_sound, output) = code.on(&db).run(&["verify"]);
     assert!(is_sound && !output.contains("_indexed was not checked"), "{output}");
 }

@@ -8,9 +8,9 @@ fn numbered(count: usize) -> impl Iterator<Item = (String, Value)> {
 }
 
 on_each_engine!(bounded_scans_page_or_name_the_index_that_helps, budget);
-async fn budget(place: Place) {
+async fn budget(db: TestDb) {
     let code = items("export const query = { columns: { shop: 'string' }, indexes: [['shop']] };");
-    let server = code.on(&place).set("views.scan_max", "600").start();
+    let server = code.on(&db).set("views.scan_max", "600").start();
     let node = Api::at(&server.base);
     node.put_items(numbered(600)).await;
     let sum = node.get("entities/item?sum=n").await;
@@ -49,8 +49,8 @@ async fn budget(place: Place) {
 
 #[tokio::test]
 async fn bounded_scans_of_large_documents_stop_at_their_bytes() {
-    let (place, code) = (Place::sqlite().unwrap(), items("export const query = {};"));
-    let server = code.on(&place).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), items("export const query = {};"));
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     // These strings differ only beyond the part that a cursor holds.
     let large = |n: usize| {
@@ -71,8 +71,8 @@ async fn bounded_scans_of_large_documents_stop_at_their_bytes() {
 
 #[tokio::test]
 async fn bounded_scans_count_each_copy_of_nested_fields() {
-    let (place, code) = (Place::sqlite().unwrap(), items("export const query = {};"));
-    let server = code.on(&place).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), items("export const query = {};"));
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     let nested = (0..9).fold(json!("x".repeat(1_000_000)), |inner, _| json!({"a": inner}));
     node.put_items((0..5).map(|n| (format!("i{n}"), nested.clone()))).await;
@@ -91,13 +91,13 @@ async fn bounded_scans_count_each_copy_of_nested_fields() {
 }
 
 on_each_engine!(every_field_can_be_named_and_every_document_is_accepted, fields);
-async fn fields(place: Place) {
+async fn fields(db: TestDb) {
     let code = items(
         "export const state = { properties: { at: { type: 'string', format: 'date-time' } } };
          export const query = { columns: { '$.key': 'string', größe: 'integer', order: 'string' },
            search: ['title'], indexes: [['$.key'], ['größe'], ['committed_at']] };",
     );
-    let server = code.on(&place).start();
+    let server = code.on(&db).start();
     let (node, long) = (Api::at(&server.base), "k".repeat(256));
     let documents = [
         json!({"key": "b", "größe": 1, "limit": 5, "count": 1, "at": "2026-01-01T01:00:00+02:00"}),
@@ -138,7 +138,7 @@ async fn fields(place: Place) {
     has(&metrics, 200, r#"quokka_view_unfit_values_total{view="_item"} 4"#);
     let sql = "SELECT state_key, größe, JSON_EXTRACT(entity_state, '$.limit') \
                FROM quokka_documents_item WHERE `key` = 'a'";
-    assert_eq!(select(&place, sql).await, "b 1 5");
+    assert_eq!(select(&db, sql).await, "b 1 5");
 }
 
 #[tokio::test]
@@ -146,8 +146,8 @@ async fn errors_say_how_to_make_a_query_work() {
     let schema =
         "export const state = { properties: { owner: {}, key: {}, tags: { type: 'array' } },
         additionalProperties: false };";
-    let (place, code) = (Place::sqlite().unwrap(), items(schema));
-    let server = code.on(&place).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), items(schema));
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.ok("item/a/put", json!({"owner": "bob"})).await;
     let listing = node.get("entities/item?include=state").await;
@@ -166,7 +166,7 @@ async fn errors_say_how_to_make_a_query_work() {
 }
 
 on_each_engine!(a_view_scans_only_what_its_database_cannot_do, of_views);
-async fn of_views(place: Place) {
+async fn of_views(db: TestDb) {
     let code = items("");
     for (name, scans) in [("loose", true), ("strict", false)] {
         let view = format!(
@@ -176,7 +176,7 @@ async fn of_views(place: Place) {
         );
         code.write(&format!("views/{name}.js"), &view);
     }
-    let server = code.on(&place).set("views.scan_max", "6").start();
+    let server = code.on(&db).set("views.scan_max", "6").start();
     let node = Api::at(&server.base);
     node.put_items(numbered(10).chain([("none".into(), json!({}))])).await;
     let groups = node.pages("views/loose?odd=1&by=shop&sum=n&limit=1").await;
@@ -198,8 +198,8 @@ async fn of_views(place: Place) {
 #[tokio::test]
 async fn an_indexed_query_can_be_live_and_a_scan_cannot() {
     let code = items("export const query = { columns: { n: 'integer' }, indexes: [['n']] };");
-    let place = Place::sqlite().unwrap();
-    let server = code.on(&place).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = code.on(&db).start();
     let node = Api::at(&server.base);
     let follow =
         |query: &str| node.accepting("text/event-stream", &format!("entities/item?{query}"));

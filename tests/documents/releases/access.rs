@@ -5,7 +5,7 @@ use crate::e2e::access::new_token;
 
 #[tokio::test]
 async fn a_deploy_needs_the_setting_and_the_permission_and_is_audited() {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
     let mut config = "[auth.roles.ci]\nrules = ['admin:releases']\n\
         [auth.roles.operator]\nrules = ['admin:handlers']\n"
         .to_owned();
@@ -14,7 +14,7 @@ async fn a_deploy_needs_the_setting_and_the_permission_and_is_audited() {
         config += &section;
         token
     });
-    let file = folder.path().join("quokka.toml");
+    let file = directory.path().join("quokka.toml");
     std::fs::write(&file, config).unwrap();
     let deploy = async |base: &str, token: &str| {
         let request = client().post(format!("{base}/v1/admin/releases")).bearer_auth(token);
@@ -24,7 +24,7 @@ async fn a_deploy_needs_the_setting_and_the_permission_and_is_audited() {
             .await
             .unwrap()
     };
-    let setup = Setup { config: Some(file), ..without_files(&place) };
+    let setup = Setup { config: Some(file), ..without_files(&db) };
     let server = setup.clone().set("handlers.deploy", "false").start();
     has(&deploy(&server.base, &admin).await, 403, "handlers.deploy");
     server.stop();
@@ -42,15 +42,15 @@ async fn a_deploy_needs_the_setting_and_the_permission_and_is_audited() {
         ["caller=", "ci", "allowed=", "tasks"].iter().all(|text| line.contains(text)),
         "{line}"
     );
-    assert_eq!(select(&place, "SELECT caller, allowed FROM quokka_releases").await, "ci tasks");
+    assert_eq!(select(&db, "SELECT caller, allowed FROM quokka_releases").await, "ci tasks");
     let ready = get(&client(), &server.base, "/health/ready").await.unwrap();
     assert_eq!(ready.json(), json!({"status": "ready"}));
 }
 
 #[tokio::test]
 async fn without_authentication_only_a_loopback_address_accepts_deploys() {
-    let (place, port) = (Place::sqlite().unwrap(), crate::support::port::free());
-    let setup = Setup { listen: format!("0.0.0.0:{port}"), ..without_files(&place) };
+    let (db, port) = (TestDb::sqlite().unwrap(), crate::support::port::free());
+    let setup = Setup { listen: format!("0.0.0.0:{port}"), ..without_files(&db) };
     let _server = setup.set("auth.allow_open", "true").start();
     let node = Api::at(&format!("http://127.0.0.1:{port}"));
     has(&node.deploy(upload(1)).await, 403, "loopback");
@@ -59,8 +59,8 @@ async fn without_authentication_only_a_loopback_address_accepts_deploys() {
 
 #[tokio::test]
 async fn malformed_and_oversized_uploads_are_refused() {
-    let place = Place::sqlite().unwrap();
-    let server = without_files(&place).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = without_files(&db).start();
     let node = Api::at(&server.base);
     let entities =
         |name: &str, text: String| json!({"entities": {"shop.js": shop(1, ""), name: text}});
@@ -86,11 +86,11 @@ async fn malformed_and_oversized_uploads_are_refused() {
 
 #[tokio::test]
 async fn sighup_warns_about_changed_settings_that_need_a_restart() {
-    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    let file = folder.path().join("quokka.toml");
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let file = directory.path().join("quokka.toml");
     for changed in ["handlers.deploy = true", "views.scan_max = 7", "commands.timeout = '7s'"] {
         std::fs::write(&file, "").unwrap();
-        let server = Setup { config: Some(file.clone()), ..place.setup() }.start();
+        let server = Setup { config: Some(file.clone()), ..db.setup() }.start();
         std::fs::write(&file, changed).unwrap();
         server.signal(rustix::process::Signal::HUP);
         server.has_logged("they take effect at the next start").await;

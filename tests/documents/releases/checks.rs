@@ -6,8 +6,8 @@ const PUBLIC: &str = "is not internal, so clients can send it";
 
 #[tokio::test]
 async fn the_command_of_a_hook_becomes_public_only_if_that_is_allowed() {
-    let place = Place::sqlite().unwrap();
-    let server = with_hook(without_files(&place)).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = with_hook(without_files(&db)).start();
     let node = Api::at(&server.base);
     let with = |fields: &str| json!({"payment.js": PAYMENT.replace("internal: true,", fields)});
     has(&node.deploy_types(with("internal: true,"), &[]).await, 200, r#""warnings":[]"#);
@@ -26,7 +26,7 @@ async fn the_command_of_a_hook_becomes_public_only_if_that_is_allowed() {
 
 #[tokio::test]
 async fn a_new_transaction_and_a_removed_index_are_found_for_releases_and_files() {
-    let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(""));
     let query = |indexes| {
         shop(1, &format!("export const query = {{ columns: {{ price: 'integer' }}, {indexes} }};"))
     };
@@ -34,7 +34,7 @@ async fn a_new_transaction_and_a_removed_index_are_found_for_releases_and_files(
     let transaction = plain.replace("creates:", "uses: ['shop'], creates:");
     let findings = ["shop.price: is now a transaction", "shop: the index on price is removed"];
     code.write("entities/shop.js", &indexed);
-    let server = code.on(&place).set("handlers.deploy", "true").start();
+    let server = code.on(&db).set("handlers.deploy", "true").start();
     let node = Api::at(&server.base);
     node.until("views", |status| status["views"][0]["view"] == "_shop").await;
 
@@ -52,8 +52,8 @@ async fn a_new_transaction_and_a_removed_index_are_found_for_releases_and_files(
 
 #[tokio::test]
 async fn stored_entities_remain_usable_if_their_ids_no_longer_fit() {
-    let place = Place::sqlite().unwrap();
-    let server = without_files(&place).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = without_files(&db).start();
     let node = Api::at(&server.base);
     let timed = include_str!("../../tasks/timed.js");
     let [kept, erased, new] = ["a", "b", "c"].map(|letter| letter.repeat(36));
@@ -98,8 +98,8 @@ async fn stored_entities_remain_usable_if_their_ids_no_longer_fit() {
 
 #[tokio::test]
 async fn a_dry_run_blocks_no_rollback_and_ends_when_its_client_leaves() {
-    let place = Place::sqlite().unwrap();
-    let setup = without_files(&place).set("handlers.time_limit", "20s").set("log.level", "debug");
+    let db = TestDb::sqlite().unwrap();
+    let setup = without_files(&db).set("handlers.time_limit", "20s").set("log.level", "debug");
     let server = setup.start();
     let node = Api::at(&server.base);
     for number in [1, 2] {
@@ -125,8 +125,8 @@ async fn a_dry_run_blocks_no_rollback_and_ends_when_its_client_leaves() {
 
 #[tokio::test]
 async fn the_token_of_a_former_transaction_still_covers_its_callees() {
-    let place = Place::sqlite().unwrap();
-    let server = without_files(&place).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = without_files(&db).start();
     let node = Api::at(&server.base);
     let with_payer = |pay: &str| {
         let mut body = upload(1);
@@ -141,7 +141,7 @@ async fn the_token_of_a_former_transaction_still_covers_its_callees() {
     node.shows_tag(1).await;
     let stop = "CREATE TRIGGER stop BEFORE INSERT ON quokka_v1_tagged \
         BEGIN SELECT RAISE(ABORT, 'stopped'); END";
-    assert!(execute(&place, stop).await);
+    assert!(execute(&db, stop).await);
     let original = node.command("payer/p/pay", "first", Value::Null).await;
     has(&node.deploy(with_payer("handle() {}")).await, 200, "");
     let read = async |key: &str, response: Value, wait: &str| {
@@ -151,6 +151,6 @@ async fn the_token_of_a_former_transaction_still_covers_its_callees() {
     has(&read("b", original.json(), "100ms").await, 504, "view-behind");
     has(&read("a", node.ok("payer/p/pay", Value::Null).await, "100ms").await, 200, "");
     assert_eq!(node.command("payer/p/pay", "first", Value::Null).await.body, original.body);
-    assert!(execute(&place, "DROP TRIGGER stop").await);
+    assert!(execute(&db, "DROP TRIGGER stop").await);
     has(&read("b", original.json(), "1m").await, 200, "");
 }

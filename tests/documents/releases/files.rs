@@ -4,9 +4,9 @@ use super::*;
 use rustix::process::Signal;
 
 on_each_engine!(different_code_is_visible_and_old_files_do_not_revert_a_view, old_files);
-async fn old_files(place: Place) {
+async fn old_files(db: TestDb) {
     let codes = [version(1), version(1)];
-    let (mut cluster, nodes) = elected(codes.iter().map(|code| code.on(&place))).await;
+    let (mut cluster, nodes) = elected(codes.iter().map(|code| code.on(&db))).await;
     nodes[0].price().await;
     nodes[1].shows_tag(1).await;
     assert_eq!(nodes[0].warns(&[]).await, json!({"status": "ready"}));
@@ -48,7 +48,7 @@ async fn old_files(place: Place) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_files_do_not_revert_the_indexes_of_a_type_unless_they_are_edited() {
-    let (place, code) = (Place::sqlite().unwrap(), version(1));
+    let (db, code) = (TestDb::sqlite().unwrap(), version(1));
     let plain = "export const query = {};";
     let indexed = "export const query = { columns: { price: 'integer' }, indexes: [['price']] };";
     let unique = format!("{indexed} export const unique = {{ price: (state) => state.price }};");
@@ -64,17 +64,17 @@ async fn old_files_do_not_revert_the_indexes_of_a_type_unless_they_are_edited() 
         ("elected", shop(1, plain), "4"),
     ] {
         code.write("entities/shop.js", &text);
-        let server = code.on(&place).set("cluster.topology", topology).start();
+        let server = code.on(&db).set("cluster.topology", topology).start();
         Api::at(&server.base).until("views", |status| status["views"][0]["view"] == "_shop").await;
-        assert_eq!(select(&place, newest).await, generation, "{text}");
+        assert_eq!(select(&db, newest).await, generation, "{text}");
         server.stop();
     }
 }
 
 #[tokio::test]
 async fn a_release_wins_over_files_even_if_they_are_broken() {
-    let (place, code) = (Place::sqlite().unwrap(), version(1));
-    let setup = code.on(&place).set("handlers.deploy", "true");
+    let (db, code) = (TestDb::sqlite().unwrap(), version(1));
+    let setup = code.on(&db).set("handlers.deploy", "true");
     let server = setup.start();
     let node = Api::at(&server.base);
     // The same code has the same versions, so its view is not rebuilt.
@@ -99,17 +99,17 @@ async fn a_release_wins_over_files_even_if_they_are_broken() {
     node.shows_tag(1).await;
     // What earlier versions need in order to start and to append.
     let stored = "SELECT schema_version FROM quokka_meta UNION ALL SELECT shape FROM quokka_rules";
-    assert_eq!(select(&place, stored).await, "5 0");
+    assert_eq!(select(&db, stored).await, "5 0");
     has(&node.deploy(upload(1)).await, 200, r#""release":3"#);
-    assert_eq!(select(&place, stored).await, "7 4294967296");
-    let oldest = select(&place, "SELECT oldest_program FROM quokka_formats WHERE format = 7").await;
+    assert_eq!(select(&db, stored).await, "7 4294967296");
+    let oldest = select(&db, "SELECT oldest_program FROM quokka_formats WHERE format = 7").await;
     assert!(oldest.contains("releases off"), "{oldest}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_files_of_all_nodes_are_checked_before_they_are_served_again() {
-    let (place, codes) = (Place::sqlite().unwrap(), [version(1), version(1)]);
-    let setups = codes.iter().map(|code| code.on(&place).set("handlers.deploy", "true"));
+    let (db, codes) = (TestDb::sqlite().unwrap(), [version(1), version(1)]);
+    let setups = codes.iter().map(|code| code.on(&db).set("handlers.deploy", "true"));
     let (_cluster, nodes) = elected(setups).await;
     let reshape = "export const reshape = { same: () => {} };";
     let unique = "export const unique = { price: (state) => state.price };";
@@ -135,9 +135,9 @@ async fn the_files_of_all_nodes_are_checked_before_they_are_served_again() {
 
 #[tokio::test]
 async fn the_examples_never_run_on_the_documents_of_a_release() {
-    let place = Place::sqlite().unwrap();
-    let follower = without_files(&place).set("handlers.deploy", "false");
-    let (running, server) = (follower.start(), without_files(&place).start());
+    let db = TestDb::sqlite().unwrap();
+    let follower = without_files(&db).set("handlers.deploy", "false");
+    let (running, server) = (follower.start(), without_files(&db).start());
     let node = Api::at(&server.base);
     has(&node.deploy(json!({"entities": {"account.js": shop(1, "")}})).await, 200, "");
     node.ok("account/a/price", Value::Null).await;
@@ -153,19 +153,19 @@ async fn the_examples_never_run_on_the_documents_of_a_release() {
 
 #[tokio::test]
 async fn mjs_files_are_deployed_and_count_only_if_they_are_imported() {
-    let (place, code) = (Place::sqlite().unwrap(), version(1));
-    let server = without_files(&place).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), version(1));
+    let server = without_files(&db).start();
     let node = Api::at(&server.base);
     let [entities, views] = ["entities", "views"].map(|name| code.0.path().join(name));
-    let folders = ["--entities", entities.to_str().unwrap(), "--views", views.to_str().unwrap()];
-    let deploy = |says: &str| node.cli(&[&["deploy"], &folders[..]].concat(), true, &[says]);
+    let directories = ["--entities", entities.to_str().unwrap(), "--views", views.to_str().unwrap()];
+    let deploy = |expected: &str| node.cli(&[&["deploy"], &directories[..]].concat(), true, &[expected]);
     let comment = "// Built by './build.mjs' from './huge.mjs'.";
     code.write("entities/shop.js", &shop(1, comment));
     code.write("views/tagged.js", &(tagged(1) + comment));
     deploy("release 1 is active");
-    for folder in ["entities", "views"] {
-        code.write(&format!("{folder}/build.mjs"), "import fs from 'node:fs';");
-        code.write(&format!("{folder}/huge.mjs"), &" ".repeat(9 << 20));
+    for directory in ["entities", "views"] {
+        code.write(&format!("{directory}/build.mjs"), "import fs from 'node:fs';");
+        code.write(&format!("{directory}/huge.mjs"), &" ".repeat(9 << 20));
     }
     deploy("release 1 is already active");
     code.write("entities/shop.js", &shop(7, "import { n } from './n.mjs';").replace('7', "n"));

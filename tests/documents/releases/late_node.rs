@@ -4,14 +4,14 @@ use super::*;
 
 #[tokio::test]
 async fn one_release_decides_which_names_are_unknown_on_every_route() {
-    let place = Place::sqlite().unwrap();
+    let db = TestDb::sqlite().unwrap();
     // The servers form no cluster, so only the database tells the second one about releases.
-    let setup = with_hook(without_files(&place));
+    let setup = with_hook(without_files(&db));
     let servers = [setup.start(), setup.start()];
     let [first, late] = servers.each_ref().map(|server| Api::at(&server.base));
     let mut body = upload(1);
-    let mut add = async |folder: &str, name: &str, text: &str| {
-        body[folder][format!("{name}.js")] = text.into();
+    let mut add = async |directory: &str, name: &str, text: &str| {
+        body[directory][format!("{name}.js")] = text.into();
         has(&first.deploy(body.clone()).await, 200, r#""changed":true"#);
     };
     let watch = async |path: &str| {

@@ -5,9 +5,9 @@ use super::*;
 const FORMAT: &str = "SELECT schema_version FROM quokka_meta";
 
 on_each_engine!(one_release_switches_types_rules_and_views_together, switching, on_vitess);
-async fn switching(place: Place) {
-    let mut setup = without_files(&place);
-    if matches!(place, Place::Vitess(_)) {
+async fn switching(db: TestDb) {
+    let mut setup = without_files(&db);
+    if matches!(db, TestDb::Vitess(_)) {
         setup = setup.set("storage.shards", "64");
     }
     let server = setup.start();
@@ -74,12 +74,12 @@ async fn switching(place: Place) {
 
 #[tokio::test]
 async fn a_refused_deploy_changes_nothing_and_says_why() {
-    let (place, code) = (Place::sqlite().unwrap(), version(1));
-    let server = without_files(&place).start();
+    let (db, code) = (TestDb::sqlite().unwrap(), version(1));
+    let server = without_files(&db).start();
     let node = Api::at(&server.base);
-    let folders = ["entities", "views"].map(|name| code.0.path().join(name).display().to_string());
+    let directories = ["entities", "views"].map(|name| code.0.path().join(name).display().to_string());
     let deploy = |flags: &[&str], is_fine, texts: &[&str]| {
-        let arguments = ["deploy", "--entities", &folders[0], "--views", &folders[1]];
+        let arguments = ["deploy", "--entities", &directories[0], "--views", &directories[1]];
         node.cli(&[&arguments, flags].concat(), is_fine, texts);
     };
     let timed = include_str!("../../tasks/timed.js");
@@ -95,8 +95,8 @@ async fn a_refused_deploy_changes_nothing_and_says_why() {
     let stored = "SELECT COUNT(*) FROM sqlite_schema UNION ALL SELECT edition FROM quokka_log \
         UNION ALL SELECT COUNT(*) FROM quokka_releases \
         UNION ALL SELECT COUNT(*) FROM quokka_handlers";
-    let before = select(&place, stored).await;
-    node.cli(&["deploy", "--entities", &folders[0]], false, &["no views were uploaded"]);
+    let before = select(&db, stored).await;
+    node.cli(&["deploy", "--entities", &directories[0]], false, &["no views were uploaded"]);
     code.write("entities/added.js", &shop(1, ""));
     let strict = "export const state = { required: ['name'] };";
     for (file, text, expected) in [
@@ -115,7 +115,7 @@ async fn a_refused_deploy_changes_nothing_and_says_why() {
     let allowed = ["--allow", "callers,tasks"];
     let warnings = ["warning: breaks callers", "warning: this code cannot run the pending task"];
     deploy(&[&allowed[..], &["--dry-run", "--documents"]].concat(), true, &warnings);
-    assert_eq!(select(&place, stored).await, before);
+    assert_eq!(select(&db, stored).await, before);
 
     deploy(&allowed, true, &["release 2 is active", warnings[1]]);
     // The task could not run before this deploy either.
@@ -123,15 +123,15 @@ async fn a_refused_deploy_changes_nothing_and_says_why() {
     deploy(&[], true, &["release 3 is active", warnings[1]]);
     node.cli(&["rollback", "1"], true, &["release 4 is active", "removed added", warnings[0]]);
     node.cli(&["releases"], true, &["release 4 is active", "première", "allowed: callers, tasks"]);
-    let (is_fine, checked) = without_files(&place).run(&["check", "--documents"]);
+    let (is_fine, checked) = without_files(&db).run(&["check", "--documents"]);
     assert!(is_fine && checked.contains("release 4 is active") && checked.contains("shop: 1 doc"));
     node.cli(&["releases", "off"], true, &["no release is active"]);
 }
 
 #[tokio::test]
 async fn only_a_check_of_all_documents_finds_an_old_invalid_one() {
-    let place = Place::sqlite().unwrap();
-    let server = without_files(&place).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = without_files(&db).start();
     let node = Api::at(&server.base);
     let user =
         |exports: &str| json!({"user.js": format!("{exports}\n{}", include_str!("../user.js"))});
@@ -147,21 +147,21 @@ async fn only_a_check_of_all_documents_finds_an_old_invalid_one() {
 
 #[tokio::test]
 async fn an_import_has_no_release_and_accepts_the_same_code() {
-    let (source, target) = (Place::sqlite().unwrap(), Place::sqlite().unwrap());
+    let (source, target) = (TestDb::sqlite().unwrap(), TestDb::sqlite().unwrap());
     let exports = "export const unique = { price: (state) => state.price }; \
         export const reshape = { same: () => {} }; export const query = {};";
     let body = json!({"entities": {"shop.js": shop(1, exports)}});
     let server = without_files(&source).start();
     has(&Api::at(&server.base).deploy(body.clone()).await, 200, "");
     Api::at(&server.base).price().await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("all.jsonl").display().to_string();
-    for (place, arguments) in [
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("all.jsonl").display().to_string();
+    for (db, arguments) in [
         (&source, &["verify", "--views"][..]),
         (&source, &["export", "--to", &file]),
         (&target, &["import", &file]),
     ] {
-        let (is_fine, output) = without_files(place).run(arguments);
+        let (is_fine, output) = without_files(db).run(arguments);
         assert!(is_fine, "{output}");
     }
     assert_eq!([select(&source, FORMAT).await, select(&target, FORMAT).await], ["7", "5"]);
@@ -179,11 +179,11 @@ async fn a_rust_server_does_not_start_under_a_release() {
     if !program.exists() && std::env::var_os("TEST_REQUIRE_SERVERS").is_none() {
         return eprintln!("skipped: a Rust server, which needs `cargo build --examples`");
     }
-    let place = Place::sqlite().unwrap();
-    let server = without_files(&place).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = without_files(&db).start();
     has(&Api::at(&server.base).deploy(upload(1)).await, 200, "");
     let mut command = std::process::Command::new(program);
-    command.env("QUOKKA_STORAGE__URL", place.url()).env("QUOKKA_STORAGE__SHARDS", "6");
+    command.env("QUOKKA_STORAGE__URL", db.url()).env("QUOKKA_STORAGE__SHARDS", "6");
     command.env("QUOKKA_LISTEN", "127.0.0.1:0");
     let log = crate::support::quokka::Server::run(command).err().unwrap();
     assert!(log.contains("release 1 is active"), "{log}");

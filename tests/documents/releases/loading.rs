@@ -4,12 +4,12 @@ use super::*;
 
 #[tokio::test]
 async fn bounded_depth_of_code_never_ends_the_server() {
-    let place = Place::sqlite().unwrap();
-    let server = without_files(&place).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = without_files(&db).start();
     let node = Api::at(&server.base);
-    let dry_run = async |folder: &str, file: &str, text: String| {
+    let dry_run = async |directory: &str, file: &str, text: String| {
         let mut body = json!({"entities": {"shop.js": shop(1, "")}, "views": {}, "dry_run": true});
-        body[folder][file] = text.into();
+        body[directory][file] = text.into();
         node.deploy(body).await
     };
     let sum = |terms| format!("function sum(a) {{ return a{}; }}", " + a".repeat(terms));
@@ -19,14 +19,14 @@ async fn bounded_depth_of_code_never_ends_the_server() {
         let reply = dry_run("views", file, format!("{text}\n{}", tagged(1))).await;
         assert!([200, 422].contains(&reply.status), "{}", reply.body);
     }
-    for (folder, file, text) in [
+    for (directory, file, text) in [
         ("entities", "till.js", shop(1, &sum(300_000))),
         ("entities", "till.ts", shop(1, &nested(100_000))),
         ("views", "deep.ts", format!("{}\n{}", nested(100_000), tagged(1))),
     ] {
-        let reply = dry_run(folder, file, text).await;
+        let reply = dry_run(directory, file, text).await;
         has(&reply, 422, "ends the handler process");
-        assert_eq!(reply.json()["errors"][0]["file"], format!("{folder}/{file}"));
+        assert_eq!(reply.json()["errors"][0]["file"], format!("{directory}/{file}"));
     }
     let misspelt = format!("type T = 1;\n{}", tagged(1).replace("{ tag: 1 }", "{ tga: 1 as T }"));
     let reply = dry_run("views", "typed.ts", misspelt).await;
@@ -35,8 +35,8 @@ async fn bounded_depth_of_code_never_ends_the_server() {
 
 #[tokio::test]
 async fn bounded_memory_for_files_that_types_and_views_share() {
-    let place = Place::sqlite().unwrap();
-    let server = without_files(&place).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = without_files(&db).start();
     let library = format!("export const one = 1;\n/*{}*/", "x".repeat(2_000_000));
     let library = json!({"lib/big.js": library});
     let mut body = json!({"entities": library, "views": library, "dry_run": true});

@@ -53,8 +53,8 @@ fn upload(number: u32) -> Value {
 }
 
 /// A node that has no files, and accepts deploys.
-fn without_files(place: &Place) -> Setup {
-    let setup = place.setup().set("handlers.deploy", "true").set("storage.shards", "6");
+fn without_files(db: &TestDb) -> Setup {
+    let setup = db.setup().set("handlers.deploy", "true").set("storage.shards", "6");
     setup.set("commands.timeout", "25s").set("commands.bundle_timeout", "25s")
 }
 

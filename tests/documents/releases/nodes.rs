@@ -22,8 +22,8 @@ async fn load(node: &Api, must_succeed: bool) {
 }
 
 on_each_engine!(one_release_holds_with_a_frozen_and_a_killed_node, frozen_and_killed);
-async fn frozen_and_killed(place: Place) {
-    let (mut cluster, nodes) = elected([(); 3].map(|()| without_files(&place))).await;
+async fn frozen_and_killed(db: TestDb) {
+    let (mut cluster, nodes) = elected([(); 3].map(|()| without_files(&db))).await;
     has(&nodes[0].deploy(upload(1)).await, 200, r#""missing_nodes":[]"#);
     let under_load = async {
         has(&nodes[1].deploy(upload(2)).await, 200, r#""missing_nodes":[]"#);
@@ -41,16 +41,16 @@ async fn frozen_and_killed(place: Place) {
         cluster.kill(2);
         has(&nodes[0].deploy(upload(3)).await, 200, r#""release":3"#);
         let old = "SELECT COUNT(*) FROM shop WHERE response <> '3'";
-        let before = select(&place, old).await;
+        let before = select(&db, old).await;
         cluster.signal(1, Signal::CONT);
         cluster.restart(2).await;
         for node in &nodes {
             assert_eq!(node.price().await, 3);
             node.shows_tag(3).await;
         }
-        assert_eq!(select(&place, old).await, before);
+        assert_eq!(select(&db, old).await, before);
         let versions = "SELECT COUNT(DISTINCT handler_version) FROM shop WHERE response = '3'";
-        assert_eq!(select(&place, versions).await, "1");
+        assert_eq!(select(&db, versions).await, "1");
     };
     let clients = join_all(nodes.iter().map(|node| load(node, false)));
     first_of(Box::pin(under_faults), Box::pin(clients)).await;
@@ -58,8 +58,8 @@ async fn frozen_and_killed(place: Place) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_command_fails_when_it_becomes_a_transaction_or_stops_being_one() {
-    let place = Place::sqlite().unwrap();
-    let server = without_files(&place).start();
+    let db = TestDb::sqlite().unwrap();
+    let server = without_files(&db).start();
     let node = Api::at(&server.base);
     let deploy = async |number: u32| {
         let uses = if number % 2 == 1 { "uses: ['stall.price'], creates:" } else { "creates:" };
@@ -78,9 +78,9 @@ async fn no_command_fails_when_it_becomes_a_transaction_or_stops_being_one() {
 }
 
 on_each_engine!(one_release_wins_among_racing_deploys_and_reloads, racing);
-async fn racing(place: Place) {
+async fn racing(db: TestDb) {
     let codes = [version(1), version(1)];
-    let setups = codes.iter().map(|code| code.on(&place).set("handlers.deploy", "true"));
+    let setups = codes.iter().map(|code| code.on(&db).set("handlers.deploy", "true"));
     let (_cluster, nodes) = elected(setups).await;
     nodes[0].price().await;
     let unique = "export const unique = { price: (state) => state.price };";
@@ -97,37 +97,37 @@ async fn racing(place: Place) {
         node.shows_tag(price).await;
         assert_eq!(node.warns(&["files-ignored"]).await["code"]["release"], 2);
     }
-    assert_eq!(select(&place, "SELECT COUNT(*) FROM quokka_releases").await, "2");
+    assert_eq!(select(&db, "SELECT COUNT(*) FROM quokka_releases").await, "2");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_cannot_load_a_release_fails_the_deploy() {
-    let place = Place::sqlite().unwrap();
+    let db = TestDb::sqlite().unwrap();
     let sink = r#"{ cache = { kind = "redis", url = "redis://127.0.0.1:1" } }"#;
-    let setups = [without_files(&place).set("sinks", sink), without_files(&place)];
+    let setups = [without_files(&db).set("sinks", sink), without_files(&db)];
     let (_cluster, nodes) = elected(setups).await;
     has(&nodes[0].deploy(upload(1)).await, 200, "");
     let mut body = upload(2);
     body["views"]["tagged.js"] = tagged(2).replace("from:", "sink: 'cache', from:").into();
     has(&nodes[0].deploy(body).await, 422, "node n1: views/tagged.js");
     assert_eq!(nodes[0].price().await, 1);
-    assert_eq!(select(&place, "SELECT number FROM quokka_releases").await, "1");
+    assert_eq!(select(&db, "SELECT number FROM quokka_releases").await, "1");
 }
 
 on_each_engine!(a_binary_without_releases_cannot_commit_until_they_are_off, older_binary);
 /// The node is in no cluster, so a deploy cannot notice it.
-async fn older_binary(place: Place) {
+async fn older_binary(db: TestDb) {
     let Some(program) = std::env::var_os("TEST_OLD_BINARY") else {
         return eprintln!("skipped: an older binary under a release, which needs TEST_OLD_BINARY");
     };
     let code = version(1);
     let start_old = || {
         let mut command = std::process::Command::new(&program);
-        command.args(["serve", "--listen", "127.0.0.1:0", "--storage", &place.url(), "--entities"]);
+        command.args(["serve", "--listen", "127.0.0.1:0", "--storage", &db.url(), "--entities"]);
         command.arg(code.0.path().join("entities")).env("QUOKKA_STORAGE__SHARDS", "6");
         Server::run(command)
     };
-    let (old_server, server) = (start_old().unwrap(), without_files(&place).start());
+    let (old_server, server) = (start_old().unwrap(), without_files(&db).start());
     let (old, new) = (Api::at(&old_server.base), Api::at(&server.base));
     assert_eq!(old.price().await, 1);
     has(&new.deploy(upload(2)).await, 200, "");
@@ -135,7 +135,7 @@ async fn older_binary(place: Place) {
     let bundle = old.bundle(&[line("shop/b/price", "", Value::Null)]).await;
     assert!([command, bundle, old.reload().await].iter().all(|reply| reply.status >= 500));
     assert!(start_old().err().unwrap().contains("schema"));
-    assert_eq!(select(&place, "SELECT COUNT(*) FROM shop").await, "1");
+    assert_eq!(select(&db, "SELECT COUNT(*) FROM shop").await, "1");
 
     assert_eq!(new.price().await, 2);
     has(&new.turn_off().await, 200, "");
@@ -148,10 +148,10 @@ async fn a_peer_without_releases_has_unknown_code_and_fails_the_deploy() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (old, own) = (listener.local_addr().unwrap(), crate::support::port::free());
     tokio::spawn(axum::serve(listener, axum::Router::new()).into_future());
-    let place = Place::sqlite().unwrap();
+    let db = TestDb::sqlite().unwrap();
     let listed =
         format!(r#"[{{id="new",url="http://127.0.0.1:{own}"}},{{id="old",url="http://{old}"}}]"#);
-    let setup = Setup { listen: format!("127.0.0.1:{own}"), ..without_files(&place) };
+    let setup = Setup { listen: format!("127.0.0.1:{own}"), ..without_files(&db) };
     let setup = setup.set("cluster.topology", "static").set("cluster.node", "new");
     let server = setup.set("cluster.nodes", &listed).start();
     let node = Api::at(&server.base);

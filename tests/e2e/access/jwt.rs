@@ -1,7 +1,7 @@
 //! Callers with JWTs, against a server whose issuer publishes a discovery document.
 
 use crate::support::front::Front;
-use crate::support::place::Place;
+use crate::support::place::TestDb;
 use crate::support::quokka::{Reply, Server, Setup, client, send};
 use axum::http::request::Parts;
 use data_encoding::BASE64URL_NOPAD;
@@ -53,7 +53,7 @@ struct Site {
     setup: Setup,
     keys: Arc<Mutex<Vec<Value>>>,
     client: reqwest::Client,
-    _kept: (Front, TempDir, Place),
+    _kept: (Front, TempDir, TestDb),
 }
 
 impl Site {
@@ -70,8 +70,8 @@ impl Site {
             Some((200, document.to_string()))
         };
         let issuer = Front::before(String::new(), respond).await;
-        let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
-        let [entities, views] = ["entities", "views"].map(|name| folder.path().join(name));
+        let (db, dir) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+        let [entities, views] = ["entities", "views"].map(|name| dir.path().join(name));
         for (directory, name, code) in [
             (&entities, "item.js", ITEM),
             (&views, "by_key.js", VIEW),
@@ -85,7 +85,7 @@ impl Site {
               keys = "{}/.well-known/openid-configuration", claims = ["orgs"] }}"#,
             issuer.url
         );
-        let mut setup = place.setup().entities(&entities).set("auth.jwt", &jwt.replace('\n', ""));
+        let mut setup = db.setup().entities(&entities).set("auth.jwt", &jwt.replace('\n', ""));
         setup = setup.set("views.path", views.to_str().unwrap());
         setup = setup.set("auth.roles.staff.rules", r#"["*"]"#);
         for (role, entity) in [
@@ -103,7 +103,7 @@ impl Site {
             setup,
             keys,
             client: client(),
-            _kept: (issuer, folder, place),
+            _kept: (issuer, dir, db),
         }
     }
 
@@ -168,12 +168,12 @@ impl Site {
         path: &str,
         [list, field, cursor]: [&str; 3],
     ) -> Vec<String> {
-        let (mut seen, mut from) = (Vec::new(), String::new());
+        let (mut received, mut from) = (Vec::new(), String::new());
         loop {
             let page = self.get(token, &format!("{path}?limit=2{from}")).await.json();
             let found = column(&page, list, field);
-            seen.extend_from_slice(&found);
-            let Some(next) = page["next"].as_str() else { return seen };
+            received.extend_from_slice(&found);
+            let Some(next) = page["next"].as_str() else { return received };
             assert_eq!(found.len(), 2, "{page}");
             from = format!("&{cursor}={next}");
         }
@@ -298,7 +298,7 @@ async fn the_reason_for_a_401_is_returned_and_logged_once() {
         let reply = site.get(&odd, "entities/item").await;
         let reason = "the token's issuer (iss) does not match auth.jwt.issuer";
         let challenge = format!(r#"Bearer error="invalid_token", error_description="{reason}""#);
-        assert_eq!(reply.told(), "401 unauthenticated");
+        assert_eq!(reply.summary(), "401 unauthenticated");
         assert_eq!(reply.header("www-authenticate"), Some(challenge.as_str()));
         assert!(reply.json()["detail"] == reason && !reply.body.contains("odd"));
     }

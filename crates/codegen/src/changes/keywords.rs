@@ -30,7 +30,7 @@ pub enum Effect {
 }
 
 /// An effect, and a description of the difference.
-pub type Found = (Effect, String);
+pub type Finding = (Effect, String);
 
 /// The kinds of values. `number` excludes integers here, so that the kinds are disjoint.
 const KINDS: [&str; 7] = ["null", "boolean", "integer", "number", "string", "array", "object"];
@@ -84,7 +84,7 @@ pub fn effect(has_gained: bool, has_lost: bool) -> Option<Effect> {
 }
 
 /// Compares the allowed kinds.
-pub fn of_kinds(old: &Value, new: &Value) -> Option<Found> {
+pub fn of_kinds(old: &Value, new: &Value) -> Option<Finding> {
     let (old, new) = (kinds(old), kinds(new));
     let words = |kinds: &BTreeSet<&str>| match kinds.len() {
         0 => "nothing".to_owned(),
@@ -99,7 +99,7 @@ pub fn of_kinds(old: &Value, new: &Value) -> Option<Found> {
 }
 
 /// Compares the values of `enum` and `const`.
-pub fn of_values(old: &Value, new: &Value) -> Vec<Found> {
+pub fn of_values(old: &Value, new: &Value) -> Vec<Finding> {
     let words = |values: &[&Value]| {
         values.iter().map(|value| value.to_string()).collect::<Vec<_>>().join(", ")
     };
@@ -133,7 +133,7 @@ pub fn subject(keyword: &str) -> Option<&'static str> {
 }
 
 /// Compares two different values of a keyword. Returns `None` if they are equivalent.
-pub fn of_keyword(keyword: &str, old: Option<&Value>, new: Option<&Value>) -> Option<Found> {
+pub fn of_keyword(keyword: &str, old: Option<&Value>, new: Option<&Value>) -> Option<Finding> {
     // These values constrain nothing.
     let counts = |value: &&Value| match keyword {
         "minLength" | "minItems" | "minProperties" => **value != 0,
@@ -170,7 +170,7 @@ pub fn of_keyword(keyword: &str, old: Option<&Value>, new: Option<&Value>) -> Op
 fn changed(keyword: &str, old: &Value, new: &Value) -> Option<Effect> {
     let is_lower = keyword.starts_with("min") || keyword == "exclusiveMinimum";
     let is_upper = keyword.starts_with("max") || keyword == "exclusiveMaximum";
-    let divides = |a: &Value, b: &Value| Some(whole(b)?.checked_rem(whole(a)?)? == 0);
+    let divides = |a: &Value, b: &Value| Some(as_integer(b)?.checked_rem(as_integer(a)?)? == 0);
     Some(match compare(old, new) {
         Some(Ordering::Equal) => return None,
         Some(order) if is_lower || is_upper => {
@@ -189,13 +189,13 @@ fn changed(keyword: &str, old: &Value, new: &Value) -> Option<Effect> {
     })
 }
 
-fn whole(value: &Value) -> Option<i128> {
+fn as_integer(value: &Value) -> Option<i128> {
     value.as_i64().map(i128::from).or_else(|| value.as_u64().map(i128::from))
 }
 
 /// Compares numbers exactly, even beyond 53 bits. Returns `None` if that is not possible.
 fn compare(old: &Value, new: &Value) -> Option<Ordering> {
-    if let (Some(old), Some(new)) = (whole(old), whole(new)) {
+    if let (Some(old), Some(new)) = (as_integer(old), as_integer(new)) {
         return Some(old.cmp(&new));
     }
     let (old, new) = (old.as_f64()?, new.as_f64()?);

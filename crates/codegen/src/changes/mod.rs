@@ -5,7 +5,7 @@
 //! are compared one by one, and only if widening the keyword is certain to widen the schema.
 //! Everything else is reported as undecided: nothing is called safe on a guess.
 
-mod judge;
+mod verdicts;
 mod keywords;
 mod same;
 mod schemas;
@@ -13,5 +13,5 @@ mod schemas;
 mod tests;
 mod usage;
 
-pub use judge::{Change, Verdict, between};
+pub use verdicts::{Change, Verdict, between};
 pub use usage::{Described, Usage};

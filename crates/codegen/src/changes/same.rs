@@ -24,9 +24,9 @@ pub fn accepts_all(schema: &Value) -> bool {
 }
 
 /// Follows a schema that consists only of a reference. Returns any other schema unchanged.
-pub fn resolved<'s>(whole: &'s Value, mut schema: &'s Value) -> &'s Value {
+pub fn resolved<'s>(root: &'s Value, mut schema: &'s Value) -> &'s Value {
     for _ in 0..CHAIN_MAX {
-        match follow(whole, &schema["$ref"]).filter(|_| constraints(schema).len() == 1) {
+        match follow(root, &schema["$ref"]).filter(|_| constraints(schema).len() == 1) {
             Some(target) => schema = target,
             None => break,
         }

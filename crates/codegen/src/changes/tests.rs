@@ -21,13 +21,13 @@ fn changes(old: Value, new: Value) -> Vec<Change> {
 
 /// The worst verdict on a schema as a request, as a response and as a state; `-` for no change.
 fn verdicts(old: &Value, new: &Value) -> [&'static str; 3] {
-    let places: [fn(&Value) -> Value; 3] = [
+    let wrappers: [fn(&Value) -> Value; 3] = [
         |schema| json!({"commands": {"c": {"request": schema}}}),
         |schema| json!({"commands": {"c": {"response": schema}}}),
         |schema| json!({"commands": {"c": {}}, "state": schema}),
     ];
-    places.map(|place| {
-        let [old, new] = [old, new].map(|schema| json!({"entities": {"t": place(schema)}}));
+    wrappers.map(|wrap| {
+        let [old, new] = [old, new].map(|schema| json!({"entities": {"t": wrap(schema)}}));
         let found = changes(old, new);
         [(Verdict::Breaks, "breaks"), (Verdict::Undecided, "?"), (Verdict::Safe, "safe")]
             .into_iter()

@@ -1,7 +1,7 @@
 //! What callers can do with commands and views, apart from their schemas. Programs construct
 //! [`Declared`], and would no longer compile if it gained a field.
 
-use super::judge::{Change, Verdict, between};
+use super::verdicts::{Change, Verdict, between};
 use crate::declared::Declared;
 use quokka_core::EntityType;
 use quokka_handler::HandlerSet;

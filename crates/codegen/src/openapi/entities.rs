@@ -35,30 +35,30 @@ pub fn add(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity, columns: 
     draft.add(&format!("GET {path}/{{id}}/events"), &format!("get_{name}_history"), |it, _| {
         of_entity(it, "Read the events of an entity")
             .parameters(&["AfterVersion", "Limit", "Order", "Include", "OfCommand", "MinOfRead"])
-            .answers(named("History"))
+            .returns(named("History"))
     });
     let route = format!("GET {path}/{{id}}/events/{{version}}/bundle");
     draft.add(&route, &format!("bundle_of_{name}_event"), |it, _| {
         of_entity(it, "List the events of the transaction or bundle that an event belongs to")
             .parameters(&["EventVersion"])
-            .answers(named("BundleEvents"))
+            .returns(named("BundleEvents"))
     });
     draft.add(&format!("GET {path}/{{id}}/tasks"), &format!("pending_tasks_of_{name}"), |it, _| {
         it.about(name, "List the pending timers and calls of an entity")
             .parameter(id.clone())
             .parameters(&["Cursor", "Limit"])
-            .answers(named("PendingTasks"))
+            .returns(named("PendingTasks"))
             .problems(&[404])
     });
     let route = format!("GET {path}/{{id}}/commands/{{command_id}}");
     draft.add(&route, &format!("get_{name}_answer"), |it, _| {
         of_entity(it, "Look up the response to a command")
             .parameters(&["CommandId"])
-            .answers(named("Answer"))
+            .returns(named("Answer"))
             .problems(&[422])
     });
     draft.add(&format!("DELETE {path}/{{id}}"), &format!("erase_{name}"), |it, _| {
-        of_entity(it, "Permanently erase an entity and its copies").answers(named("Erasure"))
+        of_entity(it, "Permanently erase an entity and its copies").returns(named("Erasure"))
     });
 }
 
@@ -81,7 +81,7 @@ fn add_documents(
             .with("description", "Past states keep the schema version in which they were written.")
             .parameter(id.clone())
             .parameters(&["Version", "At", "MinOfRead"])
-            .answers(parts.add(&format!("{name} document"), document))
+            .returns(parts.add(&format!("{name} document"), document))
             .conditional()
             .problems(&[404, 410])
     });
@@ -110,7 +110,7 @@ fn add_documents(
                 queried(it, kinds(entity.state.as_ref(), columns).into_iter())
             }
         };
-        it.answers(parts.add(&format!("{name} listing"), page)).problems(&[404])
+        it.returns(parts.add(&format!("{name} listing"), page)).problems(&[404])
     });
 }
 
@@ -118,7 +118,7 @@ fn add_documents(
 #[derive(Clone)]
 struct Schemas {
     request: Value,
-    answer: Value,
+    response: Value,
     refusal: Value,
 }
 
@@ -167,7 +167,7 @@ fn sending(operation: Operation, command: &DeclaredCommand, schemas: Schemas) ->
     let mut operation = operation
         .parameters(&[if command.reads { "OptionalKey" } else { "IdempotencyKey" }, "IfMatch"])
         .takes("application/json", schemas.request)
-        .answers(schemas.answer)
+        .returns(schemas.response)
         .problems(&[404, 410, 412, 504])
         .problems(if command.is_for_existing { &[] } else { &[409] })
         .response("422", json!({"description": description, "content": content}))
@@ -181,13 +181,13 @@ fn sending(operation: Operation, command: &DeclaredCommand, schemas: Schemas) ->
 fn schemas(components: &mut Components, name: &str, command: &DeclaredCommand) -> Schemas {
     let request = components.add_declared(&format!("{name} request"), command.request.as_ref());
     let response = components.add_declared(&format!("{name} response"), command.response.as_ref());
-    let answer = components.refined("Answer", [("response", response)]);
-    let answer = components.add(&format!("{name} answer"), answer);
+    let reply = components.refined("Answer", [("response", response)]);
+    let reply = components.add(&format!("{name} answer"), reply);
     let refusal = match &command.rejects {
         Some(rejects) if !rejects.is_empty() => refusal(components, name, rejects),
         Some(_) | None => named("Problem"),
     };
-    Schemas { request, answer, refusal }
+    Schemas { request, response: reply, refusal }
 }
 
 /// A problem whose `rejection` is one of those that the command declares.

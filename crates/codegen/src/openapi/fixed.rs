@@ -28,13 +28,13 @@ fn add_for_callers(draft: &mut Draft<'_>) {
         it.about("many", "Send many independent commands")
             .with("description", lines)
             .takes("application/x-ndjson", json!({"type": "string"}))
-            .answers_as("application/x-ndjson", json!({"type": "string"}))
+            .returns_as("application/x-ndjson", json!({"type": "string"}))
             .problems(&[406])
     });
     draft.add("POST /v1/bundles", "send_bundle", |it, _| {
         it.about("many", "Send a bundle: an atomic batch of commands")
             .takes(JSON, named("Bundle"))
-            .answers(named("BundleAnswer"))
+            .returns(named("BundleAnswer"))
             .headers("200", &["Idempotency-Replayed", "Idempotency-Mismatch"])
             .problems(&[422, 504])
     });
@@ -42,14 +42,14 @@ fn add_for_callers(draft: &mut Draft<'_>) {
         it.about("many", "Read many entities by their ids")
             .parameters(&["MinOfRead"])
             .takes(JSON, named("Reads"))
-            .answers(named("ReadsAnswer"))
+            .returns(named("ReadsAnswer"))
             .problems(&[404])
     });
     draft.add("GET /v1/feed", "read_feed", |it, _| {
         it.about("feed", "Read, long-poll or stream the change feed")
             .parameters(&["Types", "Entity", "Since", "Limit", "Timeout", "Rejected", "Order"])
             .parameters(&["Erased", "LastEventId"])
-            .answers(named("FeedPage"))
+            .returns(named("FeedPage"))
             .streams()
             .problems(&[404, 410])
     });
@@ -65,21 +65,21 @@ fn add_for_callers(draft: &mut Draft<'_>) {
                 json!({"type": "object", "properties": {"paths": paths}, "required": ["paths"]}),
             )
             // Some tools apply this schema to the whole body, and others to each event.
-            .answers_as("text/event-stream", json!({"type": ["string", "object"]}))
+            .returns_as("text/event-stream", json!({"type": ["string", "object"]}))
     });
     draft.add("DELETE /v1/callers/{name}", "erase_caller", |it, _| {
         it.about("many", "Permanently remove the name and the claims of a caller from all events")
             .parameter(name_in_path())
-            .answers(named("ErasedCaller"))
+            .returns(named("ErasedCaller"))
     });
     draft.add("GET /v1/openapi.json", "get_openapi", |it, _| {
         it.about("server", "Read this document, limited to what the caller may access")
-            .answers(json!({"type": "object"}))
+            .returns(json!({"type": "object"}))
             .conditional()
     });
     draft.add("GET /v1/schemas", "get_schemas", |it, _| {
         it.about("server", "Read the declarations of all modules, as `quokka check --url` does")
-            .answers(named("Schemas"))
+            .returns(named("Schemas"))
             .conditional()
     });
 }
@@ -88,22 +88,22 @@ fn add_public(draft: &mut Draft<'_>) {
     let open = |it: Operation, summary| it.about("server", summary).with("security", json!([]));
     let text = || json!({"type": "string"});
     draft.add("GET /", "get_index", |it, _| {
-        open(it, "Identify the server").answers_as(JSON, named("Index"))
+        open(it, "Identify the server").returns_as(JSON, named("Index"))
     });
     draft.add("GET /health/live", "get_liveness", |it, _| {
-        open(it, "Check that the process is responding").answers_as(JSON, named("Health"))
+        open(it, "Check that the process is responding").returns_as(JSON, named("Health"))
     });
     draft.add("GET /health/ready", "get_readiness", |it, _| {
         let content = json!({JSON: {"schema": named("Health")}});
         open(it, "Check whether the node is ready for requests")
-            .answers_as(JSON, named("Health"))
+            .returns_as(JSON, named("Health"))
             .response("503", json!({"description": "The node is not ready", "content": content}))
     });
     draft.add("GET /problems/{code}", "explain_problem", |it, _| {
         open(it, "Explain an error code and what to do about it")
             .parameters(&["Code"])
-            .answers_as("text/plain", json!({"type": "string"}))
-            .answers_as("text/html", json!({"type": "string"}))
+            .returns_as("text/plain", json!({"type": "string"}))
+            .returns_as("text/html", json!({"type": "string"}))
             .problems(&[404])
     });
     draft.add("POST /v1/hooks/{name}", "receive_webhook", |it, _| {
@@ -115,21 +115,21 @@ fn add_public(draft: &mut Draft<'_>) {
     });
     draft.add("GET /console", "get_console", |it, _| {
         open(it, "Open the console in a browser")
-            .answers_as("text/html", json!({"type": "string"}))
+            .returns_as("text/html", json!({"type": "string"}))
             .conditional()
     });
     draft.add("GET /console/{file}", "get_console_file", |it, _| {
         open(it, "Read a static file of the console")
             .parameter(json!({"name": "file", "in": "path", "required": true, "schema": text()}))
-            .answers_as("*/*", text())
+            .returns_as("*/*", text())
             .conditional()
             .problems(&[404])
     });
 }
 
 fn add_for_views(draft: &mut Draft<'_>) {
-    let of_view = |it: Operation, summary, answer| {
-        it.about("admin", summary).parameters(&["View"]).answers(named(answer)).problems(&[404])
+    let of_view = |it: Operation, summary, response| {
+        it.about("admin", summary).parameters(&["View"]).returns(named(response)).problems(&[404])
     };
     draft.add("GET /v1/admin/views/{view}/dead-letters", "list_dead_letters", |it, _| {
         of_view(it, "List the events that a view failed to apply", "DeadLetters")
@@ -150,16 +150,16 @@ fn add_for_views(draft: &mut Draft<'_>) {
 
 /// These cover all entity types at once, because operators may have access to none of them.
 fn add_for_tasks(draft: &mut Draft<'_>) {
-    let of_task = |it: Operation, summary, answer| {
+    let of_task = |it: Operation, summary, response| {
         it.about("admin", summary)
             .parameters(&["TypeOfTask", "IdOfTask", "TaskName"])
-            .answers(named(answer))
+            .returns(named(response))
             .problems(&[404, 504])
     };
     draft.add("GET /v1/tasks", "pending_tasks", |it, _| {
         it.about("admin", "List pending timers and calls")
             .parameters(&["TaskState", "Type", "Entity", "DueBefore", "Cursor", "Limit"])
-            .answers(named("PendingTasks"))
+            .returns(named("PendingTasks"))
             .problems(&[404])
     });
     draft.add("DELETE /v1/entities/{type}/{id}/tasks/{name}", "cancel_task", |it, _| {
@@ -170,14 +170,14 @@ fn add_for_tasks(draft: &mut Draft<'_>) {
     });
     draft.add("POST /v1/admin/tasks/release", "release_calls", |it, _| {
         it.about("admin", "Release the calls that were held after a backup was restored")
-            .answers(named("CallsReleased"))
+            .returns(named("CallsReleased"))
     });
 }
 
 fn add_for_deliveries(draft: &mut Draft<'_>) {
     draft.add("GET /v1/admin/deliveries", "list_deliveries", |it, _| {
         it.about("admin", "Get the status and lag of the deliveries of the feed")
-            .answers(named("DeliveriesStatus"))
+            .returns(named("DeliveriesStatus"))
     });
     draft.add("POST /v1/admin/deliveries/{name}/reset", "reset_delivery", |it, _| {
         let since = json!({"name": "since", "in": "query", "required": true,
@@ -186,7 +186,7 @@ fn add_for_deliveries(draft: &mut Draft<'_>) {
         it.about("admin", "Make a delivery continue at another position")
             .parameter(name_in_path())
             .parameter(since)
-            .answers(named("DeliveryReset"))
+            .returns(named("DeliveryReset"))
             .problems(&[404])
     });
 }
@@ -195,18 +195,18 @@ fn add_for_releases(draft: &mut Draft<'_>) {
     draft.add("GET /v1/admin/releases", "list_releases", |it, _| {
         it.about("admin", "List the newest releases")
             .parameters(&["Limit"])
-            .answers(named("ReleaseList"))
+            .returns(named("ReleaseList"))
     });
     draft.add("POST /v1/admin/releases", "deploy_release", |it, _| {
         it.about("admin", "Deploy code to all nodes, or roll back to an earlier release")
             .takes(JSON, named("DeployRequest"))
-            .answers(named("Deployed"))
+            .returns(named("Deployed"))
             .problems(&[422])
     });
     draft.add("DELETE /v1/admin/releases", "deactivate_release", |it, _| {
         it.about("admin", "Make all nodes serve their own files again")
             .parameter(json!({"name": "dry_run", "in": "query", "schema": {"type": "boolean"}}))
-            .answers(named("Deployed"))
+            .returns(named("Deployed"))
             .problems(&[422])
     });
 }
@@ -266,25 +266,25 @@ fn add_for_operators(draft: &mut Draft<'_>) {
             &[],
         ),
     ];
-    for (route, id, summary, answer, problems) in plain {
+    for (route, id, summary, response, problems) in plain {
         draft.add(route, id, |it, _| {
-            it.about("admin", summary).answers(named(answer)).problems(problems)
+            it.about("admin", summary).returns(named(response)).problems(problems)
         });
     }
     // Inline rather than a component, so that other servers' documents never mention the clock.
     let time = json!({"type": "string", "format": "date-time"});
     let clock = json!({"type": "object", "properties": {"now": time}, "required": ["now"]});
     draft.add("GET /v1/admin/clock", "get_clock", |it, _| {
-        it.about("admin", "Read the clock of this temporary server").answers(clock.clone())
+        it.about("admin", "Read the clock of this temporary server").returns(clock.clone())
     });
     draft.add("POST /v1/admin/clock", "move_clock", |it, _| {
         let members = json!({"now": time, "advance": {"type": "string", "examples": ["10m"]}});
         it.about("admin", "Set the clock to `now`, or `advance` it")
             .takes(JSON, json!({"type": "object", "properties": members}))
-            .answers(clock)
+            .returns(clock)
     });
     draft.add("GET /metrics", "get_metrics", |it, _| {
         it.about("admin", "Read the metrics in Prometheus format")
-            .answers_as("text/plain", json!({"type": "string"}))
+            .returns_as("text/plain", json!({"type": "string"}))
     });
 }

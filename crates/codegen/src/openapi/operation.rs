@@ -99,12 +99,12 @@ impl Operation {
     }
 
     /// Adds a JSON success response.
-    pub fn answers(self, schema: Value) -> Operation {
-        self.answers_as("application/json", schema).problems(&[406])
+    pub fn returns(self, schema: Value) -> Operation {
+        self.returns_as("application/json", schema).problems(&[406])
     }
 
     /// Adds a success response of this media type.
-    pub fn answers_as(mut self, media: &str, schema: Value) -> Operation {
+    pub fn returns_as(mut self, media: &str, schema: Value) -> Operation {
         let success = &mut self.members["responses"]["200"];
         success["description"] = "Success".into();
         success["content"][media] = json!({"schema": schema});
@@ -113,7 +113,7 @@ impl Operation {
 
     /// Adds a response of server-sent events.
     pub fn streams(self) -> Operation {
-        self.answers_as("text/event-stream", json!({"type": "string"}))
+        self.returns_as("text/event-stream", json!({"type": "string"}))
     }
 
     /// Adds headers of `parameters.json` to the response with this status.

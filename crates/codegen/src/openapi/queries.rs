@@ -27,7 +27,7 @@ pub fn queried<'k>(
         "Wait",
     ]);
     let operation = fields.flat_map(comparisons).fold(operation, Operation::parameter);
-    operation.streams().answers_as("text/csv", json!({"type": "string"})).problems(&[504])
+    operation.streams().returns_as("text/csv", json!({"type": "string"})).problems(&[504])
 }
 
 /// The names and kinds of the known fields of a type.

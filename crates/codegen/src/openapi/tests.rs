@@ -12,10 +12,10 @@ fn described(entities: Value, may_ask: &dyn Fn(&str, &str) -> bool) -> Value {
 /// Validates a value against a schema of the document, with a plain JSON Schema validator.
 fn fits(document: &Value, name: &str, value: Value) -> bool {
     let schemas = &document["components"]["schemas"];
-    let mut whole = json!({"$ref": format!("#/$defs/{name}"), "$defs": schemas});
-    whole["$defs"]["ProblemCode"] = json!({});
-    let whole = whole.to_string().replace("#/components/schemas/", "#/$defs/");
-    jsonschema::draft202012::is_valid(&serde_json::from_str(&whole).unwrap(), &value)
+    let mut full = json!({"$ref": format!("#/$defs/{name}"), "$defs": schemas});
+    full["$defs"]["ProblemCode"] = json!({});
+    let full = full.to_string().replace("#/components/schemas/", "#/$defs/");
+    jsonschema::draft202012::is_valid(&serde_json::from_str(&full).unwrap(), &value)
 }
 
 #[test]

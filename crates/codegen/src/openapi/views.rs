@@ -21,7 +21,7 @@ pub fn add(draft: &mut Draft<'_>, name: &str, columns: &BTreeMap<String, String>
             .about("views", &format!("Query, count and aggregate rows of `{name}`"))
             .with("description", "A query may fail if no index of the view supports it.");
         queried(it, compared.chain([("key".to_owned(), "string")]))
-            .answers(parts.add(&format!("{name} view page"), page))
+            .returns(parts.add(&format!("{name} view page"), page))
             .problems(&[404])
     });
     let route = format!("GET /v1/views/{name}/{{key}}");
@@ -30,7 +30,7 @@ pub fn add(draft: &mut Draft<'_>, name: &str, columns: &BTreeMap<String, String>
         let document = parts.refined("ViewDocument", [("document", columns)]);
         it.about("views", &format!("Read a row of `{name}`"))
             .parameters(&["Key", "Min", "Wait"])
-            .answers(parts.add(&format!("{name} view document"), document))
+            .returns(parts.add(&format!("{name} view document"), document))
             .streams()
             .problems(&[404, 504])
     });

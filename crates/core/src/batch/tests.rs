@@ -148,7 +148,7 @@ fn a_full_batch_leaves_the_rest_for_the_next_one() {
 
 #[test]
 fn a_bundle_stops_at_its_first_rejection_or_failure() {
-    for (refused, told) in [
+    for (refused, expected) in [
         ("old add -99", "rejected \"too low\""),
         ("old add null", "HandlerFailed"),
         ("old nothing 1", "UnknownCommand"),
@@ -158,7 +158,7 @@ fn a_bundle_stops_at_its_first_rejection_or_failure() {
             ..work(&["old add 1", refused, "old add 2", "new open 3"], 1 << 20)
         };
         let (outcomes, work) = run(work);
-        assert_eq!(outcomes, ["ok 11", told, "no room", "no room"]);
+        assert_eq!(outcomes, ["ok 11", expected, "no room", "no room"]);
         assert_eq!((work.done, work.entities[1].version), (4, 0));
     }
     let mut large = Work {

@@ -297,9 +297,9 @@ impl Reader<'_> {
             self.at += 1;
         }
         let leading_zero = self.bytes.get(self.at) == Some(&b'0');
-        let whole_from = self.at;
+        let integer_from = self.at;
         self.digits()?;
-        if leading_zero && self.at > whole_from + 1 {
+        if leading_zero && self.at > integer_from + 1 {
             return fail(JsonErrorReason::InvalidNumber);
         }
         let mut is_float = false;

@@ -139,9 +139,9 @@ fn headers(fields: &Fields<'_>) -> Result<BTreeMap<String, String>, String> {
     for (name, value) in given.into_iter().flatten() {
         let (name, Some(value)) = (header_name("headers", &name)?, value) else { continue };
         // Servers with a CGI interface do not tell `_` from `-`.
-        let seen_as = name.replace('_', "-");
-        if OWN_HEADERS.iter().chain(&RESERVED).any(|reserved| *reserved == seen_as)
-            || RESERVED_PREFIXES.iter().any(|prefix| seen_as.starts_with(prefix))
+        let normalized = name.replace('_', "-");
+        if OWN_HEADERS.iter().chain(&RESERVED).any(|reserved| *reserved == normalized)
+            || RESERVED_PREFIXES.iter().any(|prefix| normalized.starts_with(prefix))
         {
             return Err(format!("headers: {name} is reserved"));
         }

@@ -31,7 +31,7 @@ pub struct Root {
 /// A command of a transaction that becomes an event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Write {
-    /// The index of its entity in [`Finished::seen`].
+    /// The index of its entity in [`Finished::used`].
     pub entity: usize,
     /// The command's id.
     pub command_id: CommandId,
@@ -52,7 +52,7 @@ pub struct Finished {
     pub unrecorded: Option<Outcome>,
     /// All entities that the result depends on, also through calls that were rolled back. The
     /// root's is first.
-    pub seen: Vec<EntityKey>,
+    pub used: Vec<EntityKey>,
     /// The unique values that commands tried to claim: the command's entity, the value, and whether
     /// it was taken.
     pub wanted: Vec<(usize, ValueHash, bool)>,
@@ -72,7 +72,7 @@ impl Finished {
 
 /// A command that has started.
 struct Frame {
-    /// The index of its entity in `seen`.
+    /// The index of its entity in `used`.
     entity: usize,
     invocation: Invocation,
     journal: Vec<Entry>,
@@ -88,7 +88,7 @@ pub struct Transaction<'w> {
     world: &'w mut World,
     current: Frame,
     callers: Vec<Frame>,
-    /// The world's slot for each entity of `seen`.
+    /// The world's slot for each entity of `used`.
     slots: Vec<usize>,
     finished: Finished,
     calls: usize,
@@ -101,7 +101,7 @@ impl<'w> Transaction<'w> {
     pub fn begin(world: &'w mut World, Root { entity, invocation }: Root) -> Transaction<'w> {
         let is_fired = invocation.command_id.is_from_task();
         let (slots, finished) =
-            (vec![world.number(&entity)], Finished { seen: vec![entity], ..Finished::default() });
+            (vec![world.number(&entity)], Finished { used: vec![entity], ..Finished::default() });
         let current =
             Frame { entity: 0, invocation, journal: Vec::new(), savepoint: 0, requested: None };
         Transaction {
@@ -118,7 +118,7 @@ impl<'w> Transaction<'w> {
 
     /// The entity of the next step.
     pub fn entity(&self) -> &EntityKey {
-        &self.finished.seen[self.current.entity]
+        &self.finished.used[self.current.entity]
     }
 
     /// Whether the entity has the state that its last step in this world left. Only then may a host
@@ -136,7 +136,7 @@ impl<'w> Transaction<'w> {
     pub fn work(&mut self, has_copy: bool) -> Result<Work, Failure> {
         let slot = &mut self.world.slots[self.slots[self.current.entity]];
         slot.is_continued = true;
-        let entity = if has_copy { Ok(slot.revisions.newest()) } else { slot.revisions.whole() };
+        let entity = if has_copy { Ok(slot.revisions.newest()) } else { slot.revisions.full() };
         Ok(Work {
             entities: vec![entity.map_err(|error| exception(error.to_string()))?],
             tasks: vec![self.current.invocation.clone()],
@@ -185,7 +185,7 @@ impl<'w> Transaction<'w> {
     fn end(&mut self, unrecorded: Option<Outcome>) -> Finished {
         let writes =
             self.finished.writes.iter().map(|one| one.request.len() + weight(&one.outcome));
-        let guards = self.finished.seen.len() * ROW_OVERHEAD;
+        let guards = self.finished.used.len() * ROW_OVERHEAD;
         self.world.bytes += writes.sum::<usize>() + guards + unrecorded.as_ref().map_or(0, weight);
         Finished { unrecorded, ..std::mem::take(&mut self.finished) }
     }
@@ -222,9 +222,9 @@ impl<'w> Transaction<'w> {
 
     /// Adds an entity to those that the result depends on, and returns its index.
     fn see(&mut self, key: &EntityKey) -> usize {
-        self.finished.seen.iter().position(|seen| seen == key).unwrap_or_else(|| {
+        self.finished.used.iter().position(|used| used == key).unwrap_or_else(|| {
             self.slots.push(self.world.number(key));
-            self.finished.seen.push(key.clone());
+            self.finished.used.push(key.clone());
             self.slots.len() - 1
         })
     }
@@ -295,7 +295,7 @@ impl<'w> Transaction<'w> {
             },
             None => {
                 let shape = self.interface(&key.entity_type)?.shape;
-                let found = self.world.slots[self.slots[entity]].revisions.whole();
+                let found = self.world.slots[self.slots[entity]].revisions.full();
                 let found = found.map_err(|error| exception(error.to_string()))?;
                 if found.state.is_none() || found.shape == shape {
                     let state = found.state.as_ref().and_then(State::text).cloned();
@@ -433,7 +433,7 @@ impl<'w> Transaction<'w> {
     }
 
     fn change_values(&mut self, entity: usize, change: UniqueChange) {
-        let EntityKey { entity_type, entity_id } = &self.finished.seen[entity];
+        let EntityKey { entity_type, entity_id } = &self.finished.used[entity];
         self.world.ledgers.entry(entity_type.clone()).or_default().enter(entity_id, &change);
         self.finished.claims.push((entity, change));
     }

@@ -44,13 +44,13 @@ pub struct Cursor<'j> {
     journal: &'j [Entry],
     consumed: usize,
     /// The first request that the journal has no result for.
-    unanswered: Option<Request>,
+    pending: Option<Request>,
 }
 
 impl<'j> Cursor<'j> {
     /// Starts at the first entry.
     pub fn new(journal: &'j [Entry]) -> Cursor<'j> {
-        Cursor { journal, consumed: 0, unanswered: None }
+        Cursor { journal, consumed: 0, pending: None }
     }
 
     /// All entries.
@@ -61,17 +61,17 @@ impl<'j> Cursor<'j> {
     /// The entry for the handler's next request. `None` ends the run.
     pub fn next(&mut self, request: Request) -> Option<&'j Entry> {
         let entry = self.journal.get(self.consumed);
-        let entry = entry.filter(|entry| self.unanswered.is_none() && entry.request == request);
+        let entry = entry.filter(|entry| self.pending.is_none() && entry.request == request);
         match entry {
             Some(_) => self.consumed += 1,
-            None => drop(self.unanswered.get_or_insert(request)),
+            None => drop(self.pending.get_or_insert(request)),
         }
         entry
     }
 
     /// Whether the run went through the whole journal and needs another result.
     pub fn is_suspended(&self) -> bool {
-        self.unanswered.is_some() && self.consumed == self.journal.len()
+        self.pending.is_some() && self.consumed == self.journal.len()
     }
 
     /// Fails if the result of a run that has ended must be discarded.
@@ -85,7 +85,7 @@ impl<'j> Cursor<'j> {
 
     /// The progress of a run that ended with this outcome.
     pub fn progress(self, outcome: Outcome) -> Progress {
-        match self.unanswered {
+        match self.pending {
             Some(request) if outcome == Outcome::Failed(suspension()) => Progress::Needs(request),
             _ => Progress::Finished(outcome),
         }

@@ -81,7 +81,7 @@ impl Revisions {
     }
 
     /// The newest version, with the text of its state.
-    pub fn whole(&mut self) -> Result<LoadedEntity, PatchError> {
+    pub fn full(&mut self) -> Result<LoadedEntity, PatchError> {
         let newest = self.newest();
         let Some(State::Held { len }) = newest.state else { return Ok(newest) };
         let mut start = self.later.len();

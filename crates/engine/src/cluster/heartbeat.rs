@@ -17,7 +17,7 @@ pub const PATH: &str = "/v1/cluster/heartbeat";
 /// A request to the heartbeat endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Question {
+pub enum HeartbeatRequest {
     /// A heartbeat. The response is a `Result` of [`Reply`] and [`Refusal`].
     Heartbeat(Heartbeat),
     /// Requests the [`Identity`](super::reach::Identity) of the process.
@@ -34,22 +34,22 @@ pub(super) async fn send(
     url: &str,
     heartbeat: Heartbeat,
 ) -> Result<Result<Reply, Refusal>, PeerError> {
-    match peer.post(url, PATH, &Question::Heartbeat(heartbeat.clone())).await {
+    match peer.post(url, PATH, &HeartbeatRequest::Heartbeat(heartbeat.clone())).await {
         Err(error) if takes_only_bare(&error) => peer.post(url, PATH, &heartbeat).await.map(Ok),
-        answered => answered,
+        result => result,
     }
 }
 
 /// Returns whether a node runs a schema 2 binary. No link may be opened to such a node: it uses the
 /// same media type as later versions, but numbers failures differently.
 pub(super) async fn is_of_schema_2(peer: &Peer, url: &str) -> Result<bool, PeerError> {
-    match peer.post::<_, serde::de::IgnoredAny>(url, PATH, &Question::Identity).await {
+    match peer.post::<_, serde::de::IgnoredAny>(url, PATH, &HeartbeatRequest::Identity).await {
         Err(error) if takes_only_bare(&error) => Ok(true),
-        answered => answered.map(|_| false),
+        result => result.map(|_| false),
     }
 }
 
-/// Returns whether `error` is how a schema 2 node of this cluster responds to a [`Question`].
+/// Returns whether `error` is how a schema 2 node of this cluster responds to a [`HeartbeatRequest`].
 pub(super) fn takes_only_bare(error: &PeerError) -> bool {
     matches!(error, PeerError::Refused { status: StatusCode::BAD_REQUEST, body }
         if body.contains("this is no heartbeat"))
@@ -159,10 +159,10 @@ mod tests {
         let known: Heartbeat = from_value(beat.clone()).unwrap();
         assert_eq!(
             from_value(json!({"heartbeat": beat})).ok(),
-            Some(Question::Heartbeat(known.clone()))
+            Some(HeartbeatRequest::Heartbeat(known.clone()))
         );
-        assert_eq!(from_value(beat).ok(), Some(Question::Bare(known)));
-        assert_eq!(from_value(json!("identity")).ok(), Some(Question::Identity));
+        assert_eq!(from_value(beat).ok(), Some(HeartbeatRequest::Bare(known)));
+        assert_eq!(from_value(json!("identity")).ok(), Some(HeartbeatRequest::Identity));
         let reply: Reply = from_value(json!({"map": map, "nodes": [node], "hint": 1})).unwrap();
         assert_eq!((reply.nodes[0].is_cut_off, &reply.nodes[0].program), (false, &None));
         let refusal: Refusal = from_value(json!({"TooOld": {"oldest": 9}})).unwrap();

@@ -55,7 +55,7 @@ struct KnownNode {
     /// Whether it can run commands: it reaches the database and is not shutting down.
     is_available: bool,
     is_leaving: bool,
-    last_seen: Instant,
+    last_heartbeat: Instant,
     /// When it last responded to a probe.
     reached: Instant,
     is_cut_off: bool,
@@ -122,7 +122,7 @@ impl Leader {
                 // address, the earlier one has exited.
                 let may_be_there = !known.is_leaving
                     && known.process.url != heartbeat.node.url
-                    && now - known.last_seen < self.timeouts.silence_max;
+                    && now - known.last_heartbeat < self.timeouts.silence_max;
                 Some(RequiredCheck { earlier: may_be_there.then(|| known.process.clone()) })
             }
         }
@@ -165,7 +165,7 @@ impl Leader {
             },
             is_available: heartbeat.is_ready && !heartbeat.is_leaving,
             is_leaving: heartbeat.is_leaving,
-            last_seen: now,
+            last_heartbeat: now,
             reached,
             is_cut_off,
             program: heartbeat.program.clone(),
@@ -204,10 +204,10 @@ impl Leader {
     pub fn reassign_shards(&mut self, now: Instant) {
         if now - self.checked_at > self.timeouts.silence_max / 2 {
             // This process was suspended and could not receive heartbeats, so restart the timeouts.
-            self.nodes.values_mut().for_each(|known| (known.last_seen, known.reached) = (now, now));
+            self.nodes.values_mut().for_each(|known| (known.last_heartbeat, known.reached) = (now, now));
         }
         self.checked_at = now;
-        self.nodes.retain(|_, known| now - known.last_seen < self.timeouts.silence_max);
+        self.nodes.retain(|_, known| now - known.last_heartbeat < self.timeouts.silence_max);
         for (node, known) in &mut self.nodes {
             let is_cut_off = now - known.reached >= self.timeouts.unreached_max;
             match (std::mem::replace(&mut known.is_cut_off, is_cut_off), is_cut_off) {
@@ -255,11 +255,11 @@ impl Leader {
 
     /// The status of every node that sends heartbeats or owns shards.
     pub fn nodes(&self, now: Instant) -> Vec<NodeStatus> {
-        let last_seen = self.nodes.iter().map(|(id, known)| NodeStatus {
+        let last_heartbeats = self.nodes.iter().map(|(id, known)| NodeStatus {
             id: id.clone(),
             url: known.process.url.clone(),
             shards: self.map.owned_by(id),
-            last_heartbeat: Some(now - known.last_seen),
+            last_heartbeat: Some(now - known.last_heartbeat),
             is_cut_off: known.is_cut_off,
             program: known.program.clone(),
         });
@@ -274,7 +274,7 @@ impl Leader {
                     program: None,
                 },
             );
-        let mut nodes: Vec<NodeStatus> = last_seen.chain(silent).collect();
+        let mut nodes: Vec<NodeStatus> = last_heartbeats.chain(silent).collect();
         nodes.sort_by(|one, other| one.id.cmp(&other.id));
         nodes
     }

@@ -295,7 +295,7 @@ impl Membership {
             map: self.state.load().map.clone(),
             program: Some(Program::this()),
         };
-        let answer = match leadership {
+        let response = match leadership {
             Leadership::Unknown => return Ok(false),
             Leadership::Mine(_) => self.hear(&heartbeat).await,
             Leadership::Other(leader) => {
@@ -306,7 +306,7 @@ impl Membership {
                     .map_err(|error| HeartbeatError::Failed(error.to_string()))?
             }
         };
-        let reply = answer.map_err(|refusal| match refusal {
+        let reply = response.map_err(|refusal| match refusal {
             // The election has not reported the new leader yet.
             Refusal::NotLeading => HeartbeatError::Failed(refusal.to_string()),
             Refusal::NameTaken { .. }
@@ -406,10 +406,10 @@ impl Membership {
         let timeout = self.heartbeat_interval.max(Duration::from_millis(500));
         while stop.run_until_cancelled(tokio::time::sleep(self.heartbeat_interval)).await.is_some()
         {
-            let answered = tokio::time::timeout(timeout, store.ready())
+            let result = tokio::time::timeout(timeout, store.ready())
                 .await
-                .is_ok_and(|answer| answer.is_ok());
-            failures = if answered { 0 } else { failures + 1 };
+                .is_ok_and(|response| response.is_ok());
+            failures = if result { 0 } else { failures + 1 };
             let is_ready = failures < FAILURES_MAX;
             let has_changed = self
                 .is_storage_ready

@@ -16,7 +16,7 @@
 //!
 //! [`Cluster::start`] starts all of this, and [`Cluster::leave`] shuts it down gracefully.
 
-mod busy;
+mod hot_entities;
 pub mod election;
 pub mod heartbeat;
 pub mod leader;
@@ -34,9 +34,9 @@ mod status;
 #[cfg(test)]
 mod tests_support;
 
-pub use heartbeat::{Heartbeat, NodeStatus, Question, Refusal, Reply};
+pub use heartbeat::{Heartbeat, NodeStatus, HeartbeatRequest, Refusal, Reply};
 pub use node::Cluster;
 pub use options::{FAREWELL, HEARTBEATS_MISSED_MAX, Options, Topology};
 pub use reach::{Identity, JoinError};
-pub use router::{Asker, Pending, Router};
+pub use router::{RequestSender, Pending, Router};
 pub use status::{NodeEntry, Status};

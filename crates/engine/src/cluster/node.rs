@@ -4,7 +4,7 @@
 //! map that excludes it. The other nodes then route new commands elsewhere while it drains.
 
 use super::election::Leadership;
-use super::heartbeat::{Heartbeat, NodeStatus, PATH, Question, Refusal, Reply, is_of_schema_2};
+use super::heartbeat::{Heartbeat, NodeStatus, PATH, HeartbeatRequest, Refusal, Reply, is_of_schema_2};
 use super::leader;
 use super::link::{self, LinkContext};
 use super::member::{ClusterState, Joining, Membership};
@@ -129,7 +129,7 @@ impl Cluster {
         &self,
         shard: ShardId,
         path: &str,
-        question: &T,
+        request: &T,
     ) -> Option<R> {
         let membership = &self.0.membership;
         let owner = membership
@@ -139,7 +139,7 @@ impl Cluster {
             .owner(shard)
             .filter(|owner| owner.id != membership.own.id)?
             .clone();
-        self.ask(&owner, path, question).await
+        self.ask(&owner, path, request).await
     }
 
     /// Sends a request to a node. Returns `None` if the request fails.
@@ -147,9 +147,9 @@ impl Cluster {
         &self,
         node: &Member,
         path: &str,
-        question: &T,
+        request: &T,
     ) -> Option<R> {
-        self.request(node, path, question).await.ok()
+        self.request(node, path, request).await.ok()
     }
 
     /// Like [`Cluster::ask`], but returns why the request failed.
@@ -157,9 +157,9 @@ impl Cluster {
         &self,
         node: &Member,
         path: &str,
-        question: &T,
+        request: &T,
     ) -> Result<R, PeerError> {
-        self.0.membership.peer.post(&node.url, path, question).await
+        self.0.membership.peer.post(&node.url, path, request).await
     }
 
     /// The other nodes that this one knows.
@@ -222,18 +222,18 @@ impl Cluster {
         };
         let Some(node) = self.status().nodes.into_iter().find(is_sender) else { return false };
         let membership = &self.0.membership;
-        let asked = is_of_schema_2(&membership.peer, &node.url);
-        matches!(tokio::time::timeout(membership.router.silence_max(), asked).await, Ok(Ok(false)))
+        let response = is_of_schema_2(&membership.peer, &node.url);
+        matches!(tokio::time::timeout(membership.router.silence_max(), response).await, Ok(Ok(false)))
     }
 
     /// Serves a link from another node, until either end closes it.
-    pub async fn serve_link(&self, chunks: mpsc::Receiver<Bytes>, answers: mpsc::Sender<Bytes>) {
+    pub async fn serve_link(&self, chunks: mpsc::Receiver<Bytes>, responses: mpsc::Sender<Bytes>) {
         let inner = &self.0;
         let ready = inner.membership.is_storage_ready.subscribe();
         link::server::serve(
             inner.membership.router.partitions().clone(),
             chunks,
-            answers,
+            responses,
             ready,
             inner.membership.router.silence_max(),
             inner.closing.clone(),
@@ -252,31 +252,31 @@ impl Cluster {
     pub async fn status_with_programs(&self) -> Status {
         let mut status = self.status();
         let unknown = status.nodes.iter_mut().filter(|node| node.program.is_none());
-        let asking = unknown.map(|node| async {
+        let requests = unknown.map(|node| async {
             let peer = &self.0.membership.peer;
-            let asked = peer.post::<_, Identity>(&node.url, PATH, &Question::Identity).await;
-            node.program = asked.ok().and_then(|identity| identity.program);
+            let response = peer.post::<_, Identity>(&node.url, PATH, &HeartbeatRequest::Identity).await;
+            node.program = response.ok().and_then(|identity| identity.program);
         });
-        let _ = tokio::time::timeout(VERSION_QUERY_TIMEOUT, join_all(asking)).await;
+        let _ = tokio::time::timeout(VERSION_QUERY_TIMEOUT, join_all(requests)).await;
         status
     }
 
     /// Returns the nodes found to run a version before 0.3.0. A 0.1.0 node responds without a
     /// version.
     pub async fn nodes_without_rules(&self) -> Vec<NodeId> {
-        let asking = self.status().nodes.into_iter().map(|mut node| async move {
+        let requests = self.status().nodes.into_iter().map(|mut node| async move {
             if node.program.is_none() {
                 let peer = &self.0.membership.peer;
                 node.program = peer
-                    .post::<_, Identity>(&node.url, PATH, &Question::Identity)
+                    .post::<_, Identity>(&node.url, PATH, &HeartbeatRequest::Identity)
                     .await
                     .ok()?
                     .program;
             }
             node.program.is_none_or(|program| program.version == "0.2.0").then_some(node.id)
         });
-        let asking = asking.map(|asked| tokio::time::timeout(VERSION_QUERY_TIMEOUT * 4, asked));
-        join_all(asking).await.into_iter().flatten().flatten().collect()
+        let requests = requests.map(|response| tokio::time::timeout(VERSION_QUERY_TIMEOUT * 4, response));
+        join_all(requests).await.into_iter().flatten().flatten().collect()
     }
 
     /// The cluster status for operators.
@@ -291,7 +291,7 @@ impl Cluster {
         };
         let milliseconds = |time: Duration| time.as_millis() as u64;
         // Add the time that has passed since the leader's report.
-        let heard = |status: &NodeStatus| {
+        let last_heartbeat = |status: &NodeStatus| {
             status.last_heartbeat.map(|since| milliseconds(since + age.unwrap_or_default()))
         };
         let mut nodes: Vec<NodeEntry> = state
@@ -301,7 +301,7 @@ impl Cluster {
                 id: status.id.clone(),
                 url: status.url.clone(),
                 shards: state.map.owned_by(&status.id),
-                last_heartbeat_ms: heard(status),
+                last_heartbeat_ms: last_heartbeat(status),
                 is_cut_off: status.is_cut_off,
                 program: status.program.clone(),
             })

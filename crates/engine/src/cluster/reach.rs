@@ -4,7 +4,7 @@
 //! Each process generates a random instance id at startup and returns it to probes. This detects a
 //! URL that leads to another node or to an earlier process of the same node.
 
-use super::heartbeat::{self, Question};
+use super::heartbeat::{self, HeartbeatRequest};
 use super::peer::{Peer, PeerError};
 use quokka_core::NodeId;
 use quokka_platform::program::Program;
@@ -68,11 +68,11 @@ pub struct JoinError {
 
 /// Checks which process responds at `url`, within `timeout`.
 pub async fn probe(peer: &Peer, url: &str, instance: &str, timeout: Duration) -> ProbeResult {
-    let asked = tokio::time::timeout(
+    let response = tokio::time::timeout(
         timeout,
-        peer.post::<_, Identity>(url, heartbeat::PATH, &Question::Identity),
+        peer.post::<_, Identity>(url, heartbeat::PATH, &HeartbeatRequest::Identity),
     );
-    match asked.await {
+    match response.await {
         Ok(Ok(identity)) if identity.instance == instance => ProbeResult::Expected,
         Ok(Ok(identity)) => ProbeResult::OtherProcess(identity.node),
         // A schema 2 node cannot identify itself.
@@ -102,7 +102,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     /// A server that responds to every request with the same bytes.
-    async fn answering(bytes: String) -> String {
+    async fn responding_with(bytes: String) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async move {
@@ -132,24 +132,24 @@ mod tests {
         };
         let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         for (url, expected) in [
-            (answering(identity("b1")).await, "the node responds at that URL"),
+            (responding_with(identity("b1")).await, "the node responds at that URL"),
             (
-                answering(identity("b2")).await,
+                responding_with(identity("b2")).await,
                 "a different process responds at that URL, as node b",
             ),
             (
-                answering(response("403 Forbidden", "{}")).await,
+                responding_with(response("403 Forbidden", "{}")).await,
                 "the server at that URL is not a node on the same database",
             ),
             (
-                answering(response("200 OK", "<html>")).await,
+                responding_with(response("200 OK", "<html>")).await,
                 "the server at that URL is not a node on the same database",
             ),
             (
-                answering(response("503 Service Unavailable", "{}")).await,
+                responding_with(response("503 Service Unavailable", "{}")).await,
                 "the server at that URL returned 503 Service Unavailable",
             ),
-            (answering(String::new()).await, "timed out"),
+            (responding_with(String::new()).await, "timed out"),
             (format!("http://{free}"), "connection refused"),
         ] {
             assert_eq!(

@@ -10,14 +10,14 @@
 //! completed, and new commands wait for that. They do not wait for clients to read the responses,
 //! so a stalled client delays no one else.
 
-use super::busy::BusyEntities;
+use super::hot_entities::BusyEntities;
 use super::link::{Handled, Link, LinkContext, RemotePending, Sent, SessionHandle};
 use crate::partition::{
-    self, BundleResult, Bundled, Command, CommandError, HeldUntilAnswered, Overload, Partitions,
+    self, BundleResult, Bundled, Command, CommandError, HeldUntilResponse, Overload, Partitions,
     Sampled, WhenFull,
 };
 use arc_swap::ArcSwap;
-use quokka_core::{Answer, CommandId, EntityKey, EntityType, Member, NodeId, ShardId, ShardMap};
+use quokka_core::{CommandResponse, CommandId, EntityKey, EntityType, Member, NodeId, ShardId, ShardMap};
 use quokka_platform::metrics::Fallback;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ struct ShardRoute {
 
 /// The source of a request, which determines whether it may be forwarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Asker<'a> {
+pub enum RequestSender<'a> {
     /// A client of this node.
     Client {
         /// The request's W3C trace id or, if the request has a span, the full `traceparent` of that
@@ -55,11 +55,11 @@ pub enum Asker<'a> {
     Node,
 }
 
-impl Asker<'_> {
+impl RequestSender<'_> {
     fn sampled(self) -> Option<Sampled> {
         match self {
-            Asker::Client { trace_id } => Sampled::here(trace_id),
-            Asker::Node => None,
+            RequestSender::Client { trace_id } => Sampled::here(trace_id),
+            RequestSender::Node => None,
         }
     }
 }
@@ -172,7 +172,7 @@ impl Router {
         entity_type: &EntityType,
         command: Command,
         when_full: WhenFull,
-        asker: Asker<'_>,
+        sender: RequestSender<'_>,
     ) -> Result<Pending, CommandError> {
         let partitions = &self.context.partitions;
         let timeout = partitions.timeout();
@@ -183,10 +183,10 @@ impl Router {
                 when_full,
                 timeout,
                 kept,
-                asker.sampled(),
+                sender.sampled(),
             )
         };
-        let (Some(routes), Asker::Client { trace_id }) = (&self.routes, asker) else {
+        let (Some(routes), RequestSender::Client { trace_id }) = (&self.routes, sender) else {
             let pending = here(command, timeout, None).await?;
             return Ok(Pending(Destination::Local(pending)));
         };
@@ -198,7 +198,7 @@ impl Router {
         let left = || deadline.saturating_duration_since(Instant::now());
         let route = self.current_route(&routes[usize::from(shard.0)], shard, deadline).await?;
         let session = Route::clone(&route);
-        let kept: HeldUntilAnswered = Some(Box::new(route));
+        let kept: HeldUntilResponse = Some(Box::new(route));
         let Some(session) = session else {
             let pending = here(command, left(), kept).await?;
             return Ok(Pending(Destination::Local(pending)));
@@ -218,10 +218,10 @@ impl Router {
     pub async fn run_bundle(
         &self,
         commands: Vec<Bundled>,
-        asker: Asker<'_>,
+        sender: RequestSender<'_>,
     ) -> Handled<BundleResult> {
         let (partitions, mut commands) = (&self.context.partitions, commands);
-        if let Asker::Client { trace_id } = asker
+        if let RequestSender::Client { trace_id } = sender
             && let Some(link) = self.owner_of_busiest(&commands)
         {
             match link.session().await {
@@ -235,7 +235,7 @@ impl Router {
                 None => self.context.metrics.fell_back(Fallback::Unreachable),
             }
         }
-        let (timeout, sampled) = (partitions.bundle_timeout(), asker.sampled());
+        let (timeout, sampled) = (partitions.bundle_timeout(), sender.sampled());
         Handled { result: partitions.run_bundle_traced(commands, timeout, sampled).await, by: None }
     }
 
@@ -297,14 +297,14 @@ impl Router {
         &self,
         entity: &EntityKey,
         command_id: &CommandId,
-        asker: Asker<'_>,
-    ) -> Result<Option<Arc<Answer>>, CommandError> {
+        sender: RequestSender<'_>,
+    ) -> Result<Option<Arc<CommandResponse>>, CommandError> {
         let partitions = &self.context.partitions;
-        let link = match asker {
-            Asker::Client { .. } => {
+        let link = match sender {
+            RequestSender::Client { .. } => {
                 self.link_to_owner(partitions.log().shards().shard_of(&entity.entity_id))
             }
-            Asker::Node => None,
+            RequestSender::Node => None,
         };
         if let Some(link) = link
             && let Some(session) = self.session(&link).await

@@ -2,7 +2,7 @@
 
 use super::link::wire::FromOwner;
 use super::link::{Handled, TAKES_BUNDLES};
-use super::router::{Asker, Pending, Router};
+use super::router::{RequestSender, Pending, Router};
 use super::tests_support::{
     Here, Owner, SILENCE_MAX, Session, TEST_TIMEOUT, account, command, handle, note, outcome_text,
     sent_by,
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const LONG: Duration = Duration::from_secs(10);
-const CLIENT: Asker<'static> = Asker::Client { trace_id: None };
+const CLIENT: RequestSender<'static> = RequestSender::Client { trace_id: None };
 
 struct Net {
     here: Here,
@@ -110,7 +110,7 @@ fn bundle_outcome_text(result: &BundleResult) -> String {
     }
 }
 
-async fn answer(pending: Pending) -> (String, Option<String>) {
+async fn response_of(pending: Pending) -> (String, Option<String>) {
     let Handled { result, by } = pending.answer().await;
     (outcome_text(&result), by.map(|by| by.to_string()))
 }
@@ -132,17 +132,17 @@ async fn commands_keep_their_order_when_their_route_changes() {
         tokio::time::timeout(SILENCE_MAX / 3, &mut second).await.is_err(),
         "a command overtook one on the old route"
     );
-    session.answer(&request, handle(&there, &request).await).await;
+    session.respond(&request, handle(&there, &request).await).await;
     // It is enough that the response has arrived. It need not have been read.
     let second = tokio::time::timeout(TEST_TIMEOUT, second).await.unwrap().unwrap().unwrap();
-    assert_eq!(answer(second).await, is("2 \"ab\" First", None));
-    assert_eq!(answer(first).await, is("1 \"a\" First", Some("there")));
+    assert_eq!(response_of(second).await, is("2 \"ab\" First", None));
+    assert_eq!(response_of(first).await, is("1 \"a\" First", Some("there")));
 
     net.router.follow(&map(&net.owner.member, 3, "there"));
     let third = net.submit("c").await;
     let request = session.command().await;
-    session.answer(&request, handle(&there, &request).await).await;
-    assert_eq!(answer(third).await, is("3 \"abc\" First", Some("there")));
+    session.respond(&request, handle(&there, &request).await).await;
+    assert_eq!(response_of(third).await, is("3 \"abc\" First", Some("there")));
 }
 
 /// An owner that is still in the map hangs with commands in flight. Those are handled locally
@@ -164,7 +164,7 @@ async fn commands_keep_their_order_when_their_owner_falls_silent() {
         pending.into_iter().zip(["a", "b", "c", "d", "e", "f", "g", "h"]).enumerate()
     {
         text.push_str(id);
-        assert_eq!(answer(pending).await, is(&format!("{} \"{text}\" First", before + 1), None));
+        assert_eq!(response_of(pending).await, is(&format!("{} \"{text}\" First", before + 1), None));
     }
     drop(session);
 }
@@ -184,7 +184,7 @@ async fn commands_keep_their_order_when_the_link_reconnects() {
     let mut second = net.submit_later("b");
     let owner = tokio::spawn(async move {
         let request = again.command().await;
-        again.answer(&request, handle(&there, &request).await).await;
+        again.respond(&request, handle(&there, &request).await).await;
         again
     });
     assert!(
@@ -192,9 +192,9 @@ async fn commands_keep_their_order_when_the_link_reconnects() {
         "a command overtook one that fell back to this node"
     );
     drop(lock);
-    assert_eq!(answer(first).await, is("1 \"a\" First", None));
+    assert_eq!(response_of(first).await, is("1 \"a\" First", None));
     let second = tokio::time::timeout(TEST_TIMEOUT, second).await.unwrap().unwrap().unwrap();
-    assert_eq!(answer(second).await, is("2 \"ab\" First", Some("there")));
+    assert_eq!(response_of(second).await, is("2 \"ab\" First", Some("there")));
     owner.await.unwrap();
 }
 
@@ -203,8 +203,8 @@ async fn commands_keep_their_order_when_the_link_reconnects() {
 async fn forward_once_a_forwarded_command_is_handled_locally() {
     let (net, _session) = Net::new(LONG).await;
     let pending =
-        net.router.submit(&account(), note("e", "a"), WhenFull::Refuse, Asker::Node).await.unwrap();
-    assert_eq!(answer(pending).await, is("1 \"a\" First", None));
+        net.router.submit(&account(), note("e", "a"), WhenFull::Refuse, RequestSender::Node).await.unwrap();
+    assert_eq!(response_of(pending).await, is("1 \"a\" First", None));
 }
 
 /// A client that disconnects or stops reading does not block a route change.
@@ -215,16 +215,16 @@ async fn unread_responses_do_not_block_a_route_change() {
     let unread = [net.submit("a").await, net.submit("b").await];
     for _ in 0..2 {
         let request = session.command().await;
-        session.answer(&request, handle(&there, &request).await).await;
+        session.respond(&request, handle(&there, &request).await).await;
     }
     net.router.follow(&map(&net.owner.member, 2, "here"));
     let here = net.submit("c").await;
     net.router.follow(&map(&net.owner.member, 3, "there"));
     let back = net.submit_later("d");
     let request = session.command().await;
-    session.answer(&request, handle(&there, &request).await).await;
-    assert_eq!(answer(back.await.unwrap().unwrap()).await, is("4 \"abcd\" First", Some("there")));
-    assert_eq!(answer(here).await, is("3 \"abc\" First", None));
+    session.respond(&request, handle(&there, &request).await).await;
+    assert_eq!(response_of(back.await.unwrap().unwrap()).await, is("4 \"abcd\" First", Some("there")));
+    assert_eq!(response_of(here).await, is("3 \"abc\" First", None));
     assert_eq!(unread.len(), 2);
 }
 
@@ -238,14 +238,14 @@ async fn bounded_waiting_for_a_route_change_times_out() {
     net.router.follow(&map(&net.owner.member, 2, "here"));
     let second = net.submit_later("b").await.unwrap();
     assert!(matches!(second, Err(CommandError::Overloaded { .. })));
-    assert_eq!(answer(first).await, is("OutcomeUnknown", None));
+    assert_eq!(response_of(first).await, is("OutcomeUnknown", None));
     // The route can change once the forwarded command has expired.
     let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     let third = loop {
         if let Ok(pending) = net.submit_later("c").await.unwrap() {
-            let answered = answer(pending).await;
-            if answered != is("OutcomeUnknown", None) {
-                break answered;
+            let result = response_of(pending).await;
+            if result != is("OutcomeUnknown", None) {
+                break result;
             }
         }
         assert!(tokio::time::Instant::now() < deadline);
@@ -266,14 +266,14 @@ async fn lookups_go_to_the_owner_and_fall_back_to_the_database() {
     let there = net.here.another_node();
     let first = net.submit("a").await;
     let request = session.command().await;
-    session.answer(&request, handle(&there, &request).await).await;
-    assert_eq!(answer(first).await, is("1 \"a\" First", Some("there")));
+    session.respond(&request, handle(&there, &request).await).await;
+    assert_eq!(response_of(first).await, is("1 \"a\" First", Some("there")));
     let (router, id) = (net.router.clone(), request.command.command_id.clone());
-    let looked = tokio::spawn(async move { router.look_up(&entity, &id, CLIENT).await });
+    let checked = tokio::spawn(async move { router.look_up(&entity, &id, CLIENT).await });
     let number = session.look_up().await;
     session.say(&FromOwner::NoStorage).await;
     let found =
-        tokio::time::timeout(TEST_TIMEOUT, looked).await.unwrap().unwrap().unwrap().unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, checked).await.unwrap().unwrap().unwrap().unwrap();
     assert_eq!((number > 0, found.version), (true, 1));
 }
 
@@ -285,16 +285,16 @@ async fn bundles_for_a_busy_entity_go_to_its_owner() {
     net.make_busy().await;
     let forwarded = net.bundle_later("e", "note");
     let request = session.bundle().await;
-    session.answer_bundle(&request, there.run_bundle(request.commands.clone()).await).await;
+    session.respond_to_bundle(&request, there.run_bundle(request.commands.clone()).await).await;
     assert_eq!(forwarded.await.unwrap(), is("First", Some("there")));
     let refused = net.bundle_later("f", "open");
     let request = session.bundle().await;
-    session.answer_bundle(&request, there.run_bundle(request.commands.clone()).await).await;
+    session.respond_to_bundle(&request, there.run_bundle(request.commands.clone()).await).await;
     assert_eq!(refused.await.unwrap(), is("0 failed", Some("there")));
 
     // Forwarded bundles and bundles without a busy entity run locally.
     let command = |id| Bundled { entity_type: account(), command: note(id, "g"), from: Vec::new() };
-    assert_eq!(net.router.run_bundle(vec![command("hot")], Asker::Node).await.by, None);
+    assert_eq!(net.router.run_bundle(vec![command("hot")], RequestSender::Node).await.by, None);
     assert_eq!(net.router.run_bundle(vec![command("new")], CLIENT).await.by, None);
     net.router.follow(&map(&net.owner.member, 2, "here"));
     assert_eq!(net.bundle_later("h", "note").await.unwrap(), is("First", None));
@@ -327,7 +327,7 @@ async fn bundles_run_locally_if_the_owner_does_not_respond() {
     for (id, name, expected) in [("i", "note", "First"), ("j", "open", "0 failed")] {
         let forwarded = net.bundle_later(id, name);
         let request = session.bundle().await;
-        session.answer_bundle(&request, Err(BundleError::Whole(CommandError::ShuttingDown))).await;
+        session.respond_to_bundle(&request, Err(BundleError::Whole(CommandError::ShuttingDown))).await;
         assert_eq!(forwarded.await.unwrap(), is(expected, None), "{id}");
     }
 }
@@ -353,16 +353,16 @@ async fn callers_are_forwarded_with_their_commands() {
     };
     let first = submit(sent_by("alice", note("e", "a"))).await;
     let request = session.command().await;
-    session.answer(&request, handle(&there, &request).await).await;
-    assert_eq!(answer(first).await, is("1 \"a\" First", Some("there")));
+    session.respond(&request, handle(&there, &request).await).await;
+    assert_eq!(response_of(first).await, is("1 \"a\" First", Some("there")));
     let nobody = submit(note("e", "b")).await;
     let request = session.command().await;
-    session.answer(&request, handle(&there, &request).await).await;
-    assert_eq!(answer(nobody).await, is("2 \"ab\" First", Some("there")));
+    session.respond(&request, handle(&there, &request).await).await;
+    assert_eq!(response_of(nobody).await, is("2 \"ab\" First", Some("there")));
     let back = submit(sent_by("bob", note("e", "c"))).await;
     session.command().await;
     session.cut().await;
-    assert_eq!(answer(back).await, is("3 \"abc\" First", None));
+    assert_eq!(response_of(back).await, is("3 \"abc\" First", None));
     assert_eq!(net.here.callers("e").await, ["alice", "", "bob"]);
 
     // In bundles as well.
@@ -375,7 +375,7 @@ async fn callers_are_forwarded_with_their_commands() {
     let router = net.router.clone();
     let forwarded = tokio::spawn(async move { router.run_bundle(commands.into(), CLIENT).await });
     let request = session.bundle().await;
-    session.answer_bundle(&request, there.run_bundle(request.commands.clone()).await).await;
+    session.respond_to_bundle(&request, there.run_bundle(request.commands.clone()).await).await;
     assert_eq!(forwarded.await.unwrap().by, Some(NodeId::trusted("there")));
     assert_eq!(net.here.callers("hot").await, ["", "", "", "", "alice", ""]);
 }
@@ -397,11 +397,11 @@ async fn commands_with_callers_are_not_forwarded_to_older_owners() {
         tokio::time::timeout(SILENCE_MAX / 3, &mut second).await.is_err(),
         "a command overtook one that was forwarded"
     );
-    session.answer(&request, handle(&there, &request).await).await;
+    session.respond(&request, handle(&there, &request).await).await;
     let alive = tokio::spawn(session.idle());
-    assert_eq!(answer(first).await, is("1 \"a\" First", Some("there")));
-    assert_eq!(answer(second.await.unwrap()).await, is("2 \"ab\" First", None));
-    assert_eq!(answer(net.submit("c").await).await, is("3 \"abc\" First", None));
+    assert_eq!(response_of(first).await, is("1 \"a\" First", Some("there")));
+    assert_eq!(response_of(second.await.unwrap()).await, is("2 \"ab\" First", None));
+    assert_eq!(response_of(net.submit("c").await).await, is("3 \"abc\" First", None));
     assert_eq!(net.here.callers("e").await, ["", "alice", ""]);
 
     net.make_busy().await;

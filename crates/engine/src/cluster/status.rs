@@ -68,12 +68,12 @@ impl fmt::Display for Status {
             "NODE", "URL", "SHARDS", "HEARTBEAT"
         )?;
         for node in &self.nodes {
-            let heard = node
+            let heartbeat_age = node
                 .last_heartbeat_ms
                 .map_or("-".to_owned(), |age| format!("{} ago", seconds(age)));
             writeln!(
                 f,
-                "{:id_width$}  {:url_width$}  {:>6}  {heard:>9}",
+                "{:id_width$}  {:url_width$}  {:>6}  {heartbeat_age:>9}",
                 node.id.as_str(),
                 node.url,
                 node.shards

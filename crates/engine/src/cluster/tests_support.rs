@@ -240,7 +240,7 @@ fn chunks_of(
 
 impl Session {
     /// The next message, or `None` once the other end has disconnected.
-    pub async fn hear(&mut self) -> Option<ToOwner<'static>> {
+    pub async fn receive(&mut self) -> Option<ToOwner<'static>> {
         loop {
             if let Some(message) = self.reader.next().unwrap() {
                 return Some(message);
@@ -256,7 +256,7 @@ impl Session {
     /// The next command. Responds to pings meanwhile.
     pub async fn command(&mut self) -> CommandRequest {
         loop {
-            match self.hear().await.expect("a command should arrive") {
+            match self.receive().await.expect("a command should arrive") {
                 ToOwner::Command(request) => return request.into_owned(),
                 ToOwner::CommandOf(caller, request) => {
                     return request.into_owned().with_caller(caller);
@@ -270,7 +270,7 @@ impl Session {
     /// The next bundle.
     pub async fn bundle(&mut self) -> BundleRequest {
         loop {
-            match self.hear().await.expect("a bundle should arrive") {
+            match self.receive().await.expect("a bundle should arrive") {
                 ToOwner::Bundle(request) => return request.into_owned(),
                 ToOwner::BundleOf(callers, request) => {
                     return request.into_owned().with_callers(callers);
@@ -284,7 +284,7 @@ impl Session {
     /// The number of the next lookup.
     pub async fn look_up(&mut self) -> u64 {
         loop {
-            match self.hear().await.expect("a lookup should arrive") {
+            match self.receive().await.expect("a lookup should arrive") {
                 ToOwner::LookUp { number, .. } => return number,
                 ToOwner::Ping => self.say(&FromOwner::Pong).await,
                 other => panic!("expected a lookup, got {other:?}"),
@@ -294,7 +294,7 @@ impl Session {
 
     /// Responds only to pings, until the other end disconnects.
     pub async fn idle(mut self) {
-        while let Some(message) = self.hear().await {
+        while let Some(message) = self.receive().await {
             if message == ToOwner::Ping {
                 self.say(&FromOwner::Pong).await;
             }
@@ -305,14 +305,14 @@ impl Session {
         self.send(&frame(message)).await;
     }
 
-    pub async fn answer(&mut self, request: &CommandRequest, result: CommandResult) {
-        let result = result.map(|(answer, replay)| (Arc::unwrap_or_clone(answer), replay));
+    pub async fn respond(&mut self, request: &CommandRequest, result: CommandResult) {
+        let result = result.map(|(response, replay)| (Arc::unwrap_or_clone(response), replay));
         self.say(&FromOwner::Answer { number: request.number, result }).await;
     }
 
-    pub async fn answer_bundle(&mut self, request: &BundleRequest, result: BundleResult) {
-        let result = result.map(|(answers, replay)| {
-            (answers.into_iter().map(Arc::unwrap_or_clone).collect(), replay)
+    pub async fn respond_to_bundle(&mut self, request: &BundleRequest, result: BundleResult) {
+        let result = result.map(|(responses, replay)| {
+            (responses.into_iter().map(Arc::unwrap_or_clone).collect(), replay)
         });
         self.say(&FromOwner::BundleAnswer { number: request.number, result }).await;
     }
@@ -345,8 +345,8 @@ pub async fn handle(node: &Partitions, request: &CommandRequest) -> CommandResul
 /// Formats a result for assertions: the version and response, or the error.
 pub fn outcome_text(result: &CommandResult) -> String {
     match result {
-        Ok((answer, replay)) => {
-            format!("{} {} {replay:?}", answer.version, answer.response.as_str())
+        Ok((recorded, replay)) => {
+            format!("{} {} {replay:?}", recorded.version, recorded.response.as_str())
         }
         Err(error) => format!("{error:?}"),
     }

@@ -177,8 +177,8 @@ impl<'d> Sender<'d> {
         failure: Failure,
     ) -> Result<(), DeliveryError> {
         self.report(failure.reason.clone());
-        let asked = failure.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
-        let pause = self.backoff.next_delay().max(asked);
+        let requested = failure.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
+        let pause = self.backoff.next_delay().max(requested);
         let is_own = self.save(&mut stored, token, Some(&failure.reason)).await?;
         let wait_for_reset = async {
             loop {

@@ -11,7 +11,7 @@ pub struct EntityChanges {
     id: EntityId,
     interest: Interest,
     /// The last event of the partition that was examined, and when.
-    seen: (u64, ReadStart),
+    observed: (u64, ReadStart),
 }
 
 impl EntityChanges {
@@ -19,14 +19,14 @@ impl EntityChanges {
     pub fn new(tail: Arc<Tail>, entity: &EntityKey) -> EntityChanges {
         let partition = tail.log().partition_of(entity);
         let interest = tail.follow_partition(&partition);
-        let seen = (0, tail.log().read_start());
-        EntityChanges { tail, partition, id: entity.entity_id.clone(), interest, seen }
+        let expected = (0, tail.log().read_start());
+        EntityChanges { tail, partition, id: entity.entity_id.clone(), interest, observed: expected }
     }
 
     /// Ignores the events that are known now. Call this before reading the entity.
     pub fn mark_unchanged(&mut self) {
         let read_start = self.tail.log().read_start();
-        self.seen = (self.tail.recent().head(&self.partition), read_start);
+        self.observed = (self.tail.recent().head(&self.partition), read_start);
     }
 
     /// Waits until the entity may have a new event, or has lost one. This method is cancel safe.
@@ -37,15 +37,15 @@ impl EntityChanges {
     }
 
     fn may_have_changed(&mut self) -> bool {
-        let ((seen, read_start), recent) = (&mut self.seen, self.tail.recent());
+        let ((observed, read_start), recent) = (&mut self.observed, self.tail.recent());
         if !self.tail.log().no_rollback_since(*read_start) {
             return true;
         }
-        if recent.head(&self.partition) <= *seen {
+        if recent.head(&self.partition) <= *observed {
             return false;
         }
-        let new = recent.after(&self.partition, *seen, usize::MAX).unwrap_or_default();
-        *seen += new.len() as u64;
-        *seen < recent.head(&self.partition) || new.iter().any(|it| it.event().entity_id == self.id)
+        let new = recent.after(&self.partition, *observed, usize::MAX).unwrap_or_default();
+        *observed += new.len() as u64;
+        *observed < recent.head(&self.partition) || new.iter().any(|it| it.event().entity_id == self.id)
     }
 }

@@ -75,7 +75,7 @@ impl EntityReader {
         let version = match event_id {
             0 => 0,
             event_id => {
-                tail.log().last_version(&entity, |place| place.event_id <= event_id).await?
+                tail.log().last_version(&entity, |location| location.event_id <= event_id).await?
             }
         };
         let cut = EntityCut {
@@ -192,7 +192,7 @@ impl EntityReader {
             let is_all = entries.len() == count;
             return Ok((entries, is_all));
         }
-        let last = tail.log().last_version(&self.entity, |place| place.event_id <= head).await?;
+        let last = tail.log().last_version(&self.entity, |position| position.event_id <= head).await?;
         let entries =
             tail.catch_up(&self.sequence(), (self.cut.version, last), wanted, bytes_max).await?;
         let is_all = entries.last().map_or(self.cut.version, |entry| entry.event().version) >= last;

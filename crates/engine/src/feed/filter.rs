@@ -38,7 +38,7 @@ impl Filter {
         // The event that closed the entity looks like those that were emptied afterwards.
         let ids = std::slice::from_ref(&event.entity_id);
         let newest = Box::pin(log.newest_places_seen(&entity.entity_type, ids)).await?;
-        let last = newest.into_iter().flatten().next().map_or(0, |place| place.version);
+        let last = newest.into_iter().flatten().next().map_or(0, |position| position.version);
         if erased.len() == REMEMBERED_MAX {
             erased.clear();
         }

@@ -18,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 struct Inner {
     tail: Arc<Tail>,
     metrics: FeedMetrics,
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -69,7 +69,7 @@ impl Feed {
         Feed(Arc::new(Inner {
             tail,
             metrics: FeedMetrics::new(),
-            places: Arc::new(Semaphore::new(options.followers_max)),
+            slots: Arc::new(Semaphore::new(options.followers_max)),
             _task: task,
         }))
     }
@@ -80,7 +80,7 @@ impl Feed {
     }
 
     fn count(&self) -> Result<Counted, FeedError> {
-        let permit = self.0.places.clone().try_acquire_owned().map_err(|_| FeedError::TooMany)?;
+        let permit = self.0.slots.clone().try_acquire_owned().map_err(|_| FeedError::TooMany)?;
         self.0.metrics.followers.increment(1.0);
         Ok(Counted { metrics: self.0.metrics.clone(), _permit: permit })
     }
@@ -179,7 +179,7 @@ impl Feed {
 
     /// The number of follower slots that clients can still take.
     pub fn free_slots(&self) -> usize {
-        self.0.places.available_permits()
+        self.0.slots.available_permits()
     }
 }
 

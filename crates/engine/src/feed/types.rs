@@ -18,7 +18,7 @@ const READS: usize = 4;
 /// A reader at a cut through the partitions of some types.
 pub(super) struct TypesReader {
     /// The types that are read; the cut may hold positions of further types.
-    asked: Vec<EntityType>,
+    requested: Vec<EntityType>,
     shards: usize,
     cut: TypesCut,
     /// The identity of the log when reading started.
@@ -27,7 +27,7 @@ pub(super) struct TypesReader {
 
 /// An entry selected for a page, with the index of its partition.
 struct Taken {
-    place: usize,
+    position: usize,
     entry: Arc<Entry>,
 }
 
@@ -36,7 +36,7 @@ impl TypesReader {
     /// keeps its position in the cut.
     pub fn new(
         tail: &Tail,
-        asked: Vec<EntityType>,
+        sent: Vec<EntityType>,
         since: Option<Cut>,
         is_now: bool,
     ) -> Result<TypesReader, FeedError> {
@@ -51,13 +51,13 @@ impl TypesReader {
             }
         };
         let shards = usize::from(tail.log().shards().get());
-        for entity_type in &asked {
+        for entity_type in &sent {
             if is_now {
                 cut.positions.insert(entity_type.clone(), tail.recent().heads(entity_type, shards));
             }
             cut.positions.entry(entity_type.clone()).or_insert_with(|| vec![0; shards]);
         }
-        Ok(TypesReader { asked, shards, cut, log })
+        Ok(TypesReader { requested: sent, shards, cut, log })
     }
 
     pub fn token(&self) -> String {
@@ -65,46 +65,46 @@ impl TypesReader {
     }
 
     /// Partitions are numbered consecutively across the requested types.
-    fn partition(&self, place: usize) -> Partition {
+    fn partition(&self, index: usize) -> Partition {
         Partition {
-            entity_type: self.asked[place / self.shards].clone(),
-            shard: ShardId((place % self.shards) as u16),
+            entity_type: self.requested[index / self.shards].clone(),
+            shard: ShardId((index % self.shards) as u16),
         }
     }
 
-    fn position(&self, place: usize) -> u64 {
+    fn position(&self, index: usize) -> u64 {
         self.cut
             .positions
-            .get(&self.asked[place / self.shards])
-            .map_or(0, |positions| positions[place % self.shards])
+            .get(&self.requested[index / self.shards])
+            .map_or(0, |positions| positions[index % self.shards])
     }
 
-    fn set_position(cut: &mut TypesCut, asked: &[EntityType], place: usize, event_id: u64) {
-        let shards = cut.positions.get(&asked[0]).map_or(1, Vec::len);
-        if let Some(positions) = cut.positions.get_mut(&asked[place / shards]) {
-            positions[place % shards] = event_id;
+    fn set_position(cut: &mut TypesCut, requested: &[EntityType], index: usize, event_id: u64) {
+        let shards = cut.positions.get(&requested[0]).map_or(1, Vec::len);
+        if let Some(positions) = cut.positions.get_mut(&requested[index / shards]) {
+            positions[index % shards] = event_id;
         }
     }
 
     /// The heads of all partitions, by index.
     fn heads(&self, tail: &Tail) -> Vec<u64> {
         let recent = tail.recent();
-        self.asked.iter().flat_map(|entity_type| recent.heads(entity_type, self.shards)).collect()
+        self.requested.iter().flat_map(|entity_type| recent.heads(entity_type, self.shards)).collect()
     }
 
     /// The number of known events after the cut.
     pub fn lag(&self, tail: &Tail) -> u64 {
         let heads = self.heads(tail).into_iter().enumerate();
-        heads.map(|(place, head)| head.saturating_sub(self.position(place))).sum()
+        heads.map(|(index, head)| head.saturating_sub(self.position(index))).sum()
     }
 
     /// The commit time of the oldest known event after the cut. Reads one event of each partition.
     pub async fn oldest(&self, tail: &Tail) -> Result<Option<i64>, StoreError> {
         let mut times = Vec::new();
-        for (place, head) in self.heads(tail).into_iter().enumerate() {
-            if self.position(place) < head {
+        for (index, head) in self.heads(tail).into_iter().enumerate() {
+            if self.position(index) < head {
                 let first =
-                    tail.read(&self.partition(place), (self.position(place), head), 1, 1).await?;
+                    tail.read(&self.partition(index), (self.position(index), head), 1, 1).await?;
                 times.extend(first.first().map(|entry| entry.stored.committed_at));
             }
         }
@@ -112,14 +112,14 @@ impl TypesReader {
     }
 
     pub fn is_ahead(&self, tail: &Tail) -> bool {
-        self.heads(tail).into_iter().enumerate().any(|(place, head)| self.position(place) > head)
+        self.heads(tail).into_iter().enumerate().any(|(index, head)| self.position(index) > head)
     }
 
     /// Returns whether the log still contains the newest event that the reader passed. A node that
     /// started after a rollback has no other way to detect it.
     pub async fn is_same_log(&self, tail: &Tail) -> Result<bool, StoreError> {
         let newest = self.cut.newest.as_ref();
-        let Some((partition, event_id)) = newest.and_then(|newest| newest.place(&self.asked))
+        let Some((partition, event_id)) = newest.and_then(|newest| newest.place(&self.requested))
         else {
             return Ok(true);
         };
@@ -135,7 +135,7 @@ impl TypesReader {
     }
 
     pub fn is_at_start(&self) -> bool {
-        (0..self.asked.len() * self.shards).all(|place| self.position(place) == 0)
+        (0..self.requested.len() * self.shards).all(|index| self.position(index) == 0)
     }
 
     pub async fn next(
@@ -153,7 +153,7 @@ impl TypesReader {
             let mut pending: Vec<(usize, u64)> = heads
                 .into_iter()
                 .enumerate()
-                .filter(|(place, head)| self.position(*place) < *head)
+                .filter(|(index, head)| self.position(*index) < *head)
                 .collect();
             if pending.is_empty() {
                 break false;
@@ -161,12 +161,12 @@ impl TypesReader {
             if taken.len() >= limit || bytes >= bytes_max || scanned >= SCAN_MAX {
                 break true;
             }
-            let first = pending.partition_point(|(place, _)| *place < self.cut.turn as usize);
+            let first = pending.partition_point(|(index, _)| *index < self.cut.turn as usize);
             pending.rotate_left(first);
             let room = limit - taken.len();
             let waiting: u64 = pending
                 .iter()
-                .map(|(place, head)| head - self.position(*place))
+                .map(|(index, head)| head - self.position(*index))
                 .fold(0, u64::saturating_add);
             let share = if waiting <= room as u64 {
                 room
@@ -194,14 +194,14 @@ impl TypesReader {
                 };
                 self.cut.newest = Some(passed.newer(self.cut.newest.take()));
             }
-            for Taken { place, entry } in read {
-                Self::set_position(&mut self.cut, &self.asked, place, entry.event().event_id);
-                self.cut.turn = (place + 1) as u32;
+            for Taken { position: index, entry } in read {
+                Self::set_position(&mut self.cut, &self.requested, index, entry.event().event_id);
+                self.cut.turn = (index + 1) as u32;
                 scanned += 1;
                 let shows = filter.shows(tail.log(), &entry).await;
                 if shows.inspect_err(|_| self.cut = before.clone())? {
                     bytes += entry.weight();
-                    taken.push(Taken { place, entry });
+                    taken.push(Taken { position: index, entry });
                 }
             }
         };
@@ -220,23 +220,23 @@ impl TypesReader {
     ) -> Result<Vec<Taken>, StoreError> {
         let mut read = Vec::new();
         let (mut bytes, mut failed) = (0, None);
-        for places in pending.chunks(READS) {
+        for indexes in pending.chunks(READS) {
             if read.len() >= room || bytes >= bytes_max {
                 break;
             }
-            let left = (bytes_max - bytes).div_ceil(places.len());
-            let reads = places.iter().map(|(place, head)| async move {
+            let left = (bytes_max - bytes).div_ceil(indexes.len());
+            let reads = indexes.iter().map(|(index, head)| async move {
                 let entries = tail
-                    .read(&self.partition(*place), (self.position(*place), *head), share, left)
+                    .read(&self.partition(*index), (self.position(*index), *head), share, left)
                     .await;
-                (*place, entries)
+                (*index, entries)
             });
-            for (place, entries) in join_all(reads).await {
+            for (index, entries) in join_all(reads).await {
                 match entries {
                     Ok(entries) => {
                         let fits = entries.into_iter().take(room - read.len());
                         let before = read.len();
-                        read.extend(fits.map(|entry| Taken { place, entry }));
+                        read.extend(fits.map(|entry| Taken { position: index, entry }));
                         bytes +=
                             read[before..].iter().map(|taken| taken.entry.weight()).sum::<usize>();
                     }
@@ -260,15 +260,15 @@ impl TypesReader {
         let mut keyed: Vec<(i64, Taken)> = taken
             .drain(..)
             .map(|taken| {
-                let time = newest.entry(taken.place).or_insert(i64::MIN);
+                let time = newest.entry(taken.position).or_insert(i64::MIN);
                 *time = taken.entry.stored.committed_at.max(*time);
                 (*time, taken)
             })
             .collect();
-        keyed.sort_by_key(|(time, taken)| (*time, taken.place, taken.entry.event().event_id));
+        keyed.sort_by_key(|(time, taken)| (*time, taken.position, taken.entry.event().event_id));
         let last = keyed.len().saturating_sub(1);
-        let give = |(number, (_, Taken { place, entry })): (usize, (i64, Taken))| {
-            Self::set_position(&mut cut, &self.asked, place, entry.event().event_id);
+        let give = |(number, (_, Taken { position: index, entry })): (usize, (i64, Taken))| {
+            Self::set_position(&mut cut, &self.requested, index, entry.event().event_id);
             let token = match tokens {
                 Tokens::None => None,
                 Tokens::Each if number == last => Some(self.token()),
@@ -291,11 +291,11 @@ impl TypesReader {
         filter: &mut Filter,
         limit: usize,
     ) -> Result<Vec<Arc<Entry>>, StoreError> {
-        let mut ends: Vec<End> = (0..self.asked.len() * self.shards)
-            .filter(|place| self.position(*place) > 0)
-            .map(|place| End {
-                place,
-                next: self.position(place),
+        let mut ends: Vec<End> = (0..self.requested.len() * self.shards)
+            .filter(|index| self.position(*index) > 0)
+            .map(|index| End {
+                position: index,
+                next: self.position(index),
                 oldest: i64::MAX,
                 newest: None,
                 read: VecDeque::new(),
@@ -312,7 +312,7 @@ impl TypesReader {
                 for ends in unknown.chunks_mut(READS) {
                     let fills = ends
                         .iter_mut()
-                        .map(|end| end.fill(tail, self.partition(end.place), share, bytes_max));
+                        .map(|end| end.fill(tail, self.partition(end.position), share, bytes_max));
                     join_all(fills).await.into_iter().collect::<Result<Vec<()>, _>>()?;
                     for end in ends {
                         held += end.bytes();
@@ -325,13 +325,13 @@ impl TypesReader {
             let newest = ends
                 .iter_mut()
                 .filter(|end| end.newest.is_some())
-                .max_by_key(|end| (end.newest, std::cmp::Reverse(end.place)));
+                .max_by_key(|end| (end.newest, std::cmp::Reverse(end.position)));
             let Some(end) = newest else { break };
             if end.read.is_empty() {
-                end.fill(tail, self.partition(end.place), 1, 1).await?;
+                end.fill(tail, self.partition(end.position), 1, 1).await?;
             }
             let Some(entry) = end.take() else { break };
-            Self::set_position(&mut self.cut, &self.asked, end.place, entry.event().event_id - 1);
+            Self::set_position(&mut self.cut, &self.requested, end.position, entry.event().event_id - 1);
             scanned += 1;
             if filter.shows(tail.log(), &entry).await? {
                 bytes += entry.weight();
@@ -344,7 +344,7 @@ impl TypesReader {
 
 /// The position in a partition that is read backwards.
 struct End {
-    place: usize,
+    position: usize,
     /// The event to be read next.
     next: u64,
     /// The time of the last event taken. Earlier events never sort as newer.

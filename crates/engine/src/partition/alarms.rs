@@ -20,7 +20,7 @@ pub struct Alarms {
     by_address: Mutex<HashMap<String, Arc<Notify>>>,
     /// Notified for addresses that have no poller.
     pub other: Notify,
-    news: AtomicU64,
+    changes: AtomicU64,
     /// When the last command that was not fired by a task committed.
     last_client: Mutex<Option<Instant>>,
 }
@@ -33,18 +33,18 @@ impl Alarms {
 
     /// A counter that changes whenever this node schedules or reschedules a task.
     pub fn news(&self) -> u64 {
-        self.news.load(Ordering::Acquire)
+        self.changes.load(Ordering::Acquire)
     }
 
     /// Signals that a task of this address may be due.
     pub fn ring(&self, address: &str) {
-        self.news.fetch_add(1, Ordering::Release);
+        self.changes.fetch_add(1, Ordering::Release);
         self.by_address.lock().get(address).map_or(&self.other, Arc::as_ref).notify_one();
     }
 
     /// Signals that a task of any address may be due.
     pub fn ring_all(&self) {
-        self.news.fetch_add(1, Ordering::Release);
+        self.changes.fetch_add(1, Ordering::Release);
         self.by_address.lock().values().for_each(|alarm| alarm.notify_one());
         self.other.notify_one();
     }
@@ -55,7 +55,7 @@ impl Alarms {
     }
 
     /// Called after these events have committed.
-    pub(super) fn hear(&self, partition: &Partition, events: &[Event]) {
+    pub(super) fn note_events(&self, partition: &Partition, events: &[Event]) {
         if tracing::enabled!(target: "quokka::fired", tracing::Level::DEBUG) {
             events.iter().for_each(|event| log_fired(partition, event));
         }
@@ -70,7 +70,7 @@ impl Alarms {
         if events.iter().all(|event| event.tasks.is_none()) {
             return;
         }
-        self.news.fetch_add(1, Ordering::Release);
+        self.changes.fetch_add(1, Ordering::Release);
         let now = handler_time();
         for new in Effects::of(partition, events).changes.values().flatten() {
             if new.first.planned(now) < now + SOON {

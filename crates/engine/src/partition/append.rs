@@ -6,7 +6,7 @@
 //! after a database crash.
 
 use super::shared::Shared;
-use super::under_way;
+use super::in_flight;
 use quokka_platform::backoff::Backoff;
 use quokka_platform::metrics::{BatchMetrics, Conflict};
 use quokka_storage::store::AppendError;
@@ -22,7 +22,7 @@ pub(super) struct Append<'s> {
     /// Whether an attempt had an unknown outcome. If so, a conflict may be with that attempt.
     pub was_unknown: bool,
     pub backoff: Backoff,
-    _under_way: under_way::Append<'s>,
+    _under_way: in_flight::Append<'s>,
 }
 
 impl Append<'_> {

@@ -5,7 +5,7 @@ use super::command::CommandError;
 use super::queue::Envelope;
 use super::trace::Trace;
 use super::unique::Taken;
-use quokka_core::{Answer, CommandId, EntityId, Replay};
+use quokka_core::{CommandResponse, CommandId, EntityId, Replay};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// The verdict on one command of a batch.
 pub(super) enum Verdict {
     /// The command has a response, from this attempt or an earlier one.
-    Answer(Arc<Answer>, Replay),
+    Response(Arc<CommandResponse>, Replay),
     /// The command failed and was not recorded.
     Failed(CommandError),
     /// The command has to wait for the next batch.
@@ -180,10 +180,10 @@ impl Batch {
         for index in (from..self.verdicts.len()).rev() {
             let (command, verdict) =
                 (&self.first_attempts[index].command, &mut self.verdicts[index]);
-            if let Some(Verdict::Answer(answer, replay)) = verdict
-                && answer.is_recorded()
+            if let Some(Verdict::Response(response, replay)) = verdict
+                && response.is_recorded()
                 && (*replay == Replay::First
-                    || self.in_doubt.contains(&(index, answer.position.event_id)))
+                    || self.in_doubt.contains(&(index, response.position.event_id)))
             {
                 committed.insert(&command.entity_id);
             } else if runs_again(verdict) && committed.contains(&command.entity_id) {
@@ -236,7 +236,7 @@ impl Batch {
     /// Returns whether a retry must run, because the first attempt's verdict does not apply to it.
     fn must_run(&self, first: usize, retry: &Envelope) -> bool {
         match &self.verdicts[first] {
-            Some(Verdict::Answer(answer, _)) => !answer.is_recorded(),
+            Some(Verdict::Response(response, _)) => !response.is_recorded(),
             Some(Verdict::Archived) => false,
             Some(Verdict::Failed(_)) => !self.first_attempts[first].is_same_request(retry),
             Some(Verdict::Later | Verdict::Abandoned | Verdict::Transaction) | None => true,

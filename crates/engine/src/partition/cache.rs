@@ -9,7 +9,7 @@ use super::snapshot::Snapshot;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use quokka_core::{
-    Answer, CommandId, EntityId, EntityType, Json, LoadedEntity, Partition, State, StateRows,
+    CommandResponse, CommandId, EntityId, EntityType, Json, LoadedEntity, Partition, State, StateRows,
     Version,
 };
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const ENTRY_OVERHEAD: u64 = 160;
 const ENTRIES_EXPECTED: usize = 10_000;
 
 type StateKey = (EntityType, EntityId);
-type AnswerKey = (EntityType, EntityId, CommandId);
+type ResponseKey = (EntityType, EntityId, CommandId);
 
 /// An entity's newest state, as this node last saw it.
 #[derive(Debug, Clone)]
@@ -85,23 +85,23 @@ impl Weighter<StateKey, CachedState> for Weigh {
     }
 }
 
-impl Weighter<AnswerKey, (u64, Arc<Answer>)> for Weigh {
-    fn weight(&self, _: &AnswerKey, (_, answer): &(u64, Arc<Answer>)) -> u64 {
-        ENTRY_OVERHEAD + answer.weight() as u64
+impl Weighter<ResponseKey, (u64, Arc<CommandResponse>)> for Weigh {
+    fn weight(&self, _: &ResponseKey, (_, response): &(u64, Arc<CommandResponse>)) -> u64 {
+        ENTRY_OVERHEAD + response.weight() as u64
     }
 }
 
 /// Both caches, each bounded by bytes.
 pub(super) struct Caches {
     states: Cache<StateKey, CachedState, Weigh>,
-    answers: Cache<AnswerKey, (u64, Arc<Answer>), Weigh>,
+    responses: Cache<ResponseKey, (u64, Arc<CommandResponse>), Weigh>,
 }
 
 impl Caches {
     pub fn new(bytes_max: u64) -> Caches {
         Caches {
             states: Cache::with_weighter(ENTRIES_EXPECTED, bytes_max, Weigh),
-            answers: Cache::with_weighter(ENTRIES_EXPECTED, bytes_max, Weigh),
+            responses: Cache::with_weighter(ENTRIES_EXPECTED, bytes_max, Weigh),
         }
     }
 
@@ -117,31 +117,31 @@ impl Caches {
         self.states.remove(&(partition.entity_type.clone(), id.clone()));
     }
 
-    pub fn answer(
+    pub fn response(
         &self,
         beginning: u64,
         partition: &Partition,
         id: &EntityId,
         command_id: &CommandId,
-    ) -> Option<Arc<Answer>> {
+    ) -> Option<Arc<CommandResponse>> {
         let kept =
-            self.answers.get(&(partition.entity_type.clone(), id.clone(), command_id.clone()))?;
-        Some(kept).filter(|(noted, _)| *noted == beginning).map(|(_, answer)| answer)
+            self.responses.get(&(partition.entity_type.clone(), id.clone(), command_id.clone()))?;
+        Some(kept).filter(|(noted, _)| *noted == beginning).map(|(_, response)| response)
     }
 
     /// Caches a durable response that was committed or read under this `beginning`.
-    pub fn cache_response(&self, beginning: u64, answer: &Arc<Answer>) {
+    pub fn cache_response(&self, beginning: u64, response: &Arc<CommandResponse>) {
         let key = (
-            answer.position.partition.entity_type.clone(),
-            answer.entity_id.clone(),
-            answer.command_id.clone(),
+            response.position.partition.entity_type.clone(),
+            response.entity_id.clone(),
+            response.command_id.clone(),
         );
-        self.answers.insert(key, (beginning, answer.clone()));
+        self.responses.insert(key, (beginning, response.clone()));
     }
 
     /// Evicts all entries of the matching entities.
     pub fn forget(&self, is_lost: impl Fn(&EntityId) -> bool) {
         self.states.retain(|(_, entity_id), _| !is_lost(entity_id));
-        self.answers.retain(|(_, entity_id, _), _| !is_lost(entity_id));
+        self.responses.retain(|(_, entity_id, _), _| !is_lost(entity_id));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::partitions::Partitions;
 use quokka_core::unique::Claims;
-use quokka_core::{EntityKey, Event, Guards, Head, Needs, Place};
+use quokka_core::{EntityKey, Event, Guards, Head, Needs, EventPosition};
 use quokka_storage::store::{AppendError, StoreError};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 impl Partitions {
     /// Appends an entity's final event unless it exists, and returns its position. Returns `None`
     /// if the entity has no events.
-    pub async fn close(&self, entity: &EntityKey) -> Result<Option<Place>, StoreError> {
+    pub async fn close(&self, entity: &EntityKey) -> Result<Option<EventPosition>, StoreError> {
         let (log, store) = (self.log(), self.store());
         let partition = log.partition_of(entity);
         for _ in 0..ATTEMPTS_MAX {

@@ -1,7 +1,7 @@
 //! The request, result and error types of commands and bundles.
 
 use quokka_core::{
-    Answer, CommandId, CommandName, EntityId, EntityType, EventOutcome, Failure, Json, Partition,
+    CommandResponse, CommandId, CommandName, EntityId, EntityType, EventOutcome, Failure, Json, Partition,
     Position, Precondition, Replay, Version,
 };
 use quokka_storage::store::StoreError;
@@ -38,8 +38,8 @@ impl Command {
         version: Version,
         outcome: EventOutcome,
         response: Json,
-    ) -> Arc<Answer> {
-        Arc::new(Answer {
+    ) -> Arc<CommandResponse> {
+        Arc::new(CommandResponse {
             position: Position { partition: partition.clone(), event_id: 0 },
             entity_id: self.entity_id.clone(),
             version,
@@ -74,7 +74,7 @@ pub enum CommandError {
     Failed(Failure),
     /// The command id was used for another command or request, and `refuse_reuse` is set.
     #[error("the command id was used before")]
-    Reused(Box<Answer>),
+    Reused(Box<CommandResponse>),
     /// The entity type does not exist. The command had no effect.
     #[error("unknown entity type")]
     UnknownEntityType,
@@ -110,7 +110,7 @@ impl From<StoreError> for CommandError {
 }
 
 /// A recorded response, and whether it is a replay.
-pub type CommandResult = Result<(Arc<Answer>, Replay), CommandError>;
+pub type CommandResult = Result<(Arc<CommandResponse>, Replay), CommandError>;
 
 /// One command of a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -169,13 +169,13 @@ pub enum Refusal {
     /// There is no such entity type.
     UnknownEntityType,
     /// Its command id is already recorded outside this bundle.
-    Recorded(Box<Answer>),
+    Recorded(Box<CommandResponse>),
     /// Its command id is recorded for another command or request, and `refuse_reuse` is set.
-    Reused(Box<Answer>),
+    Reused(Box<CommandResponse>),
 }
 
 /// The responses to a bundle's commands, in order, and whether they are a replay.
-pub type BundleResult = Result<(Vec<Arc<Answer>>, Replay), BundleError>;
+pub type BundleResult = Result<(Vec<Arc<CommandResponse>>, Replay), BundleError>;
 
 /// The time that handlers see: milliseconds since 1970.
 pub(super) fn handler_time() -> i64 {

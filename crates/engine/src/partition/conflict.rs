@@ -11,7 +11,7 @@ use super::command::CommandError;
 use super::run::Run;
 use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
 use super::snapshot::{Accept, Stale};
-use quokka_core::{Answer, EntityId, Event, LoadedEntity, Replay, State, StoredEvent};
+use quokka_core::{CommandResponse, EntityId, Event, LoadedEntity, Replay, State, StoredEvent};
 use std::sync::Arc;
 
 /// An append that conflicted on a unique key.
@@ -25,7 +25,7 @@ pub(super) struct Conflicted<'a> {
 }
 
 /// What was found in the database after a conflict.
-pub(super) enum Found {
+pub(super) enum ConflictLookup {
     /// All events of the append: an earlier attempt has committed.
     OwnEvents,
     /// Some commands were recorded already. The others must run again.
@@ -44,7 +44,7 @@ impl PartitionContext {
         batch: &mut Batch,
         run: &Run,
         append: Conflicted<'_>,
-    ) -> Result<Found, CommandError> {
+    ) -> Result<ConflictLookup, CommandError> {
         let may_have_landed = self.may_have_landed(append);
         if may_have_landed {
             let event_ids = append.events.iter().map(|event| event.event_id);
@@ -57,25 +57,25 @@ impl PartitionContext {
         let may_hold_fresh = may_have_landed && append.indices.iter().any(is_fresh);
         if !append.was_unknown && !may_hold_fresh && check() == Err(Stale::Fence) {
             // The next attempt searches the archive separately, and unique keys cover the rest.
-            return Ok(Found::Changes);
+            return Ok(ConflictLookup::Changes);
         }
         let are_taken = self.look_up_holders(batch, run).await?;
         let without_tasks = self.without_tasks(batch, append.indices).await?;
         // A command that has committed must not be deferred, however large its append was.
         let bytes_max = RECORDED_BYTES_MAX + append.events.iter().map(Event::weight).sum::<usize>();
-        let recorded = self.answer_recorded(batch, append.indices, bytes_max).await?;
+        let recorded = self.respond_recorded(batch, append.indices, bytes_max).await?;
         batch.drop_fired(&without_tasks);
         let has_landed = may_have_landed && self.recognize(batch, append, &recorded);
         let have_moved = self.refresh_states(run).await?;
         Ok(if has_landed {
             batch.may_still_land = false;
-            Found::OwnEvents
+            ConflictLookup::OwnEvents
         } else if recorded.len() < append.events.len() || recorded.iter().any(Option::is_some) {
-            Found::OtherCommands
+            ConflictLookup::OtherCommands
         } else if have_moved || are_taken || !without_tasks.is_empty() || check().is_err() {
-            Found::Changes
+            ConflictLookup::Changes
         } else {
-            Found::NewHead
+            ConflictLookup::NewHead
         })
     }
 
@@ -99,8 +99,8 @@ impl PartitionContext {
             if stored.as_ref().is_some_and(|stored| is_same(event, &stored.event)) {
                 count += 1;
                 if append.was_unknown {
-                    let answer = Arc::new(Answer::of(&self.partition, event));
-                    batch.decide(*index, Verdict::Answer(answer, Replay::First));
+                    let response = Arc::new(CommandResponse::of(&self.partition, event));
+                    batch.decide(*index, Verdict::Response(response, Replay::First));
                 }
             }
         }

@@ -13,7 +13,7 @@ use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
 use super::snapshot::{Accept, Snapshot};
 use super::state_encoder::EntityChange;
 use futures_util::FutureExt;
-use quokka_core::{Answer, Event, Outcome, Replay, StoredEvent};
+use quokka_core::{CommandResponse, Event, Outcome, Replay, StoredEvent};
 use quokka_storage::log::ReadStart;
 use std::sync::Arc;
 use tokio::time::timeout_at;
@@ -37,14 +37,14 @@ impl PartitionContext {
     }
 
     /// Sends a command's result to its caller.
-    pub fn answer(&self, envelope: Envelope, verdict: Verdict) {
+    pub fn respond(&self, envelope: Envelope, verdict: Verdict) {
         let result = match verdict {
-            Verdict::Answer(answer, quokka_core::Replay::Mismatch)
+            Verdict::Response(response, quokka_core::Replay::Mismatch)
                 if self.shared.options.refuse_reuse =>
             {
-                Err(CommandError::Reused(Box::new(Answer::clone(&answer))))
+                Err(CommandError::Reused(Box::new(CommandResponse::clone(&response))))
             }
-            Verdict::Answer(answer, replay) => Ok((answer, replay)),
+            Verdict::Response(response, replay) => Ok((response, replay)),
             Verdict::Failed(error) => Err(error),
             Verdict::Transaction => match self.shared.transactions.get() {
                 Some(submit) => return submit(self.partition.entity_type.clone(), envelope),
@@ -57,16 +57,16 @@ impl PartitionContext {
             handlers.counters.count(&command.name, metrics::outcome(&result), time);
             handlers.counters.name_if_slow(&command.entity_id, &command.name, time);
         }
-        envelope.answer(result);
+        envelope.respond(result);
     }
 
     /// After a commit, gives the recorded commands their verdicts and caches the responses and new
     /// states.
     pub fn accept(&self, batch: &mut Batch, run: &Run, indices: &[usize], events: &[Event]) {
         for (index, event) in indices.iter().zip(events) {
-            let answer = Arc::new(Answer::of(&self.partition, event));
-            self.shared.caches.cache_response(run.snapshot.read_start.beginning, &answer);
-            batch.decide(*index, Verdict::Answer(answer, Replay::First));
+            let response = Arc::new(CommandResponse::of(&self.partition, event));
+            self.shared.caches.cache_response(run.snapshot.read_start.beginning, &response);
+            batch.decide(*index, Verdict::Response(response, Replay::First));
         }
         for EntityChange { before, after, .. } in
             run.bases.iter().filter(|base| base.after.version > base.before.version)
@@ -112,7 +112,7 @@ impl PartitionContext {
     /// Replays the commands that are already recorded, and returns their events in the order of
     /// `indices`. If these exceed `bytes_max`, later commands are deferred to the next batch, and
     /// the result is shorter.
-    pub async fn answer_recorded(
+    pub async fn respond_recorded(
         &self,
         batch: &mut Batch,
         indices: &[usize],
@@ -147,10 +147,10 @@ impl PartitionContext {
         for (index, stored) in indices.iter().zip(found) {
             let Some(stored) = stored else { continue };
             let command = &batch.first_attempts[*index].command;
-            let answer = Arc::new(Answer::of(&self.partition, &stored.event));
-            let replay = answer.replay_for(&command.name, &command.request);
-            self.shared.caches.cache_response(read_start.beginning, &answer);
-            batch.decide(*index, Verdict::Answer(answer, replay));
+            let response = Arc::new(CommandResponse::of(&self.partition, &stored.event));
+            let replay = response.replay_for(&command.name, &command.request);
+            self.shared.caches.cache_response(read_start.beginning, &response);
+            batch.decide(*index, Verdict::Response(response, replay));
         }
     }
 
@@ -205,7 +205,7 @@ impl PartitionContext {
             .map(|at| run.indices[*at])
             .filter(|index| !batch.first_attempts[*index].command.is_fresh_id)
             .collect();
-        self.answer_recorded(batch, &known, RECORDED_BYTES_MAX).await?;
+        self.respond_recorded(batch, &known, RECORDED_BYTES_MAX).await?;
         let basis = self.basis(batch, &run, &failed);
         let Some(changed) = self.read(|| self.shared.confirm_refusals(&basis).boxed()).await?
         else {
@@ -227,7 +227,7 @@ impl PartitionContext {
                 Outcome::Failed(failure) => Verdict::Failed(CommandError::Failed(failure)),
                 Outcome::Read { outcome, response, version } => {
                     let command = &batch.first_attempts[index].command;
-                    Verdict::Answer(
+                    Verdict::Response(
                         command.unrecorded(&self.partition, version, outcome, response),
                         Replay::First,
                     )

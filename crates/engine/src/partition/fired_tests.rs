@@ -151,15 +151,15 @@ async fn simulate(seed: u64, faults: Faults) -> (usize, usize) {
     let store = MemoryStore::simulated(seed, 1 + (seed % 3) as u16, faults);
     let nodes = [node(&store), node(&store)];
     let client = async |number: u64| {
-        let (mut rng, mut seen, mut gone) =
+        let (mut rng, mut observed, mut gone) =
             (StdRng::seed_from_u64(seed << 8 | number), Vec::new(), 0);
         for step in 0..8 {
-            seen.extend(store.tasks());
+            observed.extend(store.tasks());
             let mut commands = Vec::new();
             for at in 0..4 {
                 let entity = ENTITIES[rng.random_range(0..3)];
                 let line = ["x", "x a", "x b", "x every", "y", "y c", "*"][rng.random_range(0..7)];
-                let old = seen.iter().rev().nth(rng.random_range(0..6));
+                let old = observed.iter().rev().nth(rng.random_range(0..6));
                 commands.push(match (old, rng.random_range(0..10)) {
                     (Some((task, pending)), 0) => cancelled(task, pending),
                     (Some((task, pending)), 1..6) => fired(task, pending, rng.random_range(0..2)),

@@ -41,10 +41,10 @@ impl ActiveHandlers {
         targets: &Arc<Targets>,
         release: Option<ReleaseId>,
     ) -> ActiveHandlers {
-        let reshaped = (handlers.description().shape > 0).then(|| SystemCommand::Reshape.name());
+        let migrated = (handlers.description().shape > 0).then(|| SystemCommand::Reshape.name());
         let counters = CommandCounters::new(
             handlers.entity_type(),
-            handlers.commands().keys().chain(&reshaped),
+            handlers.commands().keys().chain(&migrated),
         );
         ActiveHandlers {
             handlers: handlers.clone(),

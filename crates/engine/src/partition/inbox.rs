@@ -7,7 +7,7 @@ use super::prepared::Prepared;
 use super::quarantine::Quarantine;
 use super::queue::{Envelope, LookUp, RETRY_AFTER, Request};
 use super::shared::PartitionContext;
-use quokka_core::{Answer, CommandId, EntityId};
+use quokka_core::{CommandResponse, CommandId, EntityId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -95,7 +95,7 @@ impl Inbox {
                     if let Some(Request::LookUp(look_up)) =
                         self.quarantine.join(&entity_id, Request::LookUp(look_up))
                     {
-                        prepared.look_ups.push(look_up);
+                        prepared.lookups.push(look_up);
                     }
                 }
             }
@@ -126,19 +126,19 @@ impl Inbox {
         }
         let command = &envelope.command;
         if !command.is_fresh_id
-            && let Some(answer) =
+            && let Some(response) =
                 self.context.cached_response(&command.entity_id, &command.command_id)
         {
-            let replay = answer.replay_for(&command.name, &command.request);
+            let replay = response.replay_for(&command.name, &command.request);
             if envelope.claim() {
-                self.context.answer(envelope, Verdict::Answer(answer, replay));
+                self.context.respond(envelope, Verdict::Response(response, replay));
             }
             return;
         }
         let entity_id = envelope.command.entity_id.clone();
         if self.quarantine.is_full(&entity_id, self.context.shared.options.queue_max) {
             // These requests have left the bounded queue, so they need their own limit.
-            self.context.answer(
+            self.context.respond(
                 envelope,
                 Verdict::Failed(CommandError::Overloaded { retry_after: RETRY_AFTER }),
             );
@@ -166,20 +166,20 @@ impl Inbox {
 
     /// Responds to the callers of a batch. Commands without a result return to the front of the
     /// inbox, ahead of newer requests.
-    pub fn answer(&mut self, batch: Decided, look_ups: Vec<LookUp>) {
+    pub fn respond(&mut self, batch: Decided, lookups: Vec<LookUp>) {
         let mut again = Vec::new();
         for (first, retry) in batch.retries {
             let (first, verdict) = &batch.first_attempts[first];
             match verdict {
-                Verdict::Answer(answer, _) if answer.is_recorded() => {
-                    let replay = answer.replay_for(&retry.command.name, &retry.command.request);
-                    self.context.answer(retry, Verdict::Answer(answer.clone(), replay));
+                Verdict::Response(response, _) if response.is_recorded() => {
+                    let replay = response.replay_for(&retry.command.name, &retry.command.request);
+                    self.context.respond(retry, Verdict::Response(response.clone(), replay));
                 }
                 Verdict::Failed(error) if first.is_same_request(&retry) => {
-                    self.context.answer(retry, Verdict::Failed(error.clone()))
+                    self.context.respond(retry, Verdict::Failed(error.clone()))
                 }
                 Verdict::Archived => self.quarantine.look_up(&self.context, retry),
-                Verdict::Answer(..)
+                Verdict::Response(..)
                 | Verdict::Failed(_)
                 | Verdict::Later
                 | Verdict::Abandoned
@@ -191,17 +191,17 @@ impl Inbox {
             match verdict {
                 Verdict::Later => later.push(envelope),
                 Verdict::Archived => self.quarantine.look_up(&self.context, envelope),
-                verdict => self.context.answer(envelope, verdict),
+                verdict => self.context.respond(envelope, verdict),
             }
         }
         for envelope in later.into_iter().chain(again).rev() {
             envelope.release();
             self.carried.push_front(Request::Command(envelope));
         }
-        for look_up in look_ups {
+        for look_up in lookups {
             let context = self.context.clone();
             self.context.shared.workers.spawn(async move {
-                let found = context.find_answer(&look_up.entity_id, &look_up.command_id).await;
+                let found = context.find_response(&look_up.entity_id, &look_up.command_id).await;
                 let _ = look_up.reply.send(found);
             });
         }
@@ -212,23 +212,23 @@ impl PartitionContext {
     /// Returns the cached response, provided that the log has certainly not lost it. Commands of
     /// tasks are excluded: if one arrives again, its task row is back, which is often the first
     /// sign of a failover.
-    fn cached_response(&self, entity_id: &EntityId, command_id: &CommandId) -> Option<Arc<Answer>> {
+    fn cached_response(&self, entity_id: &EntityId, command_id: &CommandId) -> Option<Arc<CommandResponse>> {
         let log = &self.shared.log;
         self.shared
             .caches
-            .answer(log.published().beginning(), &self.partition, entity_id, command_id)
+            .response(log.published().beginning(), &self.partition, entity_id, command_id)
             .filter(|_| !command_id.origin().is_task() && log.is_sure())
     }
 
-    async fn find_answer(
+    async fn find_response(
         &self,
         entity_id: &EntityId,
         command_id: &CommandId,
-    ) -> Result<Option<Arc<Answer>>, CommandError> {
-        if let Some(answer) = self.cached_response(entity_id, command_id) {
-            return Ok(Some(answer));
+    ) -> Result<Option<Arc<CommandResponse>>, CommandError> {
+        if let Some(response) = self.cached_response(entity_id, command_id) {
+            return Ok(Some(response));
         }
         let mut found = self.find(&[(entity_id.clone(), command_id.clone())]).await?;
-        Ok(found.pop().flatten().map(|stored| Arc::new(Answer::of(&self.partition, &stored.event))))
+        Ok(found.pop().flatten().map(|stored| Arc::new(CommandResponse::of(&self.partition, &stored.event))))
     }
 }

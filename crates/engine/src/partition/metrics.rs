@@ -8,7 +8,7 @@ use quokka_platform::metrics::CommandOutcome;
 pub(super) fn outcome(result: &CommandResult) -> CommandOutcome {
     match result {
         Ok((_, Replay::Again | Replay::Mismatch)) => CommandOutcome::Replayed,
-        Ok((answer, Replay::First)) => match answer.outcome {
+        Ok((response, Replay::First)) => match response.outcome {
             EventOutcome::Accepted => CommandOutcome::Accepted,
             EventOutcome::Rejected => CommandOutcome::Rejected,
         },

@@ -45,7 +45,7 @@ mod snapshot;
 mod state_encoder;
 mod trace;
 mod turns;
-mod under_way;
+mod in_flight;
 mod unique;
 mod worker;
 #[cfg(test)]
@@ -62,6 +62,6 @@ pub use command::{
 pub use fired::TASK_IS_GONE;
 pub use handlers::keeps;
 pub use partitions::Partitions;
-pub use queue::{HeldUntilAnswered, Pending};
+pub use queue::{HeldUntilResponse, Pending};
 pub use shared::Options;
 pub(crate) use trace::Sampled;

@@ -73,9 +73,9 @@ async fn a_retry_that_must_run_keeps_its_position() {
                 .await
                 .unwrap(),
         );
-        let answers = join_all(pending.into_iter().map(Pending::answer)).await;
+        let responses = join_all(pending.into_iter().map(Pending::answer)).await;
         let versions: Vec<u64> =
-            answers.into_iter().flatten().map(|(answer, _)| answer.version).collect();
+            responses.into_iter().flatten().map(|(response, _)| response.version).collect();
         assert_eq!(versions, [1, 2, 3], "seed {seed}");
     }
 }

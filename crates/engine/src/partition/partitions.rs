@@ -6,12 +6,12 @@ use super::bundle::BundleContext;
 use super::cache::Caches;
 use super::command::{BundleResult, Bundled, Command, CommandError, WhenFull};
 use super::handlers::keeps;
-use super::queue::{self, Envelope, HeldUntilAnswered, Pending, Request};
+use super::queue::{self, Envelope, HeldUntilResponse, Pending, Request};
 use super::registry::{Queue, Registry};
 use super::shared::{Options, STATES_BYTES_MAX, Shared};
 use super::trace::{Sampled, Trace};
-use super::under_way::UnderWay;
-use quokka_core::{Answer, CommandId, CommandName, EntityId, EntityKey, EntityType, ShardId};
+use super::in_flight::UnderWay;
+use quokka_core::{CommandResponse, CommandId, CommandName, EntityId, EntityKey, EntityType, ShardId};
 use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::jobs::Job;
 use quokka_platform::metrics::BatchMetrics;
@@ -85,7 +85,7 @@ impl Partitions {
         shared.transactions.get_or_init(|| {
             Box::new(move |entity_type, envelope| match scheduler.upgrade() {
                 Some(scheduler) => scheduler.adopt_transaction(entity_type, envelope),
-                None => envelope.answer(Err(CommandError::ShuttingDown)),
+                None => envelope.respond(Err(CommandError::ShuttingDown)),
             })
         });
         let partitions = Partitions(Arc::new(Inner {
@@ -117,7 +117,7 @@ impl Partitions {
         command: Command,
         when_full: WhenFull,
         timeout: Duration,
-        kept: HeldUntilAnswered,
+        kept: HeldUntilResponse,
     ) -> Result<Pending, CommandError> {
         self.submit_traced(entity_type, command, when_full, timeout, kept, None).await
     }
@@ -129,7 +129,7 @@ impl Partitions {
         command: Command,
         when_full: WhenFull,
         timeout: Duration,
-        kept: HeldUntilAnswered,
+        kept: HeldUntilResponse,
         sampled: Option<Sampled>,
     ) -> Result<Pending, CommandError> {
         if when_full == WhenFull::Refuse {
@@ -150,11 +150,11 @@ impl Partitions {
             queue.waits_for_storage.clone(),
             kept,
         );
-        let place = tokio::time::timeout(timeout, queue.requests.reserve())
+        let permit = tokio::time::timeout(timeout, queue.requests.reserve())
             .await
             .map_err(|_| CommandError::Overloaded { retry_after: queue::RETRY_AFTER })?;
         self.trace(&mut envelope, entity_type, sampled);
-        self.enter(&queue, place, Request::Command(envelope))?;
+        self.enter(&queue, permit, Request::Command(envelope))?;
         Ok(pending)
     }
 
@@ -164,7 +164,7 @@ impl Partitions {
         entity_type: &EntityType,
         command: Command,
         timeout: Duration,
-        kept: HeldUntilAnswered,
+        kept: HeldUntilResponse,
     ) -> Result<Pending, CommandError> {
         self.try_submit_traced(entity_type, command, timeout, kept, None)
     }
@@ -175,7 +175,7 @@ impl Partitions {
         entity_type: &EntityType,
         command: Command,
         timeout: Duration,
-        kept: HeldUntilAnswered,
+        kept: HeldUntilResponse,
         sampled: Option<Sampled>,
     ) -> Result<Pending, CommandError> {
         if self.is_transaction(entity_type, &command.name) {
@@ -195,14 +195,14 @@ impl Partitions {
             queue.waits_for_storage.clone(),
             kept,
         );
-        let place = match queue.requests.try_reserve() {
+        let permit = match queue.requests.try_reserve() {
             Err(mpsc::error::TrySendError::Full(())) => {
                 return Err(CommandError::Overloaded { retry_after: queue::RETRY_AFTER });
             }
-            place => place.map_err(|_| mpsc::error::SendError(())),
+            permit => permit.map_err(|_| mpsc::error::SendError(())),
         };
         self.trace(&mut envelope, entity_type, sampled);
-        self.enter(&queue, place, Request::Command(envelope))?;
+        self.enter(&queue, permit, Request::Command(envelope))?;
         Ok(pending)
     }
 
@@ -242,12 +242,12 @@ impl Partitions {
     fn enter(
         &self,
         queue: &Queue,
-        place: Result<mpsc::Permit<'_, Request>, mpsc::error::SendError<()>>,
+        permit: Result<mpsc::Permit<'_, Request>, mpsc::error::SendError<()>>,
         request: Request,
     ) -> Result<(), CommandError> {
-        let place = place.map_err(|_| CommandError::ShuttingDown)?;
+        let permit = permit.map_err(|_| CommandError::ShuttingDown)?;
         self.0.shared.queued.fetch_add(1, Ordering::Relaxed);
-        place.send(request);
+        permit.send(request);
         queue.arrivals.note(&queue.requests);
         Ok(())
     }
@@ -283,15 +283,15 @@ impl Partitions {
         &self,
         entity: &EntityKey,
         command_id: &CommandId,
-    ) -> Result<Option<Arc<Answer>>, CommandError> {
+    ) -> Result<Option<Arc<CommandResponse>>, CommandError> {
         let timeout = self.0.shared.options.timeout;
         let queue = self.queue(&entity.entity_type, &entity.entity_id)?;
         let (request, found) = queue::look_up(entity.entity_id.clone(), command_id.clone());
-        let ask = async {
+        let query = async {
             self.enter(&queue, queue.requests.reserve().await, request)?;
             found.await.map_err(|_| CommandError::ShuttingDown)?
         };
-        tokio::time::timeout(timeout, ask).await.unwrap_or(Err(CommandError::OutcomeUnknown))
+        tokio::time::timeout(timeout, query).await.unwrap_or(Err(CommandError::OutcomeUnknown))
     }
 
     /// The active handlers.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 #[derive(Default)]
 pub(super) struct Prepared {
     pub batch: Batch,
-    pub look_ups: Vec<LookUp>,
+    pub lookups: Vec<LookUp>,
     /// The outcomes so far, based on the states that the previous batch writes. `None` if no
     /// handlers have run.
     pub run: Option<Run>,
@@ -31,7 +31,7 @@ pub(super) struct Prepared {
 
 impl Prepared {
     pub fn is_empty(&self) -> bool {
-        self.batch.first_attempts.is_empty() && self.look_ups.is_empty()
+        self.batch.first_attempts.is_empty() && self.lookups.is_empty()
     }
 
     pub fn is_running(&self) -> bool {
@@ -109,7 +109,7 @@ impl Prepared {
     /// that would restart their process.
     pub async fn into_requests(mut self) -> Vec<Request> {
         self.finish_running().await;
-        let look_ups = self.look_ups.into_iter().map(Request::LookUp);
-        self.batch.into_envelopes().map(Request::Command).chain(look_ups).collect()
+        let lookups = self.lookups.into_iter().map(Request::LookUp);
+        self.batch.into_envelopes().map(Request::Command).chain(lookups).collect()
     }
 }

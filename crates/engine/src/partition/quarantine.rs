@@ -17,7 +17,7 @@ use super::command::CommandError;
 use super::handlers::ActiveHandlers;
 use super::queue::{Envelope, Request};
 use super::shared::PartitionContext;
-use quokka_core::{Answer, EntityId, StoredEvent};
+use quokka_core::{CommandResponse, EntityId, StoredEvent};
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -110,7 +110,7 @@ impl Quarantine {
         };
         let context = context.clone();
         context.shared.workers.clone().spawn(async move {
-            let envelope = context.answer_from_archive(envelope).await;
+            let envelope = context.respond_from_archive(envelope).await;
             if let Some(ended) = &mut ending.ended {
                 ended.envelope = envelope;
             }
@@ -148,18 +148,18 @@ impl Quarantine {
 
 impl PartitionContext {
     /// Replays the command if it is recorded anywhere, and otherwise returns it.
-    async fn answer_from_archive(self: &Arc<Self>, mut envelope: Envelope) -> Option<Envelope> {
+    async fn respond_from_archive(self: &Arc<Self>, mut envelope: Envelope) -> Option<Envelope> {
         let key = (envelope.command.entity_id.clone(), envelope.command.command_id.clone());
         let read_start = self.shared.log.read_start();
         let fence = self.refresh_catalog().await.map(|()| self.shared.log.catalog().fence);
         let verdict = match (self.find(std::slice::from_ref(&key)).await, fence) {
             (Ok(found), Ok(fence)) => match found.into_iter().flatten().next() {
                 Some(StoredEvent { event, .. }) => {
-                    let answer = Arc::new(Answer::of(&self.partition, &event));
+                    let response = Arc::new(CommandResponse::of(&self.partition, &event));
                     let replay =
-                        answer.replay_for(&envelope.command.name, &envelope.command.request);
-                    self.shared.caches.cache_response(read_start.beginning, &answer);
-                    Verdict::Answer(answer, replay)
+                        response.replay_for(&envelope.command.name, &envelope.command.request);
+                    self.shared.caches.cache_response(read_start.beginning, &response);
+                    Verdict::Response(response, replay)
                 }
                 None => {
                     envelope.release();
@@ -170,7 +170,7 @@ impl PartitionContext {
             // This attempt had no effect, but an earlier one is probably recorded.
             (Err(_), _) | (_, Err(_)) => Verdict::Failed(CommandError::OutcomeUnknown),
         };
-        self.answer(envelope, verdict);
+        self.respond(envelope, verdict);
         None
     }
 
@@ -201,7 +201,7 @@ impl PartitionContext {
                 Some(envelope)
             }
             verdict => {
-                self.answer(envelope, verdict);
+                self.respond(envelope, verdict);
                 None
             }
         }

@@ -4,14 +4,14 @@
 //! is abandoned while queued never runs, so its failure is definite. Once the worker has claimed
 //! it, a caller that times out gets an unknown outcome.
 //!
-//! The command's guard ([`HeldUntilAnswered`]) is dropped by whichever end finishes first.
+//! The command's guard ([`HeldUntilResponse`]) is dropped by whichever end finishes first.
 
 use super::cause::Overload;
 use super::command::{Command, CommandError, CommandResult, handler_time};
 use super::trace::Trace;
 use parking_lot::Mutex;
 use quokka_core::tasks::Firing;
-use quokka_core::{Answer, CommandId, EntityId};
+use quokka_core::{CommandResponse, CommandId, EntityId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// A guard that is dropped when the command completes or is abandoned, even if the response has not
 /// been read yet.
-pub type HeldUntilAnswered = Option<Box<dyn Send + Sync>>;
+pub type HeldUntilResponse = Option<Box<dyn Send + Sync>>;
 
 const QUEUED: u8 = 0;
 const CLAIMED: u8 = 1;
@@ -40,16 +40,16 @@ pub(super) enum Request {
 pub(super) struct LookUp {
     pub entity_id: EntityId,
     pub command_id: CommandId,
-    pub reply: oneshot::Sender<Found>,
+    pub reply: oneshot::Sender<LookupResult>,
 }
 
 /// The result of a lookup.
-pub(super) type Found = Result<Option<Arc<Answer>>, CommandError>;
+pub(super) type LookupResult = Result<Option<Arc<CommandResponse>>, CommandError>;
 
 /// What both ends of a command share.
 struct Ticket {
-    place: AtomicU8,
-    kept: Mutex<HeldUntilAnswered>,
+    stage: AtomicU8,
+    kept: Mutex<HeldUntilResponse>,
 }
 
 impl Ticket {
@@ -80,14 +80,14 @@ impl Envelope {
     /// Claims the command. Returns `false` if its caller has abandoned it; it must then be dropped.
     pub fn claim(&self) -> bool {
         self.ticket
-            .place
+            .stage
             .compare_exchange(QUEUED, CLAIMED, Ordering::AcqRel, Ordering::Acquire)
             .is_ok()
     }
 
     /// Returns whether the caller stopped waiting before the command was claimed.
     pub fn is_abandoned(&self) -> bool {
-        self.ticket.place.load(Ordering::Acquire) == ABANDONED
+        self.ticket.stage.load(Ordering::Acquire) == ABANDONED
     }
 
     /// Returns whether the caller has stopped waiting, before or after the claim.
@@ -97,12 +97,12 @@ impl Envelope {
 
     /// Releases the claim. Allowed only if nothing has been sent to the database for the command.
     pub fn release(&self) {
-        self.ticket.place.store(QUEUED, Ordering::Release);
+        self.ticket.stage.store(QUEUED, Ordering::Release);
     }
 
-    pub fn answer(self, result: CommandResult) {
+    pub fn respond(self, result: CommandResult) {
         if let Some(trace) = &self.trace {
-            trace.command_answered(&result);
+            trace.command_responded(&result);
         }
         self.ticket.release_held();
         // This fails if the caller has stopped waiting.
@@ -174,24 +174,24 @@ pub struct Pending {
     is_fresh_id: bool,
     ticket: Arc<Ticket>,
     waits_for_storage: Arc<WaitsForStorage>,
-    answer: oneshot::Receiver<CommandResult>,
+    response: oneshot::Receiver<CommandResult>,
 }
 
 impl Pending {
     /// Waits for the response, at most until the command's deadline.
     pub async fn answer(mut self) -> CommandResult {
-        match tokio::time::timeout_at(self.deadline, &mut self.answer).await {
+        match tokio::time::timeout_at(self.deadline, &mut self.response).await {
             Ok(Ok(result)) => result,
             // The worker panicked while it held the command, or the process is ending.
             Ok(Err(_)) => Err(CommandError::OutcomeUnknown),
             Err(_) if self.abandon() => Err(self.waits_for_storage.reason(self.is_fresh_id)),
-            Err(_) => self.answer.try_recv().unwrap_or(Err(CommandError::OutcomeUnknown)),
+            Err(_) => self.response.try_recv().unwrap_or(Err(CommandError::OutcomeUnknown)),
         }
     }
 
     fn abandon(&self) -> bool {
         self.ticket
-            .place
+            .stage
             .compare_exchange(QUEUED, ABANDONED, Ordering::AcqRel, Ordering::Acquire)
             .is_ok()
     }
@@ -209,10 +209,10 @@ pub(super) fn command(
     command: Command,
     deadline: Instant,
     waits_for_storage: Arc<WaitsForStorage>,
-    kept: HeldUntilAnswered,
+    kept: HeldUntilResponse,
 ) -> (Envelope, Pending) {
-    let (reply, answer) = oneshot::channel();
-    let ticket = Arc::new(Ticket { place: AtomicU8::new(QUEUED), kept: Mutex::new(kept) });
+    let (reply, result) = oneshot::channel();
+    let ticket = Arc::new(Ticket { stage: AtomicU8::new(QUEUED), kept: Mutex::new(kept) });
     let now = handler_time();
     let now = Firing::of(&command.command_id).map_or(now, |firing| firing.handler_time(now));
     let pending = Pending {
@@ -220,7 +220,7 @@ pub(super) fn command(
         is_fresh_id: command.is_fresh_id,
         ticket: ticket.clone(),
         waits_for_storage,
-        answer,
+        response: result,
     };
     (
         Envelope {
@@ -242,7 +242,7 @@ pub(super) fn command(
 pub(super) fn look_up(
     entity_id: EntityId,
     command_id: CommandId,
-) -> (Request, oneshot::Receiver<Found>) {
+) -> (Request, oneshot::Receiver<LookupResult>) {
     let (reply, found) = oneshot::channel();
     (Request::LookUp(LookUp { entity_id, command_id, reply }), found)
 }
@@ -256,7 +256,7 @@ mod tests {
     fn arrivals_wake_nobody_after_a_cancelled_wait() {
         let (arrivals, (requests, _queue)) = (Arrivals::default(), mpsc::channel(1));
         assert!(arrivals.wait_for(1, || 0).now_or_never().is_none());
-        let _place = requests.try_reserve().unwrap();
+        let _permit = requests.try_reserve().unwrap();
         arrivals.note(&requests);
         assert!(arrivals.reached.notified().now_or_never().is_none());
     }

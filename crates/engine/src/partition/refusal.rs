@@ -70,7 +70,7 @@ pub(super) async fn changed<'r>(
         ids.push(entity.before.id.clone());
     }
     let reads = by_type.iter().map(|(name, (_, ids))| log.newest_places_seen(name, ids));
-    let places = try_join_all(reads).await?.into_iter().flatten();
-    let all = by_type.values().flat_map(|(entities, _)| entities).zip(places);
-    Ok(all.filter(|(one, place)| !one.before.is_still(*place)).map(|(one, _)| *one).collect())
+    let positions = try_join_all(reads).await?.into_iter().flatten();
+    let all = by_type.values().flat_map(|(entities, _)| entities).zip(positions);
+    Ok(all.filter(|(one, position)| !one.before.is_still(*position)).map(|(one, _)| *one).collect())
 }

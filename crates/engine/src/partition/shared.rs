@@ -7,7 +7,7 @@ use super::command::CommandError;
 use super::handlers::{ActiveHandlers, keeps};
 use super::queue::{Arrivals, Envelope, WaitsForStorage};
 use super::snapshot::Snapshot;
-use super::under_way::UnderWay;
+use super::in_flight::UnderWay;
 use arc_swap::ArcSwapOption;
 use futures_util::future::{BoxFuture, FutureExt};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};

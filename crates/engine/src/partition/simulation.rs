@@ -9,7 +9,7 @@ use super::{Command, CommandError, CommandResult, Options, Partitions, Pending, 
 use async_trait::async_trait;
 use quokka_core::batch::{Call, Decision, HandlerFault, HandlerFaultKind, SchemaError};
 use quokka_core::{
-    Answer, Change, CommandId, CommandName, Creates, EntityId, EntityKey, EntityType, Event,
+    CommandResponse, Change, CommandId, CommandName, Creates, EntityId, EntityKey, EntityType, Event,
     Failure, HandlerVersion, Json, Outcome, Precondition, Replay, Work,
 };
 use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
@@ -26,7 +26,7 @@ use tokio::time::Instant;
 /// `add N` adds to the state and rejects a negative sum, `open` creates, `break` fails.
 pub(super) struct Counter {
     description: Description,
-    asked: AtomicUsize,
+    runs: AtomicUsize,
 }
 
 impl Counter {
@@ -53,7 +53,7 @@ impl Counter {
                 commands,
                 entity_id_max: 20,
             },
-            asked: AtomicUsize::new(0),
+            runs: AtomicUsize::new(0),
         };
         BTreeMap::from([(account(), Arc::new(counter) as Arc<dyn Handlers>)])
     }
@@ -104,7 +104,7 @@ impl Handlers for Counter {
 
     /// Quarantine must not affect results, so every fifth command is suspect.
     fn is_suspect(&self, _: &EntityId, _: &CommandName) -> bool {
-        self.asked.fetch_add(1, Ordering::Relaxed) % 5 == 4
+        self.runs.fetch_add(1, Ordering::Relaxed) % 5 == 4
     }
 
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
@@ -184,7 +184,7 @@ pub(super) async fn run_to_string(node: &Partitions, entity: &str, id: &str, lin
 /// Formats a result for assertions.
 pub(super) fn to_string(result: CommandResult) -> String {
     match result {
-        Ok((answer, replay)) => format!("v{} {} {:?}", answer.version, answer.response, replay),
+        Ok((recorded, replay)) => format!("v{} {} {:?}", recorded.version, recorded.response, replay),
         Err(CommandError::Failed(failure)) => {
             format!("{failure:?}").split([' ', '(']).next().unwrap().to_owned()
         }
@@ -226,8 +226,8 @@ async fn no_trace_a_stale_state_never_decides_a_failure() {
     assert_eq!(run_to_string(&other, "a", "2", "add 1").await, "v2 6 First");
     let mut demanding = command("a", "3", "add 1");
     demanding.precondition = Some(Precondition::Version(2));
-    let answer = run(&first, demanding).await.unwrap();
-    assert_eq!((answer.0.version, answer.1), (3, Replay::First));
+    let response = run(&first, demanding).await.unwrap();
+    assert_eq!((response.0.version, response.1), (3, Replay::First));
 }
 
 #[tokio::test(start_paused = true)]
@@ -241,8 +241,8 @@ async fn concurrent_duplicates_share_one_response() {
             node.submit(&account(), command("a", "same", line), WhenFull::Refuse).await.unwrap(),
         );
     }
-    let answers = futures_util::future::join_all(tries.into_iter().map(Pending::answer)).await;
-    let replays: Vec<Replay> = answers.iter().map(|answer| answer.as_ref().unwrap().1).collect();
+    let responses = futures_util::future::join_all(tries.into_iter().map(Pending::answer)).await;
+    let replays: Vec<Replay> = responses.iter().map(|response| response.as_ref().unwrap().1).collect();
     assert_eq!(replays.iter().filter(|replay| **replay == Replay::First).count(), 1);
     assert_eq!(replays[20], Replay::Mismatch);
     assert_eq!(store.rows().len(), 1);
@@ -257,12 +257,12 @@ async fn a_retry_of_a_failed_command_runs_if_its_request_differs() {
             node.submit(&account(), command("a", "same", line), WhenFull::Refuse).await.unwrap(),
         );
     }
-    let answers = futures_util::future::join_all(tries.into_iter().map(Pending::answer)).await;
-    let observed: Vec<String> = answers
+    let responses = futures_util::future::join_all(tries.into_iter().map(Pending::answer)).await;
+    let observed: Vec<String> = responses
         .iter()
-        .map(|answer| {
-            answer.as_ref().map_or("failed".into(), |(answer, replay)| {
-                format!("{} {replay:?}", answer.response)
+        .map(|recorded| {
+            recorded.as_ref().map_or("failed".into(), |(recorded, replay)| {
+                format!("{} {replay:?}", recorded.response)
             })
         })
         .collect();
@@ -305,14 +305,14 @@ async fn a_lookup_waits_for_earlier_commands() {
     let pending =
         node.submit(&account(), command("a", "1", "add 1"), WhenFull::Refuse).await.unwrap();
     let found = node.look_up(&key, &CommandId::trusted("1")).await.unwrap();
-    assert_eq!(found.map(|answer| answer.version), Some(1));
+    assert_eq!(found.map(|response| response.version), Some(1));
     pending.answer().await.unwrap();
 }
 
 /// The results that a client observed.
 #[derive(Default)]
 pub(super) struct Observed {
-    pub answers: Vec<Arc<Answer>>,
+    pub responses: Vec<Arc<CommandResponse>>,
     /// Commands that definitely failed and were not retried.
     pub refused: Vec<(EntityId, CommandId)>,
 }
@@ -338,8 +338,8 @@ pub(super) async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) 
         let mut is_doubtful = id == "shared";
         loop {
             match run(&nodes[rng.random_range(0..2)], command(entity, &id, &line)).await {
-                Ok((answer, _)) => {
-                    observed.answers.push(answer);
+                Ok((response, _)) => {
+                    observed.responses.push(response);
                     break;
                 }
                 Err(CommandError::Failed(Failure::HandlerFailed(_))) if line == "break" => break,
@@ -395,16 +395,16 @@ pub(super) fn check_log(seed: u64, store: &MemoryStore, all: &Observed) {
     let recorded: HashMap<_, _> =
         events.iter().map(|event| ((&event.entity_id, &event.command_id), *event)).collect();
     let mut observed = HashSet::new();
-    for answer in &all.answers {
+    for response in &all.responses {
         let event = recorded
-            .get(&(&answer.entity_id, &answer.command_id))
-            .unwrap_or_else(|| panic!("seed {seed}: {answer:?} was returned but not recorded"));
+            .get(&(&response.entity_id, &response.command_id))
+            .unwrap_or_else(|| panic!("seed {seed}: {response:?} was returned but not recorded"));
         assert_eq!(
-            **answer,
-            Answer::of(&answer.position.partition, event),
+            **response,
+            CommandResponse::of(&response.position.partition, event),
             "seed {seed}: the response matches the recorded event"
         );
-        observed.insert((answer.entity_id.clone(), answer.command_id.clone()));
+        observed.insert((response.entity_id.clone(), response.command_id.clone()));
     }
     assert_eq!(observed.len(), events.len(), "seed {seed}: every event has a response");
     for (entity, command) in &all.refused {
@@ -424,7 +424,7 @@ async fn simulate(seed: u64, faults: Faults) {
     let mut all = Observed::default();
     for client in clients {
         let observed = client.await.unwrap();
-        all.answers.extend(observed.answers);
+        all.responses.extend(observed.responses);
         all.refused.extend(observed.refused);
     }
     for node in nodes.iter() {
@@ -445,16 +445,16 @@ async fn check_after_losses(
 ) {
     // A node that is still connected notices within a second that the server was replaced.
     tokio::time::sleep(Duration::from_millis(1100)).await;
-    let mut answers = Vec::new();
-    for (number, observed) in all.answers.iter().enumerate() {
+    let mut replies = Vec::new();
+    for (number, observed) in all.responses.iter().enumerate() {
         let again = Command {
             entity_id: observed.entity_id.clone(),
             command_id: observed.command_id.clone(),
             ..command("a", "-", "add 1")
         };
-        answers.push(loop {
+        replies.push(loop {
             match run(&nodes[number % 2], again.clone()).await {
-                Ok((answer, _)) => break answer,
+                Ok((response, _)) => break response,
                 Err(
                     CommandError::Overloaded { .. }
                     | CommandError::Unavailable(_)
@@ -465,7 +465,7 @@ async fn check_after_losses(
         });
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    check_log(seed, store, &Observed { answers, refused: Vec::new() });
+    check_log(seed, store, &Observed { responses: replies, refused: Vec::new() });
 }
 
 /// The database repeatedly fails over to a server that lacks the newest events, while the nodes
@@ -488,7 +488,7 @@ async fn rollback_safe_the_log_continues_from_the_surviving_events() {
         }
         let mut all = Observed::default();
         for client in clients {
-            all.answers.extend(client.await.unwrap().answers);
+            all.responses.extend(client.await.unwrap().responses);
         }
         check_after_losses(seed, &store, &nodes, &all).await;
     }

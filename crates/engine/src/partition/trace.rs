@@ -53,7 +53,7 @@ struct Noted {
     span: Span,
     steps: Vec<Done>,
     runs: usize,
-    answered: Option<(CommandOutcome, SystemTime)>,
+    responded: Option<(CommandOutcome, SystemTime)>,
 }
 
 /// The kind of a step.
@@ -114,7 +114,7 @@ fn list(texts: impl IntoIterator<Item = String>) -> Value {
 
 impl Trace {
     fn new(tracer: &'static Tracer, span: Span) -> Arc<Trace> {
-        let noted = Noted { span, steps: Vec::new(), runs: 0, answered: None };
+        let noted = Noted { span, steps: Vec::new(), runs: 0, responded: None };
         Arc::new(Trace { tracer, noted: Mutex::new(Some(noted)) })
     }
 
@@ -131,7 +131,7 @@ impl Trace {
             Span::new(format!("{entity_type}.{name}"), parent, SystemTime::now() - waited);
         span.set("quokka.entity.type", entity_type.to_string());
         span.set("quokka.command.name", name.to_owned());
-        if tracer.tells_ids() {
+        if tracer.records_ids() {
             span.set("quokka.entity.id", command.entity_id.to_string());
             span.set("quokka.command.id", command.command_id.to_string());
         }
@@ -152,7 +152,7 @@ impl Trace {
             "quokka.bundle.commands",
             list(commands.iter().map(name).collect::<BTreeSet<_>>()),
         );
-        if tracer.tells_ids() {
+        if tracer.records_ids() {
             let entity = |one: &Bundled| format!("{}/{}", one.entity_type, one.command.entity_id);
             span.set("quokka.bundle.entities", list(commands.iter().take(IDS_MAX).map(entity)));
         }
@@ -163,16 +163,16 @@ impl Trace {
         self.noted.lock().as_mut().map(change);
     }
 
-    pub fn command_answered(&self, result: &CommandResult) {
+    pub fn command_responded(&self, result: &CommandResult) {
         self.note(|noted| {
-            if let Ok((answer, _)) = result {
-                noted.span.count("quokka.shard", answer.position.partition.shard.0);
+            if let Ok((response, _)) = result {
+                noted.span.count("quokka.shard", response.position.partition.shard.0);
             }
-            noted.answered = Some((metrics::outcome(result), SystemTime::now()));
+            noted.responded = Some((metrics::outcome(result), SystemTime::now()));
         });
     }
 
-    pub fn bundle_answered(&self, result: &BundleResult) {
+    pub fn bundle_responded(&self, result: &BundleResult) {
         let of = |error: CommandError| metrics::outcome(&Err(error));
         let outcome = match result {
             Ok((_, Replay::First)) => CommandOutcome::Accepted,
@@ -191,17 +191,17 @@ impl Trace {
             if let Err(BundleError::Refused { index, .. }) = result {
                 noted.span.count("quokka.bundle.refused_index", *index);
             }
-            noted.answered = Some((outcome, SystemTime::now()));
+            noted.responded = Some((outcome, SystemTime::now()));
         });
     }
 }
 
 impl Drop for Trace {
     fn drop(&mut self) {
-        let Some(Noted { mut span, steps, runs, answered }) = self.noted.get_mut().take() else {
+        let Some(Noted { mut span, steps, runs, responded: completed }) = self.noted.get_mut().take() else {
             return;
         };
-        let (outcome, ended) = answered.unzip();
+        let (outcome, ended) = completed.unzip();
         let ended = ended.unwrap_or_else(SystemTime::now);
         span.set("quokka.outcome", outcome.map_or("abandoned", CommandOutcome::label));
         span.count("quokka.runs", runs);

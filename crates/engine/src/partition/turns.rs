@@ -62,14 +62,14 @@ impl Turns {
         // groups, the same one is therefore first in every queue, and they cannot deadlock.
         // `unconstrained` is needed because a task that has used up its coop budget would not join
         // a queue when polled.
-        let take_places = poll_fn(|context| {
+        let enqueue = poll_fn(|context| {
             let _others_wait = gate.lock();
             for turn in &mut waiting {
                 let _ = turn.as_mut().poll(context);
             }
             Poll::Ready(())
         });
-        unconstrained(take_places).await;
+        unconstrained(enqueue).await;
         if timeout(wait_max, join_all(waiting.iter_mut())).await.is_ok() {
             let turns = waiting.iter_mut().filter_map(|turn| turn.as_mut().take_output());
             return Ok(Turns(

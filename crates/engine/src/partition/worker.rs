@@ -17,7 +17,7 @@
 use super::batch::Batch;
 use super::command::CommandError;
 use super::commit::Commit;
-use super::conflict::{Conflicted, Found};
+use super::conflict::{Conflicted, ConflictLookup};
 use super::inbox::Inbox;
 use super::prepared::Prepared;
 use super::queue::{LookUp, Request};
@@ -95,7 +95,7 @@ impl Worker {
         let mut prepared = Prepared::default();
         loop {
             if prepared.is_empty() {
-                self.answer_callers();
+                self.respond_to_callers();
                 if !self.inbox.wait().await {
                     return;
                 }
@@ -121,7 +121,7 @@ impl Worker {
     async fn settle(&mut self, mut prepared: Prepared) -> Prepared {
         prepared.finish_running().await;
         let mut turn = self.turn.clone().lock_owned().await;
-        let Prepared { mut batch, look_ups, mut run, .. } = prepared;
+        let Prepared { mut batch, lookups: look_ups, mut run, .. } = prepared;
         self.head = turn.head.take();
         if turn.bundle_appends != self.bundle_appends {
             // Bundles have appended since, possibly to entities that this batch ran ahead on.
@@ -140,20 +140,20 @@ impl Worker {
         turn.head = self.head.take();
         drop(turn);
         self.context.waits_for_storage.set(false);
-        self.answer_callers();
+        self.respond_to_callers();
         if batch.has_later() {
             // The commands left over from this batch come before those that were gathered since.
             self.requeue(&mut next).await;
         }
         self.decided = Some((batch, look_ups));
         if next.is_running() {
-            self.answer_callers();
+            self.respond_to_callers();
             next.finish_running().await;
         }
         let are_most_waiting = next.batch.first_attempts.len() < self.inbox.len();
         if are_most_waiting && !next.is_empty() && next.can_grow(&self.context.shared.options) {
             // These arrived too late to run ahead, and the next commit would be small without them.
-            self.answer_callers();
+            self.respond_to_callers();
             self.inbox.gather(&mut next, None);
             next.start(&self.context, &HashMap::new(), &self.context.shared.log.catalog());
         }
@@ -192,7 +192,7 @@ impl Worker {
         // by now.
         let run = run.filter(|run| run.snapshot.check(log, Accept::SameFence).is_ok());
         if run.is_none() || self.head.is_none() {
-            self.answer_callers();
+            self.respond_to_callers();
         }
         let active = || context.handlers.load_full();
         let handlers = context.shared.wait_for_rules(active, batch.deadline()).await?;
@@ -233,9 +233,9 @@ impl Worker {
                     batch.may_still_land |= was_unknown && run.guards.is_some();
                     let append = Conflicted { indices: &indices, events: &events, was_unknown };
                     match self.after_conflict(batch, &run, append).await? {
-                        Found::OwnEvents => return context.confirm_unrecorded(batch, run).await,
-                        Found::NewHead => {}
-                        Found::OtherCommands | Found::Changes => return Ok(()),
+                        ConflictLookup::OwnEvents => return context.confirm_unrecorded(batch, run).await,
+                        ConflictLookup::NewHead => {}
+                        ConflictLookup::OtherCommands | ConflictLookup::Changes => return Ok(()),
                     }
                 }
                 Commit::TooMany => {
@@ -255,7 +255,7 @@ impl Worker {
             self.head = Some((Some(last.clone()), run.snapshot.catalog.fence));
             let published = self.context.shared.log.published();
             published.publish(run.snapshot.read_start.beginning, &self.context.partition, last);
-            self.context.shared.alarms.hear(&self.context.partition, events);
+            self.context.shared.alarms.note_events(&self.context.partition, events);
         }
     }
 
@@ -265,7 +265,7 @@ impl Worker {
         batch: &mut Batch,
         run: &Run,
         append: Conflicted<'_>,
-    ) -> Result<Found, CommandError> {
+    ) -> Result<ConflictLookup, CommandError> {
         self.head = None;
         // Back off before the read, not after it, or the read would be stale and the next attempt
         // would conflict too.
@@ -275,7 +275,7 @@ impl Worker {
         let found = self.context.reconcile(batch, run, append).await.map_err(|error| {
             if self.context.may_have_landed(append) { CommandError::OutcomeUnknown } else { error }
         })?;
-        if matches!(found, Found::NewHead | Found::Changes) {
+        if matches!(found, ConflictLookup::NewHead | ConflictLookup::Changes) {
             // Another writer was faster.
             self.conflicts += 1;
         }
@@ -299,7 +299,7 @@ impl Worker {
             step.end(committed.appended());
             committed
         });
-        self.answer_callers();
+        self.respond_to_callers();
         let committed = match next {
             // Commands that did not fit in this batch must come first in the next one, and are
             // known only after the commit.
@@ -361,9 +361,9 @@ impl Worker {
         Ok(head)
     }
 
-    fn answer_callers(&mut self) {
-        if let Some((batch, look_ups)) = self.decided.take() {
-            self.inbox.answer(batch.decided(), look_ups);
+    fn respond_to_callers(&mut self) {
+        if let Some((batch, lookups)) = self.decided.take() {
+            self.inbox.respond(batch.decided(), lookups);
         }
     }
 

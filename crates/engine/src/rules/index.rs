@@ -87,8 +87,8 @@ impl<'b> Building<'b> {
     pub async fn finish(&mut self) -> Result<(), RulesError> {
         self.round().await?;
         refuse_misfits(&self.index.entity_type, &self.doubtful)?;
-        let is_whole = self.stored.log.is_durable_since(self.read_start).await?;
-        if is_whole { Ok(()) } else { Err(RulesError::Overtaken) }
+        let is_complete = self.stored.log.is_durable_since(self.read_start).await?;
+        if is_complete { Ok(()) } else { Err(RulesError::Overtaken) }
     }
 
     /// Reindexes the documents that changed or could not be indexed. Returns their number.

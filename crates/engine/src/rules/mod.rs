@@ -1,25 +1,25 @@
 //! The rules of an entity type: its schema version and its unique constraints.
 //!
 //! Modules declare them (`reshape`, `unique`), and the database records which are active on all
-//! nodes ([`quokka_storage::store::rules`]). [`Keeper`] activates new code: it compares it with the
-//! active code (`in_force`), tests it on stored documents (`trial`), builds the `index` of its
+//! nodes ([`quokka_storage::store::rules`]). [`RuleActivator`] activates new code: it compares it with the
+//! active code (`active`), tests it on stored documents (`trial`), builds the `index` of its
 //! unique values, and performs the `switch`. Other nodes then load that code from the database.
-//! A `release` does the same for the code of all types at once. [`Reshaper`] migrates the
+//! A `release` does the same for the code of all types at once. [`Migrator`] migrates the
 //! documents.
 
 mod error;
-pub mod in_force;
+pub mod active;
 mod index;
-mod keeper;
+mod activator;
 mod migrations;
 mod own;
 mod release;
-mod reshaper;
+mod migrator;
 mod stored;
 mod switch;
 pub mod trial;
 
 pub use error::RulesError;
-pub use keeper::{Keeper, Occasion};
+pub use activator::{RuleActivator, Occasion};
 pub use release::Checked;
-pub use reshaper::{Reshaper, Status, TypeStatus};
+pub use migrator::{Migrator, Status, TypeStatus};

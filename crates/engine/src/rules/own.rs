@@ -32,7 +32,7 @@ pub(super) fn identity(rules: &Rules) -> (u64, HandlerVersion) {
 }
 
 /// How code relates to the active rules.
-pub(super) enum Standing {
+pub(super) enum Admission {
     /// It satisfies them.
     Active,
     /// It is to replace them.

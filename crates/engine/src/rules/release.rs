@@ -4,8 +4,8 @@
 //! loaded for. No older code can therefore commit afterwards, even on a node that is frozen.
 
 use super::error::RulesError;
-use super::in_force;
-use super::keeper::{Keeper, Occasion};
+use super::active;
+use super::activator::{RuleActivator, Occasion};
 use super::stored::Stored;
 use super::switch::{self, Switch};
 use crate::partition::keeps;
@@ -31,7 +31,7 @@ pub struct Checked {
     unchanged: Vec<(Arc<dyn Handlers>, u64)>,
 }
 
-impl Keeper {
+impl RuleActivator {
     /// Checks code as a reload does, and changes nothing. `tables` are the types that have one.
     pub async fn check(
         &self,
@@ -48,10 +48,10 @@ impl Keeper {
             });
             if needs_rules || !is_served {
                 let before = self.active_code(entity_type, &rules, &occasion).await?;
-                needs_rules |= in_force::adds_names(&**handlers, before.as_deref());
+                needs_rules |= active::adds_names(&**handlers, before.as_deref());
                 checked.warnings.extend(match tables.contains(entity_type) {
                     true => self.try_on_documents(&**handlers, &rules, &occasion, before).await?,
-                    false => in_force::compare(&**handlers, &rules, before.as_deref())?,
+                    false => active::compare(&**handlers, &rules, before.as_deref())?,
                 });
             }
             match needs_rules {
@@ -62,16 +62,16 @@ impl Keeper {
         Ok(checked)
     }
 
-    /// Builds the unique indexes of the code, and then replaces the pointer `seen` with `next`. The
+    /// Builds the unique indexes of the code, and then replaces the pointer `expected` with `next`. The
     /// tables of its types must exist. Nodes, including this one, do not serve the code yet.
     pub async fn move_pointer(
         &self,
         code: &Checked,
-        seen: Pointer,
+        expected: Pointer,
         next: Pointer,
     ) -> Result<(), RulesError> {
         let (store, log) = (&*self.store, self.partitions.log());
-        let mut all = rules::Switch { pointer: Some((seen, next)), ..Default::default() };
+        let mut all = rules::Switch { pointer: Some((expected, next)), ..Default::default() };
         for (handlers, revision) in &code.unchanged {
             all.unchanged.push((handlers.entity_type().clone(), *revision));
         }
@@ -102,7 +102,7 @@ impl Keeper {
     }
 
     /// Completes when the catalog may have changed, and at least once a second while the database
-    /// is available. [`Keeper::follow`] must be running, and only one task may wait.
+    /// is available. [`RuleActivator::follow`] must be running, and only one task may wait.
     pub async fn polled(&self) {
         self.polled.notified().await;
     }

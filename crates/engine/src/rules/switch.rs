@@ -122,8 +122,8 @@ pub(super) async fn commit(
     if !rules::switch(store, &all).await? {
         return Err(RulesError::Overtaken);
     }
-    for (switch, (entity_type, seen, next)) in switches.iter_mut().zip(all.changes) {
-        if seen.unique.is_some() && next.unique.is_none() {
+    for (switch, (entity_type, expected, next)) in switches.iter_mut().zip(all.changes) {
+        if expected.unique.is_some() && next.unique.is_none() {
             tracing::warn!(%entity_type, "the new code drops all unique constraints");
         }
         tracing::info!(

@@ -96,7 +96,7 @@ pub async fn on_newest(
         before.is_some_and(|before| before.description().unique == handlers.description().unique);
     let (ids, mut misfits) = (stored.changed_last().await?, BTreeMap::new());
     let mut ids = ids.as_slice();
-    let (mut unseen, mut tried) = (handlers.description().functions.unique.clone(), 0);
+    let (mut untested, mut tried) = (handlers.description().functions.unique.clone(), 0);
     let (id_max, mut long_id) = (handlers.entity_id_max(), None);
     while !ids.is_empty() {
         let events = stored.read(&mut ids).await?;
@@ -111,7 +111,7 @@ pub async fn on_newest(
         {
             tried += 1;
             for value in made.iter().flat_map(|made| &made.values) {
-                unseen.retain(|name| *name != value.name);
+                untested.retain(|name| *name != value.name);
             }
             let reason = match (made, earlier.get(at)) {
                 (Err(reason), None) => reason,
@@ -136,7 +136,7 @@ pub async fn on_newest(
              entities remain usable, but transactions and the target of a timer cannot name them"
         )
     });
-    Ok(unseen
+    Ok(untested
         .into_iter()
         .filter(|_| tried > 0 && !keeps_index)
         .map(warning)

@@ -158,10 +158,10 @@ impl Attempt {
         }
         let outcome = self.to.exchange(request).await;
         let status = outcome.as_ref().ok().map(|(reply, _)| reply.status);
-        span.answered(status);
+        span.responded(status);
         count_call(to, status);
         if status.is_some_and(|status| is_processed(status, &self.http)) {
-            turn.answered();
+            turn.responded();
         } else if turn.failed() {
             tracing::warn!(to, status, "calls to a host keep failing; sending one at a time");
         }

@@ -1,11 +1,11 @@
 //! Sends the command of a task and records the result.
 
 use super::runner::Tasks;
-use crate::cluster::{Asker, Pending};
+use crate::cluster::{RequestSender, Pending};
 use crate::partition::{Command, CommandError, TASK_IS_GONE, WhenFull};
 use quokka_core::batch::HandlerFaultKind;
 use quokka_core::tasks::{Firing, OutsideCall, Timer, Wanted};
-use quokka_core::{Answer, CommandName, EntityKey, Event, EventOutcome, Failure, Json, Replay};
+use quokka_core::{CommandResponse, CommandName, EntityKey, Event, EventOutcome, Failure, Json, Replay};
 use quokka_platform::metrics::{TaskOutcome, count_failed_task_command};
 use quokka_storage::log::Order;
 use quokka_storage::store::tasks::{self, Retry, Row, TIMERS};
@@ -119,12 +119,12 @@ impl Tasks {
             precondition: None,
             caller: None,
         };
-        let (router, asker) = (self.0.cluster.router(), Asker::Client { trace_id: traceparent });
-        Ok(router.submit(entity_type, command, WhenFull::Refuse, asker).await?)
+        let (router, sender) = (self.0.cluster.router(), RequestSender::Client { trace_id: traceparent });
+        Ok(router.submit(entity_type, command, WhenFull::Refuse, sender).await?)
     }
 
     /// Waits for the result of a sent command. If the task remains, stores the reason and, for a
-    /// call, the `answer` that is not in the row yet.
+    /// call, the `response` that is not in the row yet.
     pub(super) async fn settle(
         &self,
         row: &Row,
@@ -232,10 +232,10 @@ impl Tasks {
         Ok(events.find(|it| it.outcome == EventOutcome::Accepted).is_some_and(Event::is_deletion))
     }
 
-    async fn is_stored(&self, answer: &Answer) -> Result<bool, StoreError> {
-        let key = [(answer.entity_id.clone(), answer.command_id.clone())];
+    async fn is_stored(&self, response: &CommandResponse) -> Result<bool, StoreError> {
+        let key = [(response.entity_id.clone(), response.command_id.clone())];
         let found =
-            self.partitions().log().find(&answer.position.partition.entity_type, &key).await?;
+            self.partitions().log().find(&response.position.partition.entity_type, &key).await?;
         Ok(found.iter().any(Option::is_some))
     }
 

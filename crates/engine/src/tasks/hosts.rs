@@ -70,7 +70,7 @@ impl Hosts {
 }
 
 impl Turn {
-    pub fn answered(self) {
+    pub fn responded(self) {
         self.change(|host| (host.failures, host.failed_at) = (0, None));
     }
 
@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(fail(&hosts, 2), [true, false]);
         assert_eq!(second_at_once(&hosts, "bad"), Some(Barred::Failing));
         assert_eq!(second_at_once(&hosts, "good"), None);
-        hosts.enter("bad", 2).unwrap().answered();
+        hosts.enter("bad", 2).unwrap().responded();
         assert_eq!(second_at_once(&hosts, "bad"), None);
     }
 

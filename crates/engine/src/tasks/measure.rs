@@ -4,7 +4,7 @@
 //! most.
 
 use super::runner::Tasks;
-use quokka_platform::metrics::TaskFigures;
+use quokka_platform::metrics::TaskGauges;
 use quokka_storage::store::tasks::{self, Due};
 use quokka_storage::store::{Store, StoreError};
 use std::time::Duration;
@@ -18,7 +18,7 @@ impl Tasks {
         loop {
             if self.has_tables() {
                 match measure(self.store()).await {
-                    Ok(figures) => figures.show(),
+                    Ok(aggregates) => aggregates.show(),
                     Err(error) => tracing::debug!(%error, "cannot update the task gauges"),
                 }
             }
@@ -27,15 +27,15 @@ impl Tasks {
     }
 }
 
-async fn measure(store: &dyn Store) -> Result<TaskFigures, StoreError> {
+async fn measure(store: &dyn Store) -> Result<TaskGauges, StoreError> {
     let are_calls_held = tasks::are_calls_held(store).await?;
-    let mut figures = TaskFigures { are_calls_held, ..TaskFigures::default() };
+    let mut aggregates = TaskGauges { are_calls_held, ..TaskGauges::default() };
     for address in &tasks::all_addresses(store).await? {
-        figures.stuck += tasks::count_stuck(store, address).await?;
+        aggregates.stuck += tasks::count_stuck(store, address).await?;
         for (now, first) in tasks::first_due(store, Due { address, shards: None, from: 0 }).await? {
             let late = u64::try_from(now - first.unwrap_or(now)).unwrap_or(0);
-            figures.overdue = figures.overdue.max(Duration::from_millis(late));
+            aggregates.overdue = aggregates.overdue.max(Duration::from_millis(late));
         }
     }
-    Ok(figures)
+    Ok(aggregates)
 }

@@ -1,12 +1,12 @@
 //! Operator actions on tasks: list, cancel, run now and release.
 
 use super::runner::Tasks;
-use crate::cluster::Asker;
+use crate::cluster::RequestSender;
 use crate::partition::{Command, CommandError, Overload, TASK_IS_GONE, WhenFull};
 use quokka_core::tasks::{CANCELLED, Cause, TaskKey};
 use quokka_core::{CommandName, Json, Version};
 use quokka_storage::store::StoreError;
-use quokka_storage::store::tasks::{self, Filter, Page, Place, Row};
+use quokka_storage::store::tasks::{self, Filter, Page, TaskPosition, Row};
 
 /// The maximum number of attempts on a task that keeps changing concurrently.
 const ATTEMPTS_MAX: usize = 20;
@@ -18,7 +18,7 @@ impl Tasks {
     pub async fn list(
         &self,
         filter: &Filter,
-        after: Option<&Place>,
+        after: Option<&TaskPosition>,
         limit: usize,
     ) -> Result<Page, StoreError> {
         if !self.has_tables() {
@@ -41,7 +41,7 @@ impl Tasks {
         &self,
         task: &TaskKey,
         caller: Option<&Json>,
-        asker: Asker<'_>,
+        sender: RequestSender<'_>,
     ) -> Result<Option<Version>, CommandError> {
         for _ in 0..ATTEMPTS_MAX {
             let Some(row) = self.find(task).await? else { return Ok(None) };
@@ -55,9 +55,9 @@ impl Tasks {
                 caller: caller.cloned(),
             };
             let (router, entity_type) = (self.0.cluster.router(), &task.entity.entity_type);
-            let sent = router.submit(entity_type, command, WhenFull::Refuse, asker).await?;
+            let sent = router.submit(entity_type, command, WhenFull::Refuse, sender).await?;
             match sent.answer().await.result {
-                Ok((answer, _)) => return Ok(Some(answer.version)),
+                Ok((response, _)) => return Ok(Some(response.version)),
                 Err(CommandError::Failed(failure)) if failure == TASK_IS_GONE => {}
                 Err(error) => return Err(error),
             }

@@ -65,7 +65,7 @@ pub(super) struct TaskPoller {
     pin: ServerPin,
     /// Whether other nodes may have abandoned tasks.
     is_helping: bool,
-    /// The value of `Alarms::news` when a poll found no tasks and no other node had shards.
+    /// The value of `Alarms::changes` when a poll found no tasks and no other node had shards.
     empty_at: Option<u64>,
     running: JoinSet<Result<(), StoreError>>,
     in_flight: HashMap<TaskKey, Id>,
@@ -150,8 +150,8 @@ impl TaskPoller {
             (self.own, self.from, self.swept_at) = (own.clone(), 0, Instant::now());
             (self.is_helping, self.empty_at) = (!has_all, None);
         }
-        let news = self.tasks.alarms().news();
-        if self.empty_at == Some(news) {
+        let changes = self.tasks.alarms().news();
+        if self.empty_at == Some(changes) {
             return Ok(POLL_INTERVAL);
         }
         let address = self.address.clone();
@@ -170,7 +170,7 @@ impl TaskPoller {
                 Due { shards: Some(&own[..]).filter(|_| !has_all), from: self.from, ..all };
             let found = tasks::first_due(&*store, wanted).await?;
             let is_empty = has_all && found.iter().all(|(_, first)| first.is_none());
-            self.empty_at = is_empty.then_some(news);
+            self.empty_at = is_empty.then_some(changes);
             let begins =
                 |(now, first): &(i64, Option<i64>)| first.unwrap_or(*now).min(now - LOOK_BACK);
             self.from = found.iter().map(begins).min().unwrap_or(0);

@@ -41,7 +41,7 @@ pub fn judge<'c>(
     }
     let Some(then) = &call.then else { return Verdict::Done };
     let headers = options.expose.as_ref().map(|names| exposed(headers, names));
-    match answered(reply, headers, attempts) {
+    match after_response(reply, headers, attempts) {
         Some(request) => Verdict::Then(then, request),
         None => Verdict::Retry(format!("status {status}, but its body broke off")),
     }
@@ -67,7 +67,7 @@ fn is_outcome(status: u16, attempts: u32) -> bool {
 }
 
 /// Builds the request for `then`. Returns `None` if the body was interrupted.
-fn answered(
+fn after_response(
     Reply { status, body, .. }: &Reply,
     headers: Option<Json>,
     attempts: u32,
@@ -112,22 +112,22 @@ pub(super) fn millis(time: Duration) -> i64 {
 }
 
 /// The backoff in milliseconds after this many failed attempts, without jitter.
-pub fn whole_pause(attempts: u32) -> i64 {
+pub fn full_pause(attempts: u32) -> i64 {
     (PAUSE_FIRST << attempts.saturating_sub(1).min(20)).min(PAUSE_MAX)
 }
 
 /// The [`delay`] for a backoff that is shortened by up to 20% of jitter.
 pub(super) fn pause(attempts: u32, retry_after: Option<Duration>, time_left: i64) -> i64 {
-    let whole = whole_pause(attempts);
-    delay(rand::random_range(whole - whole / 5..=whole), retry_after, time_left)
+    let full = full_pause(attempts);
+    delay(rand::random_range(full - full / 5..=full), retry_after, time_left)
 }
 
 /// The backoff, or the receiver's `Retry-After` if that is longer. `Retry-After` is capped, so that
 /// the call gets another attempt within `time_left`.
 pub fn delay(backoff: i64, retry_after: Option<Duration>, time_left: i64) -> i64 {
-    let asked = retry_after.map_or(0, millis).min(PAUSE_MAX);
-    let asked = if asked < time_left - time_left / 10 { asked } else { time_left / 2 };
-    backoff.max(asked).min(time_left)
+    let requested = retry_after.map_or(0, millis).min(PAUSE_MAX);
+    let requested = if requested < time_left - time_left / 10 { requested } else { time_left / 2 };
+    backoff.max(requested).min(time_left)
 }
 
 /// The delay for a call that was held back by its host's limit. It grows with the call's age, so
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_body_is_passed_as_json_or_else_as_a_string() {
-        let request = |body| answered(&Reply { status: 200, retry_after: None, body }, None, 2);
+        let request = |body| after_response(&Reply { status: 200, retry_after: None, body }, None, 2);
         let deep = format!("{}{}", "[".repeat(100), "]".repeat(100));
         for (sent, got) in [
             (&br#" {"id": 9007199254740993}"#[..], r#"{"id":9007199254740993}"#),

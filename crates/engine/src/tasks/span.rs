@@ -42,7 +42,7 @@ impl TaskSpan {
             span.count("quokka.task.attempt", row.attempts.saturating_add(1));
             span.count("quokka.task.delay_ms", (row.now - row.planned_at).max(0));
             // Names of tasks often contain ids.
-            if tracer.tells_ids() {
+            if tracer.records_ids() {
                 span.set("quokka.entity.id", row.task.entity.entity_id.to_string());
                 span.set("quokka.task.name", row.task.name.to_string());
             }
@@ -56,7 +56,7 @@ impl TaskSpan {
     }
 
     /// Ends the span of a call with the status of its response, or `None` if there was none.
-    pub fn answered(mut self, status: Option<u16>) {
+    pub fn responded(mut self, status: Option<u16>) {
         let Some((_, span)) = self.0.as_deref_mut() else { return };
         let Some(status) = status else { return span.fail("no_response") };
         span.count("http.response.status_code", status);

@@ -77,8 +77,8 @@ impl Work for Timers {
             (Ok(Wanted::Timer(Timer { times, run, request, on })), _) => {
                 Ok((firing.by(&times, row.first_at, row.now), on, run, request))
             }
-            (Ok(Wanted::Call(OutsideCall { then: Some(then), .. })), Some(answer)) => {
-                Ok((firing, None, then, answer.clone()))
+            (Ok(Wanted::Call(OutsideCall { then: Some(then), .. })), Some(response)) => {
+                Ok((firing, None, then, response.clone()))
             }
             (Ok(Wanted::Call(_)), _) => Err("the call has no answer".to_owned()),
             (Err(reason), _) => Err(reason),

@@ -11,7 +11,7 @@
 use super::engine::Engine;
 use super::process::protocol::Message;
 use super::process::sandbox;
-use super::process::watch::{Shared, end_process, watch};
+use super::process::watchdog::{Shared, end_process, watch};
 use rustix::process::{Pid, getppid};
 use std::fs::File;
 use std::io::{Read, Write};

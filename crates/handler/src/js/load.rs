@@ -28,10 +28,10 @@ pub enum LoadError {
 }
 
 /// Loads a directory of modules. On error, no process is left running.
-pub async fn load(folder: &Path, options: &Options) -> Result<HandlerSet, LoadError> {
-    let path = folder.to_owned();
+pub async fn load(directory: &Path, options: &Options) -> Result<HandlerSet, LoadError> {
+    let path = directory.to_owned();
     let sources = blocking(move || Sources::read(&path)).await?.map_err(LoadError::Sources)?;
-    load_sources(&sources, &folder.display().to_string(), options).await
+    load_sources(&sources, &directory.display().to_string(), options).await
 }
 
 /// Loads modules that were already read. `label` identifies the processes in `ps` output.
@@ -115,7 +115,7 @@ async fn start(
     let (worker, reports, end) = first_worker(&start).await?;
     let mut manifests = Vec::new();
     let mut problems = Vec::new();
-    let told = reports.len();
+    let reported = reports.len();
     for report in reports {
         match report {
             Ok(manifest) => manifests.push(manifest),
@@ -123,7 +123,7 @@ async fn start(
         }
     }
     if end != End::Done {
-        let name = sources.modules.get(told).map_or("", EntityType::as_str);
+        let name = sources.modules.get(reported).map_or("", EntityType::as_str);
         problems.push(engine::too_slow(module_file(&sources.files, name)));
     }
     if !problems.is_empty() {
@@ -183,7 +183,7 @@ fn describe(
     let texts: BTreeMap<&String, Arc<str>> =
         sources.files.iter().map(|(file, text)| (file, text.as_str().into())).collect();
     let modules = sources.modules.iter().zip(manifests).enumerate().map(
-        |(place, (entity_type, manifest))| {
+        |(location, (entity_type, manifest))| {
             let version = HandlerVersion(sources.version(entity_type, &manifest.imports).into());
             let (mut imports, mut mistakes) = (manifest.imports, manifest.mistakes);
             let file = module_file(&sources.files, entity_type.as_str());
@@ -191,9 +191,9 @@ fn describe(
             mistakes.append(&mut ignored_files);
             let shared = |file: &String| Some((file.clone(), texts.get(file)?.clone()));
             let texts = imports.iter().filter_map(shared).collect();
-            let folder = label.trim_end_matches('/');
+            let directory = label.trim_end_matches('/');
             let warnings: Vec<String> =
-                mistakes.iter().map(|found| format!("{folder}/{found}")).collect();
+                mistakes.iter().map(|found| format!("{directory}/{found}")).collect();
             let description = Description {
                 entity_type: entity_type.clone(),
                 version,
@@ -216,7 +216,7 @@ fn describe(
                 query: manifest.query,
                 reshape_names: manifest.reshape_names,
                 warnings,
-                place,
+                index: location,
                 pool: pool.clone(),
             };
             (entity_type.clone(), Arc::new(handlers) as Arc<dyn Handlers>)
@@ -253,7 +253,7 @@ pub(crate) struct JsHandlers {
     query: Option<Json>,
     reshape_names: Vec<String>,
     warnings: Vec<String>,
-    pub place: usize,
+    pub index: usize,
     pub pool: Arc<Pool>,
 }
 
@@ -301,14 +301,14 @@ impl Handlers for JsHandlers {
     }
 
     fn is_suspect(&self, entity_id: &EntityId, command: &CommandName) -> bool {
-        self.pool.is_suspect(self.place, entity_id, command)
+        self.pool.is_suspect(self.index, entity_id, command)
     }
 
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
-        self.pool.run(self.place, work).await
+        self.pool.run(self.index, work).await
     }
 
     async fn step(&self, work: Work, journal: &[Entry]) -> Result<Progress, HandlersUnavailable> {
-        self.pool.step(self.place, work, journal).await
+        self.pool.step(self.index, work, journal).await
     }
 }

@@ -27,11 +27,11 @@ mod values;
 mod worker_hook;
 
 pub use child::child_main;
-pub use language::sources::{Sources, beside, locate, module_file};
+pub use language::sources::{Sources, sibling, locate, module_file};
 pub use language::test_file;
 pub(crate) use load::JsHandlers;
 pub use load::{LoadError, load, load_sources};
 pub use load::{load_view_wrappers, load_without_logging};
 pub use options::Options;
-pub use process::protocol::{Problem, SUBCOMMAND, VIEWS_FOLDER};
-pub use worker_hook::{exit_if_worker, run_worker_if_asked};
+pub use process::protocol::{Problem, SUBCOMMAND, VIEWS_DIRECTORY};
+pub use worker_hook::{exit_if_worker, run_if_worker};

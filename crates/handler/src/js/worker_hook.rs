@@ -15,7 +15,7 @@ fn is_worker() -> bool {
 }
 
 /// Runs the worker and exits, if this process was started as one.
-pub fn run_worker_if_asked() {
+pub fn run_if_worker() {
     WAS_CALLED.store(true, Relaxed);
     if is_worker() {
         child_main();

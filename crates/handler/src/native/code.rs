@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 pub(super) type Run = Box<dyn Fn(&Context<'_>) -> Result<Decision, Failure> + Send + Sync>;
 
-pub(super) type Reshape = Box<dyn Fn(&mut serde_json::Value) + Send + Sync>;
+pub(super) type Migration = Box<dyn Fn(&mut serde_json::Value) + Send + Sync>;
 pub(super) type Unique = Box<dyn Fn(&Json) -> Result<Json, Failure> + Send + Sync>;
 
 pub(super) struct Command {
@@ -108,7 +108,7 @@ pub(crate) struct Code {
     pub(super) entity_type: EntityType,
     pub(super) commands: BTreeMap<CommandName, Command>,
     pub(super) state: Option<Schema>,
-    pub(super) reshape: Vec<Reshape>,
+    pub(super) reshape: Vec<Migration>,
     pub(super) unique: BTreeMap<String, Unique>,
     pub(super) random: RandomKey,
 }

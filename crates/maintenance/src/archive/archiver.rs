@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use quokka_core::{EntityType, Member, Partition};
 use quokka_storage::log::Log;
 use quokka_storage::log::archive::Archive;
-use quokka_storage::log::archive::folder::FolderError;
+use quokka_storage::log::archive::directory::DirectoryError;
 use quokka_storage::store::{ServerPin, Store, StoreError};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -135,8 +135,8 @@ pub enum Stopped {
     ArchivedAgain,
 }
 
-impl From<FolderError> for Stopped {
-    fn from(error: FolderError) -> Stopped {
+impl From<DirectoryError> for Stopped {
+    fn from(error: DirectoryError) -> Stopped {
         Stopped::Folder(error.to_string())
     }
 }

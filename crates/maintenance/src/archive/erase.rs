@@ -7,13 +7,13 @@
 
 use super::archiver::{Archiver, Stopped};
 use super::clear;
-use super::files::folder_of;
+use super::files::directory_of;
 use super::prune::ENTITIES_MAX;
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version, caller};
 use quokka_storage::log::archive::file::Key;
-use quokka_storage::log::archive::folder::FolderError;
+use quokka_storage::log::archive::directory::DirectoryError;
 use quokka_storage::log::archive::list::File;
 use quokka_storage::store::erased_callers::Callers;
 use quokka_storage::store::erasures::{self, Step};
@@ -66,10 +66,10 @@ impl Archiver {
                 has_changed |= self.erase_in_file(file, &ids).await?;
             }
         }
-        self.folder()?.remove_unfinished(&folder_of(partition)).await?;
+        self.directory()?.remove_unfinished(&directory_of(partition)).await?;
         // Include files that are not in the catalog. They are left by an interrupted run, or by
         // restoring an older database backup.
-        let found = self.folder()?.list(&folder_of(partition)).await?;
+        let found = self.directory()?.list(&directory_of(partition)).await?;
         for file in found
             .iter()
             .filter(|name| !names.contains(name.as_str()))
@@ -80,13 +80,13 @@ impl Archiver {
                 // Another process has just renamed it to replace an older one.
                 Err(_)
                     if self
-                        .folder()?
+                        .directory()?
                         .read_end(&file.name, 1)
                         .await
-                        .is_err_and(|error| matches!(error, FolderError::Missing(_))) => {}
+                        .is_err_and(|error| matches!(error, DirectoryError::Missing(_))) => {}
                 // The file is unreadable and not in the catalog.
                 Err(Stopped::Store(StoreError::Corrupt(_))) => {
-                    self.folder()?.remove(&file.name).await?
+                    self.directory()?.remove(&file.name).await?
                 }
                 Err(error) => return Err(error),
             }
@@ -151,7 +151,7 @@ impl Archiver {
             }
             has_changed = true;
             for id in &emptied {
-                self.folder()?.write(&marker(entity_type, id), Bytes::new()).await?;
+                self.directory()?.write(&marker(entity_type, id), Bytes::new()).await?;
             }
             let others = events
                 .iter()
@@ -161,7 +161,7 @@ impl Archiver {
             // The old file holds other entities' events, so keep it until the new one is verified.
             let new = format!("{}.{}.new", file.name, xid::new());
             self.write_events(&file.partition, &new, events).await?;
-            self.folder()?.rename(&new, &file.name).await?;
+            self.directory()?.rename(&new, &file.name).await?;
             self.archive.forget(file);
             // Other nodes may have cached the file since their last invalidation.
             self.archive.list.count_erased().await?;
@@ -225,7 +225,7 @@ impl Archiver {
             return Ok(lost);
         }
         let mut marked: BTreeMap<Partition, HashSet<EntityId>> = BTreeMap::new();
-        let names = self.folder()?.list(MARKERS).await?;
+        let names = self.directory()?.list(MARKERS).await?;
         for entity in names.iter().filter_map(|name| marked_entity(name)) {
             marked.entry(self.log.partition_of(&entity)).or_default().insert(entity.entity_id);
         }

@@ -5,15 +5,15 @@ use super::archiver::{Archiver, Stopped};
 use bytes::Bytes;
 use quokka_core::{Partition, StoredEvent};
 use quokka_storage::log::archive::file::{self, Encoded, Filter};
-use quokka_storage::log::archive::folder::Folder;
+use quokka_storage::log::archive::directory::Directory;
 
 /// The directory of a partition's files, in the Hive-style layout that data tools read as columns.
-pub(crate) fn folder_of(partition: &Partition) -> String {
+pub(crate) fn directory_of(partition: &Partition) -> String {
     format!("entity_type={}/shard={}", partition.entity_type, partition.shard)
 }
 
 impl Archiver {
-    pub(super) fn folder(&self) -> Result<&Folder, Stopped> {
+    pub(super) fn directory(&self) -> Result<&Directory, Stopped> {
         self.archive.folder.as_ref().ok_or_else(|| Stopped::Folder("archive.url is not set".into()))
     }
 
@@ -24,7 +24,7 @@ impl Archiver {
         name: &str,
         events: Vec<StoredEvent>,
     ) -> Result<(u64, Filter), Stopped> {
-        let (folder, of) = (self.folder()?, partition.clone());
+        let (directory, of) = (self.directory()?, partition.clone());
         let encoding = tokio::task::spawn_blocking(move || {
             file::encode(&of, &events).map(|encoded| (encoded, events))
         })
@@ -34,8 +34,8 @@ impl Archiver {
             encoded.map_err(|error| Stopped::Folder(error.to_string()))?;
         let bytes = Bytes::from(bytes);
         let length = bytes.len() as u64;
-        folder.write(name, bytes).await?;
-        let read = folder.read_all(name).await?;
+        directory.write(name, bytes).await?;
+        let read = directory.read_all(name).await?;
         // Compare the decoded events rather than the bytes, because the file will be the only copy.
         let is_same = tokio::task::spawn_blocking(move || {
             file::decode(&read).is_ok_and(|read| read == events)

@@ -13,10 +13,10 @@ mod erase;
 mod files;
 mod prune;
 mod restore;
-mod same_folder;
+mod same_directory;
 pub mod status;
 mod verify;
 mod write;
 
 pub use archiver::{ArchivePolicy, Archiver, Options, Probe, Stopped};
-pub(crate) use files::folder_of;
+pub(crate) use files::directory_of;

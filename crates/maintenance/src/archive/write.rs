@@ -1,7 +1,7 @@
 //! Writes old events to files, and adds the files to the catalog.
 
 use super::archiver::{Archiver, Scope, Stopped, Throttle};
-use super::files::folder_of;
+use super::files::directory_of;
 use parking_lot::MutexGuard;
 use quokka_core::{EntityId, Partition, StoredEvent, Version};
 use quokka_platform::clock::micros;
@@ -269,7 +269,7 @@ impl Archiver {
     ) -> Result<Vec<StoredEvent>, Stopped> {
         let (mut events, mut bytes) = (Vec::<StoredEvent>::new(), 0);
         // The versions whose full states are already in the file.
-        let mut whole: HashMap<EntityId, Version> = HashMap::new();
+        let mut full: HashMap<EntityId, Version> = HashMap::new();
         while events.len() < EVENTS_MAX && bytes < BYTES_MAX {
             let last = events.last().map_or(after, |last| last.event.event_id);
             let limit = READ_MAX
@@ -281,7 +281,7 @@ impl Archiver {
             let throttle = Throttle::start(&self.log);
             let bytes_max = READ_BYTES_MAX.min(BYTES_MAX - bytes);
             let read =
-                self.log.read_self_contained(partition, last, limit, bytes_max, &mut whole).await?;
+                self.log.read_self_contained(partition, last, limit, bytes_max, &mut full).await?;
             throttle.pause().await;
             let count = read.len();
             bytes += read.iter().map(|stored| stored.event.weight()).sum::<usize>();
@@ -308,12 +308,12 @@ impl Archiver {
     ) -> Result<Option<Arc<File>>, Stopped> {
         self.find_earlier_files(Some(partition)).await?;
         let name =
-            format!("{}/{first:012}-{last:012}-{}.jsonl.zst", folder_of(partition), xid::new());
+            format!("{}/{first:012}-{last:012}-{}.jsonl.zst", directory_of(partition), xid::new());
         let callers = Callers::of(&events);
         let (bytes, filter) = self.write_events(partition, &name, events).await?;
         let file = File::new(partition, (first, last), name, bytes);
         if !self.archive.list.enter(&file, &filter).await? {
-            self.folder()?.remove(&file.name).await?;
+            self.directory()?.remove(&file.name).await?;
             return Ok(None);
         }
         // The rows may have been read before a caller was erased in them.

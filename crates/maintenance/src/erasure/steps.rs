@@ -1,7 +1,7 @@
 //! The steps of an erasure.
 
 use crate::archive::Archiver;
-use quokka_core::{EntityId, EntityKey, Partition, Place, Version};
+use quokka_core::{EntityId, EntityKey, Partition, EventPosition, Version};
 use quokka_engine::partition::Partitions;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::{Log, Tail};
@@ -191,7 +191,7 @@ impl Eraser {
         Ok(erasures::advance(&*self.store, done, &erasure).await?)
     }
 
-    async fn last(&self, entity: &EntityKey) -> Result<Option<Place>, StoreError> {
+    async fn last(&self, entity: &EntityKey) -> Result<Option<EventPosition>, StoreError> {
         let ids = std::slice::from_ref(&entity.entity_id);
         Ok(self.log().newest_places_seen(&entity.entity_type, ids).await?.pop().flatten())
     }
@@ -218,7 +218,7 @@ impl Eraser {
     async fn remove_from_views(
         &self,
         entity: &EntityKey,
-        last: Place,
+        last: EventPosition,
     ) -> Result<Generations, EraseError> {
         let (partition, mut done) = (self.log().partition_of(entity), Generations::new());
         self.views.fence_off(entity).await.map_err(EraseError::blocked)?;

@@ -29,7 +29,7 @@ pub struct Block {
     pub last: u64,
     pub root: String,
     /// A hash of the metadata that survives erasure.
-    pub places: String,
+    pub positions: String,
     /// The number of erased events.
     pub erased: u64,
     /// The number of events whose caller is erased.
@@ -49,7 +49,7 @@ pub struct Blocks {
     log: LogIdentity,
     /// The leaves of the current, incomplete block.
     leaves: Vec<Hash>,
-    places: Sha256,
+    positions: Sha256,
     erased: u64,
     anonymous: u64,
     last: u64,
@@ -62,12 +62,12 @@ pub struct Blocks {
 
 impl Blocks {
     pub fn new(partition: Partition, log: LogIdentity, earlier: VecDeque<Block>) -> Blocks {
-        let (leaves, places, changed, made) = Default::default();
+        let (leaves, locations, changed, made) = Default::default();
         Blocks {
             partition,
             log,
             leaves,
-            places,
+            positions: locations,
             erased: 0,
             anonymous: 0,
             last: 0,
@@ -85,16 +85,16 @@ impl Blocks {
             self.end_block();
         }
         let partition = &self.partition;
-        let mut place = format!(
+        let mut position = format!(
             "{partition}\n{event_id}\n{entity_id}\n{version}\n{handled_at}\n{committed_at}\n"
         );
         if let Some(part) = &event.bundle {
-            let _ = write!(place, "{} {} {}", part.id.0, part.size, part.index);
+            let _ = write!(position, "{} {} {}", part.id.0, part.size, part.index);
         }
-        let salt = self.log.derive("salt", &[place.as_bytes()]);
+        let salt = self.log.derive("salt", &[position.as_bytes()]);
         let seal = hash(&[&salt[..16], content(event, state.as_ref()).as_bytes()]);
-        self.leaves.push(hash(&[b"\0quokka 1", place.as_bytes(), &seal]));
-        self.places.update(salt);
+        self.leaves.push(hash(&[b"\0quokka 1", position.as_bytes(), &seal]));
+        self.positions.update(salt);
         self.erased += u64::from(event.is_erased());
         self.anonymous += u64::from(event.caller.as_ref().is_some_and(caller::is_anonymous));
         self.last = *event_id;
@@ -118,15 +118,15 @@ impl Blocks {
         if !self.leaves.is_empty() {
             self.made.push(self.so_far());
         }
-        (self.leaves, self.places, self.erased, self.anonymous) = Default::default();
+        (self.leaves, self.positions, self.erased, self.anonymous) = Default::default();
     }
 
     fn so_far(&self) -> Block {
-        let places = HEXLOWER.encode(&self.places.clone().finalize()[..12]);
+        let locations = HEXLOWER.encode(&self.positions.clone().finalize()[..12]);
         Block {
             last: self.last,
             root: HEXLOWER.encode(&root(&self.leaves)),
-            places,
+            positions: locations,
             erased: self.erased,
             anonymous: self.anonymous,
         }

@@ -13,14 +13,14 @@ struct Open {
     size: u32,
     met: u32,
     /// The position of one of its events.
-    place: (Partition, u64, EntityId),
+    location: (Partition, u64, EntityId),
 }
 
 impl Bundles {
     pub fn meet(&mut self, partition: &Partition, event: &Event) {
         let Some(part) = event.bundle.as_ref().filter(|part| part.size > 1) else { return };
-        let place = (partition.clone(), event.event_id, event.entity_id.clone());
-        self.add(part.id.clone(), Open { size: part.size, met: 1, place });
+        let position = (partition.clone(), event.event_id, event.entity_id.clone());
+        self.add(part.id.clone(), Open { size: part.size, met: 1, location: position });
     }
 
     pub fn join(&mut self, others: Bundles) {
@@ -41,7 +41,7 @@ impl Bundles {
     /// to `heads` count, which were taken before any partition was read.
     pub fn unfinished(self, heads: &HashMap<Partition, u64>) -> (u64, Vec<String>) {
         let (mut missing, mut lines) = (0, Vec::new());
-        for (BundleId(id), Open { size, met, place: (partition, event_id, entity_id) }) in self.0 {
+        for (BundleId(id), Open { size, met, location: (partition, event_id, entity_id) }) in self.0 {
             if heads.get(&partition).is_some_and(|head| event_id <= *head) {
                 missing += u64::from(size.saturating_sub(met));
                 lines.push(format!(

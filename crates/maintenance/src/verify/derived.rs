@@ -41,7 +41,7 @@ pub struct DerivedReport {
 }
 
 impl DerivedReport {
-    /// How many tasks and holders of unique values [`mend_derived`] would repair.
+    /// How many tasks and holders of unique values [`repair_derived`] would repair.
     pub fn repairs(&self) -> usize {
         self.tasks.len() + self.unique.iter().map(|repair| repair.ids.len()).sum::<usize>()
     }
@@ -95,7 +95,7 @@ async fn check(
 
 /// Repairs the unique values and tasks of a report, if they are still wrong. Servers may be
 /// running. It can be interrupted and repeated. Duplicates and views are left to the operator.
-pub async fn mend_derived(
+pub async fn repair_derived(
     options: &Options,
     derived: &DerivedOptions,
     report: &DerivedReport,
@@ -109,9 +109,9 @@ pub async fn mend_derived(
             unique::repair(&context, repair).await?;
         }
         // The log is read again, because a failover may have shortened it since the report.
-        let whole = Options { sample: None, ..options.clone() };
+        let unsampled = Options { sample: None, ..options.clone() };
         if !report.tasks.is_empty()
-            && let (_, Some(mut ledger)) = read(&source, &whole).await?
+            && let (_, Some(mut ledger)) = read(&source, &unsampled).await?
         {
             tasks::repair(&context, &mut ledger, &report.tasks).await?;
         }

@@ -27,13 +27,13 @@ pub async fn while_held(
     rules::prepare(store, entity_type).await?;
     for _ in 0..ATTEMPTS_MAX {
         sleep(PAUSE).await;
-        let seen = wait_for_others(store, entity_type).await?;
-        let held = Rules { held_by: rand::random_range(1..1 << 62), ..seen.clone() };
-        if !rules::swap(store, entity_type, &seen, &held).await? {
+        let expected = wait_for_others(store, entity_type).await?;
+        let held = Rules { held_by: rand::random_range(1..1 << 62), ..expected.clone() };
+        if !rules::swap(store, entity_type, &expected, &held).await? {
             continue;
         }
         let repaired = repair(&held).await;
-        let released = Rules { held_by: 0, ..seen };
+        let released = Rules { held_by: 0, ..expected };
         let was_held = rules::swap(store, entity_type, &held, &released).await;
         repaired?;
         if was_held? {

@@ -5,7 +5,7 @@
 //! format.
 //!
 //! [`verify`] checks the log. [`verify_all`] also checks unique values, pending tasks and views.
-//! Neither writes anything. [`mend`] fills holes in the log, and [`mend_derived`] repairs unique
+//! Neither writes anything. [`mend`] fills holes in the log, and [`repair_derived`] repairs unique
 //! values and tasks.
 
 mod blocks;
@@ -14,7 +14,7 @@ mod check;
 mod derived;
 mod hold;
 mod ledger;
-mod mend;
+mod repair;
 mod plan;
 mod run;
 mod saved;
@@ -25,8 +25,8 @@ mod unique;
 mod views;
 mod walk;
 
-pub use derived::{DerivedOptions, DerivedReport, mend_derived, verify_all};
-pub use mend::mend;
+pub use derived::{DerivedOptions, DerivedReport, repair_derived, verify_all};
+pub use repair::repair;
 pub use plan::Plan;
 pub use run::{Options, Report, VerifyError, verify};
 pub use saved::Saved;

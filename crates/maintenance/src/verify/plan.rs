@@ -64,30 +64,30 @@ impl Plan {
             plan.losses
                 .push(format!("{partition}: the entity of {count} of its lost events is unknown"));
         }
-        for place @ (event_id, _) in free {
+        for position @ (event_id, _) in free {
             let mut ids =
                 (0_u64..).map(|number| EntityId::trusted(&format!("{LOST}-{event_id}-{number}")));
             let id = ids.find(|id| shards.shard_of(id) == plan.partition.shard);
-            plan.events.extend(id.map(|id| lost(place, id, 1, &[])));
+            plan.events.extend(id.map(|id| lost(position, id, 1, &[])));
         }
         plan.events.sort_by_key(|stored| stored.event.event_id);
         plan
     }
 
     fn close(&mut self, gap: Gap, free: &mut BTreeMap<u64, i64>) {
-        let mut tell = |what: String| {
+        let mut report = |what: String| {
             self.losses.push(format!("{}/{}: {what}", self.partition.entity_type, gap.entity_id))
         };
         let room = free.range(gap.room.clone()).map(|(id, time)| (*id, *time));
-        let places: Vec<(Version, (u64, i64))> = gap.versions.clone().zip(room).collect();
+        let positions: Vec<(Version, (u64, i64))> = gap.versions.clone().zip(room).collect();
         let versions = numbered("version", &gap.versions);
-        if gap.versions.start + (places.len() as u64) < gap.versions.end {
-            return tell(format!(
+        if gap.versions.start + (positions.len() as u64) < gap.versions.end {
+            return report(format!(
                 "will not be repaired, because other events occupy the event ids for {versions}"
             ));
         }
-        if !places.is_empty() {
-            tell(format!("command id, request, response and state of {versions}"));
+        if !positions.is_empty() {
+            report(format!("command id, request, response and state of {versions}"));
         }
         if !gap.guessed.is_empty() {
             let newest = if gap.is_newest_guessed {
@@ -95,15 +95,15 @@ impl Plan {
             } else {
                 ""
             };
-            tell(format!(
+            report(format!(
                 "the state at {} is a guess, made without the lost events{newest}",
                 numbered("version", &gap.guessed)
             ));
         }
-        for (version, place) in places {
-            free.remove(&place.0);
+        for (version, position) in positions {
+            free.remove(&position.0);
             let left_out = if version + 1 == gap.versions.end { &gap.left_out[..] } else { &[] };
-            let mut stored = lost(place, gap.entity_id.clone(), version, left_out);
+            let mut stored = lost(position, gap.entity_id.clone(), version, left_out);
             stored.event.state.clone_from(&gap.state_before);
             stored.event.shape = gap.shape_before;
             if gap.is_erased {
@@ -155,7 +155,7 @@ fn lost(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::walk::{Found, Walk};
+    use crate::verify::walk::{Scanned, Walk};
     use quokka_core::StatePatch;
     use quokka_storage::store::conformance::{event, partition};
     use rand::{RngExt, SeedableRng};
@@ -163,7 +163,7 @@ mod tests {
     fn walked(log: &BTreeMap<u64, StoredEvent>) -> (usize, Plan) {
         let shards = ShardCount::new(1).unwrap();
         let mut walk = Walk::new(partition(0), shards, None);
-        log.values().for_each(|stored| walk.pass(stored, Found::InTable));
+        log.values().for_each(|stored| walk.pass(stored, Scanned::InTable));
         walk.finish();
         (walk.faults.len(), Plan::new(partition(0), shards, &walk.holes, walk.gaps))
     }

@@ -10,7 +10,7 @@ use super::walk::{Walk, numbered};
 use futures_util::{StreamExt, stream};
 use quokka_core::{EntityType, Partition, ShardId};
 use quokka_storage::log::archive::Archive;
-use quokka_storage::log::archive::folder::Folder;
+use quokka_storage::log::archive::directory::Directory;
 use quokka_storage::store::scan::Table;
 use quokka_storage::store::{self, OpenError, Store, StoreError, format};
 use rand::seq::IteratorRandom;
@@ -162,8 +162,8 @@ pub(super) async fn open(options: &Options) -> Result<Source, VerifyError> {
     let mut archive = None;
     if format::oldest_allowed(&*store).await? >= SCHEMA_WITH_ARCHIVE {
         let found = archive.insert(Archive::new(store.clone(), None));
-        let folder = options.archive.as_deref().map(Folder::as_it_is).transpose();
-        found.folder = folder.map_err(VerifyError::Archive)?;
+        let directory = options.archive.as_deref().map(Directory::as_it_is).transpose();
+        found.folder = directory.map_err(VerifyError::Archive)?;
         if found.refresh_all().await?.all().next().is_some() && found.folder.is_none() {
             return Err(VerifyError::Archive(
                 "not set, but this database has archived events".into(),
@@ -193,8 +193,8 @@ async fn partitions(
     for entity_type in types {
         let table = Table::of(store, &entity_type).await?;
         for stray in table.strays(store, store.shards()).await? {
-            let place = stray.into_iter().flatten().collect::<Vec<_>>().join(" event ");
-            report.faults.push(format!("{entity_type}/{place}: there is no such shard"));
+            let location = stray.into_iter().flatten().collect::<Vec<_>>().join(" event ");
+            report.faults.push(format!("{entity_type}/{location}: there is no such shard"));
         }
         for shard in (0..store.shards().get()).map(ShardId) {
             let partition = Partition { entity_type: entity_type.clone(), shard };
@@ -213,7 +213,7 @@ pub(super) async fn plan(source: &Source, walk: Walk) -> Result<Plan, StoreError
             "it has other damage, so the missing events cannot be determined reliably",
         ));
     }
-    for file in source.files_in_folder(&walk.partition).await? {
+    for file in source.files_in_directory(&walk.partition).await? {
         if walk.holes.iter().any(|hole| hole.ids.start <= file.last && file.first < hole.ids.end) {
             let reason = format!(
                 "{} may contain the missing events, but is not in quokka_archive_files",
@@ -235,18 +235,18 @@ impl Report {
         blocks.finish();
         let partition = &walk.partition;
         for (earlier, now) in &blocks.changed {
-            let place = format!("{partition} {}", numbered("event", &earlier.ids()));
+            let location = format!("{partition} {}", numbered("event", &earlier.ids()));
             let counts = |block: &Block| (block.erased, block.anonymous);
-            if earlier.places == now.places && counts(earlier) < counts(now) {
+            if earlier.positions == now.positions && counts(earlier) < counts(now) {
                 let count = match now.erased - earlier.erased {
                     0 => format!("the callers of {}", now.anonymous - earlier.anonymous),
                     count => count.to_string(),
                 };
                 self.not_comparable.push(format!(
-                    "{place}: not comparable, {count} erased since the save; all positions match"
+                    "{location}: not comparable, {count} erased since the save; all positions match"
                 ));
             } else {
-                self.differences.push(format!("{place}: does not match the saved hash"));
+                self.differences.push(format!("{location}: does not match the saved hash"));
             }
         }
         if let Some(Block { last, .. }) = blocks.earlier.back() {

@@ -49,10 +49,10 @@ impl Saved {
     pub fn write(&self, path: &Path) -> io::Result<()> {
         let mut lines = vec![format!("{HEAD}{}", self.log)];
         for (partition, blocks) in &self.blocks {
-            for Block { last, root, places, erased, anonymous } in blocks {
+            for Block { last, root, positions: locations, erased, anonymous } in blocks {
                 // Omitted if possible, so that earlier versions can read the file.
                 let more = if *anonymous > 0 { format!(" {anonymous}") } else { String::new() };
-                lines.push(format!("{partition} {last} {root} {places} {erased}{more}"));
+                lines.push(format!("{partition} {last} {root} {locations} {erased}{more}"));
             }
         }
         let text = format!("{}\nend {}\n", lines.join("\n"), lines.len() - 1);
@@ -72,10 +72,10 @@ impl Saved {
 fn block(line: &str) -> Option<(Partition, Block)> {
     let mut words: Vec<&str> = line.split_whitespace().collect();
     let anonymous = if words.len() == 6 { words.pop()?.parse().ok()? } else { 0 };
-    let [partition, last, root, places, erased] = words.try_into().ok()?;
+    let [partition, last, root, positions, erased] = words.try_into().ok()?;
     let (name, shard) = partition.split_once('/')?;
     let partition =
         Partition { entity_type: EntityType::new(name).ok()?, shard: ShardId(shard.parse().ok()?) };
     let (last, erased) = (last.parse().ok()?, erased.parse().ok()?);
-    Some((partition, Block { last, root: root.into(), places: places.into(), erased, anonymous }))
+    Some((partition, Block { last, root: root.into(), positions: positions.into(), erased, anonymous }))
 }

@@ -2,8 +2,8 @@
 
 use super::blocks::Blocks;
 use super::ledger::Ledger;
-use super::walk::{Found, Walk};
-use crate::archive::folder_of;
+use super::walk::{Scanned, Walk};
+use crate::archive::directory_of;
 use quokka_core::{EntityId, Partition};
 use quokka_storage::log::Catalog;
 use quokka_storage::log::archive::Archive;
@@ -100,7 +100,7 @@ impl Source {
                 }
                 for (event_id, row) in rows {
                     match row {
-                        Ok(stored) => walk.pass(&stored, Found::InTable),
+                        Ok(stored) => walk.pass(&stored, Scanned::InTable),
                         Err(error) => walk.skip(event_id..event_id + 1, reason(error)),
                     }
                 }
@@ -140,7 +140,7 @@ impl Source {
         let passed = walk.at;
         for (event_id, stored) in (file.first..).zip(&events).filter(|(id, _)| *id > passed) {
             match stored.event.event_id == event_id {
-                true => walk.pass(stored, Found::InFile(kept.get(&event_id))),
+                true => walk.pass(stored, Scanned::InFile(kept.get(&event_id))),
                 false => walk.skip(event_id..event_id + 1, format!("wrong order in {}", file.name)),
             }
         }
@@ -163,11 +163,11 @@ impl Source {
     }
 
     /// The files of a partition in the archive, whether or not they are in the catalog.
-    pub async fn files_in_folder(&self, partition: &Partition) -> Result<Vec<File>, StoreError> {
-        let Some(folder) = self.archive.as_ref().and_then(|archive| archive.folder.as_ref()) else {
+    pub async fn files_in_directory(&self, partition: &Partition) -> Result<Vec<File>, StoreError> {
+        let Some(directory) = self.archive.as_ref().and_then(|archive| archive.folder.as_ref()) else {
             return Ok(Vec::new());
         };
-        let names = folder.list(&folder_of(partition)).await;
+        let names = directory.list(&directory_of(partition)).await;
         let names = names.map_err(|error| StoreError::Unavailable(error.to_string()))?;
         Ok(names.iter().filter_map(|name| File::unlisted(partition, name)).collect())
     }

@@ -9,35 +9,35 @@ pub enum State {
     /// The entity does not exist.
     #[default]
     None,
-    Whole(Json),
+    Full(Json),
     Changed(Box<Draft>),
     /// Unknown until the next full state, because of a fault that was already reported.
     Unknown,
 }
 
 impl State {
-    pub fn of(whole: Option<Json>) -> State {
-        whole.map_or(State::None, State::Whole)
+    pub fn of(full: Option<Json>) -> State {
+        full.map_or(State::None, State::Full)
     }
 
     pub fn text(&self) -> Option<Json> {
         match self {
             State::None | State::Unknown => None,
-            State::Whole(text) => Some(text.clone()),
+            State::Full(text) => Some(text.clone()),
             State::Changed(draft) => Some(draft.text()),
         }
     }
 
     /// Applies a patch. On error, the state becomes unknown.
     pub fn apply(&mut self, patch: &Json) -> Result<(), String> {
-        let told = |error: PatchError| error.to_string();
+        let message = |error: PatchError| error.to_string();
         let mut draft = match std::mem::replace(self, State::Unknown) {
             State::Unknown => return Ok(()),
             State::None => return Err("no earlier row contains a full state".into()),
-            State::Whole(text) => Box::new(Draft::new(&text).map_err(told)?),
+            State::Full(text) => Box::new(Draft::new(&text).map_err(message)?),
             State::Changed(draft) => draft,
         };
-        draft.apply(patch).map_err(told)?;
+        draft.apply(patch).map_err(message)?;
         *self = State::Changed(draft);
         Ok(())
     }
@@ -55,7 +55,7 @@ impl State {
                 None => left_out.push(operation.to_string()),
             }
         }
-        *self = State::Whole(text);
+        *self = State::Full(text);
         Some(left_out)
     }
 }

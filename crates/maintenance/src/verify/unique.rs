@@ -7,7 +7,7 @@ use super::check::{Context, Findings, RECHECK_PAUSE, RECHECKS_MAX};
 use super::hold::{BATCH, while_held};
 use quokka_core::unique::{Claims, Holders, UniqueIndex, UniqueValue, ValueHash};
 use quokka_core::{EntityId, EntityType, Event, SystemCommand, Version};
-use quokka_engine::rules::in_force;
+use quokka_engine::rules::active;
 use quokka_handler::{Handlers, system_commands};
 use quokka_storage::store::rules::{self, Rules};
 use quokka_storage::store::unique::{self, Entities};
@@ -150,7 +150,7 @@ impl<'i> Index<'i> {
         entity_type: &EntityType,
         rules: &Rules,
     ) -> Result<Option<Index<'i>>, StoreError> {
-        let handlers = in_force::code(&*context.store, entity_type, rules, &context.js).await?;
+        let handlers = active::code(&*context.store, entity_type, rules, &context.js).await?;
         let has_table = unique::exists(&*context.store).await?;
         let both = handlers.zip(rules.index.clone());
         Ok(both.map(|(handlers, index)| Index { context, index, handlers, has_table }))
@@ -197,10 +197,10 @@ impl<'i> Index<'i> {
             let before = std::mem::take(&mut suspects);
             for ids in before.keys().cloned().collect::<Vec<_>>().chunks(PAGE) {
                 let mut mismatches = self.inspect(ids).await?;
-                let places = self.context.log.newest_places_seen(entity_type, ids).await?;
-                for (id, place) in ids.iter().zip(places) {
+                let positions = self.context.log.newest_places_seen(entity_type, ids).await?;
+                for (id, position) in ids.iter().zip(positions) {
                     let Some(mismatch) = mismatches.remove(id) else { continue };
-                    if before.get(id) == Some(&place.map_or(0, |place| place.version)) {
+                    if before.get(id) == Some(&position.map_or(0, |position| position.version)) {
                         confirmed.insert(id.clone(), mismatch);
                     } else {
                         suspects.insert(id.clone(), mismatch.version);

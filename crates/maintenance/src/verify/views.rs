@@ -2,7 +2,7 @@
 
 use super::check::{Context, Findings};
 use quokka_core::EntityType;
-use quokka_engine::rules::in_force;
+use quokka_engine::rules::active;
 use quokka_handler::HandlerSet;
 use quokka_handler::js::Sources;
 use quokka_storage::store::{StoreError, rules, table};
@@ -19,7 +19,7 @@ struct Loaded {
     module: Module,
     sink: Arc<dyn Sink>,
     /// The handlers of its source types that have migrations.
-    reshapers: HandlerSet,
+    migrators: HandlerSet,
 }
 
 pub async fn check(
@@ -40,7 +40,7 @@ pub async fn check(
         };
         let shapes_before = shapes(context, current).await?;
         let loaded = load(context, sinks, &view, current).await?;
-        let Loaded { module, sink, reshapers } = match loaded {
+        let Loaded { module, sink, migrators: reshapers } = match loaded {
             Ok(loaded) => loaded,
             Err(why) => {
                 findings.notes.push(skipped(&why));
@@ -48,7 +48,7 @@ pub async fn check(
             }
         };
         let (store, log, generation) = (&*context.store, &context.log, current.number);
-        let audit = Audit { store, log, module: &module, generation, sink: &*sink, reshapers };
+        let audit = Audit { store, log, module: &module, generation, sink: &*sink, migrators: reshapers };
         let outcome = audit.run().await;
         if catalog.status(&view, generation).await? != Some(GenerationStatus::Current)
             || shapes(context, current).await? != shapes_before
@@ -105,7 +105,7 @@ async fn load(
             return Ok(Err(format!("the table {name} has an earlier format")));
         }
         if let Some(rules) = rules.get(&name).filter(|rules| rules.shape > 0) {
-            let Some(handlers) = in_force::code(&**store, &name, rules, js).await? else {
+            let Some(handlers) = active::code(&**store, &name, rules, js).await? else {
                 return Ok(Err(format!("the `reshape` code of {name} is in Rust, or not stored")));
             };
             reshapers.insert(name, handlers);
@@ -113,7 +113,7 @@ async fn load(
     }
     if let Some(entity_type) = documents::type_of(view.as_str()) {
         let module = generated::module(entity_type, definition.clone());
-        return Ok(Ok(Loaded { module, sink, reshapers }));
+        return Ok(Ok(Loaded { module, sink, migrators: reshapers }));
     }
     let Some(files) = Catalog::new(store.clone()).code(view, *number).await? else {
         return Ok(Err("its code is in Rust".into()));
@@ -121,7 +121,7 @@ async fn load(
     let sources = Sources { files, modules: vec![view.clone()] };
     Ok(match module::load(&sources, &format!("view {view}"), None, js).await {
         Ok(mut modules) => {
-            let loaded = modules.pop().map(|module| Loaded { module, sink, reshapers });
+            let loaded = modules.pop().map(|module| Loaded { module, sink, migrators: reshapers });
             loaded.ok_or_else(|| "its stored code has no module".into())
         }
         Err(error) => Err(format!("its stored code does not load: {error}")),

@@ -19,7 +19,7 @@ const ROW_MISSING: &str =
 
 /// Where an event was read.
 #[derive(Clone, Copy)]
-pub enum Found<'e> {
+pub enum Scanned<'e> {
     InTable,
     /// In an archive file, with the event's row if the table still has it.
     InFile(Option<&'e StoredEvent>),
@@ -53,7 +53,7 @@ pub struct Gap {
 
 /// An entity as of its last checked event.
 #[derive(Default)]
-struct Seen {
+struct EntityProgress {
     version: Version,
     event_id: u64,
     state: State,
@@ -89,7 +89,7 @@ pub struct Walk {
     pub ledger: Option<Ledger>,
     /// The last unreadable event, which could belong to any entity.
     pub unread: u64,
-    entities: HashMap<EntityId, Seen>,
+    entities: HashMap<EntityId, EntityProgress>,
     /// The version of each command, keyed by two hashes of its entity and id to save memory.
     commands: HashMap<[u64; 2], Version>,
     hashers: [RandomState; 2],
@@ -172,7 +172,7 @@ impl Walk {
     }
 
     /// Checks the next existing event.
-    pub fn pass(&mut self, stored: &StoredEvent, found: Found<'_>) {
+    pub fn pass(&mut self, stored: &StoredEvent, found: Scanned<'_>) {
         let event = &stored.event;
         self.go_to(event.event_id, stored.committed_at);
         self.events += 1;
@@ -182,46 +182,46 @@ impl Walk {
             ledger.add(&self.partition, event);
         }
         self.check_alone(event);
-        let mut seen = self.entities.remove(&event.entity_id).unwrap_or_default();
-        if self.check_version(event, &mut seen) {
-            let row = if let Found::InFile(row) = found { row } else { None };
+        let mut progress = self.entities.remove(&event.entity_id).unwrap_or_default();
+        if self.check_version(event, &mut progress) {
+            let row = if let Scanned::InFile(row) = found { row } else { None };
             let before =
-                row.and_then(|row| row.event.patch.as_ref()).and_then(|_| seen.state.text());
-            self.follow_state(event, &mut seen);
+                row.and_then(|row| row.event.patch.as_ref()).and_then(|_| progress.state.text());
+            self.follow_state(event, &mut progress);
             if let Some(row) = row {
-                self.check_row(stored, row, before, &seen.state);
+                self.check_row(stored, row, before, &progress.state);
             }
-            if seen.version > 0 && seen.is_erased != event.is_erased() {
+            if progress.version > 0 && progress.is_erased != event.is_erased() {
                 self.doubt(event, HALF_ERASED);
             }
-            seen.is_erased = event.is_erased();
-            match (found, seen.left_table) {
-                (Found::InFile(None), None) if seen.is_in_table => {
-                    seen.left_table = Some((event.event_id, event.version))
+            progress.is_erased = event.is_erased();
+            match (found, progress.left_table) {
+                (Scanned::InFile(None), None) if progress.is_in_table => {
+                    progress.left_table = Some((event.event_id, event.version))
                 }
-                (Found::InFile(None), _) | (_, None) => {}
-                (_, Some(place)) => {
-                    self.doubts.insert((event.entity_id.clone(), ROW_MISSING), place);
+                (Scanned::InFile(None), _) | (_, None) => {}
+                (_, Some(position)) => {
+                    self.doubts.insert((event.entity_id.clone(), ROW_MISSING), position);
                 }
             }
-            (seen.version, seen.event_id) = (event.version, event.event_id);
-            seen.shape = event.shape;
-            seen.is_in_table = !matches!(found, Found::InFile(None));
+            (progress.version, progress.event_id) = (event.version, event.event_id);
+            progress.shape = event.shape;
+            progress.is_in_table = !matches!(found, Scanned::InFile(None));
         }
         if let Some(blocks) = &mut self.blocks {
-            blocks.add(stored, event.state.clone().or_else(|| seen.state.text()));
+            blocks.add(stored, event.state.clone().or_else(|| progress.state.text()));
         }
-        self.entities.insert(event.entity_id.clone(), seen);
+        self.entities.insert(event.entity_id.clone(), progress);
     }
 
     fn check_alone(&mut self, event: &Event) {
-        let place = (event.event_id, &event.entity_id, event.version);
+        let position = (event.event_id, &event.entity_id, event.version);
         let shard = self.shards.shard_of(&event.entity_id);
         if shard != self.partition.shard {
             self.damage(event, format!("it belongs in shard {shard}"));
         }
         if event.is_erased() && (event.state_column().is_some() || bare(event) != event.erased()) {
-            self.fault_of(place, "marked as erased, but not empty");
+            self.fault_of(position, "marked as erased, but not empty");
         }
         for (name, document) in [
             ("request", Some(&event.request)),
@@ -230,7 +230,7 @@ impl Walk {
             ("tasks", event.tasks.as_ref()),
         ] {
             if !document.is_none_or(is_json) {
-                self.fault_of(place, format!("the {name} is not valid JSON"));
+                self.fault_of(position, format!("the {name} is not valid JSON"));
             }
         }
         let key =
@@ -238,16 +238,16 @@ impl Walk {
         if let Some(first) = self.commands.insert(key, event.version) {
             let id = event.command_id.as_str();
             self.fault_of(
-                place,
+                position,
                 format!("the command id {id:?} was handled twice, also as version {first}"),
             );
         }
     }
 
     /// Checks that the event's version is higher than the entity's previous one.
-    fn check_version(&mut self, event: &Event, seen: &mut Seen) -> bool {
-        if event.version <= seen.version {
-            self.damage(event, format!("wrong order, it follows version {}", seen.version));
+    fn check_version(&mut self, event: &Event, progress: &mut EntityProgress) -> bool {
+        if event.version <= progress.version {
+            self.damage(event, format!("wrong order, it follows version {}", progress.version));
             let is_own = |gap: &&mut Gap| gap.entity_id == event.entity_id;
             for Gap { versions, .. } in self.gaps.iter_mut().filter(is_own) {
                 if versions.start == event.version {
@@ -258,24 +258,24 @@ impl Walk {
             }
             return false;
         }
-        let missing = seen.version + 1..event.version;
-        if !missing.is_empty() && seen.event_id < self.unread {
-            (seen.state, seen.gap) = (State::Unknown, None);
+        let missing = progress.version + 1..event.version;
+        if !missing.is_empty() && progress.event_id < self.unread {
+            (progress.state, progress.gap) = (State::Unknown, None);
         } else if !missing.is_empty() {
-            self.begin_gap(event, missing, seen);
+            self.begin_gap(event, missing, progress);
         }
         true
     }
 
-    fn begin_gap(&mut self, event: &Event, versions: Range<Version>, seen: &mut Seen) {
-        seen.gap = Some(self.gaps.len());
+    fn begin_gap(&mut self, event: &Event, versions: Range<Version>, progress: &mut EntityProgress) {
+        progress.gap = Some(self.gaps.len());
         self.gaps.push(Gap {
             entity_id: event.entity_id.clone(),
             guessed: versions.end..versions.end,
             versions,
-            room: seen.event_id + 1..event.event_id,
-            state_before: seen.state.text(),
-            shape_before: seen.shape,
+            room: progress.event_id + 1..event.event_id,
+            state_before: progress.state.text(),
+            shape_before: progress.shape,
             is_erased: event.is_erased(),
             is_newest_guessed: false,
             unfit: Vec::new(),
@@ -283,33 +283,33 @@ impl Walk {
         });
     }
 
-    fn follow_state(&mut self, event: &Event, seen: &mut Seen) {
-        let followed = match (&event.patch, seen.gap) {
+    fn follow_state(&mut self, event: &Event, progress: &mut EntityProgress) {
+        let followed = match (&event.patch, progress.gap) {
             _ if !event.state_column().is_none_or(is_json) => Err("it is not valid JSON".into()),
             (Some(change), _) if !(1..event.version).contains(&change.base) => {
                 Err(format!("its patch has the invalid base version {}", change.base))
             }
-            (Some(change), None) => seen.state.apply(&change.patch),
+            (Some(change), None) => progress.state.apply(&change.patch),
             (Some(change), Some(gap)) => {
                 let gap = &mut self.gaps[gap];
                 gap.guessed.end = event.version + 1;
-                if let Some(left_out) = seen.state.apply_what_fits(&change.patch) {
-                    gap.unfit.extend(seen.state.text().map(|state| (event.event_id, state)));
+                if let Some(left_out) = progress.state.apply_what_fits(&change.patch) {
+                    gap.unfit.extend(progress.state.text().map(|state| (event.event_id, state)));
                     gap.left_out.extend(left_out);
                 }
                 Ok(())
             }
             (None, _) => {
-                (seen.state, seen.gap) = (State::of(event.state.clone()), None);
+                (progress.state, progress.gap) = (State::of(event.state.clone()), None);
                 if event.command.as_str() == LOST {
                     // An interrupted repair may not have rewritten the later rows yet.
-                    self.begin_gap(event, event.version + 1..event.version + 1, seen);
+                    self.begin_gap(event, event.version + 1..event.version + 1, progress);
                 }
                 Ok(())
             }
         };
         if let Err(reason) = followed {
-            (seen.state, seen.gap) = (State::Unknown, None);
+            (progress.state, progress.gap) = (State::Unknown, None);
             self.damage(event, format!("the state cannot be read: {reason}"));
         }
     }
@@ -339,11 +339,11 @@ impl Walk {
     /// newest version was found only in a file.
     pub fn finish(&mut self) -> Vec<(u64, EntityId, Version)> {
         let mut filed = Vec::new();
-        for (id, seen) in std::mem::take(&mut self.entities) {
-            if let Some(gap) = seen.gap {
+        for (id, progress) in std::mem::take(&mut self.entities) {
+            if let Some(gap) = progress.gap {
                 self.gaps[gap].is_newest_guessed = true;
             }
-            filed.extend((!seen.is_in_table).then_some((seen.event_id, id, seen.version)));
+            filed.extend((!progress.is_in_table).then_some((progress.event_id, id, progress.version)));
         }
         let mut gaps = std::mem::take(&mut self.gaps);
         gaps.retain(|gap| !gap.versions.is_empty() || !gap.unfit.is_empty());

@@ -207,15 +207,15 @@ impl Registry {
         }
         let mut named = Named::default();
         for (name, Token { sha256, roles: own, claims }) in &auth.tokens {
-            let place = format!("auth.tokens.{name}");
-            let wrong = |reason: &str| (format!("{place}.sha256"), reason.to_owned());
+            let key = format!("auth.tokens.{name}");
+            let wrong = |reason: &str| (format!("{key}.sha256"), reason.to_owned());
             let hash = token::read_hash(sha256).ok_or_else(|| {
                 wrong(
                     "must be the SHA-256 of a token, 64 hexadecimal digits; `quokka token new` \
                      prints it",
                 )
             })?;
-            let caller = caller(&roles, &place, name, own, claims)?;
+            let caller = caller(&roles, &key, name, own, claims)?;
             if named.by_token.insert(hash, caller).is_some() {
                 return Err(wrong(
                     "is the same as another caller's: give each caller its own token",
@@ -223,8 +223,8 @@ impl Registry {
             }
         }
         for (name, Certificate { roles: own, claims }) in &auth.certificates {
-            let place = format!("auth.certificates.{name}");
-            named.by_certificate.insert(name.clone(), caller(&roles, &place, name, own, claims)?);
+            let key = format!("auth.certificates.{name}");
+            named.by_certificate.insert(name.clone(), caller(&roles, &key, name, own, claims)?);
         }
         named.by_jwt =
             auth.jwt.as_ref().map(|jwt| JwtCallers::new(jwt, roles).map(Arc::new)).transpose()?;
@@ -232,21 +232,21 @@ impl Registry {
     }
 }
 
-/// Builds a configured caller. `place` is its key in the configuration.
+/// Builds a configured caller. `key` is its key in the configuration.
 fn caller(
     roles: &Roles,
-    place: &str,
+    key: &str,
     name: &str,
     own: &[String],
     claims: &BTreeMap<String, String>,
 ) -> Result<Arc<Caller>, (String, String)> {
-    roles.check(own).map_err(|reason| (format!("{place}.roles"), reason))?;
+    roles.check(own).map_err(|reason| (format!("{key}.roles"), reason))?;
     let mut claims = claims.clone();
     claims.entry(SUBJECT.to_owned()).or_insert_with(|| name.to_owned());
     let grants = roles.grants(own, &claims);
     Caller::new(&claims, own, grants).map(Arc::new).ok_or_else(|| {
         (
-            format!("{place}.claims"),
+            format!("{key}.claims"),
             format!("are larger than {KNOWN_MAX} bytes, the limit for what each event records"),
         )
     })
@@ -275,7 +275,7 @@ mod tests {
         }
     }
 
-    fn ask(callers: &Callers, header: &str) -> Result<Access, Unrecognised> {
+    fn authenticate(callers: &Callers, header: &str) -> Result<Access, Unrecognised> {
         callers.recognise(Credentials { authorization: Some(header.as_bytes()), certificate: &[] })
     }
 
@@ -284,15 +284,15 @@ mod tests {
         let callers = Callers::new(&auth(&[("shop", "one", "service"), ("bob", "two", "own")]));
         let callers = callers.unwrap();
         for header in ["Bearer one", "bearer  one ", "BEARER one"] {
-            let access = ask(&callers, header).unwrap();
+            let access = authenticate(&callers, header).unwrap();
             assert_eq!(access.name(), Some("shop"), "{header}");
             assert!(access.allows_on(READ, "anybody") && !access.allows(Right::Erase("account")));
         }
         for header in ["", "Bearer", "Bearer ", "Bearer on", "Basic one", "one", "Bearer one two"] {
-            assert_eq!(ask(&callers, header).err(), Some(Unrecognised::Unknown), "{header}");
+            assert_eq!(authenticate(&callers, header).err(), Some(Unrecognised::Unknown), "{header}");
         }
         assert!(callers.recognise(Credentials::default()).is_err());
-        let bob = ask(&callers, "Bearer two").unwrap();
+        let bob = authenticate(&callers, "Bearer two").unwrap();
         assert_eq!(
             bob.caller().map(Json::as_str),
             Some(r#"{"claims":{},"roles":["own"],"subject":"bob"}"#)
@@ -300,7 +300,7 @@ mod tests {
         assert!(bob.allows_on(READ, "bob") && !bob.allows_on(READ, "alice"));
         assert!(bob.allows(READ) && !bob.allows(Right::Feed("account")));
         let open = Callers::new(&Auth::default()).unwrap();
-        assert!(ask(&open, "Bearer one").unwrap().caller().is_none());
+        assert!(authenticate(&open, "Bearer one").unwrap().caller().is_none());
     }
 
     #[test]
@@ -308,19 +308,19 @@ mod tests {
         let before = [("shop", "one", "service"), ("bob", "two", "own"), ("eve", "three", "own")];
         let callers = Callers::new(&auth(&before)).unwrap();
         let known =
-            ["one", "two", "three"].map(|token| ask(&callers, &format!("Bearer {token}")).unwrap());
+            ["one", "two", "three"].map(|token| authenticate(&callers, &format!("Bearer {token}")).unwrap());
         callers.replace(&auth(&[("shop", "one", "service"), ("bob", "two", "service")])).unwrap();
         assert_eq!(known.map(|access| access.has_ended()), [false, true, true]);
-        assert!(ask(&callers, "Bearer three").is_err());
-        assert!(ask(&callers, "Bearer two").unwrap().allows_on(READ, "alice"));
+        assert!(authenticate(&callers, "Bearer three").is_err());
+        assert!(authenticate(&callers, "Bearer two").unwrap().allows_on(READ, "alice"));
         assert!(callers.replace(&auth(&[("shop", "one", "boss")])).is_err());
-        assert!(ask(&callers, "Bearer one").is_ok(), "the previous callers stay active");
+        assert!(authenticate(&callers, "Bearer one").is_ok(), "the previous callers stay active");
         assert!(callers.replace(&Auth::default()).is_err(), "a reload cannot turn auth off");
-        assert!(ask(&callers, "").is_err());
+        assert!(authenticate(&callers, "").is_err());
         let open = Callers::new(&Auth::default()).unwrap();
-        let before_that = ask(&open, "").unwrap();
+        let before_that = authenticate(&open, "").unwrap();
         open.replace(&auth(&before)).unwrap();
-        assert!(ask(&open, "").is_err() && before_that.has_ended());
+        assert!(authenticate(&open, "").is_err() && before_that.has_ended());
     }
 
     #[test]

@@ -81,8 +81,8 @@ impl Roles {
         claims: &Claims,
         on_gap: &mut dyn FnMut(&str, Gap),
     ) -> Vec<Grant> {
-        let (mut grants, mut seen) = (Vec::new(), BTreeSet::new());
-        for name in roles.iter().filter(|name| seen.insert(*name)) {
+        let (mut grants, mut visited) = (Vec::new(), BTreeSet::new());
+        for name in roles.iter().filter(|name| visited.insert(*name)) {
             let Some(role) = self.0.get(name) else { continue };
             for entity in role.entities(claims, &mut |gap| on_gap(name, gap)) {
                 let grant = |rule: &Arc<Rule>| Grant { rule: rule.clone(), entity: entity.clone() };

@@ -157,7 +157,7 @@ impl Rule {
     pub fn allows<'a>(&self, right: impl Into<Right<'a>>) -> bool {
         let right = right.into();
         let is =
-            |known: &Option<String>, asked: &str| known.as_ref().is_none_or(|known| known == asked);
+            |known: &Option<String>, requested: &str| known.as_ref().is_none_or(|known| known == requested);
         let (kind, name) = match right {
             Right::Command { entity_type, .. } | Right::SomeCommand(entity_type) => {
                 ("command", entity_type)

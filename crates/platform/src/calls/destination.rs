@@ -1,6 +1,6 @@
 //! A destination (`[calls.NAME]`), and one attempt of a call to it.
 
-use super::anywhere::{self, Network, System};
+use super::any_host::{self, Network, System};
 use super::encode::{encode, form};
 use super::reply::{self, Reply, cause};
 use super::request::Request;
@@ -164,7 +164,7 @@ impl Destination {
     pub async fn exchange(&self, request: Request) -> Result<(Reply, HeaderMap), String> {
         let deadline = Instant::now() + self.options.timeout;
         let outcome = match self.client().await? {
-            Client::Anywhere(tls) => anywhere::send(&*self.network, tls, request, deadline).await,
+            Client::Anywhere(tls) => any_host::send(&*self.network, tls, request, deadline).await,
             Client::Named(client) => {
                 let Request { method, url, headers, body } = request;
                 let sent = client.request(method, url).headers(headers);
@@ -191,8 +191,8 @@ impl Destination {
         let has_login = self.options.url.as_ref().is_some_and(|url| url.authority().contains('@'));
         // Servers with a CGI interface do not tell `_` from `-`.
         let is_configured = |name: &str| {
-            let seen_as = name.replace('_', "-");
-            self.options.headers.keys().any(|own| own.as_str().replace('_', "-") == seen_as)
+            let normalized = name.replace('_', "-");
+            self.options.headers.keys().any(|own| own.as_str().replace('_', "-") == normalized)
                 || has_login && name == "authorization"
         };
         for (name, value) in options.headers.iter().filter(|(name, _)| !is_configured(name)) {

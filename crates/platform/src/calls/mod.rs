@@ -11,7 +11,7 @@
 //! A [`Hook`] is the other direction, one `[hooks.NAME]` section. It verifies an incoming webhook,
 //! and turns it into a command.
 
-mod anywhere;
+mod any_host;
 mod decode;
 mod destination;
 mod encode;

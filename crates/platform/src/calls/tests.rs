@@ -1,7 +1,7 @@
 //! Calls to handler-supplied URLs use a fake network, with no DNS lookups or real connections.
 //! Calls to a configured URL go to a local listener.
 
-use super::anywhere::{Network, Wire};
+use super::any_host::{Network, Wire};
 use super::*;
 use crate::tls::issue::{self, Holder};
 use crate::tls::{install_provider, pem};
@@ -28,7 +28,7 @@ struct Script(&'static str, Option<(usize, Duration)>);
 
 /// The fake network and the receiver.
 struct World {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     tls: TlsAcceptor,
     script: Script,
     /// The result of each lookup, in reverse order.
@@ -40,16 +40,16 @@ struct World {
 impl World {
     fn new(script: Script, found: &[&'static str]) -> Arc<World> {
         install_provider();
-        let folder = tempfile::tempdir().unwrap();
-        issue::authority(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        issue::authority(dir.path()).unwrap();
         let holder = Holder::Node(vec!["shop.test".into(), "127.0.0.1".into()]);
-        let own = issue::certificate(folder.path(), "shop", &holder).unwrap();
+        let own = issue::certificate(dir.path(), "shop", &holder).unwrap();
         let (chain, key) = (pem::certificates(&own.certificate), pem::key(&own.key));
         let tls = rustls::ServerConfig::builder().with_no_client_auth();
         let tls = Arc::new(tls.with_single_cert(chain.unwrap(), key.unwrap()).unwrap()).into();
         let found = Mutex::new(found.iter().rev().copied().collect());
         let (dialled, requests) = Default::default();
-        Arc::new(World { folder, tls, script, found, dialled, requests })
+        Arc::new(World { directory: dir, tls, script, found, dialled, requests })
     }
 
     fn destination(self: &Arc<World>, url: Option<&str>, timeout: Duration) -> Destination {
@@ -57,7 +57,7 @@ impl World {
             url: url.map(|url| url.parse().unwrap()),
             keys: Keys::parse("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"),
             headers: HeaderMap::new(),
-            ca: Some(self.folder.path().join("ca.pem")),
+            ca: Some(self.directory.path().join("ca.pem")),
             timeout,
             give_up: Duration::ZERO,
             running_max: 1,
@@ -76,13 +76,13 @@ impl World {
         let world = self.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                world.answer(stream);
+                world.respond(stream);
             }
         });
         self.destination(Some(&url), timeout).send(&Call { path: Some("/paid"), ..CALL }).await
     }
 
-    fn answer(&self, wire: impl Wire + 'static) {
+    fn respond(&self, wire: impl Wire + 'static) {
         let (accepted, requests) = (self.tls.accept(wire), self.requests.clone());
         let Script(beginning, more) = self.script;
         tokio::spawn(async move {
@@ -115,7 +115,7 @@ impl Network for World {
             return std::future::pending().await;
         }
         let (near, far) = tokio::io::duplex(4096);
-        self.answer(far);
+        self.respond(far);
         Ok(Box::new(near))
     }
 }

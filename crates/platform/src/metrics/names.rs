@@ -50,7 +50,7 @@ names! {
         "Reads of parts of archive files that missed the cache.";
     gauge ARCHIVE_OLDEST = "quokka_archive_oldest_seconds",
         "Age of the oldest event that is not archived, as of this node's last check.";
-    counter WENT_BACK = "quokka_log_went_back_total",
+    counter LOG_ROLLBACKS = "quokka_log_went_back_total",
         "Rollbacks of the log that this node detected: the database lost events in a failover, \
          a power failure or a restore.";
     gauge CONNECTIONS = "quokka_http_connections", "Open HTTP connections.";

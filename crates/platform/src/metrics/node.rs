@@ -5,37 +5,37 @@ use metrics::{describe_gauge, gauge};
 use metrics_process::Collector;
 
 /// A rarely updated gauge: its name and help text.
-pub struct Figure(&'static str, &'static str);
+pub struct NodeGauge(&'static str, &'static str);
 
 /// Whether the database is available.
-pub const STORAGE_UP: Figure =
-    Figure("quokka_storage_up", "1 if the database is reachable and writable, otherwise 0.");
+pub const STORAGE_UP: NodeGauge =
+    NodeGauge("quokka_storage_up", "1 if the database is reachable and writable, otherwise 0.");
 /// How busy the pool is.
-pub const STORAGE_CONNECTIONS: Figure =
-    Figure("quokka_storage_connections", "Connections to the database that are in use.");
+pub const STORAGE_CONNECTIONS: NodeGauge =
+    NodeGauge("quokka_storage_connections", "Connections to the database that are in use.");
 /// The size limit of the pool.
-pub const STORAGE_CONNECTIONS_MAX: Figure = Figure(
+pub const STORAGE_CONNECTIONS_MAX: NodeGauge = NodeGauge(
     "quokka_storage_connections_max",
     "Connections that storage.pool and the database allow.",
 );
 /// Whether handlers see the right time.
-pub const CLOCK_OFFSET: Figure = Figure(
+pub const CLOCK_OFFSET: NodeGauge = NodeGauge(
     "quokka_storage_clock_offset_seconds",
     "How far this node's clock is ahead of the database's.",
 );
 /// How close a partition is to its queue limit.
-pub const QUEUE_LONGEST: Figure =
-    Figure("quokka_queue_depth_longest", "Commands waiting in the fullest queue.");
+pub const QUEUE_LONGEST: NodeGauge =
+    NodeGauge("quokka_queue_depth_longest", "Commands waiting in the fullest queue.");
 /// `commands.queue_max`
-pub const QUEUE_MAX: Figure = Figure("quokka_queue_max", "Limit on commands in one queue.");
+pub const QUEUE_MAX: NodeGauge = NodeGauge("quokka_queue_max", "Limit on commands in one queue.");
 /// `limits.connections_max`, or less if the limit on open files requires it.
-pub const CONNECTIONS_MAX: Figure =
-    Figure("quokka_http_connections_max", "Limit on open HTTP connections.");
+pub const CONNECTIONS_MAX: NodeGauge =
+    NodeGauge("quokka_http_connections_max", "Limit on open HTTP connections.");
 /// `feed.followers_max`
-pub const FOLLOWERS_MAX: Figure =
-    Figure("quokka_feed_followers_max", "Limit on concurrent feed requests.");
+pub const FOLLOWERS_MAX: NodeGauge =
+    NodeGauge("quokka_feed_followers_max", "Limit on concurrent feed requests.");
 
-impl Figure {
+impl NodeGauge {
     /// Sets the gauge.
     pub fn set(&self, value: f64) {
         gauge!(self.0).set(value);
@@ -43,7 +43,7 @@ impl Figure {
 }
 
 pub(super) fn describe() {
-    for figure in [
+    for aggregate in [
         STORAGE_UP,
         STORAGE_CONNECTIONS,
         STORAGE_CONNECTIONS_MAX,
@@ -53,8 +53,8 @@ pub(super) fn describe() {
         CONNECTIONS_MAX,
         FOLLOWERS_MAX,
     ] {
-        describe_gauge!(figure.0, figure.1);
-        figure.set(0.0);
+        describe_gauge!(aggregate.0, aggregate.1);
+        aggregate.set(0.0);
     }
     Collector::default().describe();
 }

@@ -10,21 +10,21 @@ pub struct ReplicaMetrics {
     /// An upper bound of its lag at the last check.
     pub lag: Gauge,
     /// Feed pages of clients that are catching up.
-    pub pages: Answered,
+    pub pages: ReadCounters,
     /// Reads of entities.
-    pub reads: Answered,
+    pub reads: ReadCounters,
 }
 
 /// Reads of one kind.
-pub struct Answered {
+pub struct ReadCounters {
     by_replica: Counter,
     by_primary: Counter,
 }
 
-impl Answered {
-    fn new(kind: &'static str) -> Answered {
+impl ReadCounters {
+    fn new(kind: &'static str) -> ReadCounters {
         let by = |from: &'static str| counter!(REPLICA_READS, "kind" => kind, "from" => from);
-        Answered { by_replica: by("replica"), by_primary: by("primary") }
+        ReadCounters { by_replica: by("replica"), by_primary: by("primary") }
     }
 
     /// Counts a read for the replica if it returned a result, otherwise for the primary.
@@ -36,7 +36,7 @@ impl Answered {
 impl ReplicaMetrics {
     /// Handles to these metrics.
     pub fn new() -> ReplicaMetrics {
-        let (pages, reads) = (Answered::new("catch_up"), Answered::new("entities"));
+        let (pages, reads) = (ReadCounters::new("catch_up"), ReadCounters::new("entities"));
         ReplicaMetrics { in_use: gauge!(REPLICA_IN_USE), lag: gauge!(REPLICA_LAG), pages, reads }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// The state of all tasks in the database.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct TaskFigures {
+pub struct TaskGauges {
     /// How long the most overdue task has been due.
     pub overdue: Duration,
     /// How many are not retried until an operator intervenes.
@@ -15,7 +15,7 @@ pub struct TaskFigures {
     pub are_calls_held: bool,
 }
 
-impl TaskFigures {
+impl TaskGauges {
     /// Sets the gauges.
     pub fn show(self) {
         gauge!(TASKS_OVERDUE).set(self.overdue.as_secs_f64());
@@ -68,5 +68,5 @@ pub(super) fn start_at_zero() {
         counter!(TASKS_TOTAL, "outcome" => outcome.label()).increment(0);
     }
     counter!(TASK_COMMANDS_FAILED).increment(0);
-    TaskFigures::default().show();
+    TaskGauges::default().show();
 }

@@ -171,7 +171,7 @@ impl Certificates {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let certificates = self.clone();
-            let looked = tokio::task::spawn_blocking(move || {
+            let checked = tokio::task::spawn_blocking(move || {
                 let found = certificates.files.fingerprint();
                 // Wait for two equal polls, because certificate and key are not replaced
                 // atomically.
@@ -180,7 +180,7 @@ impl Certificates {
                 }
                 found
             });
-            last = looked.await.ok();
+            last = checked.await.ok();
         }
     }
 }

@@ -43,20 +43,20 @@ pub struct Issued {
 }
 
 /// Creates a CA: `ca.pem` and `ca-key.pem` in this directory.
-pub fn authority(folder: &Path) -> Result<Issued, FileError> {
+pub fn authority(directory: &Path) -> Result<Issued, FileError> {
     // The name must be unique, because TLS libraries look up a certificate's issuer by name.
     let (mut params, until) = params(&format!("quokka CA {}", xid::new()), AUTHORITY_DAYS);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let paths = Paths::of(folder, AUTHORITY);
+    let paths = Paths::of(directory, AUTHORITY);
     let made = key().and_then(|key| Ok((params.self_signed(&key)?, key)));
     let (certificate, key) = made.map_err(|error| FileError::new(&paths.certificate, error))?;
     paths.write(&certificate.pem(), &key.serialize_pem(), until)
 }
 
 /// Creates `NAME.pem` and `NAME-key.pem`, signed by the CA in the same directory.
-pub fn certificate(folder: &Path, name: &str, holder: &Holder) -> Result<Issued, FileError> {
-    let (paths, authority) = (Paths::of(folder, name), Paths::of(folder, AUTHORITY));
+pub fn certificate(directory: &Path, name: &str, holder: &Holder) -> Result<Issued, FileError> {
+    let (paths, authority) = (Paths::of(directory, name), Paths::of(directory, AUTHORITY));
     let refused = |error| FileError::new(&paths.certificate, error);
     let (mut params, until) = params(name, DAYS);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -111,10 +111,10 @@ struct Paths {
 }
 
 impl Paths {
-    fn of(folder: &Path, name: &str) -> Paths {
+    fn of(directory: &Path, name: &str) -> Paths {
         Paths {
-            certificate: folder.join(format!("{name}.pem")),
-            key: folder.join(format!("{name}-key.pem")),
+            certificate: directory.join(format!("{name}.pem")),
+            key: directory.join(format!("{name}-key.pem")),
         }
     }
 
@@ -150,24 +150,24 @@ mod tests {
 
     #[test]
     fn keys_are_private_and_nothing_is_overwritten() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
         let node = Holder::Node(vec!["localhost".into(), "127.0.0.1".into()]);
-        let missing = certificate(folder.path(), "n1", &node).unwrap_err().to_string();
+        let missing = certificate(directory.path(), "n1", &node).unwrap_err().to_string();
         assert!(missing.contains("ca-key.pem: does not exist"), "{missing}");
-        let made = authority(folder.path()).unwrap();
+        let made = authority(directory.path()).unwrap();
         assert_eq!((made.certificate, made.key), (at("ca.pem"), at("ca-key.pem")));
-        certificate(folder.path(), "n1", &node).unwrap();
-        certificate(folder.path(), "till", &Holder::Client).unwrap();
+        certificate(directory.path(), "n1", &node).unwrap();
+        certificate(directory.path(), "till", &Holder::Client).unwrap();
         for name in ["ca-key.pem", "n1-key.pem", "till-key.pem"] {
             assert_eq!(std::fs::metadata(at(name)).unwrap().permissions().mode() & 0o777, 0o600);
         }
         let before = std::fs::read(at("n1-key.pem")).unwrap();
-        for again in [authority(folder.path()), certificate(folder.path(), "n1", &Holder::Client)] {
+        for again in [authority(directory.path()), certificate(directory.path(), "n1", &Holder::Client)] {
             assert!(again.unwrap_err().reason.contains("not overwritten"));
         }
         std::fs::remove_file(at("n1.pem")).unwrap();
-        assert!(certificate(folder.path(), "n1", &node).is_err(), "its key is still there");
+        assert!(certificate(directory.path(), "n1", &node).is_err(), "its key is still there");
         assert_eq!(std::fs::read(at("n1-key.pem")).unwrap(), before);
     }
 }

@@ -94,13 +94,13 @@ impl HttpClient for Collector {
         let (head, body) = request.into_parts();
         let request = self.client.post(self.url.clone());
         let request = request.headers(head.headers).headers(self.headers.clone()).body(body);
-        let answered = self.runtime.spawn(send(request)).await?;
-        self.note(match &answered {
-            Ok(answer) if answer.status().is_success() => None,
-            Ok(answer) => Some(format!("it returned {}", answer.status())),
+        let responded = self.runtime.spawn(send(request)).await?;
+        self.note(match &responded {
+            Ok(reply) if reply.status().is_success() => None,
+            Ok(reply) => Some(format!("it returned {}", reply.status())),
             Err(error) => Some(root_cause(error).to_string()),
         });
-        let (head, body) = answered?.into_parts();
+        let (head, body) = responded?.into_parts();
         if head.status.is_success() {
             let response = ExportTraceServiceResponse::decode(body).unwrap_or_default();
             self.note_rejected(response.partial_success.unwrap_or_default());
@@ -112,9 +112,9 @@ impl HttpClient for Collector {
 
 impl Collector {
     /// Logs when exports start to fail, and when they recover.
-    fn note(&self, trouble: Option<String>) {
-        let was_failing = self.is_failing.swap(trouble.is_some(), Ordering::Relaxed);
-        match (trouble, was_failing) {
+    fn note(&self, failure: Option<String>) {
+        let was_failing = self.is_failing.swap(failure.is_some(), Ordering::Relaxed);
+        match (failure, was_failing) {
             (Some(reason), false) => tracing::warn!(reason, "cannot export spans to the collector"),
             (None, true) => tracing::info!("span export has recovered"),
             (Some(_), true) | (None, false) => {}
@@ -139,13 +139,13 @@ fn root_cause<'e>(error: &'e (dyn Error + 'static)) -> &'e (dyn Error + 'static)
 
 /// The response, with the start of its body. The rest is read so that the connection can be reused.
 async fn send(request: reqwest::RequestBuilder) -> reqwest::Result<Response<Bytes>> {
-    let mut answer = request.send().await.map_err(reqwest::Error::without_url)?;
+    let mut reply = request.send().await.map_err(reqwest::Error::without_url)?;
     let mut body = Vec::new();
-    while let Ok(Some(chunk)) = answer.chunk().await {
+    while let Ok(Some(chunk)) = reply.chunk().await {
         body.extend(chunk.iter().take(RESPONSE_MAX - body.len()));
     }
     let mut response = Response::new(Bytes::from(body));
-    *response.status_mut() = answer.status();
-    *response.headers_mut() = std::mem::take(answer.headers_mut());
+    *response.status_mut() = reply.status();
+    *response.headers_mut() = std::mem::take(reply.headers_mut());
     Ok(response)
 }

@@ -22,11 +22,11 @@ impl<'a> Traceparent<'a> {
                 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
         };
         let is_zero = |text: &str| text.bytes().all(|byte| byte == b'0');
-        let is_whole =
+        let is_valid =
             is_hex(version, 2) && is_hex(trace_id, 32) && is_hex(span_id, 16) && is_hex(flags, 2);
         let is_known = version != "ff" && (version != "00" || parts.next().is_none());
         let is_sampled = u8::from_str_radix(flags, 16).is_ok_and(|flags| flags & 1 == 1);
-        (is_whole && is_known && !is_zero(trace_id) && !is_zero(span_id)).then_some(Traceparent {
+        (is_valid && is_known && !is_zero(trace_id) && !is_zero(span_id)).then_some(Traceparent {
             trace_id,
             span_id,
             is_sampled,

@@ -34,7 +34,7 @@ pub struct Options {
     /// The fraction of requests without a `traceparent` that is traced, from 0 to 1.
     pub ratio: f64,
     /// Whether spans include entity ids and command ids.
-    pub tells_ids: bool,
+    pub records_ids: bool,
     /// The limit on spans waiting for export.
     pub queue_max: usize,
 }
@@ -44,7 +44,7 @@ pub struct Tracer {
     processor: BatchSpanProcessor,
     queue: Arc<Queue>,
     ratio: f64,
-    tells_ids: bool,
+    records_ids: bool,
 }
 
 /// Tracks the length of the library's queue, which would drop single spans without counting them.
@@ -72,7 +72,7 @@ impl Tracer {
         let processor =
             BatchSpanProcessor::new(Counting { exporter, queue: queue.clone(), rejected }, batches);
         let tracer =
-            Tracer { processor, queue, ratio: options.ratio, tells_ids: options.tells_ids };
+            Tracer { processor, queue, ratio: options.ratio, records_ids: options.records_ids };
         tracing::info!(ratio = options.ratio, "tracing enabled");
         INSTALLED.set(tracer).map_err(|_| io::Error::other("a tracer is already installed"))
     }
@@ -88,8 +88,8 @@ impl Tracer {
     }
 
     /// Whether spans may include entity ids and command ids.
-    pub fn tells_ids(&self) -> bool {
-        self.tells_ids
+    pub fn records_ids(&self) -> bool {
+        self.records_ids
     }
 
     /// Queues all of these spans, or drops all.

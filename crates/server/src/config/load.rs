@@ -212,10 +212,10 @@ fn read_file(path: &Path) -> Result<Layer, Problem> {
 
 /// Detects a byte-order mark before the first name of an .env file, which would hide the variable.
 fn hidden_variable(name: &str) -> Option<Problem> {
-    let seen = name.trim_start_matches(misleading::is_invisible).trim_start();
-    (seen != name && seen.starts_with(ENVIRONMENT_PREFIX)).then(|| Problem {
+    let visible = name.trim_start_matches(misleading::is_invisible).trim_start();
+    (visible != name && visible.starts_with(ENVIRONMENT_PREFIX)).then(|| Problem {
         key: String::new(),
-        source: format!("the environment variable {seen}"),
+        source: format!("the environment variable {visible}"),
         message: "has an invisible character before its name, such as a byte-order mark".into(),
     })
 }

@@ -12,8 +12,8 @@ fn loaded(
     environment: &[(&str, &str)],
     overrides: &Overrides,
 ) -> Result<Settings, Vec<String>> {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("quokka.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("quokka.toml");
     std::fs::write(&path, file).unwrap();
     let environment =
         environment.iter().map(|(name, value)| ((*name).to_string(), (*value).to_string()));
@@ -386,8 +386,8 @@ fn a_file_that_cannot_be_read_is_named() {
 
 #[test]
 fn the_url_can_be_read_from_a_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let secret = folder.path().join("url");
+    let directory = tempfile::tempdir().unwrap();
+    let secret = directory.path().join("url");
     std::fs::write(&secret, "mysql://app:hunter2@db/quokka\n").unwrap();
     let file = format!("[storage]\nurl_file = {:?}", secret.display().to_string());
     let config = from_file(&file).unwrap();
@@ -540,8 +540,8 @@ fn callers_can_be_given_in_the_file_and_in_the_environment() {
     let file = format!("[auth.tokens.shop]\nsha256 = \"{hash}\"\nroles = [\"service\"]");
     let expected = from_file(&file).unwrap().auth;
     assert!(!expected.is_open() && Settings::default().auth.is_open());
-    let whole = format!("{{ shop = {{ sha256 = \"{hash}\", roles = [\"service\"] }} }}");
-    assert_eq!(from_environment("QUOKKA_AUTH__TOKENS", &whole).unwrap().auth, expected);
+    let full = format!("{{ shop = {{ sha256 = \"{hash}\", roles = [\"service\"] }} }}");
+    assert_eq!(from_environment("QUOKKA_AUTH__TOKENS", &full).unwrap().auth, expected);
     let jwt = r#"{ issuer = "i", audience = "a", keys = "k.json" }"#;
     assert!(from_environment("QUOKKA_AUTH__JWT", jwt).unwrap().auth.jwt.is_some());
     let parts = [
@@ -596,8 +596,8 @@ fn the_etcd_password_is_never_shown() {
     assert_eq!(config.cluster.etcd_password.as_ref().map(Secret::expose), Some("hunter2"));
     assert!(!format!("{config:?}").contains("hunter2"));
     assert!(!config.to_toml().unwrap().contains("password"));
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("password");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("password");
     std::fs::write(&path, "hunter2\n").unwrap();
     let from_its_file = format!("[cluster]\netcd_user = \"root\"\netcd_password_file = {path:?}");
     assert_eq!(

@@ -34,7 +34,7 @@ use std::time::Instant;
 use tracing::Instrument;
 
 /// Handles one request. This never fails: an error becomes a problem response.
-pub async fn answer(
+pub async fn respond(
     shared: &Arc<Shared>,
     address: &ListenAddress,
     request: Request<impl RequestBody>,
@@ -97,7 +97,7 @@ pub async fn answer(
         page.allow(headers);
     }
     if let Some(request_span) = &request_span {
-        request_span.answered(&response);
+        request_span.responded(&response);
     }
     response
 }
@@ -237,7 +237,7 @@ async fn call(
         (ListReleases, _) => releases::list(shared, query).boxed(),
         (Deploy, _) => releases::deploy(shared, address, access, parts, body()?).boxed(),
         (EndReleases, _) => releases::turn_off(shared, address, access, parts).boxed(),
-        (MigrationStatus | RetryMigration, _) => handlers::reshape(app, parts).boxed(),
+        (MigrationStatus | RetryMigration, _) => handlers::migrate(app, parts).boxed(),
         (ReadClock, _) => return clock::show(query),
         (MoveClock, _) => clock::change(shared, parts, body()?).boxed(),
         (Index, _) => return Ok(monitoring::index(access)),
@@ -250,10 +250,10 @@ async fn call(
         (Ready, _) => monitoring::ready(shared, access).boxed(),
         (Metrics, _) => monitoring::metrics(shared).map(Ok).boxed(),
         (Heartbeat, _) => cluster::heartbeat(shared, parts, body()?).boxed(),
-        (ViewQuestion, _) => cluster::answer_view_question(shared, parts, body()?).boxed(),
-        (ChangesQuestion, _) => cluster::answer_changes_question(shared, parts, body()?).boxed(),
-        (ArchiveQuestion, _) => cluster::answer_archive_question(shared, parts, body()?).boxed(),
-        (CodeQuestion, _) => cluster::answer_code_question(shared, parts, body()?).boxed(),
+        (NodeView, _) => cluster::confirm_view(shared, parts, body()?).boxed(),
+        (NodeChanges, _) => cluster::report_changes(shared, parts, body()?).boxed(),
+        (NodeArchive, _) => cluster::confirm_archive(shared, parts, body()?).boxed(),
+        (NodeCode, _) => cluster::report_code(shared, parts, body()?).boxed(),
         (Link, _) => cluster::link(app, parts, body()?).boxed(),
         (MethodNotAllowed, _) => {
             return Err(Problem::method_not_allowed(&routes::allow(parts.uri.path())));

@@ -17,7 +17,7 @@ pub struct Options {
     /// Whether `/console` is served.
     pub has_console: bool,
     /// Whether 500 responses include the details of a handler's failure (`handlers.dev`).
-    pub tells_causes: bool,
+    pub shows_causes: bool,
     /// The maximum size of a request body, in bytes.
     pub body_max: usize,
     /// The maximum size of a line in a bulk request, in bytes.

@@ -50,7 +50,7 @@ impl RequestSpan {
         if let Some(template) = template {
             span.set("http.route", template.to_owned());
         }
-        if tracer.tells_ids() {
+        if tracer.records_ids() {
             span.set("url.path", path.to_owned());
         }
         span.set("url.scheme", scheme);
@@ -66,7 +66,7 @@ impl RequestSpan {
     }
 
     /// Records the status and headers of the response.
-    pub fn answered<B>(&self, response: &Response<B>) {
+    pub fn responded<B>(&self, response: &Response<B>) {
         let mut span = self.span.lock();
         let Some(span) = span.as_mut() else { return };
         let status = response.status();

@@ -14,13 +14,13 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 /// The path at which nodes query each other about views.
-pub const VIEW_QUESTION: &str = "/v1/cluster/view";
+pub const VIEW_PATH: &str = "/v1/cluster/view";
 /// The path at which nodes ask the owner of a view for its changed rows.
-pub const CHANGES_QUESTION: &str = "/v1/cluster/changes";
+pub const CHANGES_PATH: &str = "/v1/cluster/changes";
 /// The path at which nodes check that they share the archive.
-pub const ARCHIVE_QUESTION: &str = "/v1/cluster/archive";
+pub const ARCHIVE_PATH: &str = "/v1/cluster/archive";
 /// The path at which nodes query each other about their code.
-pub const CODE_QUESTION: &str = "/v1/cluster/code";
+pub const CODE_PATH: &str = "/v1/cluster/code";
 /// An invalid name of a type, which only wildcard access rules match.
 pub const ALL_TYPES: &str = "*";
 /// The metric label of requests that match no route.
@@ -162,10 +162,10 @@ routes! {
     Metrics: [GET HEAD] "/metrics", "metrics", [Untraced], |_| Needs::Right(Right::Metrics);
 
     Heartbeat: [POST] heartbeat::PATH, "node", [Unlisted Untraced], |_| Needs::Node;
-    ViewQuestion: [POST] VIEW_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
-    ChangesQuestion: [POST] CHANGES_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
-    ArchiveQuestion: [POST] ARCHIVE_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
-    CodeQuestion: [POST] CODE_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
+    NodeView: [POST] VIEW_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
+    NodeChanges: [POST] CHANGES_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
+    NodeArchive: [POST] ARCHIVE_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
+    NodeCode: [POST] CODE_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     Link: [POST] link::PATH, "link", [Unlisted Untraced], |_| Needs::Node;
 }
 

@@ -52,7 +52,7 @@ pub async fn serve(
         let shared = shared.clone();
         move |request| {
             let (shared, address) = (shared.clone(), address.clone());
-            async move { dispatch::answer(&shared, &address, request).await }
+            async move { dispatch::respond(&shared, &address, request).await }
         }
     };
     let clients = listener::serve(listener, &options, service(address), stop.clone(), shutdown);

@@ -26,8 +26,8 @@ pub(super) async fn refuse_open(config: &Settings) -> Result<(), ServeError> {
     let Some(address) = reachable else { return Ok(()) };
     let options = store_options(config)?;
     let is_transient = |error: &store::OpenError| matches!(error, store::OpenError::Unavailable(_));
-    let look = async || store::inspect(&options).await;
-    if retry_within(config.storage.retry_for, is_transient, look).await?.tables.is_empty() {
+    let lookup = async || store::inspect(&options).await;
+    if retry_within(config.storage.retry_for, is_transient, lookup).await?.tables.is_empty() {
         return Err(ServeError::Open { address });
     }
     tracing::warn!(

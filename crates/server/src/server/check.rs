@@ -1,7 +1,7 @@
 //! `quokka check`: runs the checks of a startup without changing anything.
 
-use super::code::{faultless_views, in_folder, js_options, load, refuse_imports};
-use super::deployment::{Code, Loader};
+use super::code::{faultless_views, in_directory, js_options, load, refuse_imports};
+use super::releases::{Code, Loader};
 use super::error::ServeError;
 use super::hooks;
 use super::options::{certificate_files, destinations};
@@ -14,7 +14,7 @@ use quokka_codegen::Declared;
 use quokka_codegen::changes::Described;
 use quokka_core::EntityType;
 use quokka_engine::rules::trial::{self, Report};
-use quokka_engine::rules::{RulesError, in_force};
+use quokka_engine::rules::{RulesError, active};
 use quokka_engine::tasks::check_pending;
 use quokka_handler::{HandlerSet, RandomKey, js};
 use quokka_platform::program::SCHEMA;
@@ -36,7 +36,7 @@ pub async fn check(config: Settings) -> Result<String, ServeError> {
     let options = js_options(&config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
     let handlers = load(&config, &options)
         .await
-        .map_err(|error| in_folder(config.entities.path.as_deref(), error))?;
+        .map_err(|error| in_directory(config.entities.path.as_deref(), error))?;
     let inspection = store::inspect(&store_options(&config)?).await?;
     let tables = &inspection.tables;
     let release = active_release(&config, tables, &options).await?;
@@ -48,7 +48,7 @@ pub async fn check(config: Settings) -> Result<String, ServeError> {
         Some((_, Code { handlers, views })) => (handlers, views),
         None => {
             let views = faultless_views(&config, &handlers, tables, &options).await;
-            (handlers, views.map_err(|error| in_folder(config.views.path.as_deref(), error))?)
+            (handlers, views.map_err(|error| in_directory(config.views.path.as_deref(), error))?)
         }
     };
     for handlers in handlers.values() {
@@ -93,10 +93,10 @@ fn describe_outside(config: &Settings, handlers: &HandlerSet) -> Result<String, 
     for (name, destination) in destinations(config)? {
         let options = destination.options();
         // The path may contain a secret.
-        let place = options.url.as_ref().map(|url| url.origin().ascii_serialization());
-        let place = place.unwrap_or_else(|| "any public address".into());
+        let target = options.url.as_ref().map(|url| url.origin().ascii_serialization());
+        let target = target.unwrap_or_else(|| "any public address".into());
         let signed = if options.keys.is_some() { "signed" } else { "not signed" };
-        found.push_str(&format!("\n  calls to {name}: {place}, {signed}"));
+        found.push_str(&format!("\n  calls to {name}: {target}, {signed}"));
     }
     for (name, delivery) in super::deliveries::build(config)? {
         let types = Vec::from_iter(delivery.types.iter().map(|it| it.as_str())).join(", ");
@@ -144,12 +144,12 @@ pub async fn described(config: &Settings, served: &Declared) -> Result<Described
     let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
     let handlers = load(config, &options)
         .await
-        .map_err(|error| in_folder(config.entities.path.as_deref(), error))?;
+        .map_err(|error| in_directory(config.entities.path.as_deref(), error))?;
     let there: Vec<EntityType> =
         served.entities.keys().filter_map(|name| EntityType::new(name).ok()).collect();
     let views = faultless_views(config, &handlers, &there, &options)
         .await
-        .map_err(|error| in_folder(config.views.path.as_deref(), error))?;
+        .map_err(|error| in_directory(config.views.path.as_deref(), error))?;
     let views = Vec::from_iter(views.iter().map(|view| (&view.name, &*view.definition)));
     Ok(Described::of(&handlers, &views))
 }
@@ -175,8 +175,8 @@ pub async fn check_documents(config: &Settings) -> Result<(String, u64), ServeEr
     for (name, handlers) in handlers.iter().filter(|(name, _)| tables.contains(name)) {
         let rules = rules.remove(name).unwrap_or_default();
         let before =
-            in_force::code(&*store, name, &rules, &options).await.map_err(RulesError::from)?;
-        let warnings = in_force::compare(&**handlers, &rules, before.as_deref())?;
+            active::code(&*store, name, &rules, &options).await.map_err(RulesError::from)?;
+        let warnings = active::compare(&**handlers, &rules, before.as_deref())?;
         let Report { documents, behind, misfits, named, values } =
             trial::on_all(&*store, &log, &**handlers).await.map_err(RulesError::from)?;
         let verdict = if misfits == 0 { "all valid".into() } else { format!("{misfits} invalid:") };
@@ -212,7 +212,7 @@ async fn check_database(
         let log = Log::new(store.clone());
         let options = js_options(config, RandomKey::of(store.identity()));
         for handlers in tables.iter().filter_map(|name| handlers.get(name)) {
-            misfits.extend(in_force::preview(&*store, &**handlers, &options).await);
+            misfits.extend(active::preview(&*store, &**handlers, &options).await);
             if let Err(refused @ RulesError::Refused(..)) =
                 trial::on_newest(&*store, &log, &**handlers, None).await
             {

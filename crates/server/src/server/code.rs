@@ -29,7 +29,7 @@ pub fn js_options(config: &Settings, random: RandomKey) -> js::Options {
 /// Loads the entity types in `entities.path`, or the built-in examples.
 pub async fn load(config: &Settings, options: &js::Options) -> Result<HandlerSet, LoadError> {
     let handlers = match &config.entities.path {
-        Some(folder) => js::load(folder, options).await?,
+        Some(directory) => js::load(directory, options).await?,
         None => js::load_sources(&built_in(), "examples", options).await?,
     };
     generated::modules(&handlers).map_err(LoadError::Sources)?;
@@ -45,11 +45,11 @@ pub(super) async fn load_views(
     options: &js::Options,
 ) -> Result<Vec<Module>, LoadError> {
     let mut modules = generated::modules(handlers).map_err(LoadError::Sources)?;
-    if let Some(folder) = &config.views.path {
+    if let Some(directory) = &config.views.path {
         let (entities, known) =
             (config.entities.path.as_deref(), known(config, handlers.keys().chain(others)));
         let (sources, label) =
-            (read_sources(folder, entities).await?, folder.display().to_string());
+            (read_sources(directory, entities).await?, directory.display().to_string());
         modules.extend(module::load(&sources, &label, Some(&known), options).await?);
     }
     Ok(modules)
@@ -132,7 +132,7 @@ pub(super) async fn refuse_imports(
         unfinished.map_err(|error| store::OpenError::Unavailable(error.to_string()))?;
     for name in unfinished.keys() {
         let has_code = handlers.remove(name.as_str()).is_some_and(|one| !one.is_retired());
-        if has_code || name == imports::WHOLE_LOG {
+        if has_code || name == imports::ENTIRE_LOG {
             let what = if has_code { name } else { "its events" };
             return Err(store::OpenError::Unsuitable(format!(
                 "the import of {what} has not finished: wait for it, or run `quokka import` again"
@@ -143,10 +143,10 @@ pub(super) async fn refuse_imports(
 }
 
 /// Prefixes the file names in errors with their directory, so that the reader can open them.
-pub fn in_folder(folder: Option<&Path>, mut error: LoadError) -> LoadError {
-    if let (Some(folder), LoadError::Sources(problems)) = (folder, &mut error) {
+pub fn in_directory(directory: Option<&Path>, mut error: LoadError) -> LoadError {
+    if let (Some(directory), LoadError::Sources(problems)) = (directory, &mut error) {
         for problem in problems.iter_mut().filter(|problem| !problem.file.is_empty()) {
-            problem.file = folder.join(&problem.file).display().to_string();
+            problem.file = directory.join(&problem.file).display().to_string();
         }
     }
     error

@@ -19,8 +19,8 @@ pub struct Ready {
 
 /// Maps every configured sink to the database, because the real sinks may be in use.
 pub(super) fn sinks(config: &Settings, store: &Arc<dyn Store>) -> Sinks {
-    let place: Arc<dyn SinkFactory> = Arc::new(InDatabase(store.clone()));
-    config.sinks.keys().map(|name| (name.clone(), place.clone())).collect()
+    let factory: Arc<dyn SinkFactory> = Arc::new(InDatabase(store.clone()));
+    config.sinks.keys().map(|name| (name.clone(), factory.clone())).collect()
 }
 
 struct InDatabase(Arc<dyn Store>);

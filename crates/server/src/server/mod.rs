@@ -9,7 +9,7 @@ mod callers;
 mod check;
 pub mod code;
 mod deliveries;
-mod deployment;
+mod releases;
 mod error;
 mod hooks;
 mod local;

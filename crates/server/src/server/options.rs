@@ -34,7 +34,7 @@ pub(super) fn trace_options(config: &Settings) -> Option<traces::Options> {
         service,
         node: config.cluster.node.clone(),
         ratio,
-        tells_ids: ids,
+        records_ids: ids,
         queue_max,
     })
 }
@@ -108,7 +108,7 @@ pub(super) fn http_options(config: &Settings, certificates: &Certificates) -> ht
         origins: config.http.origins.clone(),
         hosts: config.http.hosts.clone(),
         has_console: config.console.enabled,
-        tells_causes: config.handlers.dev,
+        shows_causes: config.handlers.dev,
         body_max: limits.body_max.as_usize(),
         bulk_line_max: limits.body_max.as_usize(),
         bulk_spill_max: limits.bulk_spill_max.bytes(),
@@ -153,16 +153,16 @@ fn leave_timeout(config: &Settings) -> Duration {
 
 /// Builds the configured sinks, without connecting to them.
 pub(super) fn sinks(config: &Settings) -> Result<Sinks, ServeError> {
-    let place = |(name, sink): (&String, &config::Sink)| {
+    let factory = |(name, sink): (&String, &config::Sink)| {
         let prefix = sink.prefix.as_deref().unwrap_or(PREFIX);
         let made = match sink.kind {
             SinkKind::Redis => Redis::new(sink.url.expose())
-                .map(|place| Arc::new(place.with_prefix(prefix)) as Arc<dyn SinkFactory>),
+                .map(|factory| Arc::new(factory.with_prefix(prefix)) as Arc<dyn SinkFactory>),
             SinkKind::Elasticsearch => Elasticsearch::new(sink.url.expose())
-                .map(|place| Arc::new(place.with_prefix(prefix)) as Arc<dyn SinkFactory>),
+                .map(|factory| Arc::new(factory.with_prefix(prefix)) as Arc<dyn SinkFactory>),
         };
-        made.map(|place| (name.clone(), place))
+        made.map(|factory| (name.clone(), factory))
             .map_err(|reason| ServeError::Sink { name: name.clone(), reason })
     };
-    config.sinks.iter().map(place).collect()
+    config.sinks.iter().map(factory).collect()
 }

@@ -13,7 +13,7 @@ use quokka_handler::js;
 use quokka_maintenance::archive;
 use quokka_platform::tls::Connector;
 use quokka_storage::store::Store;
-use quokka_views::{Changes, ChangesQuestion, Sinks, Views};
+use quokka_views::{Changes, ChangesRequest, Sinks, Views};
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl archive::ArchivePolicy for ArchivePolicy {
     }
 
     async fn sees(&self, node: &Member, probe: archive::Probe) -> Option<bool> {
-        timeout(PROBE_TIMEOUT, self.cluster.ask(node, http::ARCHIVE_QUESTION, &probe)).await.ok()?
+        timeout(PROBE_TIMEOUT, self.cluster.ask(node, http::ARCHIVE_PATH, &probe)).await.ok()?
     }
 }
 
@@ -75,12 +75,12 @@ impl quokka_views::Owners for ViewOwners {
         self.cluster.owns(view.as_str())
     }
 
-    async fn ask(&self, question: &quokka_views::Question) -> Option<bool> {
-        self.cluster.ask_owner(self.shard(&question.view), http::VIEW_QUESTION, question).await
+    async fn ask(&self, request: &quokka_views::ProgressRequest) -> Option<bool> {
+        self.cluster.ask_owner(self.shard(&request.view), http::VIEW_PATH, request).await
     }
 
-    async fn changes(&self, question: &ChangesQuestion) -> Option<Changes> {
-        self.cluster.ask_owner(self.shard(&question.view), http::CHANGES_QUESTION, question).await?
+    async fn changes(&self, request: &ChangesRequest) -> Option<Changes> {
+        self.cluster.ask_owner(self.shard(&request.view), http::CHANGES_PATH, request).await?
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::callers::{self, Reread, follow_keys, refuse_open};
 use super::code::{js_options, known};
-use super::deployment::{self, Code, CodeError, Loader, Serving};
+use super::releases::{self, Code, CodeError, Loader, Serving};
 use super::error::ServeError;
 use super::hooks;
 use super::local::{self, Ready};
@@ -22,7 +22,7 @@ use quokka_engine::cluster::Cluster;
 use quokka_engine::delivery::Deliveries;
 use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
-use quokka_engine::rules::{Keeper, Occasion, Reshaper, RulesError};
+use quokka_engine::rules::{RuleActivator, Occasion, Migrator, RulesError};
 use quokka_engine::tasks::{self, Tasks};
 use quokka_handler::js;
 use quokka_handler::native::{Entity, EntityError};
@@ -39,7 +39,7 @@ use quokka_platform::tls::{Certificates, install_provider};
 use quokka_platform::traces::Tracer;
 use quokka_storage::log::Log;
 use quokka_storage::log::archive::Archive;
-use quokka_storage::log::archive::folder::Folder;
+use quokka_storage::log::archive::directory::Directory;
 use quokka_storage::store::releases::Pointer;
 use quokka_storage::store::{self, Store};
 use quokka_views::{Arrival, View, Views, generated};
@@ -170,9 +170,9 @@ async fn open_archive(
     config: &Settings,
     store: &Arc<dyn Store>,
 ) -> Result<Arc<Archive>, ServeError> {
-    let folder =
-        config.archive.url.as_deref().map(Folder::new).transpose().map_err(ServeError::Archive)?;
-    let archive = Arc::new(Archive::new(store.clone(), folder));
+    let directory =
+        config.archive.url.as_deref().map(Directory::new).transpose().map_err(ServeError::Archive)?;
+    let archive = Arc::new(Archive::new(store.clone(), directory));
     retry_within(config.storage.retry_for, is_transient, async || {
         archive.refresh_all().await.map(|_| ())
     })
@@ -219,7 +219,7 @@ async fn run(
         code.handlers.clone(),
     );
     let watched = Watched::start(&config, &store, partitions.log())?;
-    let keeper = start_keeper(&config, &store, &partitions, &js, pointer).await?;
+    let activator = start_activator(&config, &store, &partitions, &js, pointer).await?;
     let listener = TcpListener::bind(&config.listen)
         .await
         .map_err(|source| ServeError::Listen { address: config.listen.clone(), source })?;
@@ -232,7 +232,7 @@ async fn run(
     let sinks = if ready.is_some() { local::sinks(&config, &store) } else { sinks(&config)? };
     let hooks = Arc::new(Hooks::default());
     hooks::activate(&hooks, &config)?;
-    deployment::report_at_startup(&partitions.handlers(), &code.views, &hooks);
+    releases::report_at_startup(&partitions.handlers(), &code.views, &hooks);
     let arrival = pointer.id.map_or(at_start(&config).1, Arrival::Release);
     let views = Views::start(
         view_parts(&config, &feed, &cluster, &store, sinks, &js),
@@ -250,10 +250,10 @@ async fn run(
         Arc::new(Deliveries::new(store.clone(), feed.clone(), cluster.clone(), tasks.clone()));
     deliveries.configure(super::deliveries::build(&config)?);
     deliveries.prepare().await;
-    let reshaper = Reshaper { store: store.clone(), cluster: cluster.clone() };
-    let parts = deployment::Parts {
+    let reshaper = Migrator { store: store.clone(), cluster: cluster.clone() };
+    let parts = releases::Parts {
         loader,
-        keeper: keeper.clone(),
+        activator: activator.clone(),
         cluster: cluster.clone(),
         views: views.clone(),
         tasks: tasks.clone(),
@@ -293,7 +293,7 @@ async fn run(
     let caller_eraser = Arc::new(CallerEraser::new(store.clone(), &eraser));
     // These run until the end: commands that drain during shutdown may still need new code.
     let _lasting_jobs = [
-        Job::Code.spawn(keeper, |it| async move { it.follow().await }),
+        Job::Code.spawn(activator, |it| async move { it.follow().await }),
         Job::Code.spawn(serving.clone(), |it| async move { it.follow().await }),
         Job::Erasure.spawn(eraser.clone(), |it| async move { it.follow().await }),
         Job::Erasure.spawn(caller_eraser, |it| async move { it.follow().await }),
@@ -312,7 +312,7 @@ async fn run(
         archive,
         archiver,
         eraser,
-        reshaper,
+        migrator: reshaper,
         tasks: tasks.clone(),
         options: http_options(&config, &certificates),
         health: Health::new(store.clone()),
@@ -320,7 +320,7 @@ async fn run(
         metrics,
         identity: store.identity().clone(),
         operators,
-        deployment: Some(serving),
+        releases: Some(serving),
         hooks: hooks.clone(),
         deliveries: Some(deliveries.clone()),
     };
@@ -366,29 +366,29 @@ fn at_start(config: &Settings) -> (Occasion, Arrival) {
 }
 
 /// Activates the partitions' handlers, before any command arrives.
-async fn start_keeper(
+async fn start_activator(
     config: &Settings,
     store: &Arc<dyn Store>,
     partitions: &Partitions,
     js: &js::Options,
     pointer: Pointer,
-) -> Result<Arc<Keeper>, RulesError> {
-    let keeper = Keeper::new(store.clone(), partitions.clone(), js.clone());
+) -> Result<Arc<RuleActivator>, RulesError> {
+    let activator = RuleActivator::new(store.clone(), partitions.clone(), js.clone());
     if let Some(id) = pointer.id {
-        keeper.serve_release(HandlerSet::clone(&partitions.handlers()), id).await;
-        return Ok(Arc::new(keeper));
+        activator.serve_release(HandlerSet::clone(&partitions.handlers()), id).await;
+        return Ok(Arc::new(activator));
     }
     let (occasion, _) = at_start(config);
     let passes =
         |error: &RulesError| matches!(error, RulesError::Store(error) if is_transient(error));
     // Boxed, or applications that await the server would exceed the compiler's recursion limit.
-    let serve = async || Box::pin(keeper.serve(&partitions.handlers(), &occasion)).await;
+    let serve = async || Box::pin(activator.serve(&partitions.handlers(), &occasion)).await;
     match extending_timeout(retry_within(config.storage.retry_for, passes, serve)).await {
         // A release was activated meanwhile. The handlers cannot write, and will be replaced.
         Err(RulesError::Overtaken) if partitions.log().catalog().release.id.is_some() => {}
         served => drop(served?),
     }
-    Ok(Arc::new(keeper))
+    Ok(Arc::new(activator))
 }
 
 fn reload(serving: Arc<Serving>) -> Reload {

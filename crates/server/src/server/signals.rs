@@ -1,7 +1,7 @@
 //! Signal handling: reload on SIGHUP, and shutdown on SIGTERM or SIGINT.
 
 use super::callers::{self, Reread};
-use super::deployment::Serving;
+use super::releases::Serving;
 use super::hooks;
 use super::options::destinations;
 use super::replica::Watched;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// How often the timeout is extended, and by how many microseconds.
-const ASK_EVERY: Duration = Duration::from_secs(10);
+const EXTEND_EVERY: Duration = Duration::from_secs(10);
 const MORE_TIME: u32 = 60_000_000;
 
 pub(super) fn notify(state: NotifyState<'_>) {
@@ -20,7 +20,7 @@ pub(super) async fn extending_timeout<T>(work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     loop {
         notify(NotifyState::ExtendTimeoutUsec(MORE_TIME));
-        if let Ok(done) = timeout(ASK_EVERY, &mut work).await {
+        if let Ok(done) = timeout(EXTEND_EVERY, &mut work).await {
             return done;
         }
     }

@@ -9,7 +9,7 @@
     reason = "a test suite fails by panicking"
 )]
 
-use super::{Found, Log, Order, Sequence, When};
+use super::{VersionLookup, Log, Order, Sequence, When};
 use crate::store::conformance::{account, event, id, partition, store};
 use crate::store::{Content, Store, StoreError};
 use quokka_core::patch::Draft;
@@ -58,7 +58,7 @@ fn key(name: &str) -> EntityKey {
 
 async fn at_version(log: &Log, name: &str, version: Version) -> Result<StoredEvent, StoreError> {
     match log.entity(&key(name), When::Version(version)).await? {
-        Found::Event(stored) => Ok(*stored),
+        VersionLookup::Event(stored) => Ok(*stored),
         found => panic!("{name} has no version {version}: {found:?}"),
     }
 }
@@ -130,14 +130,14 @@ pub async fn states_told_as_changes_are_read_whole(url: &str) {
     let (store, log) = log(url).await;
     let mut rng = StdRng::seed_from_u64(7);
     let names = ["a", "b", "c"];
-    let mut told: BTreeMap<&str, Vec<Event>> = BTreeMap::new();
+    let mut stored: BTreeMap<&str, Vec<Event>> = BTreeMap::new();
     let (mut event_id, mut patches) = (0, 0);
     for _ in 0..25 {
         let mut events = Vec::new();
         let rows = rng.random_range(3..12);
         let mut bases: BTreeMap<&str, u64> = names
             .iter()
-            .map(|name| (*name, told.get(name).map_or(0, |rows| rows.len() as u64)))
+            .map(|name| (*name, stored.get(name).map_or(0, |rows| rows.len() as u64)))
             .collect();
         for row in 0..rows {
             event_id += 1;
@@ -147,7 +147,7 @@ pub async fn states_told_as_changes_are_read_whole(url: &str) {
             } else {
                 names[rng.random_range(0..names.len())]
             };
-            let before = told.entry(name).or_default();
+            let before = stored.entry(name).or_default();
             let version = before.len() as u64 + 1;
             let mut event = event(event_id, name, version, &format!("k{version}"));
             let text = match before.last() {
@@ -176,7 +176,7 @@ pub async fn states_told_as_changes_are_read_whole(url: &str) {
         store.append(&partition(7), &events).await.unwrap();
     }
     assert!(patches > 30, "{patches}");
-    for (name, rows) in &told {
+    for (name, rows) in &stored {
         check(&log, name, rows).await;
     }
 }
@@ -186,7 +186,7 @@ async fn check(log: &Log, name: &str, rows: &[Event]) {
     for row in rows {
         let stored = at_version(log, name, row.version).await.unwrap();
         assert_eq!(stored.event, *row);
-        let Found::Event(at) =
+        let VersionLookup::Event(at) =
             log.entity(&key(name), When::Time(stored.committed_at)).await.unwrap()
         else {
             panic!("{name} should exist")
@@ -338,13 +338,13 @@ pub async fn random_documents_are_read_back_byte_for_byte(url: &str) {
         let name = format!("e{seed}");
         let first_id = store.head(&partition(7)).await.unwrap() + 1;
         let mut now = json!({"a": document(&mut rng, 3), "~/": []});
-        let (mut rows, mut told, mut base) = (Vec::new(), Vec::new(), 0);
+        let (mut rows, mut stored, mut base) = (Vec::new(), Vec::new(), 0);
         for version in 1..=30 {
             let before = now.clone();
             if version > 1 && rng.random_range(0..5) > 0 {
                 mutate(&mut rng, &mut now, 3);
             }
-            let whole = Event {
+            let full = Event {
                 state: Some(Json::from_serialize(&now).unwrap()),
                 ..event(first_id + version - 1, &name, version, &format!("k{version}"))
             };
@@ -353,11 +353,11 @@ pub async fn random_documents_are_read_back_byte_for_byte(url: &str) {
             let patch = Json::from_serialize(&operations).unwrap();
             if version % 11 == 1 || version == 30 {
                 base = version;
-                rows.push(whole.clone());
+                rows.push(full.clone());
             } else {
-                rows.push(changed(whole.event_id, &name, version, base, patch.as_str()));
+                rows.push(changed(full.event_id, &name, version, base, patch.as_str()));
             }
-            told.push(whole);
+            stored.push(full);
         }
         store.append(&partition(7), &rows).await.unwrap();
         for (order, limit) in [
@@ -368,11 +368,11 @@ pub async fn random_documents_are_read_back_byte_for_byte(url: &str) {
         ] {
             assert_eq!(
                 history(&log, &name, order, limit, Content::Whole).await.unwrap(),
-                told,
+                stored,
                 "seed {seed}, {order:?}"
             );
         }
-        for event in &told {
+        for event in &stored {
             assert_eq!(
                 at_version(&log, &name, event.version).await.unwrap().event,
                 *event,
@@ -441,14 +441,14 @@ pub async fn changes_that_do_not_fit_are_told_as_corrupt(url: &str) {
             assert_eq!(outcome.unwrap().event.state.unwrap().as_str(), r#"{"version":1,"x":1}"#);
             continue;
         }
-        let told = format!("the state of {name} at version {named}:");
+        let stored = format!("the state of {name} at version {named}:");
         assert!(
-            matches!(&outcome, Err(StoreError::Corrupt(reason)) if reason.contains(&told)),
+            matches!(&outcome, Err(StoreError::Corrupt(reason)) if reason.contains(&stored)),
             "{name}: {outcome:?}"
         );
         let page = history(&log, name, Order::Descending, 2, Content::Whole).await;
         assert!(
-            matches!(&page, Err(StoreError::Corrupt(reason)) if reason.contains(&told)),
+            matches!(&page, Err(StoreError::Corrupt(reason)) if reason.contains(&stored)),
             "{name}: {page:?}"
         );
         assert_eq!(
@@ -464,40 +464,40 @@ pub async fn changes_that_do_not_fit_are_told_as_corrupt(url: &str) {
 /// either direction.
 pub async fn pages_that_start_between_changes_hold_whole_states(url: &str) {
     let (store, log) = log(url).await;
-    let (mut events, mut whole) = (Vec::new(), Vec::new());
+    let (mut events, mut full) = (Vec::new(), Vec::new());
     for row in 0..24_u64 {
         let (name, version) = (["a", "b"][(row % 2) as usize], row / 2 + 1);
-        let told = event(row + 1, name, version, &format!("k{version}"));
-        whole.push(told.clone());
-        let is_whole = version == 1 || version == 12;
+        let stored = event(row + 1, name, version, &format!("k{version}"));
+        full.push(stored.clone());
+        let is_complete = version == 1 || version == 12;
         let patch =
             Json::trusted(format!(r#"[{{"op":"replace","path":"/version","value":{version}}}]"#));
-        events.push(if is_whole {
-            told
+        events.push(if is_complete {
+            stored
         } else {
-            Event { state: None, patch: Some(StatePatch { base: 1, patch }), ..told }
+            Event { state: None, patch: Some(StatePatch { base: 1, patch }), ..stored }
         });
     }
     store.append(&partition(7), &events).await.unwrap();
     let (partition, head) = (partition(7), 24);
     let sequence = Sequence::Partition(&partition);
-    for place in 0..=24_usize {
+    for position in 0..=24_usize {
         for limit in [1, 2, 5, 100] {
             let page =
-                log.entries_after(&sequence, place as u64, head, limit, 1 << 20).await.unwrap();
+                log.entries_after(&sequence, position as u64, head, limit, 1 << 20).await.unwrap();
             let page: Vec<&Event> = page.iter().map(|entry| entry.event()).collect();
             assert_eq!(
                 page,
-                whole[place..(place + limit).min(24)].iter().collect::<Vec<_>>(),
-                "after {place}, {limit}"
+                full[position..(position + limit).min(24)].iter().collect::<Vec<_>>(),
+                "after {position}, {limit}"
             );
             let page =
-                log.entries_down_from(&sequence, place as u64, limit, 1 << 20).await.unwrap();
+                log.entries_down_from(&sequence, position as u64, limit, 1 << 20).await.unwrap();
             let page: Vec<&Event> = page.iter().map(|entry| entry.event()).collect();
             assert_eq!(
                 page,
-                whole[place.saturating_sub(limit)..place].iter().rev().collect::<Vec<_>>(),
-                "down from {place}, {limit}"
+                full[position.saturating_sub(limit)..position].iter().rev().collect::<Vec<_>>(),
+                "down from {position}, {limit}"
             );
         }
     }
@@ -519,7 +519,7 @@ pub async fn versions_are_found_by_time_and_event(url: &str) {
     for event_id in (0..=rows).chain([u64::MAX >> 1]) {
         let expected = (event_id.min(rows)).div_ceil(2);
         assert_eq!(
-            log.last_version(&key("b"), |place| place.event_id <= event_id).await.unwrap(),
+            log.last_version(&key("b"), |position| position.event_id <= event_id).await.unwrap(),
             expected,
             "{event_id}"
         );
@@ -540,12 +540,12 @@ pub async fn versions_are_found_by_time_and_event(url: &str) {
     ]) {
         let expected = times.iter().filter(|committed_at| **committed_at <= time).count() as u64;
         match log.entity(&key("a"), When::Time(time)).await.unwrap() {
-            Found::Event(stored) => {
+            VersionLookup::Event(stored) => {
                 assert_eq!(stored.event.version, expected, "at {time} of {times:?}")
             }
             found => assert_eq!(
                 (found, expected),
-                (Found::NotThen(times.len() as u64), 0),
+                (VersionLookup::NotThen(times.len() as u64), 0),
                 "at {time} of {times:?}"
             ),
         }
@@ -571,17 +571,17 @@ pub async fn bounded_pages_count_what_is_held(url: &str) {
     let bytes_max = 1_000_000;
     let (partition, entity) = (partition(7), key("a"));
     for sequence in [Sequence::Partition(&partition), Sequence::Entity(&entity, Content::Whole)] {
-        let (mut place, mut seen) = (0, 0);
-        while place < 500 {
-            let page = log.entries_after(&sequence, place, 500, 1000, bytes_max).await.unwrap();
+        let (mut position, mut observed) = (0, 0);
+        while position < 500 {
+            let page = log.entries_after(&sequence, position, 500, 1000, bytes_max).await.unwrap();
             assert!((1..=10).contains(&page.len()), "{}", page.len());
-            (place, seen) = (page.last().unwrap().event().event_id, seen + page.len());
+            (position, observed) = (page.last().unwrap().event().event_id, observed + page.len());
         }
-        while place > 0 {
-            let page = log.entries_down_from(&sequence, place, 1000, bytes_max).await.unwrap();
+        while position > 0 {
+            let page = log.entries_down_from(&sequence, position, 1000, bytes_max).await.unwrap();
             assert!((1..=10).contains(&page.len()), "{}", page.len());
-            (place, seen) = (page.last().unwrap().event().event_id - 1, seen + page.len());
+            (position, observed) = (page.last().unwrap().event().event_id - 1, observed + page.len());
         }
-        assert_eq!(seen, 1000);
+        assert_eq!(observed, 1000);
     }
 }

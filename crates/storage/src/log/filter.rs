@@ -35,23 +35,23 @@ impl Key {
 /// A binary fuse filter of the commands and entities in a file, with 36 bits per key. It has no
 /// false negatives and one false positive in four billion.
 pub struct Filter {
-    whole: BinaryFuse32,
-    /// The low byte of each fingerprint in `whole`. It rules out almost all keys and fits a CPU
+    fuse: BinaryFuse32,
+    /// The low byte of each fingerprint in `full`. It rules out almost all keys and fits a CPU
     /// cache better, which matters because commands are checked against the filters of all files.
     low: BinaryFuse8,
 }
 
 impl From<BinaryFuse32> for Filter {
-    fn from(whole: BinaryFuse32) -> Filter {
+    fn from(full: BinaryFuse32) -> Filter {
         let Descriptor { seed, segment_length, segment_length_mask, segment_count_length } =
-            whole.descriptor;
+            full.descriptor;
         let descriptor =
             Descriptor { seed, segment_length, segment_length_mask, segment_count_length };
         let low = BinaryFuse8 {
             descriptor,
-            fingerprints: whole.fingerprints.iter().map(|fingerprint| *fingerprint as u8).collect(),
+            fingerprints: full.fingerprints.iter().map(|fingerprint| *fingerprint as u8).collect(),
         };
-        Filter { whole, low }
+        Filter { fuse: full, low }
     }
 }
 
@@ -74,7 +74,7 @@ impl Filter {
 
     /// Encodes the filter as a string for [`Filter::decode`].
     pub fn encode(&self) -> String {
-        let BinaryFuse32 { descriptor, fingerprints } = &self.whole;
+        let BinaryFuse32 { descriptor, fingerprints } = &self.fuse;
         let Descriptor { seed, segment_length, segment_length_mask, segment_count_length } =
             descriptor;
         let mut bytes = seed.to_le_bytes().to_vec();
@@ -109,6 +109,6 @@ impl Filter {
     pub fn may_hold(&self, key: Key) -> bool {
         // A filter whose construction failed matches every key.
         self.low.fingerprints.is_empty()
-            || (self.low.contains(&key.0) && self.whole.contains(&key.0))
+            || (self.low.contains(&key.0) && self.fuse.contains(&key.0))
     }
 }

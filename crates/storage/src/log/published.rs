@@ -168,7 +168,7 @@ impl Heads {
     fn raise(&mut self, partition: &Partition, head: Head, was_last: bool) -> &mut Known {
         let now = Known { head, since: Instant::now(), was_last, committed_after: None };
         let known = match self.durable.entry(partition.clone()) {
-            Entry::Vacant(place) => return place.insert(now),
+            Entry::Vacant(vacant) => return vacant.insert(now),
             Entry::Occupied(known) => known.into_mut(),
         };
         if known.head.event_id < now.head.event_id {

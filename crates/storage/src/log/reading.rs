@@ -6,11 +6,11 @@
 use super::catalog::Catalog;
 use super::sequence::Sequence;
 use super::states::{Keep, reconstruct, reconstruct_newest};
-use super::whole::{Log, ReadStart};
+use super::durable::{Log, ReadStart};
 use crate::store::{Content, Heads, Listing, StoreError, unique};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
 use quokka_core::{
-    CommandId, EntityId, EntityKey, EntityType, Event, Head, Partition, Place, StateRows,
+    CommandId, EntityId, EntityKey, EntityType, Event, Head, Partition, EventPosition, StateRows,
     StoredEvent, Version,
 };
 use std::collections::{HashMap, HashSet};
@@ -45,7 +45,7 @@ pub enum When {
 
 /// The result of reading an entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum VersionLookup {
     /// The event that produced the requested state. It always has a state.
     Event(Box<StoredEvent>),
     /// The entity did not exist at that point. Holds its current version.
@@ -73,7 +73,7 @@ pub struct History {
 impl Log {
     /// Reads the events of a partition that follow `after` in the form of an archive file, within
     /// the limits of [`EventStore::read`]. The first event of each entity has its full state, and
-    /// later patches are rebased on it. `whole` tracks each entity's last snapshot version in the
+    /// later patches are rebased on it. `full` tracks each entity's last snapshot version in the
     /// file.
     pub async fn read_self_contained(
         &self,
@@ -81,13 +81,13 @@ impl Log {
         after: u64,
         limit: usize,
         bytes_max: usize,
-        whole: &mut HashMap<EntityId, Version>,
+        full: &mut HashMap<EntityId, Version>,
     ) -> Result<Vec<StoredEvent>, StoreError> {
         let mut events =
             Sequence::Partition(partition).rows(self.store(), after, limit, bytes_max).await?;
         let (mut firsts, mut met) = (Vec::new(), HashSet::new());
         for (at, StoredEvent { event, .. }) in events.iter().enumerate() {
-            if !whole.contains_key(&event.entity_id)
+            if !full.contains_key(&event.entity_id)
                 && met.insert(&event.entity_id)
                 && event.patch.is_some()
             {
@@ -111,9 +111,9 @@ impl Log {
         for StoredEvent { event, .. } in &mut events {
             match &mut event.patch {
                 Some(patch) => {
-                    patch.base = whole.get(&event.entity_id).copied().unwrap_or(patch.base)
+                    patch.base = full.get(&event.entity_id).copied().unwrap_or(patch.base)
                 }
-                None => drop(whole.insert(event.entity_id.clone(), event.version)),
+                None => drop(full.insert(event.entity_id.clone(), event.version)),
             }
         }
         Ok(events)
@@ -133,13 +133,13 @@ impl Log {
     }
 
     /// Reads the current or a past state of an entity.
-    pub async fn entity(&self, entity: &EntityKey, when: When) -> Result<Found, StoreError> {
+    pub async fn entity(&self, entity: &EntityKey, when: When) -> Result<VersionLookup, StoreError> {
         let partition = self.partition_of(entity);
-        let is_known = |found: &Found| match found {
-            Found::Event(stored) => self.published().is_durable(&partition, stored.event.event_id),
-            Found::Absent(event_id) => self.published().is_durable(&partition, *event_id),
-            Found::NotThen(_) | Found::Erased => false,
-            Found::Nothing => true,
+        let is_known = |found: &VersionLookup| match found {
+            VersionLookup::Event(stored) => self.published().is_durable(&partition, stored.event.event_id),
+            VersionLookup::Absent(event_id) => self.published().is_durable(&partition, *event_id),
+            VersionLookup::NotThen(_) | VersionLookup::Erased => false,
+            VersionLookup::Nothing => true,
         };
         self.durably(|| self.find_entity(entity, when), is_known).await
     }
@@ -191,12 +191,12 @@ impl Log {
         &self,
         entity: &EntityKey,
         when: When,
-    ) -> Result<Found, StoreError> {
+    ) -> Result<VersionLookup, StoreError> {
         let version = match when {
             When::Now => None,
             When::Version(version) => Some(version),
             When::Time(time) => {
-                Some(self.last_version(entity, |place| place.committed_at <= time).await?)
+                Some(self.last_version(entity, |position| position.committed_at <= time).await?)
             }
         };
         if let Some(version) = version.filter(|version| *version > 0) {
@@ -205,7 +205,7 @@ impl Log {
                 .await?
                 .pop();
             if let Some(stored) = found.filter(|stored| stored.event.state.is_some()) {
-                return Ok(Found::Event(Box::new(stored)));
+                return Ok(VersionLookup::Event(Box::new(stored)));
             }
         }
         let newest = self
@@ -214,16 +214,16 @@ impl Log {
             .pop()
             .flatten();
         if newest.as_ref().is_some_and(|(stored, _)| stored.event.is_erased()) {
-            return Ok(Found::Erased);
+            return Ok(VersionLookup::Erased);
         }
         Ok(match newest.map(|(stored, _)| stored) {
             Some(stored) if stored.event.state.is_none() && stored.event.version == 1 => {
-                Found::Nothing
+                VersionLookup::Nothing
             }
-            Some(stored) if stored.event.state.is_none() => Found::Absent(stored.event.event_id),
-            Some(stored) if when == When::Now => Found::Event(Box::new(stored)),
-            Some(stored) => Found::NotThen(stored.event.version),
-            None => Found::Nothing,
+            Some(stored) if stored.event.state.is_none() => VersionLookup::Absent(stored.event.event_id),
+            Some(stored) if when == When::Now => VersionLookup::Event(Box::new(stored)),
+            Some(stored) => VersionLookup::NotThen(stored.event.version),
+            None => VersionLookup::Nothing,
         })
     }
 
@@ -233,7 +233,7 @@ impl Log {
     pub async fn last_version(
         &self,
         entity: &EntityKey,
-        is_within: impl Fn(&Place) -> bool + Send + Sync,
+        is_within: impl Fn(&EventPosition) -> bool + Send + Sync,
     ) -> Result<Version, StoreError> {
         let newest = self
             .store()
@@ -252,16 +252,16 @@ impl Log {
                 .map(|number| low + number * step)
                 .take_while(|version| *version < high)
                 .collect();
-            let places =
-                self.store().places(&entity.entity_type, &entity.entity_id, &probes).await?;
-            if places.len() < probes.len() {
+            let positions =
+                self.store().positions(&entity.entity_type, &entity.entity_id, &probes).await?;
+            if positions.len() < probes.len() {
                 return Err(StoreError::Corrupt(format!(
                     "{entity} is missing versions below {high}"
                 )));
             }
-            let count = places.partition_point(&is_within);
-            high = places.get(count).map_or(high, |place| place.version);
-            low = count.checked_sub(1).map_or(low, |last| places[last].version);
+            let count = positions.partition_point(&is_within);
+            high = positions.get(count).map_or(high, |position| position.version);
+            low = count.checked_sub(1).map_or(low, |last| positions[last].version);
         }
         Ok(low)
     }
@@ -435,20 +435,20 @@ impl Log {
             .filter(|at| found[*at].as_ref().is_some_and(|stored| stored.event.patch.is_some()))
             .collect();
         let events = changed.iter().filter_map(|at| found[*at].take()).collect();
-        let whole = reconstruct_newest(
+        let full = reconstruct_newest(
             self.store(),
             entity_type,
             events,
             if ids.len() == 1 { usize::MAX } else { bytes_max },
         )
         .await?;
-        let is_whole = |stored: StoredEvent| {
+        let is_complete = |stored: StoredEvent| {
             let rows = StateRows { whole: stored.event.version, changes: 0 };
             (stored, rows)
         };
         let mut found: Vec<Option<Newest>> =
-            found.into_iter().map(|stored| stored.map(is_whole)).collect();
-        for (at, newest) in changed.into_iter().zip(whole.ok_or(StoreError::TooLarge)?) {
+            found.into_iter().map(|stored| stored.map(is_complete)).collect();
+        for (at, newest) in changed.into_iter().zip(full.ok_or(StoreError::TooLarge)?) {
             found[at] = Some(newest);
         }
         Ok(found)
@@ -478,7 +478,7 @@ impl Log {
         &self,
         entity_type: &EntityType,
         ids: &[EntityId],
-    ) -> Result<Vec<Option<Place>>, StoreError> {
+    ) -> Result<Vec<Option<EventPosition>>, StoreError> {
         self.store().table().newest_places(entity_type, ids).await
     }
 

@@ -7,7 +7,7 @@
 use super::archive::Archive;
 use super::catalog::Catalog;
 use crate::store::{Content, EventStore, KeptState, StoreError};
-use quokka_core::{CommandId, EntityId, EntityType, Event, Partition, Place, StoredEvent, Version};
+use quokka_core::{CommandId, EntityId, EntityType, Event, Partition, EventPosition, StoredEvent, Version};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -220,21 +220,21 @@ impl Rows {
     }
 
     /// As [`EventStore::places`].
-    pub async fn places(
+    pub async fn positions(
         &self,
         entity_type: &EntityType,
         id: &EntityId,
         versions: &[Version],
-    ) -> Result<Vec<Place>, StoreError> {
-        self.with_stable_catalog(|| self.places_once(entity_type, id, versions)).await
+    ) -> Result<Vec<EventPosition>, StoreError> {
+        self.with_stable_catalog(|| self.positions_once(entity_type, id, versions)).await
     }
 
-    async fn places_once(
+    async fn positions_once(
         &self,
         entity_type: &EntityType,
         id: &EntityId,
         versions: &[Version],
-    ) -> Result<Vec<Place>, StoreError> {
+    ) -> Result<Vec<EventPosition>, StoreError> {
         let rows = self.store.places(entity_type, id, versions).await?;
         let Some(archive) = self.archive.as_ref().filter(|_| rows.len() < versions.len()) else {
             return Ok(rows);
@@ -243,8 +243,8 @@ impl Rows {
         let (mut found, mut rows) =
             (Vec::with_capacity(versions.len()), rows.into_iter().peekable());
         for version in versions {
-            match rows.next_if(|place| place.version == *version) {
-                Some(place) => found.push(place),
+            match rows.next_if(|position| position.version == *version) {
+                Some(position) => found.push(position),
                 None => found.extend(archive.place(&known, &partition, id, *version).await?),
             }
         }

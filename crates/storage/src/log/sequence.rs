@@ -26,7 +26,7 @@ impl Sequence<'_> {
         }
     }
 
-    fn place(&self, event: &Event) -> u64 {
+    fn position(&self, event: &Event) -> u64 {
         match self {
             Sequence::Partition(_) => event.event_id,
             Sequence::Entity(..) => event.version,
@@ -51,9 +51,9 @@ impl Sequence<'_> {
         };
         match (after + 1..)
             .zip(&rows)
-            .find(|(expected, stored)| *expected != self.place(&stored.event))
+            .find(|(expected, stored)| *expected != self.position(&stored.event))
         {
-            Some((expected, stored)) => Err(self.hole(expected, Some(self.place(&stored.event)))),
+            Some((expected, stored)) => Err(self.hole(expected, Some(self.position(&stored.event)))),
             None => Ok(rows),
         }
     }
@@ -100,7 +100,7 @@ impl Log {
                 wanted.min(limit - read.len()).min(usize::try_from(next).unwrap_or(usize::MAX));
             let rows = sequence.rows(self.store(), next - wanted as u64, wanted, bytes_max).await?;
             match rows.last() {
-                Some(last) if sequence.place(&last.event) == next => {}
+                Some(last) if sequence.position(&last.event) == next => {}
                 // The group exceeds the page's size limit.
                 Some(_)
                     if wanted > 1
@@ -112,7 +112,7 @@ impl Log {
                 }
                 last => {
                     return Err(sequence
-                        .hole(last.map_or(next, |last| sequence.place(&last.event) + 1), None));
+                        .hole(last.map_or(next, |last| sequence.position(&last.event) + 1), None));
                 }
             }
             let group = reconstruct(

@@ -147,13 +147,13 @@ impl<'s> States<'s> {
         }
         loop {
             let mut ranges = Vec::new();
-            let mut seen = std::collections::HashSet::new();
+            let mut visited = std::collections::HashSet::new();
             for event in events.iter().map(|stored| &stored.event) {
                 if ranges.len() == self.wanted {
                     break;
                 }
                 if let (true, false, Some(StatePatch { base, .. })) = (
-                    seen.insert(&event.entity_id),
+                    visited.insert(&event.entity_id),
                     self.followed.contains_key(&event.entity_id),
                     &event.patch,
                 ) {

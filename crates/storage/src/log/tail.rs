@@ -50,7 +50,7 @@ pub struct Tail {
     recent: Mutex<Recent>,
     followed: Mutex<Followed>,
     polls: watch::Sender<Polls>,
-    asked: Notify,
+    requested: Notify,
 }
 
 /// The waiting followers, keyed by what they follow. An entry without receivers has no followers
@@ -124,7 +124,7 @@ impl Tail {
             recent: Mutex::new(Recent::new(options.memory_max)),
             followed: Mutex::default(),
             polls: watch::channel(Polls::default()).0,
-            asked: Notify::new(),
+            requested: Notify::new(),
         }
     }
 
@@ -133,7 +133,7 @@ impl Tail {
         let mut interval = self.poll.lock();
         if poll < *interval {
             *interval = poll;
-            self.asked.notify_one();
+            self.requested.notify_one();
         }
     }
 
@@ -232,7 +232,7 @@ impl Tail {
     /// The first follower starts the polling; later ones find it running.
     fn wake(&self, is_first: bool) {
         if is_first {
-            self.asked.notify_one();
+            self.requested.notify_one();
         }
     }
 
@@ -241,7 +241,7 @@ impl Tail {
     pub async fn refresh(&self) -> Result<(), StoreError> {
         let mut polls = self.polls.subscribe();
         let begun = polls.borrow().begun;
-        self.asked.notify_one();
+        self.requested.notify_one();
         match polls.wait_for(|polls| polls.ended > begun).await {
             Ok(polls) => polls.failed.clone().map_or(Ok(()), Err),
             Err(_) => Err(StoreError::Unavailable("the node is shutting down".into())),
@@ -251,7 +251,7 @@ impl Tail {
     /// Runs the polling task. Never returns.
     pub async fn run(self: Arc<Tail>) {
         let mut next_poll = Instant::now();
-        let (mut is_asked, mut is_failing) = (false, false);
+        let (mut is_requested, mut is_failing) = (false, false);
         let published = self.log.published();
         let mut beginning = published.beginning();
         loop {
@@ -261,13 +261,13 @@ impl Tail {
             }
             let wake = tokio::select! {
                 biased;
-                () = self.asked.notified(), if !is_asked => {
-                    is_asked = true;
+                () = self.requested.notified(), if !is_requested => {
+                    is_requested = true;
                     // The next poll serves both new followers and callers of `refresh`.
                     continue;
                 }
-                () = tokio::time::sleep_until(next_poll), if is_followed && !is_asked => Wake::All,
-                () = std::future::ready(()), if is_asked => Wake::All,
+                () = tokio::time::sleep_until(next_poll), if is_followed && !is_requested => Wake::All,
+                () = std::future::ready(()), if is_requested => Wake::All,
                 () = published.changed(), if is_followed => Wake::Own,
             };
             let read_start = self.log.read_start();
@@ -276,7 +276,7 @@ impl Tail {
             let is_proof = is_followed && matches!(wake, Wake::All);
             let outcome = match wake {
                 Wake::All => {
-                    is_asked = false;
+                    is_requested = false;
                     self.polls.send_modify(|polls| polls.begun += 1);
                     let outcome = self.poll_all().await;
                     next_poll = Instant::now() + self.interval();

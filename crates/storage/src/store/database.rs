@@ -69,9 +69,9 @@ pub trait LeaseStore: Send + Sync + 'static {
     /// Returns the leader's lease, or `None` if no node has ever held it.
     async fn lease(&self) -> Result<Option<Lease>, StoreError>;
 
-    /// Compare-and-swap: replaces the lease with `next` if it still equals `seen`, and returns
+    /// Compare-and-swap: replaces the lease with `next` if it still equals `expected`, and returns
     /// whether it did. After an error, the outcome is unknown.
-    async fn swap_lease(&self, seen: Option<&Lease>, next: &Lease) -> Result<bool, StoreError>;
+    async fn swap_lease(&self, expected: Option<&Lease>, next: &Lease) -> Result<bool, StoreError>;
 }
 
 /// Routes a statement. A database with several servers keeps a shard's events and its list of

@@ -126,14 +126,14 @@ pub async fn finish(
     store.execute(vec![Sql { text, values }]).await.map(drop)
 }
 
-/// Increments the heartbeat and returns whether it did. With `seen`, it does so only if the
+/// Increments the heartbeat and returns whether it did. With `expected`, it does so only if the
 /// heartbeat still has that value, so that only one node takes over an abandoned erasure.
 pub async fn beat(
     store: &dyn SqlStore,
     entity: &EntityKey,
-    seen: Option<u64>,
+    expected: Option<u64>,
 ) -> Result<bool, StoreError> {
-    let is_still = seen.map(|seen| format!(" AND heartbeat = {seen}")).unwrap_or_default();
+    let is_still = expected.map(|expected| format!(" AND heartbeat = {expected}")).unwrap_or_default();
     let text = format!("UPDATE {TABLE} SET heartbeat = heartbeat + 1 WHERE {IS_ENTITY}{is_still}");
     Ok(store.execute(vec![Sql { text, values: key(entity) }]).await? > 0)
 }

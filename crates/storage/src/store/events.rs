@@ -4,7 +4,7 @@ use super::error::{AppendError, StoreError};
 use async_trait::async_trait;
 use quokka_core::tasks::Firing;
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, Head, Json, LogIdentity, Partition, Place, ShardCount,
+    CommandId, EntityId, EntityType, Event, Head, Json, LogIdentity, Partition, EventPosition, ShardCount,
     ShardId, StatePatch, StoredEvent, Version,
 };
 use std::ops::RangeInclusive;
@@ -201,7 +201,7 @@ pub trait EventStore: Send + Sync + 'static {
         &self,
         entity_type: &EntityType,
         ids: &[EntityId],
-    ) -> Result<Vec<Option<Place>>, StoreError>;
+    ) -> Result<Vec<Option<EventPosition>>, StoreError>;
 
     /// Whether the first event of each entity is in the table, in the order given. For many new
     /// entities, this is far cheaper than reading their newest events.
@@ -218,7 +218,7 @@ pub trait EventStore: Send + Sync + 'static {
         entity_type: &EntityType,
         id: &EntityId,
         versions: &[Version],
-    ) -> Result<Vec<Place>, StoreError>;
+    ) -> Result<Vec<EventPosition>, StoreError>;
 
     /// The event of each command, without its `state`, in the order given, or `None` if the command
     /// has no event.
@@ -279,8 +279,8 @@ pub trait EventStore: Send + Sync + 'static {
     /// Also returns the state of the log at that time.
     async fn ends(&self, wanted: &[(Partition, u64)]) -> Result<(Vec<End>, LogNow), StoreError>;
 
-    /// Sets [`LogNow::restored`] to `next` if it still equals `seen`. Returns the resulting value.
-    async fn raise_restored(&self, seen: u64, next: u64) -> Result<u64, StoreError>;
+    /// Sets [`LogNow::restored`] to `next` if it still equals `expected`. Returns the resulting value.
+    async fn raise_restored(&self, expected: u64, next: u64) -> Result<u64, StoreError>;
 
     /// Events of a partition above an id, in the order of their ids, with the limits of
     /// [`EventStore::versions`].

@@ -11,7 +11,7 @@ const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_imports.
 const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_imports.sql");
 
 /// Used instead of an entity type when a whole log is imported.
-pub const WHOLE_LOG: &str = "";
+pub const ENTIRE_LOG: &str = "";
 
 /// The types being imported, each with its source log.
 pub async fn unfinished(store: &dyn SqlStore) -> Result<BTreeMap<String, String>, StoreError> {
@@ -35,9 +35,9 @@ pub async fn begin(store: &dyn SqlStore, names: &[&str], source: &str) -> Result
 
 /// Atomically marks these imports as finished, so that servers may serve the types.
 pub async fn end(store: &dyn SqlStore, names: &[&str]) -> Result<(), StoreError> {
-    let places = vec!["?"; names.len()].join(", ");
+    let placeholders = vec!["?"; names.len()].join(", ");
     let values = names.iter().map(|name| text(name)).collect();
-    let text = format!("DELETE FROM {TABLE} WHERE entity_type IN ({places})");
+    let text = format!("DELETE FROM {TABLE} WHERE entity_type IN ({placeholders})");
     store.execute(vec![Sql { text, values }]).await.map(drop)
 }
 

@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use quokka_core::patch::Draft;
 use quokka_core::tasks::{Effects, Firing, PendingTasks};
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
+    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, EventPosition, ShardCount, ShardId,
     StoredEvent, Version,
 };
 use rand::rngs::StdRng;
@@ -421,7 +421,7 @@ impl EventStore for MemoryStore {
         &self,
         entity_type: &EntityType,
         ids: &[EntityId],
-    ) -> Result<Vec<Option<Place>>, StoreError> {
+    ) -> Result<Vec<Option<EventPosition>>, StoreError> {
         let tables = self.read_tables().await?;
         Ok(ids.iter().map(|id| tables.newest(entity_type, id).map(StoredEvent::place)).collect())
     }
@@ -440,7 +440,7 @@ impl EventStore for MemoryStore {
         entity_type: &EntityType,
         id: &EntityId,
         versions: &[Version],
-    ) -> Result<Vec<Place>, StoreError> {
+    ) -> Result<Vec<EventPosition>, StoreError> {
         let tables = self.read_tables().await?;
         Ok(versions
             .iter()
@@ -575,9 +575,9 @@ impl EventStore for MemoryStore {
         ))
     }
 
-    async fn raise_restored(&self, seen: u64, next: u64) -> Result<u64, StoreError> {
+    async fn raise_restored(&self, expected: u64, next: u64) -> Result<u64, StoreError> {
         let mut tables = self.read_tables().await?;
-        if tables.restored == seen {
+        if tables.restored == expected {
             tables.restored = next;
         }
         Ok(tables.restored)
@@ -624,15 +624,15 @@ impl LeaseStore for MemoryStore {
         Ok(self.read_tables().await?.lease.clone())
     }
 
-    async fn swap_lease(&self, seen: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {
+    async fn swap_lease(&self, expected: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {
         let mut tables = self.read_tables().await?;
         // Only the holder, term and beat are compared.
         let key = |lease: &Lease| (lease.holder.clone(), lease.term, lease.beat);
-        let is_seen = tables.lease.as_ref().map(key) == seen.map(key);
-        if is_seen {
+        let is_expected = tables.lease.as_ref().map(key) == expected.map(key);
+        if is_expected {
             tables.lease = Some(next.clone());
         }
-        Ok(is_seen)
+        Ok(is_expected)
     }
 }
 

@@ -33,7 +33,7 @@ pub async fn needed(
         .iter()
         .cloned()
         .zip(newest)
-        .filter_map(|(id, place)| Some((id, place?.version)))
+        .filter_map(|(id, position)| Some((id, position?.version)))
         .collect();
     let mut needed: HashMap<EntityId, (Version, bool)> = HashMap::with_capacity(wanted.len());
     // The base of a patch may itself be a patch, if an older version of quokka wrote it.

@@ -90,7 +90,7 @@ pub async fn append(
 }
 
 /// Replaces the patch in a row with the full state.
-pub async fn make_whole(
+pub async fn store_full_state(
     store: &dyn SqlStore,
     partition: &Partition,
     event_id: u64,

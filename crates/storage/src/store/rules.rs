@@ -126,15 +126,15 @@ pub async fn prepare(store: &dyn SqlStore, entity_type: &EntityType) -> Result<(
     table::insert(store, TABLE, &["entity_type"], &[], vec![row], IfExists::Keep).await
 }
 
-/// Replaces the rules with `next` if they still equal `seen`, and returns whether it did. Waits
+/// Replaces the rules with `next` if they still equal `expected`, and returns whether it did. Waits
 /// until all appends under the old rules have finished.
 pub async fn swap(
     store: &dyn SqlStore,
     entity_type: &EntityType,
-    seen: &Rules,
+    expected: &Rules,
     next: &Rules,
 ) -> Result<bool, StoreError> {
-    let changes = vec![(entity_type.clone(), seen.clone(), next.clone())];
+    let changes = vec![(entity_type.clone(), expected.clone(), next.clone())];
     switch(store, &Switch { changes, ..Switch::default() }).await
 }
 
@@ -177,15 +177,15 @@ pub async fn switch(store: &dyn SqlStore, switch: &Switch) -> Result<bool, Store
 
 impl Switch {
     fn new_pointer(&self) -> Option<Pointer> {
-        self.pointer.filter(|(seen, next)| seen != next).map(|(_, next)| next)
+        self.pointer.filter(|(expected, next)| expected != next).map(|(_, next)| next)
     }
 
     fn may_replace(&self, all: &BTreeMap<EntityType, Rules>, pointer: Pointer) -> bool {
         let state = |rules: &Rules| (rules.revision, rules.held_by);
         let revision = |name| all.get(name).map_or(0, |rules: &Rules| rules.revision);
-        self.changes.iter().all(|(name, seen, _)| all.get(name).map(state) == Some(state(seen)))
-            && self.unchanged.iter().all(|(name, seen)| revision(name) == *seen)
-            && self.pointer.is_none_or(|(seen, _)| seen == pointer)
+        self.changes.iter().all(|(name, expected, _)| all.get(name).map(state) == Some(state(expected)))
+            && self.unchanged.iter().all(|(name, expected)| revision(name) == *expected)
+            && self.pointer.is_none_or(|(expected, _)| expected == pointer)
     }
 
     /// The new cells, by column and then by row.
@@ -196,7 +196,7 @@ impl Switch {
                 columns.entry(*column).or_default().push((row, value.clone()));
             }
         };
-        for (name, seen, next) in &self.changes {
+        for (name, expected, next) in &self.changes {
             let cells = [
                 ("revision", number(next.revision)),
                 ("handler_version", text(&next.handler_version.0)),
@@ -206,7 +206,7 @@ impl Switch {
                 ("held_by", number(next.held_by)),
             ];
             set(name.as_str(), &cells);
-            if next.shape != seen.shape {
+            if next.shape != expected.shape {
                 let [to, looked_at, misfits] = Progress::beginning().values();
                 let cells = [("reshaped_to", to), ("looked_at", looked_at), ("misfits", misfits)];
                 set(name.as_str(), &cells);
@@ -236,11 +236,11 @@ impl Switch {
             }
             set.push(format!("{column} = CASE entity_type {cases}ELSE {column} END"));
         }
-        let edition = rand::random_range(1..=i64::MAX);
+        let known_fence = rand::random_range(1..=i64::MAX);
         let (is_fenced, rows) = (format!("quokka_log.id = 1 AND edition = {fence}"), join(rows));
         // Each is a table, its assignments and its condition.
         let mut updates = vec![
-            ("quokka_log", format!("edition = {edition}"), is_fenced),
+            ("quokka_log", format!("edition = {known_fence}"), is_fenced),
             (TABLE, join(set), format!("entity_type IN ({rows})")),
         ];
         let mut needs_draft = String::new();
@@ -262,7 +262,7 @@ impl Switch {
             let text = format!("UPDATE {tables} SET {set} WHERE {}", conditions.join(" AND "));
             return vec![Sql { text, values }];
         }
-        let has_begun = format!(" AND (SELECT edition FROM quokka_log) = {edition}");
+        let has_begun = format!(" AND (SELECT edition FROM quokka_log) = {known_fence}");
         let statement = |(table, set, condition)| {
             let also = if table == "quokka_log" { &needs_draft } else { &has_begun };
             let values = if table == TABLE { values.clone() } else { Vec::new() };
@@ -276,14 +276,14 @@ fn join(parts: impl IntoIterator<Item = impl ToString>) -> String {
     Vec::from_iter(parts.into_iter().map(|part| part.to_string())).join(", ")
 }
 
-/// Stores the progress of a migration, unless another node has updated it since `seen`.
+/// Stores the progress of a migration, unless another node has updated it since `expected`.
 pub async fn note(
     store: &dyn SqlStore,
     entity_type: &EntityType,
-    seen: &Rules,
+    expected: &Rules,
     progress: &Progress,
 ) -> Result<(), StoreError> {
-    let (shape, looked_at) = (seen.shape, seen.progress.looked_at);
+    let (shape, looked_at) = (expected.shape, expected.progress.looked_at);
     let text = format!(
         "UPDATE {TABLE} SET reshaped_to = ?, looked_at = ?, misfits = ? \
          WHERE entity_type = '{entity_type}' AND shape = {shape} AND looked_at = {looked_at}"

@@ -83,14 +83,14 @@ pub(super) fn inserts(
 
 /// Whether there is a table of this name.
 pub async fn exists(store: &dyn SqlStore, table: &str) -> Result<bool, StoreError> {
-    let look = match store.dialect() {
+    let lookup = match store.dialect() {
         Dialect::Sqlite => "SELECT 1 FROM sqlite_schema WHERE name = ?",
         Dialect::MySql | Dialect::MariaDb => {
             "SELECT 1 FROM information_schema.TABLES \
              WHERE TABLE_SCHEMA = DATABASE() AND TABLE_NAME = ?"
         }
     };
-    Ok(!store.select(Sql { text: look.into(), values: vec![text(table)] }, 1).await?.is_empty())
+    Ok(!store.select(Sql { text: lookup.into(), values: vec![text(table)] }, 1).await?.is_empty())
 }
 
 /// Creates a table from the schema files for the engine. Needs no privilege if it exists.

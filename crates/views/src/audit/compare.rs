@@ -30,7 +30,7 @@ pub struct Audit<'a> {
     /// The rows of that generation.
     pub sink: &'a dyn Sink,
     /// The code of the source types that have a `reshape` list.
-    pub reshapers: HandlerSet,
+    pub migrators: HandlerSet,
 }
 
 /// The findings of an audit, as lines for the operator.
@@ -97,7 +97,7 @@ impl Audit<'_> {
     }
 
     fn replay<'r>(&'r self, progress: &'r Progress, only: Option<&'r Stored>) -> Replay<'r> {
-        Replay { log: self.log, module: self.module, reshapers: &self.reshapers, progress, only }
+        Replay { log: self.log, module: self.module, migrators: &self.migrators, progress, only }
     }
 
     /// The last event id of each partition of the source types.

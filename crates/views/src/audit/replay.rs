@@ -36,7 +36,7 @@ pub struct Expected {
 pub struct Replay<'r> {
     pub log: &'r Log,
     pub module: &'r Module,
-    pub reshapers: &'r HandlerSet,
+    pub migrators: &'r HandlerSet,
     pub progress: &'r Progress,
     /// If given, only these rows are computed, including the events beyond the offsets that were
     /// applied to them.
@@ -111,8 +111,8 @@ impl Replay<'_> {
         entries: &[Arc<Entry>],
         expected: &mut Expected,
     ) -> Result<Mapped, Stopped> {
-        let reshaper = self.reshapers.get(&partition.entity_type);
-        let newest = reshaper.map_or(0, |handlers| handlers.description().shape);
+        let migrator = self.migrators.get(&partition.entity_type);
+        let newest = migrator.map_or(0, |handlers| handlers.description().shape);
         let mapped = self.map_in_shape(partition, entries, newest).await?;
         for shape in 0..newest {
             let all = entries.iter().cloned().zip(&mapped);
@@ -139,13 +139,13 @@ impl Replay<'_> {
         shape: u32,
     ) -> Result<Mapped, Stopped> {
         let mut shaped: Vec<Result<Arc<Entry>, String>> = entries.iter().cloned().map(Ok).collect();
-        if let Some(handlers) = self.reshapers.get(&partition.entity_type) {
+        if let Some(handlers) = self.migrators.get(&partition.entity_type) {
             let events = entries.iter().map(|entry| entry.event()).enumerate();
-            let (places, behind): (Vec<usize>, Vec<&Event>) =
+            let (positions, behind): (Vec<usize>, Vec<&Event>) =
                 events.filter(|(_, event)| event.shape < shape && event.state.is_some()).unzip();
             let made =
                 system_commands::run(&**handlers, SystemCommand::Show, shape, &behind).await?;
-            for (at, made) in places.into_iter().zip(made) {
+            for (at, made) in positions.into_iter().zip(made) {
                 shaped[at] = self.module.migrated(&entries[at], made.map(|it| it.state), shape);
             }
         }

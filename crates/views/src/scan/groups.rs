@@ -2,7 +2,7 @@
 
 use super::compare::{self, Number, SortKey};
 use crate::document::Document;
-use crate::query::{Figure, Group, GroupQuery};
+use crate::query::{Aggregate, Group, GroupQuery};
 use crate::sink::SinkError;
 use crate::value::Value;
 use std::cmp::Ordering;
@@ -42,12 +42,12 @@ impl<'q> Totals<'q> {
     }
 
     fn group(&mut self, by: Vec<Value>) -> &mut (u64, Vec<Total>) {
-        let (figures, bytes) = (&self.query.figures, &mut self.bytes);
+        let (aggregates, bytes) = (&self.query.figures, &mut self.bytes);
         let weight = by.iter().map(compare::weight).sum::<usize>();
-        let weight = weight + OVERHEAD * (1 + by.len() + figures.len());
+        let weight = weight + OVERHEAD * (1 + by.len() + aggregates.len());
         self.groups.entry(SortKey::at(by, std::iter::repeat(false))).or_insert_with(|| {
             *bytes += weight;
-            (0, figures.iter().map(|(figure, _)| Total::new(*figure)).collect())
+            (0, aggregates.iter().map(|(aggregate, _)| Total::new(*aggregate)).collect())
         })
     }
 
@@ -64,19 +64,19 @@ impl<'q> Totals<'q> {
 
     pub fn finish(self) -> impl Iterator<Item = Result<Group, SinkError>> {
         self.groups.into_iter().map(|(by, (count, totals))| {
-            let figures = totals.into_iter().zip(&self.query.figures);
-            let figures = figures.map(|(total, (figure, _))| total.value(*figure));
-            Ok(Group { by: by.into_values(), count, figures: figures.collect::<Result<_, _>>()? })
+            let aggregates = totals.into_iter().zip(&self.query.figures);
+            let aggregates = aggregates.map(|(total, (aggregate, _))| total.value(*aggregate));
+            Ok(Group { by: by.into_values(), count, figures: aggregates.collect::<Result<_, _>>()? })
         })
     }
 }
 
 impl Total {
-    fn new(figure: Figure) -> Total {
-        match figure {
-            Figure::Sum | Figure::Average => Total::Sum { integers: 0, floats: None, count: 0 },
-            Figure::Smallest => Total::Extreme(Value::Null, Ordering::Less),
-            Figure::Largest => Total::Extreme(Value::Null, Ordering::Greater),
+    fn new(aggregate: Aggregate) -> Total {
+        match aggregate {
+            Aggregate::Sum | Aggregate::Average => Total::Sum { integers: 0, floats: None, count: 0 },
+            Aggregate::Smallest => Total::Extreme(Value::Null, Ordering::Less),
+            Aggregate::Largest => Total::Extreme(Value::Null, Ordering::Greater),
         }
     }
 
@@ -102,11 +102,11 @@ impl Total {
         }
     }
 
-    fn value(self, figure: Figure) -> Result<Value, SinkError> {
+    fn value(self, aggregate: Aggregate) -> Result<Value, SinkError> {
         let (sum, count) = match self {
             Total::Extreme(value, _) => return Ok(value),
             Total::Sum { count: 0, .. } => return Ok(Value::Null),
-            Total::Sum { integers, floats: None, .. } if figure == Figure::Sum => {
+            Total::Sum { integers, floats: None, .. } if aggregate == Aggregate::Sum => {
                 return Ok(Value::Json(integers.to_string()));
             }
             Total::Sum { integers, floats, count } => {
@@ -116,6 +116,6 @@ impl Total {
         if !sum.is_finite() {
             return Err(SinkError::Refused("a sum exceeds the range of 64-bit floats".into()));
         }
-        Ok(Value::Number(if figure == Figure::Sum { sum } else { sum / count as f64 }))
+        Ok(Value::Number(if aggregate == Aggregate::Sum { sum } else { sum / count as f64 }))
     }
 }

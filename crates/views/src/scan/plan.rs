@@ -99,21 +99,21 @@ pub fn advice(
             index.push(field);
         }
     }
-    let figures = groups.iter().flat_map(|it| &it.figures).map(|it| Field::Column(it.1));
+    let aggregates = groups.iter().flat_map(|it| &it.figures).map(|it| Field::Column(it.1));
     // The database can aggregate only columns. Those of an index are declared by naming them there.
     let indexed = index.iter().filter_map(|field| fields.path_of(*field));
     let mut columns: Vec<&str> = indexed
         .filter(|(_, kind)| *kind == Kind::Json)
-        .chain(figures.filter(|it| !index.contains(it)).filter_map(|it| fields.path_of(it)))
+        .chain(aggregates.filter(|it| !index.contains(it)).filter_map(|it| fields.path_of(it)))
         .map(|(name, _)| name.as_str())
         .collect();
     columns.sort_unstable();
     columns.dedup();
-    let place = if fields.is_type() { "query.indexes" } else { "the indexes of the view" };
+    let option = if fields.is_type() { "query.indexes" } else { "the indexes of the view" };
     let exists = query::indexes(&fields.definition).any(|(_, known)| known.starts_with(&index));
     let names: Vec<&str> = index.iter().map(|field| fields.name(*field)).collect();
     let steps = [
-        (!exists).then(|| format!("add {} to {place}", serde_json::Value::from(names))),
+        (!exists).then(|| format!("add {} to {option}", serde_json::Value::from(names))),
         (!columns.is_empty())
             .then(|| format!("declare the type of {} in query.columns", columns.join(", "))),
     ];

@@ -19,7 +19,7 @@ pub use extremes::{
     the_smallest_number_is_not_nothing,
 };
 pub use groups::{
-    a_restriction_hides_other_documents, groups_are_ordered_by_their_figures, groups_have_figures,
+    a_restriction_hides_other_documents, groups_are_ordered_by_their_figures, groups_have_aggregates,
     sums_do_not_overflow,
 };
 pub use sources::the_source_index_finds_the_rows_of_an_entity;
@@ -94,10 +94,10 @@ macro_rules! sink_conformance {
 }
 
 /// Creates sinks on a server that several tests share.
-pub fn at(place: Arc<dyn SinkFactory>) -> Make {
+pub fn at(factory: Arc<dyn SinkFactory>) -> Make {
     Arc::new(move |definition| {
         let sink =
-            place.sink(&EntityType::trusted(&format!("things_{}", xid::new())), 1, definition);
+            factory.sink(&EntityType::trusted(&format!("things_{}", xid::new())), 1, definition);
         Box::pin(async move {
             sink.prepare().await.unwrap();
             sink.prepare().await.unwrap();
@@ -415,7 +415,7 @@ fn filter(tests: &[(&str, Test)]) -> Filter {
     }
 }
 
-fn question(tests: &[(&str, Test)], order: &[&str], limit: usize) -> Query {
+fn query_of(tests: &[(&str, Test)], order: &[&str], limit: usize) -> Query {
     let filter = filter(tests);
     let plan =
         plan(&definition(), &filter, &order.iter().map(|name| ordering(name)).collect::<Vec<_>>())
@@ -431,21 +431,21 @@ fn keys(found: &Documents) -> String {
 pub async fn documents_are_found_by_what_they_hold(make: Make) {
     let sink = make(definition()).await;
     applied(&*sink, &things()).await;
-    let whole = |number| Value::Integer(number);
+    let all = |number| Value::Integer(number);
     let above = |bound, is_included| Test::Above { bound, is_included };
     let below = |bound, is_included| Test::Below { bound, is_included };
     for (tests, order, expected) in [
         (vec![], vec![], "1 2 3 4 5 6 7"),
         (vec![("name", Test::Equal(text("bob")))], vec![], "2 7 1"),
         (vec![("name", Test::Equal(text("bob")))], vec!["-size"], "1 7 2"),
-        (vec![("name", Test::Equal(text("bob"))), ("size", above(whole(10), false))], vec![], "1"),
-        (vec![("name", Test::Equal(text("bob "))), ("size", above(whole(0), true))], vec![], ""),
+        (vec![("name", Test::Equal(text("bob"))), ("size", above(all(10), false))], vec![], "1"),
+        (vec![("name", Test::Equal(text("bob "))), ("size", above(all(0), true))], vec![], ""),
         (
-            vec![("size", above(whole(10), true)), ("size", below(whole(20), true))],
+            vec![("size", above(all(10), true)), ("size", below(all(20), true))],
             vec![],
             "2 4 7 3",
         ),
-        (vec![("size", below(whole(10), false))], vec!["-size"], "6 5"),
+        (vec![("size", below(all(10), false))], vec!["-size"], "6 5"),
         (
             vec![("name", Test::OneOf(vec![text("alice"), text("bobby"), text("nobody")]))],
             vec![],
@@ -462,7 +462,7 @@ pub async fn documents_are_found_by_what_they_hold(make: Make) {
         (vec![("key", Test::Equal(text("3")))], vec![], "3"),
         (vec![("key", Test::Equal(text("8")))], vec![], ""),
     ] {
-        let found = sink.find(&question(&tests, &order, 100)).await.unwrap();
+        let found = sink.find(&query_of(&tests, &order, 100)).await.unwrap();
         assert_eq!(
             (keys(&found).as_str(), found.has_more),
             (expected, false),
@@ -476,14 +476,14 @@ pub async fn pages_hold_each_document_once(make: Make) {
     let sink = make(definition()).await;
     applied(&*sink, &things()).await;
     for order in ["key", "-key", "name", "-name", "size", "-size", "time"] {
-        let whole = keys(&sink.find(&question(&[], &[order], 100)).await.unwrap());
-        let mut query = question(&[], &[order], 2);
-        let mut seen = Vec::new();
+        let all = keys(&sink.find(&query_of(&[], &[order], 100)).await.unwrap());
+        let mut query = query_of(&[], &[order], 2);
+        let mut observed = Vec::new();
         loop {
             let found = sink.find(&query).await.unwrap();
-            seen.extend(found.documents.iter().map(|document| document.key.clone()));
+            observed.extend(found.documents.iter().map(|document| document.key.clone()));
             // Changes before the cursor and deleted rows after it have no effect.
-            let number = seen.len() as u64 + 10;
+            let number = observed.len() as u64 + 10;
             applied(
                 &*sink,
                 &[
@@ -503,7 +503,7 @@ pub async fn pages_hold_each_document_once(make: Make) {
                 break;
             }
         }
-        assert_eq!(seen.join(" "), whole, "{order}");
+        assert_eq!(observed.join(" "), all, "{order}");
     }
 }
 

@@ -6,7 +6,7 @@
 //! each statement is atomic.
 
 mod groups;
-mod place;
+mod pagination;
 mod source_index;
 mod tables;
 mod totals;
@@ -22,7 +22,7 @@ use crate::offload::offload;
 use crate::query::{Field, Filter, GroupQuery, Index, Ordering, Plan, Query, Test};
 use crate::value::{Kind, Value};
 use async_trait::async_trait;
-use place::CursorKey;
+use pagination::CursorKey;
 use quokka_core::{EntityType, Partition, ShardId};
 use quokka_storage::store::table::{name, number, text};
 use quokka_storage::store::{Cells, Dialect, Sql, SqlStore, StoreError};
@@ -174,13 +174,13 @@ impl Database {
     }
 
     /// The condition for the rows after a cursor.
-    fn after(&self, order: &[Ordering], place: &[Value]) -> Condition {
-        let cursor_keys = order.iter().zip(place).map(|(ordering, value)| CursorKey {
+    fn after(&self, order: &[Ordering], position: &[Value]) -> Condition {
+        let cursor_keys = order.iter().zip(position).map(|(ordering, value)| CursorKey {
             of: self.column(ordering.field),
             is_descending: ordering.is_descending,
-            value: place::value(value),
+            value: pagination::value(value),
         });
-        place::beyond(&cursor_keys.collect::<Vec<_>>())
+        pagination::beyond(&cursor_keys.collect::<Vec<_>>())
     }
 
     /// Returns the result rows, and whether they reached the size limit, so that there may be more.
@@ -368,8 +368,8 @@ impl Sink for Database {
 
     async fn find(&self, query: &Query) -> Result<Documents, SinkError> {
         let mut condition = self.condition(&query.filter);
-        if let Some(place) = &query.after {
-            condition = condition.add(self.after(&query.plan.order, place));
+        if let Some(position) = &query.after {
+            condition = condition.add(self.after(&query.plan.order, position));
         }
         let (mut documents, is_cut) =
             self.documents(condition, &query.plan, Some(query.limit + 1)).await?;
@@ -452,9 +452,9 @@ mod tests {
     use quokka_storage::store::conformance::store;
 
     async fn sqlite() -> Option<(Make, tempfile::TempDir)> {
-        let folder = tempfile::tempdir().unwrap();
-        let store = store(&format!("sqlite:{}/test.sqlite", folder.path().display())).await;
-        Some((in_database(store), folder))
+        let directory = tempfile::tempdir().unwrap();
+        let store = store(&format!("sqlite:{}/test.sqlite", directory.path().display())).await;
+        Some((in_database(store), directory))
     }
 
     crate::sink_conformance! { documents: sqlite().await }

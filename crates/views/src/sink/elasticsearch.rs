@@ -365,12 +365,12 @@ impl Sink for SearchSink {
 
     async fn find(&self, query: &Query) -> Result<Documents, SinkError> {
         #[derive(Deserialize)]
-        struct Found<'a> {
+        struct Hit<'a> {
             #[serde(borrow)]
             hits: Hits<'a>,
         }
         let mut filter = self.filter(&query.filter);
-        filter.extend(query.after.as_ref().map(|place| self.after(&query.plan.order, place)));
+        filter.extend(query.after.as_ref().map(|position| self.after(&query.plan.order, position)));
         let sort = |ordering: &Ordering| {
             let (order, missing) =
                 if ordering.is_descending { ("desc", "_last") } else { ("asc", "_first") };
@@ -380,10 +380,10 @@ impl Sink for SearchSink {
         let wanted = json!({ "bool": { "filter": filter } });
         let request_body =
             |size| json!({ "query": wanted, "sort": sort, "size": size, "version": true });
-        let (response, asked) =
+        let (response, covered) =
             self.server.fetch_documents(&self.search_path(), query.limit + 1, request_body).await?;
         let text = response.found()?;
-        let response: Found<'_> = parse(&text)?;
+        let response: Hit<'_> = parse(&text)?;
         let documents = response
             .hits
             .hits
@@ -392,7 +392,7 @@ impl Sink for SearchSink {
             .map(|hit| self.read_document(hit).ok_or_else(unreadable));
         Ok(Documents {
             documents: documents.collect::<Result<_, _>>()?,
-            has_more: response.hits.hits.len() == asked,
+            has_more: response.hits.hits.len() == covered,
         })
     }
 

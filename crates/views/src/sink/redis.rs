@@ -318,12 +318,12 @@ impl Sink for RedisSink {
                 })?;
                 // An expired or evicted row may leave its origin behind. It then starts empty, at
                 // the stored revision.
-                let is_whole = is_there || !document.exists();
+                let is_complete = is_there || !document.exists();
                 let empty_row = || Document {
                     revision: document.revision,
                     ..Document::new(key, self.definition.columns.len())
                 };
-                documents.push(if is_whole { document } else { empty_row() });
+                documents.push(if is_complete { document } else { empty_row() });
             }
         }
         Ok(Read { documents, asked: keys.len() })

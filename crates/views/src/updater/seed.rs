@@ -14,7 +14,7 @@ use crate::sink::{Offset, Read};
 use crate::value::Value;
 use quokka_core::{
     CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json,
-    Partition, Place, ShardId, StoredEvent,
+    Partition, EventPosition, ShardId, StoredEvent,
 };
 use quokka_storage::log::Entry;
 use quokka_storage::store::scan;
@@ -153,9 +153,9 @@ impl Updater {
         let Read { documents: rows, asked } = previous.sink.read(&keys).await?;
         ids.truncate(asked);
         let stored: Vec<EntityId> = rows.iter().map(|row| EntityId::trusted(&row.key)).collect();
-        let places = self.parts.tail.log().newest_places_seen(entity_type, &stored).await?;
+        let positions = self.parts.tail.log().newest_places_seen(entity_type, &stored).await?;
         let metadata = documents::metadata(&previous.definition);
-        let event = |((row, id), place): ((&Document, EntityId), Option<Place>)| match metadata(row)
+        let event = |((row, id), position): ((&Document, EntityId), Option<EventPosition>)| match metadata(row)
         {
             [
                 Value::Integer(version),
@@ -163,22 +163,22 @@ impl Updater {
                 Value::Json(state),
                 Value::Integer(shape),
             ] => {
-                let place =
-                    place.filter(|it| (it.version as i64, it.committed_at) == (*version, *time))?;
-                Some(with_state(id, place, Json::trusted(state.clone()), *shape as u32))
+                let position =
+                    position.filter(|it| (it.version as i64, it.committed_at) == (*version, *time))?;
+                Some(with_state(id, position, Json::trusted(state.clone()), *shape as u32))
             }
             _ => None,
         };
-        Ok(rows.iter().zip(stored).zip(places).filter_map(event).collect())
+        Ok(rows.iter().zip(stored).zip(positions).filter_map(event).collect())
     }
 }
 
 /// An event with only what a generated view reads.
-fn with_state(entity_id: EntityId, place: Place, state: Json, shape: u32) -> StoredEvent {
+fn with_state(entity_id: EntityId, position: EventPosition, state: Json, shape: u32) -> StoredEvent {
     let event = Event {
-        event_id: place.event_id,
+        event_id: position.event_id,
         entity_id,
-        version: place.version,
+        version: position.version,
         command_id: CommandId::trusted(""),
         command: CommandName::trusted(""),
         outcome: EventOutcome::Accepted,
@@ -194,5 +194,5 @@ fn with_state(entity_id: EntityId, place: Place, state: Json, shape: u32) -> Sto
         tasks: None,
         needs: Default::default(),
     };
-    StoredEvent { event, committed_at: place.committed_at }
+    StoredEvent { event, committed_at: position.committed_at }
 }

@@ -11,8 +11,8 @@ use crate::tools::develop::transaction::{self, Start};
 use anyhow::Context;
 use quokka_core::origin::Via;
 use quokka_core::transaction::{Finished, Root};
-use quokka_core::{CommandId, EntityKey, Event, EventOutcome, Place, StoredEvent, Version};
-use quokka_storage::log::{BundleMember, Found, Sequence, When};
+use quokka_core::{CommandId, EntityKey, Event, EventOutcome, EventPosition, StoredEvent, Version};
+use quokka_storage::log::{BundleMember, VersionLookup, Sequence, When};
 use quokka_storage::store::Content;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -58,22 +58,22 @@ impl Replay<'_> {
         }
         // An event has the time at which its append began. One that waited for a lock was
         // committed later, so the transaction may not have seen it.
-        for unseen in changes {
-            if self.rerun(then, stored, &callees, Some(unseen)).await?.differences.is_empty() {
+        for unobserved in changes {
+            if self.rerun(then, stored, &callees, Some(unobserved)).await?.differences.is_empty() {
                 return Ok(None);
             }
         }
         Ok(Some(differences))
     }
 
-    /// Runs the transaction, without the changes at the time `unseen` of entities that it only
+    /// Runs the transaction, without the changes at the time `unobserved` of entities that it only
     /// read.
     async fn rerun(
         &self,
         then: &Happened,
         stored: &StoredEvent,
         callees: &[BundleMember],
-        unseen: Option<i64>,
+        unobserved: Option<i64>,
     ) -> anyhow::Result<Rerun> {
         let (entity_type, entity_id) =
             (self.handlers.entity_type().clone(), then.before.id.clone());
@@ -100,12 +100,12 @@ impl Replay<'_> {
                 return Ok(loaded(&key.entity_id, None));
             };
             changes.push(change);
-            let is_unseen = unseen.is_some_and(|time| (change - time).abs() < AMBIGUOUS);
-            let time = if is_unseen { change } else { now };
+            let is_unobserved = unobserved.is_some_and(|time| (change - time).abs() < AMBIGUOUS);
+            let time = if is_unobserved { change } else { now };
             let found = self.log.entity(key, When::Time(time - 1)).await?;
-            is_ambiguous |= change > now - AMBIGUOUS || found == Found::Erased;
+            is_ambiguous |= change > now - AMBIGUOUS || found == VersionLookup::Erased;
             Ok(match found {
-                Found::Event(stored) => loaded(&key.entity_id, Some(&stored.event)),
+                VersionLookup::Event(stored) => loaded(&key.entity_id, Some(&stored.event)),
                 _ => loaded(&key.entity_id, None),
             })
         };
@@ -132,7 +132,7 @@ impl Replay<'_> {
         let mut claimed = 0;
         for write in &finished.writes {
             let count = write.outcome.unique().map_or(0, |change| change.wanted().count());
-            let key = &finished.seen[write.entity];
+            let key = &finished.used[write.entity];
             let was_written =
                 callees.iter().any(|it| it.entity == *key && it.command == write.command);
             if count > 0
@@ -173,10 +173,10 @@ impl Replay<'_> {
             return Ok(None);
         }
         let latest = AtomicI64::new(i64::MIN);
-        let is_within = |place: &Place| {
-            let is_within = place.committed_at <= limit;
+        let is_within = |position: &EventPosition| {
+            let is_within = position.committed_at <= limit;
             if is_within {
-                latest.fetch_max(place.committed_at, Ordering::Relaxed);
+                latest.fetch_max(position.committed_at, Ordering::Relaxed);
             }
             is_within
         };
@@ -187,13 +187,13 @@ impl Replay<'_> {
     /// Compares the commands that a transaction runs now with the recorded ones.
     async fn compare_calls(
         &self,
-        Finished { writes, seen, .. }: &Finished,
+        Finished { writes, used: used_key, .. }: &Finished,
         root: &Event,
         callees: &[BundleMember],
     ) -> anyhow::Result<String> {
         let (mut lines, mut unmatched) = (String::new(), callees.to_vec());
         for write in &writes[..writes.len() - 1] {
-            let (key, command) = (&seen[write.entity], &write.command);
+            let (key, command) = (&used_key[write.entity], &write.command);
             let found = unmatched.iter().position(|it| it.entity == *key && it.command == *command);
             let recorded = match found {
                 Some(at) => self.event(key, unmatched.remove(at).version).await?,

@@ -27,7 +27,7 @@ pub struct Agenda {
 
 impl Agenda {
     /// Applies the effects of a committed event.
-    pub fn hear(&mut self, entity: &EntityKey, event: &Event) {
+    pub fn receive(&mut self, entity: &EntityKey, event: &Event) {
         let partition = Partition { entity_type: entity.entity_type.clone(), shard: ShardId(0) };
         let effects = Effects::of(&partition, std::slice::from_ref(event));
         effects.apply(&mut self.pending, event.handled_at);
@@ -75,8 +75,8 @@ impl Agenda {
     }
 
     /// Whether the task is still pending and has not been replaced.
-    pub fn has(&self, task: &TaskKey, as_seen: &Pending) -> bool {
-        self.pending.get(task) == Some(as_seen)
+    pub fn has(&self, task: &TaskKey, expected: &Pending) -> bool {
+        self.pending.get(task) == Some(expected)
     }
 
     pub fn attempts(&self, task: &TaskKey) -> u32 {

@@ -8,4 +8,4 @@ mod stage;
 mod views;
 
 pub use report::Report;
-pub use runner::{FOLDER, run};
+pub use runner::{DIRECTORY, run};

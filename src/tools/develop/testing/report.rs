@@ -56,8 +56,8 @@ impl Report {
             lines.push(format!(r#"  <testsuite name="{file}" {}>"#, totals(cases)));
             for Case { name, time, failure, .. } in cases {
                 let (name, time) = (escaped(name), time.as_secs_f64());
-                let place = format!(r#"classname="{file}" file="{file}""#);
-                lines.push(format!(r#"    <testcase name="{name}" {place} time="{time:.3}">"#));
+                let location = format!(r#"classname="{file}" file="{file}""#);
+                lines.push(format!(r#"    <testcase name="{name}" {location} time="{time:.3}">"#));
                 if let Some(text) = failure.as_deref().map(escaped) {
                     let message = text.lines().next().unwrap_or_default();
                     lines.push(format!(r#"      <failure message="{message}">{text}</failure>"#));

@@ -15,11 +15,11 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// The directory of tests, relative to that of the entity modules.
-pub const FOLDER: &str = "tests/";
+pub const DIRECTORY: &str = "tests/";
 /// The stack size for JavaScript and the native code that runs it.
 const THREAD_STACK: usize = 16 << 20;
 /// The maximum number of stack frames shown for a failure.
-const PLACES_MAX: usize = 4;
+const LOCATIONS_MAX: usize = 4;
 
 /// Runs the tests whose names contain one of the filters, or all tests if there are no filters.
 /// Fails if the modules cannot be loaded.
@@ -42,8 +42,8 @@ fn run_here(
 ) -> anyhow::Result<(Report, Declared)> {
     stay_on_this_core();
     let (world, declared) = World::load(config)?;
-    let (world, folder) = (Rc::new(RefCell::new(world)), project::entities(config)?);
-    let files = Sources::read(folder).map_err(LoadError::Sources)?.files;
+    let (world, directory) = (Rc::new(RefCell::new(world)), project::entities(config)?);
+    let files = Sources::read(directory).map_err(LoadError::Sources)?.files;
     let (library, mut report) = (Library::new(files.clone()), Report::default());
     let mut unmet: BTreeSet<&String> = filters.iter().collect();
     let mut is_wanted = |matches: &dyn Fn(&str) -> bool| {
@@ -51,29 +51,29 @@ fn run_here(
         filters.is_empty() || filters.iter().any(|filter| matches(filter))
     };
     for (file, text) in &files {
-        let short = file.strip_prefix(FOLDER).unwrap_or(file);
-        let is_in_folder = file.starts_with(FOLDER) && !short.contains('/');
-        if !is_in_folder && !imports_tests(text) {
+        let short = file.strip_prefix(DIRECTORY).unwrap_or(file);
+        let is_in_directory = file.starts_with(DIRECTORY) && !short.contains('/');
+        if !is_in_directory && !imports_tests(text) {
             continue;
         }
-        let path = folder.join(file).display().to_string();
+        let path = directory.join(file).display().to_string();
         // Do not match parent directories, because they are in the path of every test.
         let is_file_wanted = is_wanted(&|filter| {
-            let whole = filter.trim_start_matches("./");
-            short.contains(filter) || whole == file || whole == path.trim_start_matches("./")
+            let full = filter.trim_start_matches("./");
+            short.contains(filter) || full == file || full == path.trim_start_matches("./")
         });
         let case = |name: &str, began: Instant, thrown: Option<Thrown>| Case {
             file: path.clone(),
             name: name.to_owned(),
             time: began.elapsed(),
-            failure: thrown.map(|thrown| explained(folder, thrown)),
+            failure: thrown.map(|thrown| explained(directory, thrown)),
         };
         match TestFile::load(&library, file, world.clone(), time_limit) {
             Err(thrown) => report.cases.push(case("loading", Instant::now(), Some(thrown))),
             Ok(tests) => {
-                for (place, name) in tests.names.iter().enumerate() {
+                for (index, name) in tests.names.iter().enumerate() {
                     if is_wanted(&|filter| name.contains(filter)) || is_file_wanted {
-                        report.cases.push(case(name, Instant::now(), tests.run(place).err()));
+                        report.cases.push(case(name, Instant::now(), tests.run(index).err()));
                     }
                 }
             }
@@ -104,10 +104,10 @@ fn stay_on_this_core() {
     }
 }
 
-fn explained(folder: &Path, Thrown { mut message, mut places }: Thrown) -> String {
-    places.dedup_by(|outer, inner| (&outer.0, outer.1) == (&inner.0, inner.1));
-    for (file, line, column) in places.into_iter().take(PLACES_MAX) {
-        let file = folder.join(file);
+fn explained(directory: &Path, Thrown { mut message, locations: mut positions }: Thrown) -> String {
+    positions.dedup_by(|outer, inner| (&outer.0, outer.1) == (&inner.0, inner.1));
+    for (file, line, column) in positions.into_iter().take(LOCATIONS_MAX) {
+        let file = directory.join(file);
         let frame = show::frame(&file, (line, column)).unwrap_or_default();
         message += &format!("\n  at {}:{line}:{column}{frame}", file.display());
     }

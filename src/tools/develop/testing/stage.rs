@@ -122,16 +122,16 @@ fn refusal(code: &str, message: impl Into<String>, details: Value) -> Reply {
 }
 
 impl Stage for World {
-    fn ask(&mut self, question: &str, documents: &[Option<Json>]) -> Result<Reply, String> {
-        let answered = self.runtime.clone().block_on(self.answer(question, documents));
-        answered.map_err(|error| format!("{error:#}"))
+    fn request(&mut self, request: &str, documents: &[Option<Json>]) -> Result<Reply, String> {
+        let response = self.runtime.clone().block_on(self.respond(request, documents));
+        response.map_err(|error| format!("{error:#}"))
     }
 }
 
 impl World {
     pub fn load(config: &Settings) -> anyhow::Result<(World, Declared)> {
         let runtime = Rc::new(tokio::runtime::Builder::new_current_thread().enable_all().build()?);
-        let options = again::patient(project::options(config));
+        let options = again::with_more_time(project::options(config));
         let both =
             async { tokio::try_join!(Code::load(config), project::handlers(config, &options)) };
         let (code, repeaters) = runtime.block_on(both)?;
@@ -153,12 +153,12 @@ impl World {
         Ok((world, declared))
     }
 
-    async fn answer(
+    async fn respond(
         &mut self,
-        question: &str,
+        request: &str,
         documents: &[Option<Json>],
     ) -> anyhow::Result<Reply> {
-        match (question, documents) {
+        match (request, documents) {
             ("forget", []) => {
                 self.test = Test::default();
                 self.views.forget();
@@ -181,7 +181,7 @@ impl World {
             }
             ("commit" | "take back", []) => {
                 let refusal = self.test.bundle.take().and_then(|bundle| bundle.refusal);
-                if question != "commit" || refusal.is_some() {
+                if request != "commit" || refusal.is_some() {
                     self.test.entities.take_back();
                 }
                 let id = BundleId(self.next_id().into());
@@ -194,8 +194,8 @@ impl World {
                 return Ok(plain(tasks::duration(by)?.into()));
             }
             ("due", [now, end]) => return self.due(read(now, "a time")?, read(end, "a time")?),
-            ("fire", [now, answer]) => {
-                return self.fire(read(now, "a time")?, answer.as_ref()).await;
+            ("fire", [now, response]) => {
+                return self.fire(read(now, "a time")?, response.as_ref()).await;
             }
             ("hook", [now, delivery]) => {
                 return self.hook(read(now, "a time")?, read(delivery, hooks::FORM)?).await;
@@ -209,9 +209,9 @@ impl World {
                 return Ok(self.typed(found.into(), &format!("/{name}")));
             }
             (_, [entity_type, id, rest @ ..]) => {
-                return self.of_entity(question, &self.key(entity_type, id)?, rest).await;
+                return self.of_entity(request, &self.key(entity_type, id)?, rest).await;
             }
-            _ => bail!("unknown test request {question}"),
+            _ => bail!("unknown test request {request}"),
         }
         Ok(Json::null().into())
     }
@@ -241,12 +241,12 @@ impl World {
 
     async fn of_entity(
         &mut self,
-        question: &str,
+        query: &str,
         key: &EntityKey,
         documents: &[Option<Json>],
     ) -> anyhow::Result<Reply> {
         let (entity, code) = (self.test.entities.get(key), self.handlers[&key.entity_type].clone());
-        let reply = match (question, documents) {
+        let reply = match (query, documents) {
             ("commands", []) => {
                 let all = code.description().schemas.commands.iter();
                 let all = all.map(|(name, one)| (name.to_string(), one.request.is_some().into()));
@@ -293,7 +293,7 @@ impl World {
                     None => self.run(key, entity, task).await?,
                 }
             }
-            _ => bail!("unknown test request {question}"),
+            _ => bail!("unknown test request {query}"),
         };
         match &mut self.test.bundle {
             Some(bundle) if reply.refusal.is_some() => {
@@ -309,7 +309,7 @@ impl World {
     /// Tasks and views see events only here, so a bundle that is rolled back does not affect them.
     fn commit(&mut self, bundle: Option<BundleId>) {
         let Test { entities, agenda, .. } = &mut self.test;
-        self.views.hear(entities.commit(bundle).inspect(|(key, event)| agenda.hear(key, event)));
+        self.views.receive(entities.commit(bundle).inspect(|(key, event)| agenda.receive(key, event)));
     }
 
     /// Validates a command against the constraints of the open bundle, if there is one.
@@ -364,13 +364,13 @@ impl World {
         key: &EntityKey,
         command: &CommandName,
         outcome: EventOutcome,
-        answer: &Json,
+        response: &Json,
     ) -> anyhow::Result<Reply> {
         let name = format!("{} {command}", key.entity_type);
         if outcome == EventOutcome::Accepted {
-            return Ok(self.typed(answer.clone().into(), &name));
+            return Ok(self.typed(response.clone().into(), &name));
         }
-        let rejection: Value = answer.parse()?;
+        let rejection: Value = response.parse()?;
         let [code, message] = ["code", "message"].map(|key| rejection[key].as_str().unwrap_or(""));
         Ok(self
             .typed(refusal(code, message, rejection["details"].clone()), &format!("{name} {code}")))
@@ -400,15 +400,15 @@ impl World {
             made = Outcome::Rejected { rejection };
             after = self.test.entities.get(key).state.as_ref().and_then(State::text).cloned();
         }
-        let (outcome, answer) = match again::answer_of(&made) {
-            Ok((outcome, answer)) => (outcome, answer.clone()),
-            Err((code, message)) => return Ok(refusal(code, message, place_of(&made))),
+        let (outcome, result) = match again::response_of(&made) {
+            Ok((outcome, result)) => (outcome, result.clone()),
+            Err((code, message)) => return Ok(refusal(code, message, location_of(&made))),
         };
-        let reply = self.reply_for(key, &task.command, outcome, &answer)?;
+        let reply = self.reply_for(key, &task.command, outcome, &result)?;
         let tasks = made.tasks().cloned();
-        let sizes = [&task.request, &answer].into_iter().chain(&after).chain(&tasks).map(Json::len);
+        let sizes = [&task.request, &result].into_iter().chain(&after).chain(&tasks).map(Json::len);
         self.test.unsettled_bytes += COMMAND_OVERHEAD + sizes.sum::<usize>();
-        let happened = Happened { before, task, outcome, answer, after, tasks };
+        let happened = Happened { before, task, outcome, response: result, after, tasks };
         if made.event_outcome().is_some() {
             let values =
                 made.unique().map(|change| change.after.iter().map(|one| one.hash).collect());
@@ -447,8 +447,8 @@ impl World {
 }
 
 /// Returns the source location of a handler failure, as error details.
-fn place_of(outcome: &Outcome) -> Value {
+fn location_of(outcome: &Outcome) -> Value {
     let Outcome::Failed(Failure::HandlerFailed(fault)) = outcome else { return Value::Null };
-    let place = fault.trace.as_ref().map(|at| format!("{}:{}:{}", at.file, at.line, at.column));
-    json!({"place": place})
+    let location = fault.trace.as_ref().map(|at| format!("{}:{}:{}", at.file, at.line, at.column));
+    json!({"place": location})
 }

@@ -57,7 +57,7 @@ impl Views {
         self.views.iter_mut().for_each(|view| (view.changes, view.applied) = (Vec::new(), None));
     }
 
-    pub fn hear(&mut self, events: impl Iterator<Item = (EntityKey, Event)>) {
+    pub fn receive(&mut self, events: impl Iterator<Item = (EntityKey, Event)>) {
         for (key, event) in events {
             let partition = Partition { entity_type: key.entity_type, shard: ShardId(0) };
             let stored = StoredEvent { committed_at: event.handled_at * 1000, event };
@@ -100,9 +100,9 @@ impl Views {
             return Ok(store.clone());
         }
         // Prefer a directory in memory, so that commits do not wait for the disk.
-        let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
-        let store = store::open(&store_options(&local::config(config, folder.path()))?).await?;
-        Ok(self.database.insert((store, folder)).0.clone())
+        let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
+        let store = store::open(&store_options(&local::config(config, directory.path()))?).await?;
+        Ok(self.database.insert((store, directory)).0.clone())
     }
 
     /// Returns all rows or groups that match a query, unless it has a `limit`. `schema` is the
@@ -118,15 +118,15 @@ impl Views {
         let store = self.store(config).await?;
         let names: Vec<String> =
             self.views.iter().map(|view| view.module.name.to_string()).collect();
-        let place = names.iter().position(|known| known == name);
-        let place = place.with_context(|| match (type_of(name), &config.views.path) {
+        let index = names.iter().position(|known| known == name);
+        let index = index.with_context(|| match (type_of(name), &config.views.path) {
             (Some(name), _) => format!("there is no entity type {name} that exports `query`"),
             (_, Some(_)) => format!("there is no view {name}; there are: {}", names.join(", ")),
             (_, None) => {
                 "there are no views: set their directory with views.path or --views".into()
             }
         })?;
-        let view = self.views[place].in_table(&store).await?;
+        let view = self.views[index].in_table(&store).await?;
         let sink = config.sinks.get(&view.definition.sink);
         let is_cache = sink.is_some_and(|sink| sink.kind == SinkKind::Redis);
         ensure!(
@@ -138,14 +138,14 @@ impl Views {
             type_of(name).is_none() || !query.split('&').any(|pair| pair.starts_with("unique.")),
             "tests cannot look up unique values: filter by the field instead"
         );
-        let (mut asked, mut found) = (query.to_owned(), Vec::new());
+        let (mut query_text, mut found) = (query.to_owned(), Vec::new());
         loop {
-            let page = page_of(view.clone(), schema.cloned(), store.identity(), &asked).await;
+            let page = page_of(view.clone(), schema.cloned(), store.identity(), &query_text).await;
             let Page { documents, next } =
                 serde_json::from_str(&page.map_err(|why| anyhow!(why))?)?;
             found.extend(documents);
             match next.filter(|_| !query.split('&').any(|pair| pair.starts_with("limit="))) {
-                Some(cursor) => asked = format!("{query}&cursor={cursor}"),
+                Some(cursor) => query_text = format!("{query}&cursor={cursor}"),
                 None => return Ok(Json::trusted(serde_json::to_string(&found)?)),
             }
         }

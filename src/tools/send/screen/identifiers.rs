@@ -35,7 +35,7 @@ pub fn check_id(id: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-struct Seen {
+struct Example {
     line: u64,
     id: String,
 }
@@ -45,11 +45,11 @@ struct Seen {
 pub struct IdColumn {
     is_selection: bool,
     /// Among ids that are all digits, the shortest with a leading zero and the shortest without.
-    padded: Option<Seen>,
-    unpadded: Option<Seen>,
+    padded: Option<Example>,
+    unpadded: Option<Example>,
     /// The first id that looks like a date, and the first that does not.
-    date: Option<Seen>,
-    non_date: Option<Seen>,
+    date: Option<Example>,
+    non_date: Option<Example>,
     /// Ids longer than [`DIGITS_KEPT`] whose further digits are zeros.
     rounded: Tally,
     /// Ids such as `1001.0`.
@@ -58,7 +58,7 @@ pub struct IdColumn {
 
 #[derive(Default)]
 struct Tally {
-    first: Option<Seen>,
+    first: Option<Example>,
     count: u64,
     has_counterexample: bool,
 }
@@ -74,11 +74,11 @@ impl IdColumn {
         if id.is_empty() || self.is_selection {
             return Ok(());
         }
-        let seen = || Seen { line, id: id.to_owned() };
+        let example = || Example { line, id: id.to_owned() };
         let is_number = is_digits(id);
-        let keep_shorter = |kept: &mut Option<Seen>| {
+        let keep_shorter = |kept: &mut Option<Example>| {
             if kept.as_ref().is_none_or(|kept| id.len() < kept.id.len()) {
-                *kept = Some(seen());
+                *kept = Some(example());
             }
         };
         if is_number && id.starts_with('0') && id != "0" {
@@ -87,26 +87,26 @@ impl IdColumn {
             keep_shorter(&mut self.unpadded);
         }
         if is_number || !DATE.is_match(id) {
-            self.non_date.get_or_insert_with(seen);
+            self.non_date.get_or_insert_with(example);
         } else if !cell.is_quoted {
-            self.date.get_or_insert_with(seen);
+            self.date.get_or_insert_with(example);
         }
         if is_number && id.len() > DIGITS_KEPT {
             let is_rounded = id[DIGITS_KEPT..].bytes().all(|digit| digit == b'0');
-            self.rounded.add(is_rounded && !cell.is_quoted, seen);
+            self.rounded.add(is_rounded && !cell.is_quoted, example);
         }
-        self.floats.add(id.strip_suffix(".0").is_some_and(is_digits) && !cell.is_quoted, seen);
+        self.floats.add(id.strip_suffix(".0").is_some_and(is_digits) && !cell.is_quoted, example);
         Ok(())
     }
 
     pub fn finish(&self, name: &str) -> anyhow::Result<()> {
-        let (Seen { line, id }, cause) = if let (Some(short), Some(padded)) =
+        let (Example { line, id }, cause) = if let (Some(short), Some(padded)) =
             (&self.unpadded, &self.padded)
             && short.id.len() < padded.id.len()
         {
-            let Seen { line, id } = padded;
+            let Example { line, id } = padded;
             (short, format!("seems to have lost leading zeros, since line {line} has {id:?}"))
-        } else if let (Some(date), Some(Seen { line, id })) = (&self.date, &self.non_date) {
+        } else if let (Some(date), Some(Example { line, id })) = (&self.date, &self.non_date) {
             (date, format!("seems to have been turned into a date, since line {line} has {id:?}"))
         } else if let Some(first) = self.rounded.unanimous(ROUNDED_IDS_MIN) {
             (first, format!("seems to be rounded to {DIGITS_KEPT} digits, like all long ids"))
@@ -120,14 +120,14 @@ impl IdColumn {
 }
 
 impl Tally {
-    fn add(&mut self, is_example: bool, seen: impl FnOnce() -> Seen) {
+    fn add(&mut self, is_example: bool, example: impl FnOnce() -> Example) {
         self.has_counterexample |= !is_example;
         self.count += 1;
-        self.first.get_or_insert_with(seen);
+        self.first.get_or_insert_with(example);
     }
 
     /// The first example, if there are enough and nothing contradicts them.
-    fn unanimous(&self, count_min: u64) -> Option<&Seen> {
+    fn unanimous(&self, count_min: u64) -> Option<&Example> {
         self.first.as_ref().filter(|_| !self.has_counterexample && self.count >= count_min)
     }
 }

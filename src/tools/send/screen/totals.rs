@@ -145,8 +145,8 @@ impl Totals {
 fn number(cell: &Cell) -> Option<f64> {
     let text = cell.text.trim();
     let number = text.parse().ok().or_else(|| {
-        let (whole, fraction) = text.split_once(',')?;
-        format!("{whole}.{fraction}").parse().ok()
+        let (integer, fraction) = text.split_once(',')?;
+        format!("{integer}.{fraction}").parse().ok()
     });
     number.filter(|number: &f64| number.is_normal())
 }

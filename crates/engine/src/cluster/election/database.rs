@@ -31,7 +31,7 @@ pub struct DatabaseElection {
 }
 
 /// The lease row as last read.
-struct Seen {
+struct ObservedLease {
     lease: Option<Lease>,
     /// When it last changed.
     since: Instant,
@@ -46,27 +46,27 @@ impl DatabaseElection {
     /// Reads the lease and, if due, takes or renews it. The holder renews without reading first.
     async fn step(
         &self,
-        seen: &mut Option<Seen>,
+        observed: &mut Option<ObservedLease>,
         candidacy: Candidacy,
     ) -> Result<Leadership, StoreError> {
         let now = Instant::now();
-        if let Some(Seen { lease: Some(held), .. }) =
-            seen.take_if(|seen| seen.lease.as_ref().is_some_and(|lease| self.is_mine(lease)))
+        if let Some(ObservedLease { lease: Some(held), .. }) =
+            observed.take_if(|observed| observed.lease.as_ref().is_some_and(|lease| self.is_mine(lease)))
         {
             let next = Lease { beat: held.beat.wrapping_add(1), ..held.clone() };
             if self.store.swap_lease(Some(&held), &next).await? {
                 let leadership = Leadership::Mine(next.term);
-                *seen = Some(Seen { lease: Some(next), since: now });
+                *observed = Some(ObservedLease { lease: Some(next), since: now });
                 return Ok(leadership);
             }
             // Another node took the lease because it had expired.
         }
         let found = self.store.lease().await?;
-        let since = match seen.as_ref() {
-            Some(seen) if seen.lease == found => seen.since,
+        let since = match observed.as_ref() {
+            Some(observed) if observed.lease == found => observed.since,
             Some(_) | None => now,
         };
-        *seen = Some(Seen { lease: found.clone(), since });
+        *observed = Some(ObservedLease { lease: found.clone(), since });
         let next = match &found {
             // The outcome of this node's last update is unknown, so the lease is renewed from the
             // row that was read.
@@ -84,7 +84,7 @@ impl DatabaseElection {
         // immediately.
         if self.store.swap_lease(found.as_ref(), &next).await? {
             let leadership = Leadership::Mine(next.term);
-            *seen = Some(Seen { lease: Some(next), since: now });
+            *observed = Some(ObservedLease { lease: Some(next), since: now });
             return Ok(leadership);
         }
         // Another node was faster; the next read shows which one.
@@ -118,7 +118,7 @@ impl Election for DatabaseElection {
         candidacy: watch::Receiver<Candidacy>,
         stop: CancellationToken,
     ) {
-        let mut seen: Option<Seen> = None;
+        let mut observed: Option<ObservedLease> = None;
         let report = |now: Leadership| {
             reported.send_if_modified(|before| std::mem::replace(before, now.clone()) != now)
         };
@@ -128,7 +128,7 @@ impl Election for DatabaseElection {
         let mut confirmed = Instant::now();
         loop {
             let candidacy = *candidacy.borrow();
-            let step = tokio::time::timeout(self.ttl, self.step(&mut seen, candidacy));
+            let step = tokio::time::timeout(self.ttl, self.step(&mut observed, candidacy));
             let Some(step) = stop.run_until_cancelled(step).await else { break };
             match step.unwrap_or_else(|_| Err(StoreError::Unavailable("timed out".into()))) {
                 Ok(leadership) => {

@@ -111,16 +111,16 @@ impl EtcdElection {
         let own = serde_json::to_string(&self.options.own).map_err(|_| StepError::Unreadable)?;
         let take =
             TxnOp::put(self.key.as_str(), own, Some(PutOptions::new().with_lease(session.lease)));
-        let look = TxnOp::get(self.key.as_str(), None);
+        let lookup = TxnOp::get(self.key.as_str(), None);
         let is_free = Compare::create_revision(self.key.as_str(), CompareOp::Equal, 0);
         let transaction = match candidacy {
             Candidacy::Stands => {
-                Txn::new().when([is_free]).and_then([take, look.clone()]).or_else([look])
+                Txn::new().when([is_free]).and_then([take, lookup.clone()]).or_else([lookup])
             }
-            Candidacy::Watches => Txn::new().and_then([look]),
+            Candidacy::Watches => Txn::new().and_then([lookup]),
         };
-        let answer = session.client.txn(transaction).await?;
-        let found = answer.op_responses().into_iter().find_map(|response| match response {
+        let reply = session.client.txn(transaction).await?;
+        let found = reply.op_responses().into_iter().find_map(|response| match response {
             TxnOpResponse::Get(mut found) => found.take_kvs().into_iter().next(),
             _ => None,
         });

@@ -7,7 +7,7 @@ use super::wire::BundleRequest;
 use crate::partition::{
     BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, CommandError, Refusal, Sampled,
 };
-use quokka_core::{Answer, NodeId, Replay};
+use quokka_core::{CommandResponse, NodeId, Replay};
 use quokka_platform::metrics::Fallback;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -41,7 +41,7 @@ impl ForwardedBundle {
         self,
         context: &Arc<LinkContext>,
         owner: &NodeId,
-        result: Result<(Vec<Answer>, Replay), BundleError>,
+        result: Result<(Vec<CommandResponse>, Replay), BundleError>,
     ) {
         // The owner did not run it, and it may succeed locally.
         if let Err(
@@ -53,7 +53,7 @@ impl ForwardedBundle {
         }
         context.metrics.forwarded();
         let result =
-            result.map(|(answers, replay)| (answers.into_iter().map(Arc::new).collect(), replay));
+            result.map(|(responses, replay)| (responses.into_iter().map(Arc::new).collect(), replay));
         let _ = self.reply.send(Handled { result, by: Some(owner.clone()) });
     }
 

@@ -5,9 +5,9 @@ use super::LinkContext;
 use super::bundle::ForwardedBundle;
 use super::outcome::{Handled, WasSent, certain_result};
 use super::wire::{CommandRequest, ToOwner, write};
-use crate::partition::{CommandError, HeldUntilAnswered, Sampled};
+use crate::partition::{CommandError, HeldUntilResponse, Sampled};
 use bytes::BytesMut;
-use quokka_core::{Answer, CommandId, EntityKey, ShardCount, ShardId};
+use quokka_core::{CommandResponse, CommandId, EntityKey, ShardCount, ShardId};
 use quokka_platform::metrics::Fallback;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 pub(super) const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 
 /// The recorded response of a command, or `None` if it was never recorded.
-pub(super) type LookUpResult = Result<Option<Arc<Answer>>, CommandError>;
+pub(super) type LookUpResult = Result<Option<Arc<CommandResponse>>, CommandError>;
 
 /// A request sent through a session, with the channel for its response.
 pub(super) enum Forwarded {
@@ -26,7 +26,7 @@ pub(super) enum Forwarded {
         request: Box<CommandRequest>,
         deadline: Instant,
         reply: oneshot::Sender<Handled>,
-        kept: HeldUntilAnswered,
+        kept: HeldUntilResponse,
     },
     LookUp {
         entity: EntityKey,

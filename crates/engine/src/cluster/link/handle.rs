@@ -5,7 +5,7 @@ use super::forwarded::{Forwarded, LookUpResult, RESPONSE_GRACE};
 use super::outcome::Handled;
 use super::wire::{BundleRequest, CommandRequest, have_callers};
 use crate::partition::{
-    BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, Command, CommandError, HeldUntilAnswered,
+    BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, Command, CommandError, HeldUntilResponse,
     WhenFull,
 };
 use quokka_core::{CommandId, EntityKey, EntityType};
@@ -34,7 +34,7 @@ pub enum Sent {
         /// The unchanged command.
         command: Command,
         /// The guard to hold until the command completes.
-        kept: HeldUntilAnswered,
+        kept: HeldUntilResponse,
     },
 }
 
@@ -75,10 +75,10 @@ impl SessionHandle {
         when_full: WhenFull,
         timeout: Duration,
         trace_id: Option<&str>,
-        kept: HeldUntilAnswered,
+        kept: HeldUntilResponse,
     ) -> Result<Sent, CommandError> {
         let deadline = Instant::now() + timeout;
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let request = CommandRequest {
             number: 0,
             timeout,
@@ -111,7 +111,7 @@ impl SessionHandle {
                 Ok(Sent::Returned { command: request.command, kept })
             }
             Some(Forwarded::LookUp { .. } | Forwarded::Bundle(_)) | None => {
-                Ok(Sent::Forwarded(RemotePending { deadline, reply: answer }))
+                Ok(Sent::Forwarded(RemotePending { deadline, reply: response }))
             }
         }
     }
@@ -147,7 +147,7 @@ impl SessionHandle {
         if !self.takes_bundles || (!self.takes_callers && have_callers(&commands)) {
             return Err(commands);
         }
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let deadline = Instant::now() + timeout;
         let trace_id = trace_id.map(str::to_owned);
         let request = BundleRequest { number: 0, timeout, trace_id, commands };
@@ -158,7 +158,7 @@ impl SessionHandle {
         }
         let unknown =
             || Handled { result: Err(BundleError::Whole(CommandError::OutcomeUnknown)), by: None };
-        Ok(timeout_at(deadline + BUNDLE_LATE_MAX + RESPONSE_GRACE, answer)
+        Ok(timeout_at(deadline + BUNDLE_LATE_MAX + RESPONSE_GRACE, response)
             .await
             .ok()
             .and_then(Result::ok)

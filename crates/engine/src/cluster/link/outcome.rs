@@ -32,7 +32,7 @@ pub(super) fn certain_result(
 ) -> CommandResult {
     let is_past = |version| matches!(precondition, Some(Precondition::Version(demanded)) if demanded < version);
     match result {
-        Ok(answered) => Ok(answered),
+        Ok(response) => Ok(response),
         Err(error @ CommandError::Reused(_)) => Err(error),
         Err(error @ CommandError::Failed(Failure::VersionMismatch { version }))
             if is_past(version) =>
@@ -54,7 +54,7 @@ pub(super) fn certain_result(
 /// Keeps only the results that stay true if another node runs the bundle later: recorded ones.
 pub(super) fn certain_bundle_result(result: BundleResult) -> BundleResult {
     match result {
-        Ok(answers) => Ok(answers),
+        Ok(responses) => Ok(responses),
         Err(
             error @ BundleError::Refused {
                 reason: Refusal::Recorded(_) | Refusal::Reused(_), ..

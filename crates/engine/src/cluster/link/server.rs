@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quokka_core::{Answer, EntityKey, Failure, Partition, Replay};
+use quokka_core::{CommandResponse, EntityKey, Failure, Partition, Replay};
 use quokka_platform::traces::Traceparent;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -34,7 +34,7 @@ const RETRY: Duration = Duration::from_millis(2);
 pub async fn serve(
     partitions: Partitions,
     mut chunks: mpsc::Receiver<Bytes>,
-    answers: mpsc::Sender<Bytes>,
+    responses: mpsc::Sender<Bytes>,
     mut is_storage_ready: watch::Receiver<bool>,
     silence_max: Duration,
     stop: CancellationToken,
@@ -51,7 +51,7 @@ pub async fn serve(
     let mut retries = tokio::time::interval(RETRY);
     retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        if owner.flush(&answers).await.is_err() || (is_leaving && owner.is_idle()) {
+        if owner.flush(&responses).await.is_err() || (is_leaving && owner.is_idle()) {
             return;
         }
         tokio::select! {
@@ -74,11 +74,11 @@ pub async fn serve(
                     }
                 }
             }
-            Some(answer) = owner.running.next(), if !owner.running.is_empty() => owner.write(&answer),
+            Some(response) = owner.running.next(), if !owner.running.is_empty() => owner.write(&response),
             _ = retries.tick(), if !owner.waiting.is_empty() => owner.retry(),
             () = storage_is_lost(&mut is_storage_ready) => {
                 owner.write(&FromOwner::NoStorage);
-                let _ = owner.flush(&answers).await;
+                let _ = owner.flush(&responses).await;
                 return;
             }
             () = stop.cancelled(), if !is_leaving => {
@@ -86,7 +86,7 @@ pub async fn serve(
                 owner.write(&FromOwner::Leaving);
             }
         }
-        owner.add_ready_answers();
+        owner.add_ready_responses();
     }
 }
 
@@ -128,7 +128,7 @@ impl Owner {
                         .unwrap_or(Err(CommandError::OutcomeUnknown));
                     FromOwner::Found {
                         number,
-                        result: found.map(|answer| answer.map(Arc::unwrap_or_clone)),
+                        result: found.map(|response| response.map(Arc::unwrap_or_clone)),
                     }
                 }));
             }
@@ -179,7 +179,7 @@ impl Owner {
             command_id: command.command_id.to_string(),
         });
         match self.partitions.try_submit_traced(&entity_type, command, timeout, None, sampled) {
-            Ok(pending) => self.running.push(answer(number, pending, traced)),
+            Ok(pending) => self.running.push(response_frame(number, pending, traced)),
             Err(CommandError::Overloaded { .. }) if again.is_some() => return again,
             Err(error) => self.fail(number, error),
         }
@@ -212,11 +212,11 @@ impl Owner {
     }
 
     /// Writes all other completed responses, so that they are sent together.
-    fn add_ready_answers(&mut self) {
+    fn add_ready_responses(&mut self) {
         while self.out.len() < CHUNK_BYTES
-            && let Some(Some(answer)) = self.running.next().now_or_never()
+            && let Some(Some(response)) = self.running.next().now_or_never()
         {
-            self.write(&answer);
+            self.write(&response);
         }
     }
 
@@ -230,12 +230,12 @@ impl Owner {
     /// Sends the buffered messages. Fails if the other end has disconnected or stopped reading.
     async fn flush(
         &mut self,
-        answers: &mpsc::Sender<Bytes>,
+        responses: &mpsc::Sender<Bytes>,
     ) -> Result<(), mpsc::error::SendTimeoutError<Bytes>> {
         if self.out.is_empty() {
             return Ok(());
         }
-        answers.send_timeout(self.out.split().freeze(), SILENCE_MAX).await
+        responses.send_timeout(self.out.split().freeze(), SILENCE_MAX).await
     }
 }
 
@@ -247,12 +247,12 @@ struct Traced {
 }
 
 /// Waits for a command's response and logs the cause of a failure.
-fn answer(number: u64, pending: Pending, traced: Option<Traced>) -> BoxFuture<'static, FromOwner> {
+fn response_frame(number: u64, pending: Pending, traced: Option<Traced>) -> BoxFuture<'static, FromOwner> {
     Box::pin(async move {
         let result = pending
             .answer()
             .await
-            .map(|(answer, replay): (Arc<Answer>, Replay)| (Arc::unwrap_or_clone(answer), replay));
+            .map(|(response, replay): (Arc<CommandResponse>, Replay)| (Arc::unwrap_or_clone(response), replay));
         if let (Some(Traced { trace_id, entity, command_id }), Err(error)) = (traced, &result)
             && let Some(cause) = fault(error)
         {
@@ -290,8 +290,8 @@ async fn run_bundle(
     }
     FromOwner::BundleAnswer {
         number,
-        result: result.map(|(answers, replay)| {
-            (answers.into_iter().map(Arc::unwrap_or_clone).collect(), replay)
+        result: result.map(|(responses, replay)| {
+            (responses.into_iter().map(Arc::unwrap_or_clone).collect(), replay)
         }),
     }
 }

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use quokka_core::{Answer, NodeId, Replay, ShardId};
+use quokka_core::{CommandResponse, NodeId, Replay, ShardId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -198,7 +198,7 @@ impl<'a> LinkSession<'a> {
     async fn complete_command(
         &mut self,
         number: u64,
-        result: Result<(Answer, Replay), CommandError>,
+        result: Result<(CommandResponse, Replay), CommandError>,
     ) {
         match result {
             // The owner did not run it, and it may succeed locally.
@@ -220,7 +220,7 @@ impl<'a> LinkSession<'a> {
             ) => {
                 if let Some(Forwarded::Command { reply, .. }) = self.take_pending(number) {
                     self.context.metrics.forwarded();
-                    let result = result.map(|(answer, replay)| (Arc::new(answer), replay));
+                    let result = result.map(|(response, replay)| (Arc::new(response), replay));
                     let _ = reply.send(Handled { result, by: Some(self.owner.clone()) });
                 }
             }

@@ -6,7 +6,7 @@ use crate::cluster::tests_support::{
     Here, Owner, SILENCE_MAX, TEST_TIMEOUT, account, at_version, command, frame, handle, note,
     outcome_text,
 };
-use crate::partition::{BundleError, Bundled, Command, CommandError, HeldUntilAnswered, WhenFull};
+use crate::partition::{BundleError, Bundled, Command, CommandError, HeldUntilResponse, WhenFull};
 use bytes::BytesMut;
 use quokka_core::{Member, NodeId};
 use std::borrow::Cow;
@@ -18,17 +18,17 @@ use tokio_util::sync::CancellationToken;
 const LONG: Duration = Duration::from_secs(10);
 
 /// Returns a guard, and a weak reference that shows whether it is still held.
-fn kept() -> (HeldUntilAnswered, Weak<()>) {
+fn kept() -> (HeldUntilResponse, Weak<()>) {
     let held = Arc::new(());
-    let seen = Arc::downgrade(&held);
-    (Some(Box::new(held)), seen)
+    let weak = Arc::downgrade(&held);
+    (Some(Box::new(held)), weak)
 }
 
 async fn try_send(
     link: &Link,
     command: Command,
     timeout: Duration,
-    kept: HeldUntilAnswered,
+    kept: HeldUntilResponse,
 ) -> Sent {
     match link.session().await {
         Some(session) => {
@@ -45,13 +45,13 @@ async fn send(link: &Link, command: Command) -> RemotePending {
     }
 }
 
-async fn answers(waiting: Vec<RemotePending>) -> Vec<(String, Option<String>)> {
-    let mut answers = Vec::new();
+async fn responses(waiting: Vec<RemotePending>) -> Vec<(String, Option<String>)> {
+    let mut responses = Vec::new();
     for waiting in waiting {
         let Handled { result, by } = waiting.answer().await;
-        answers.push((outcome_text(&result), by.map(|by| by.to_string())));
+        responses.push((outcome_text(&result), by.map(|by| by.to_string())));
     }
-    answers
+    responses
 }
 
 /// The expected results of the `note` commands `a`, `b`, `c` … when none is a replay.
@@ -80,9 +80,9 @@ async fn responses_may_arrive_in_any_order() {
         done.push((handle(&there, &request).await, request));
     }
     for (result, request) in done.into_iter().rev() {
-        session.answer(&request, result).await;
+        session.respond(&request, result).await;
     }
-    assert_eq!(answers(waiting).await, noted(Some("owner"), &["a", "ab", "abc"]));
+    assert_eq!(responses(waiting).await, noted(Some("owner"), &["a", "ab", "abc"]));
 }
 
 /// An error of one command at its owner, such as a locked row, affects no other command.
@@ -99,11 +99,11 @@ async fn a_failed_command_does_not_close_the_link() {
     let there = here.another_node();
     for error in [CommandError::Unavailable("locked".into()), CommandError::OutcomeUnknown] {
         let request = session.command().await;
-        session.answer(&request, Err(error)).await;
+        session.respond(&request, Err(error)).await;
     }
     let request = session.command().await;
-    session.answer(&request, handle(&there, &request).await).await;
-    let found: Vec<String> = answers(waiting)
+    session.respond(&request, handle(&there, &request).await).await;
+    let found: Vec<String> = responses(waiting)
         .await
         .into_iter()
         .map(|(text, by)| format!("{text} {}", by.unwrap_or_default()))
@@ -131,7 +131,7 @@ async fn keys_decide_commands_fall_back_if_the_owner_does_not_respond() {
         for request in &requests {
             handle(&there, request).await.unwrap();
         }
-        let answer = frame(&FromOwner::Answer {
+        let response = frame(&FromOwner::Answer {
             number: requests[0].number,
             result: Err(CommandError::OutcomeUnknown),
         });
@@ -143,7 +143,7 @@ async fn keys_decide_commands_fall_back_if_the_owner_does_not_respond() {
                 None
             }
             "half a frame" => {
-                session.send(&answer[..answer.len() / 2]).await;
+                session.send(&response[..response.len() / 2]).await;
                 session.cut().await;
                 None
             }
@@ -165,11 +165,11 @@ async fn keys_decide_commands_fall_back_if_the_owner_does_not_respond() {
         for (text, _) in &mut expected[..2] {
             *text = text.replace("First", "Again");
         }
-        assert_eq!(answers(waiting).await, expected, "{fault}");
+        assert_eq!(responses(waiting).await, expected, "{fault}");
         // The link reconnects, and late responses on the old connection are ignored.
         let mut again = owner.session().await;
         if let Some(mut session) = silent {
-            session.answer(&requests[1], handle(&there, &requests[1]).await).await;
+            session.respond(&requests[1], handle(&there, &requests[1]).await).await;
         }
         let next = loop {
             match try_send(&link, note("e", "e"), LONG, None).await {
@@ -178,9 +178,9 @@ async fn keys_decide_commands_fall_back_if_the_owner_does_not_respond() {
             }
         };
         let request = again.command().await;
-        again.answer(&request, handle(&there, &request).await).await;
+        again.respond(&request, handle(&there, &request).await).await;
         assert_eq!(
-            answers(vec![next]).await,
+            responses(vec![next]).await,
             [("5 \"abcde\" First".to_owned(), Some("owner".to_owned()))],
             "{fault}"
         );
@@ -211,9 +211,9 @@ async fn keys_decide_a_resumed_owner_contradicts_no_response() {
     for _ in 0..5 {
         requests.push(session.command().await);
     }
-    let answers_here: Vec<String> = answers(sent).await.into_iter().map(|(text, _)| text).collect();
+    let responses_here: Vec<String> = responses(sent).await.into_iter().map(|(text, _)| text).collect();
     assert_eq!(
-        answers_here,
+        responses_here,
         [
             "1 \"a\" First",
             "Failed(VersionMismatch { version: 1 })",
@@ -257,10 +257,10 @@ async fn commands_declined_by_a_stopping_owner_have_definite_results() {
         vec![send(&link, note("e", "a")).await, send(&link, command("missing", "t", "tear")).await];
     for _ in 0..2 {
         let request = session.command().await;
-        session.answer(&request, Err(CommandError::ShuttingDown)).await;
+        session.respond(&request, Err(CommandError::ShuttingDown)).await;
     }
     assert_eq!(
-        answers(waiting).await,
+        responses(waiting).await,
         [("1 \"a\" First".into(), None), ("Failed(EntityNotFound)".into(), None)]
     );
 }
@@ -287,15 +287,15 @@ async fn a_leaving_owner_drains_its_commands() {
     let wait = tokio::time::timeout(SILENCE_MAX / 2, &mut later).await;
     assert!(wait.is_err(), "a later command overtakes one that the owner still has");
     let there = here.another_node();
-    session.answer(&request, handle(&there, &request).await).await;
+    session.respond(&request, handle(&there, &request).await).await;
     // Commands that were in flight when `Leaving` arrived get responses too.
     let rest = tokio::spawn(async move {
         loop {
             let request = session.command().await;
-            session.answer(&request, handle(&there, &request).await).await;
+            session.respond(&request, handle(&there, &request).await).await;
         }
     });
-    assert_eq!(answers(vec![waiting]).await, noted(Some("owner"), &["a"]));
+    assert_eq!(responses(vec![waiting]).await, noted(Some("owner"), &["a"]));
     assert_eq!(tokio::time::timeout(TEST_TIMEOUT, later).await.unwrap().unwrap(), "b");
     rest.abort();
 }
@@ -307,15 +307,15 @@ async fn bounded_requests_to_an_unresponsive_owner_expire() {
     let link = Link::start(owner.member.clone(), here.context.clone());
     let session = owner.session().await;
     let gone = tokio::spawn(session.idle());
-    let (held, seen) = kept();
+    let (held, weak) = kept();
     let sent = try_send(&link, note("e", "a"), Duration::from_millis(100), held).await;
     let Sent::Forwarded(waiting) = sent else { panic!("it is not forwarded") };
-    assert!(seen.upgrade().is_some());
-    assert_eq!(answers(vec![waiting]).await, [("OutcomeUnknown".into(), None)]);
+    assert!(weak.upgrade().is_some());
+    assert_eq!(responses(vec![waiting]).await, [("OutcomeUnknown".into(), None)]);
     drop(link);
     // The link closes once all requests in flight have completed or expired.
     tokio::time::timeout(TEST_TIMEOUT, gone).await.expect("the link closes").unwrap();
-    assert!(seen.upgrade().is_none());
+    assert!(weak.upgrade().is_none());
 }
 
 /// A command's guard is released when it completes, on either node, even if the response is never
@@ -326,18 +326,18 @@ async fn the_guard_is_released_with_the_response() {
     let link = Link::start(owner.member.clone(), here.context.clone());
     let mut session = owner.session().await;
     let mut unread = Vec::new();
-    for is_answered_there in [true, false] {
-        let (held, seen) = kept();
-        let id = if is_answered_there { "a" } else { "b" };
+    for has_owner_responded in [true, false] {
+        let (held, weak) = kept();
+        let id = if has_owner_responded { "a" } else { "b" };
         unread.push(try_send(&link, note("e", id), LONG, held).await);
         let request = session.command().await;
-        assert!(seen.upgrade().is_some());
-        match is_answered_there {
-            true => session.answer(&request, handle(&here.another_node(), &request).await).await,
+        assert!(weak.upgrade().is_some());
+        match has_owner_responded {
+            true => session.respond(&request, handle(&here.another_node(), &request).await).await,
             false => session.say(&FromOwner::NoStorage).await,
         }
         let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
-        while seen.upgrade().is_some() {
+        while weak.upgrade().is_some() {
             assert!(
                 tokio::time::Instant::now() < deadline,
                 "{id} has completed but still holds its guard"
@@ -368,10 +368,10 @@ async fn bundles_that_come_late_are_not_run() {
     let here = Here::new(LONG).await;
     for (silence_max, is_run) in [(6 * LONG, true), (Duration::ZERO, false)] {
         let (frames, taken) = mpsc::channel(4);
-        let (answers, mut given) = mpsc::channel(4);
+        let (responses, mut given) = mpsc::channel(4);
         let (_storage, is_ready) = watch::channel(true);
         let (node, stop) = (here.another_node(), CancellationToken::new());
-        tokio::spawn(server::serve(node, taken, answers, is_ready, silence_max, stop));
+        tokio::spawn(server::serve(node, taken, responses, is_ready, silence_max, stop));
         let command = note("e", if is_run { "a" } else { "b" });
         let commands = vec![Bundled { entity_type: account(), command, from: Vec::new() }];
         let request = BundleRequest { number: 1, timeout: LONG, trace_id: None, commands };

@@ -3,7 +3,7 @@
 
 use crate::partition::{BundleError, Bundled, Command, CommandError, WhenFull};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quokka_core::{Answer, CommandId, EntityId, EntityType, Json, Replay};
+use quokka_core::{CommandResponse, CommandId, EntityId, EntityType, Json, Replay};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
@@ -113,9 +113,9 @@ impl CommandRequest {
 #[derive(Debug, Serialize, serde::Deserialize)]
 pub enum FromOwner {
     /// The result of a command.
-    Answer { number: u64, result: Result<(Answer, Replay), CommandError> },
+    Answer { number: u64, result: Result<(CommandResponse, Replay), CommandError> },
     /// The result of a lookup.
-    Found { number: u64, result: Result<Option<Answer>, CommandError> },
+    Found { number: u64, result: Result<Option<CommandResponse>, CommandError> },
     /// The response to a ping.
     Pong,
     /// The owner is shutting down. It still responds to requests that it has accepted.
@@ -123,7 +123,7 @@ pub enum FromOwner {
     /// The owner cannot reach the database, so its requests should be handled elsewhere.
     NoStorage,
     /// The result of a bundle.
-    BundleAnswer { number: u64, result: Result<(Vec<Answer>, Replay), BundleError> },
+    BundleAnswer { number: u64, result: Result<(Vec<CommandResponse>, Replay), BundleError> },
 }
 
 /// Appends a message to a chunk.

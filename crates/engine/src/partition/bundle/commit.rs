@@ -12,7 +12,7 @@ use crate::partition::snapshot::Accept;
 use crate::partition::trace::{Appended, Phase};
 use crate::partition::turns::Turns;
 use futures_util::future::try_join3;
-use quokka_core::{Answer, Event, Guards, Head, Partition, Replay};
+use quokka_core::{CommandResponse, Event, Guards, Head, Partition, Replay};
 use quokka_platform::metrics::CommandOutcome;
 use quokka_storage::store::{AppendError, StoreError};
 use std::collections::{BTreeMap, HashMap};
@@ -82,7 +82,7 @@ impl Group {
                     turns.end(&appends, heads, self.snapshot.catalog.fence);
                 }
                 drop(shown);
-                return self.answer(run, &appends).await;
+                return self.respond_committed(run, &appends).await;
             };
             if matches!(error, AppendError::PositionTaken | AppendError::KeyTaken) {
                 self.note_conflict(&appends, append.was_unknown && !run.claims.is_empty());
@@ -193,13 +193,13 @@ impl Group {
         for (partition, events) in appends {
             if let Some(last) = events.last() {
                 published.publish(self.snapshot.read_start.beginning, partition, Head::from(last));
-                self.context.shared.alarms.hear(partition, events);
+                self.context.shared.alarms.note_events(partition, events);
             }
         }
     }
 
     /// Responds to the callers after a commit.
-    async fn answer(
+    async fn respond_committed(
         &mut self,
         mut run: GroupRun,
         appends: &Appends,
@@ -220,7 +220,7 @@ impl Group {
             .enumerate()
             .map(|(number, bundle)| (bundle.id.clone(), number))
             .collect();
-        let mut answers: BTreeMap<usize, BTreeMap<u32, Arc<Answer>>> = BTreeMap::new();
+        let mut responses: BTreeMap<usize, BTreeMap<u32, Arc<CommandResponse>>> = BTreeMap::new();
         for (partition, event) in appends
             .iter()
             .flat_map(|(partition, events)| events.iter().map(move |event| (partition, event)))
@@ -241,13 +241,13 @@ impl Group {
                 }
                 continue;
             }
-            let answer = Arc::new(Answer::of(partition, event));
-            self.context.shared.caches.cache_response(self.snapshot.read_start.beginning, &answer);
-            answers.entry(*bundle).or_default().insert(part.index, answer);
+            let response = Arc::new(CommandResponse::of(partition, event));
+            self.context.shared.caches.cache_response(self.snapshot.read_start.beginning, &response);
+            responses.entry(*bundle).or_default().insert(part.index, response);
         }
-        for (bundle, answers) in answers {
-            let answers = self.with_conditions(bundle, answers.into_values());
-            self.respond(bundle, Ok((answers, Replay::First)));
+        for (bundle, responses) in responses {
+            let responses = self.with_conditions(bundle, responses.into_values());
+            self.respond(bundle, Ok((responses, Replay::First)));
         }
     }
 

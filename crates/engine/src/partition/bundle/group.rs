@@ -208,8 +208,8 @@ impl Group {
         };
         // The previous group held the turns of the entities that both touch, so it has finished by
         // now, unless its outcome is unknown.
-        let stands = self.ahead.take().is_none_or(|ahead| ahead.is_committed());
-        let is_unchanged = stands && (are_own || self.is_unchanged(&run).await?);
+        let is_ahead_valid = self.ahead.take().is_none_or(|ahead| ahead.is_committed());
+        let is_unchanged = is_ahead_valid && (are_own || self.is_unchanged(&run).await?);
         if run.has_events() && is_unchanged && !self.has_moved(&run) {
             return Ok(Prepared::Ready { run: Box::new(run), heads, turns });
         }
@@ -220,8 +220,8 @@ impl Group {
     }
 
     fn held_run_max(&self) -> Duration {
-        let is_patient = self.has_transactions() && self.is_alone() && self.bundles[0].goes_alone;
-        if is_patient { HELD_ALONE_MAX } else { HELD_RUN_MAX }
+        let may_hold_longer = self.has_transactions() && self.is_alone() && self.bundles[0].goes_alone;
+        if may_hold_longer { HELD_ALONE_MAX } else { HELD_RUN_MAX }
     }
 
     /// The result of an attempt whose handlers are too slow to run while the turns are held. A lone
@@ -268,10 +268,10 @@ impl Group {
     /// The error for a read that the deadline cut short, if the database is to blame. It is not if
     /// the bundle had used up its time before the read began.
     fn outage_after(&self, waited: Duration) -> Option<StoreError> {
-        let Bundle { trouble, began, deadline, .. } = &self.bundles[0];
+        let Bundle { outage: failure, began, deadline, .. } = &self.bundles[0];
         let is_unresponsive = waited >= UNRESPONSIVE_AFTER.min((*deadline - *began) / 2);
         // An earlier error is more informative.
-        let earlier = trouble.clone().or_else(|| self.context.queue.trouble());
+        let earlier = failure.clone().or_else(|| self.context.queue.outage());
         let silence = is_unresponsive.then(|| "no response within the bundle timeout".to_owned());
         earlier.or(silence).map(StoreError::Unavailable)
     }
@@ -419,8 +419,8 @@ impl Group {
                 self.ahead.as_ref().and_then(|ahead| ahead.state(partition, id, &self.snapshot));
             ahead.or_else(|| shared.cached(partition, id, &self.snapshot))
         };
-        plan::read(entities, (&shared.log, &self.snapshot.catalog), bytes_max, |place| {
-            if may_use_cache && !place.is_condition { known(place) } else { None }
+        plan::read(entities, (&shared.log, &self.snapshot.catalog), bytes_max, |address| {
+            if may_use_cache && !address.is_condition { known(address) } else { None }
         })
         .await
     }
@@ -447,9 +447,9 @@ impl Group {
     /// Returns whether this node has committed a newer version of an entity since the run read it.
     fn has_moved(&self, run: &GroupRun) -> bool {
         let caches = &self.context.shared.caches;
-        run.entities.iter().zip(&self.plan.entities).any(|(touched, place)| {
+        run.entities.iter().zip(&self.plan.entities).any(|(touched, address)| {
             let cached = caches
-                .state(&place.partition, &place.id)
+                .state(&address.partition, &address.id)
                 .filter(|cached| cached.beginning == self.snapshot.read_start.beginning);
             cached.is_some_and(|cached| cached.version > touched.before.version)
         })
@@ -460,7 +460,7 @@ impl Group {
         self.plan
             .entities
             .iter()
-            .for_each(|place| self.context.shared.caches.evict_state(&place.partition, &place.id));
+            .for_each(|address| self.context.shared.caches.evict_state(&address.partition, &address.id));
     }
 
     /// Responds to bundles that were rejected or only read, if their results can be confirmed (see

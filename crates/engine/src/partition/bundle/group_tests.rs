@@ -1,7 +1,7 @@
 //! Tests groups on a simulated database: waiting bundles commit together, and each gets the result
 //! that it would get alone.
 
-use super::tests::{Slow, bundled, told};
+use super::tests::{Slow, bundled, summary};
 use crate::partition::simulation::node_with;
 use crate::partition::{
     BundleError, BundleResult, Bundled, CommandError, Partitions, Reference, Refusal,
@@ -95,7 +95,7 @@ async fn each_bundle_of_a_group_gets_the_result_it_would_get_alone() {
         let store = MemoryStore::simulated(1, 2, NO_FAULTS);
         let node = node_with(&store, Slow::with(&Arc::default(), Duration::ZERO), |_| {});
         let results = send(&node, bundles).await;
-        assert_eq!(results.iter().map(told).collect::<Vec<_>>(), expected, "{bundles:?}");
+        assert_eq!(results.iter().map(summary).collect::<Vec<_>>(), expected, "{bundles:?}");
         let sums: Vec<String> =
             sums(&store).into_iter().map(|(id, sum)| format!("{id}{sum}")).collect();
         assert_eq!(sums.join(" "), left, "{bundles:?}");
@@ -114,7 +114,7 @@ async fn original_response_a_bundle_with_references_is_replayed() {
         ("a+5 b+5 b+1", "Again 5 5 6"),
         ("a+5 b+4 b+1", "Mismatch 5 5 6"),
     ] {
-        assert_eq!(told(&node.run_bundle(parse(text, "k")).await), expected, "{text}");
+        assert_eq!(summary(&node.run_bundle(parse(text, "k")).await), expected, "{text}");
     }
     assert!(
         store
@@ -130,9 +130,9 @@ async fn concurrent_duplicates_of_a_bundle_commit_once() {
     let node = node_with(&store, Slow::with(&Arc::default(), Duration::ZERO), |_| {});
     let results =
         join_all(["x", "y", "y", "z", "y"].map(|id| node.run_bundle(parse("a+1 b+1", id)))).await;
-    let mut told: Vec<String> = results.iter().map(told).collect();
-    told.sort();
-    assert_eq!(told, ["Again 2 2", "Again 2 2", "First 1 1", "First 2 2", "First 3 3"]);
+    let mut summary: Vec<String> = results.iter().map(summary).collect();
+    summary.sort();
+    assert_eq!(summary, ["Again 2 2", "Again 2 2", "First 1 1", "First 2 2", "First 3 3"]);
 }
 
 /// A thousand concurrent callers share one entity, on a database with slow commits.
@@ -313,7 +313,7 @@ async fn an_oversized_bundle_does_not_block_others() {
         )
     };
     let (first, large, others) = tokio::join!(small(1), node.run_bundle(large), small(100));
-    assert!(matches!(large, Err(BundleError::TooLarge)), "{}", told(&large));
+    assert!(matches!(large, Err(BundleError::TooLarge)), "{}", summary(&large));
     assert!(first.iter().chain(&others).all(Result::is_ok));
     assert!(started.elapsed() < Duration::from_millis(500), "{:?}", started.elapsed());
 }
@@ -331,7 +331,7 @@ async fn original_response_a_recorded_bundle_is_never_too_large() {
     let new_node = || node_with(&store, Slow::with(&Arc::default(), Duration::ZERO), |_| {});
     assert!(new_node().run_bundle(bundle("add 1")).await.is_ok());
     let again = new_node().run_bundle(bundle(&format!("add 2{}", " ".repeat(1 << 19)))).await;
-    assert!(told(&again).starts_with("Mismatch 1 1"), "{}", told(&again));
+    assert!(summary(&again).starts_with("Mismatch 1 1"), "{}", summary(&again));
 }
 
 /// A bundle that hangs or waits for the database does not block the bundles behind it.

@@ -12,7 +12,7 @@ use super::request::Recorded;
 use crate::partition::command::{BundleError, Bundled, CommandError, Refusal};
 use crate::partition::shared::RECORDED_BYTES_MAX;
 use quokka_core::{
-    Answer, CommandId, EntityId, EntityType, EventOutcome, Failure, Json, LoadedEntity, Partition,
+    CommandResponse, CommandId, EntityId, EntityType, EventOutcome, Failure, Json, LoadedEntity, Partition,
     StoredEvent,
 };
 use quokka_storage::store::StoreError;
@@ -46,7 +46,7 @@ impl Group {
             let partition = self.partition_of(number);
             if shared
                 .caches
-                .answer(
+                .response(
                     self.snapshot.read_start.beginning,
                     partition,
                     &command.entity_id,
@@ -162,24 +162,24 @@ impl Group {
     pub(super) fn with_conditions(
         &self,
         bundle: usize,
-        mut recorded: impl Iterator<Item = Arc<Answer>>,
-    ) -> Vec<Arc<Answer>> {
-        let mut answers = Vec::new();
+        mut recorded: impl Iterator<Item = Arc<CommandResponse>>,
+    ) -> Vec<Arc<CommandResponse>> {
+        let mut responses = Vec::new();
         for (number, Bundled { command, .. }) in
             self.plan.of_bundle(bundle).zip(&self.bundles[bundle].commands)
         {
             if self.plan.commands[number].reads {
-                answers.push(command.unrecorded(
+                responses.push(command.unrecorded(
                     self.partition_of(number),
                     0,
                     EventOutcome::Accepted,
                     Json::null(),
                 ));
             } else {
-                answers.extend(recorded.next());
+                responses.extend(recorded.next());
             }
         }
-        answers
+        responses
     }
 
     /// Whether `stored` is an event of an earlier attempt of this very bundle, some of whose other
@@ -222,14 +222,14 @@ impl Group {
             Recorded::Nothing => return Ok(true),
             Recorded::All(events) => {
                 let recorded = self.plan.writing(bundle).zip(&events).map(|(number, stored)| {
-                    Arc::new(Answer::of(self.partition_of(number), &stored.event))
+                    Arc::new(CommandResponse::of(self.partition_of(number), &stored.event))
                 });
-                let answers = self.with_conditions(bundle, recorded);
+                let responses = self.with_conditions(bundle, recorded);
                 self.bundles[bundle].replay(
                     &self.context.shared,
                     self.snapshot.read_start.beginning,
                     &events,
-                    answers,
+                    responses,
                 )
             }
             Recorded::Some { index, event } => {
@@ -263,11 +263,11 @@ impl Group {
                         Err(BundleError::Whole(CommandError::Internal(reason.into())))
                     }
                     None => {
-                        let answer =
-                            Answer::of(self.partition_of(commands.start + index), &event.event);
+                        let response =
+                            CommandResponse::of(self.partition_of(commands.start + index), &event.event);
                         Err(BundleError::Refused {
                             index,
-                            reason: Refusal::Recorded(Box::new(answer)),
+                            reason: Refusal::Recorded(Box::new(response)),
                         })
                     }
                 }

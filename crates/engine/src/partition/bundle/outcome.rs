@@ -17,7 +17,7 @@ pub(super) struct GroupRun {
     /// One for each of the plan's entities.
     pub entities: Vec<EntityChange>,
     /// For each of them, whether a bundle that can commit depends on it.
-    pub is_seen: Vec<bool>,
+    pub is_read: Vec<bool>,
     /// The commands that become events, in serial order.
     pub writes: Vec<Write>,
     /// The unique values that they claim and release.
@@ -80,11 +80,11 @@ impl GroupRun {
             .map(|(partition, head)| (partition, (head, Vec::new())))
             .collect();
         let mut last = vec![0; self.entities.len()];
-        let (mut sizes, mut places) =
+        let (mut sizes, mut positions) =
             (vec![0; bundles.len()], Vec::with_capacity(self.writes.len()));
         for (number, Write { bundle, entity, .. }) in self.writes.iter().enumerate() {
             last[*entity] = number;
-            places.push(sizes[*bundle]);
+            positions.push(sizes[*bundle]);
             sizes[*bundle] += 1;
         }
         let mut rows: Vec<StateEncoder> =
@@ -109,7 +109,7 @@ impl GroupRun {
                 ..event.needs
             };
             let bundle =
-                Some(BundlePart { id: id.clone(), size: sizes[*bundle], index: places[number] });
+                Some(BundlePart { id: id.clone(), size: sizes[*bundle], index: positions[number] });
             events.push(Event {
                 event_id: Head::id_of(head.as_ref()) + 1 + events.len() as u64,
                 bundle,
@@ -134,7 +134,7 @@ impl GroupRun {
     /// The entities that the events depend on without changing them.
     fn unchanged(&self, plan: &Plan) -> Vec<Unchanged> {
         let numbers =
-            (0..self.entities.len()).filter(|at| self.is_seen[*at] && !self.is_written(*at));
+            (0..self.entities.len()).filter(|at| self.is_read[*at] && !self.is_written(*at));
         let guard = |number: usize| {
             let before = &self.entities[number].before;
             let entity_type = plan.entities[number].partition.entity_type.clone();

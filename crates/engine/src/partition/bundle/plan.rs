@@ -94,7 +94,7 @@ impl Plan {
             }
         }
         firsts.push(commands.len());
-        let partitions = entities.iter().map(|place| place.partition.clone()).collect();
+        let partitions = entities.iter().map(|address| address.partition.clone()).collect();
         let steps = steps(&entities, &commands, &levels, bundles.len() == 1);
         Plan { entities, commands, firsts, partitions, steps }
     }
@@ -124,7 +124,7 @@ impl Plan {
 
     /// Replaces the entities. The named ones must keep their numbers.
     pub fn replace_entities(&mut self, entities: Vec<Address>) {
-        self.partitions = entities.iter().map(|place| place.partition.clone()).collect();
+        self.partitions = entities.iter().map(|address| address.partition.clone()).collect();
         self.entities = entities;
     }
 }
@@ -187,17 +187,17 @@ fn steps(
         let Address { partition, is_shared, .. } = &entities[part.entity];
         let known =
             if is_alone { steps.len().saturating_sub(1)..steps.len() } else { 0..steps.len() };
-        let place = (levels[number], *is_shared);
+        let address = (levels[number], *is_shared);
         match steps[known]
             .iter_mut()
-            .find(|step| (step.0, step.1) == (place, &partition.entity_type))
+            .find(|step| (step.0, step.1) == (address, &partition.entity_type))
         {
             Some((_, _, numbers)) => numbers.push(number),
-            None => steps.push((place, &partition.entity_type, vec![number])),
+            None => steps.push((address, &partition.entity_type, vec![number])),
         }
     }
     if !is_alone {
-        steps.sort_by_key(|(place, _, _)| *place);
+        steps.sort_by_key(|(address, _, _)| *address);
     }
     steps.into_iter().map(|(_, _, numbers)| numbers).collect()
 }

@@ -30,7 +30,7 @@ struct Waiting {
     /// The number of consecutive failed groups. Each failure halves the next group.
     failures: u32,
     /// Why the last group could not be attempted.
-    trouble: Option<String>,
+    outage: Option<String>,
     /// How many more groups look up their command ids first.
     eager_lookups: u32,
 }
@@ -51,25 +51,25 @@ impl BundleQueue {
         let mut waiting = self.0.lock();
         for bundle in bundles {
             waiting.commands += bundle.commands.len();
-            let place = waiting.bundles.partition_point(|other| {
+            let position = waiting.bundles.partition_point(|other| {
                 (other.deadline, &other.id.0) < (bundle.deadline, &bundle.id.0)
             });
-            waiting.bundles.insert(place, bundle);
+            waiting.bundles.insert(position, bundle);
         }
         waiting.begin_serving()
     }
 
     /// Records the result of an attempt. Returns the number of consecutive failures.
-    pub fn note(&self, is_done: bool, trouble: Option<String>) -> u32 {
+    pub fn note(&self, is_done: bool, failure: Option<String>) -> u32 {
         let mut waiting = self.0.lock();
         waiting.failures = if is_done { 0 } else { waiting.failures.saturating_add(1) };
-        waiting.trouble = trouble;
+        waiting.outage = failure;
         waiting.failures
     }
 
     /// Why the last group could not be attempted.
-    pub fn trouble(&self) -> Option<String> {
-        self.0.lock().trouble.clone()
+    pub fn outage(&self) -> Option<String> {
+        self.0.lock().outage.clone()
     }
 
     /// Records that an append conflicted on a key, which suggests that more retries will arrive.
@@ -94,7 +94,7 @@ impl BundleQueue {
             late.extend(waiting.take_first());
         }
         for bundle in &mut late {
-            bundle.trouble = bundle.trouble.take().or_else(|| waiting.trouble.clone());
+            bundle.outage = bundle.outage.take().or_else(|| waiting.outage.clone());
         }
         late
     }

@@ -17,7 +17,7 @@ use crate::partition::shared::Shared;
 use crate::partition::trace::Trace;
 use quokka_core::batch::HandlerFaultKind;
 use quokka_core::{
-    Answer, BundleId, CommandId, EntityKey, EntityType, EventOutcome, Failure, HandlerFault,
+    CommandResponse, BundleId, CommandId, EntityKey, EntityType, EventOutcome, Failure, HandlerFault,
     Replay, StoredEvent,
 };
 use std::sync::Arc;
@@ -52,7 +52,7 @@ pub(super) struct Bundle {
     pub goes_alone: bool,
     /// Why the last attempt failed, if the database was unavailable or no handler process could be
     /// started.
-    pub trouble: Option<String>,
+    pub outage: Option<String>,
     /// Set while a sampled bundle has no response.
     pub trace: Option<Arc<Trace>>,
     /// The entities that a transaction used in its latest run, except that of its root.
@@ -113,7 +113,7 @@ impl Bundle {
             may_still_land: false,
             is_first: AtomicBool::new(commands.iter().all(|bundled| bundled.command.is_fresh_id)),
             goes_alone: false,
-            trouble: None,
+            outage: None,
             trace: None,
             commands,
             discovered: Vec::new(),
@@ -164,15 +164,15 @@ impl Bundle {
                 let result = result_of_root(result);
                 count(&self.commands[0], &result);
                 self.trace = None;
-                return envelope.answer(result);
+                return envelope.respond(result);
             }
         };
         for (index, bundled) in self.commands.iter().enumerate() {
             let command_result = match &result {
-                Ok((answers, replay)) => answers
+                Ok((responses, replay)) => responses
                     .get(index)
                     .cloned()
-                    .map(|answer| (answer, *replay))
+                    .map(|response| (response, *replay))
                     .ok_or(CommandError::OutcomeUnknown),
                 Err(BundleError::Whole(error)) => Err(error.clone()),
                 // The other commands of a failed bundle have no effect either.
@@ -189,7 +189,7 @@ impl Bundle {
             count(bundled, &command_result);
         }
         if let Some(trace) = self.trace.take() {
-            trace.bundle_answered(&result);
+            trace.bundle_responded(&result);
         }
         // This fails if the caller has stopped waiting.
         let _ = caller.send(result);
@@ -197,7 +197,7 @@ impl Bundle {
 
     /// The error to return if the deadline passes before the bundle commits.
     pub fn given_up(&self, limit: Duration) -> BundleError {
-        match &self.trouble {
+        match &self.outage {
             _ if self.is_unknown => BundleError::Whole(CommandError::OutcomeUnknown),
             // This attempt had no effect, but an earlier one may be recorded.
             Some(_) if !self.is_first.load(Ordering::Relaxed) => {
@@ -215,14 +215,14 @@ impl Bundle {
         shared: &Shared,
         beginning: u64,
         events: &[StoredEvent],
-        answers: Vec<Arc<Answer>>,
+        responses: Vec<Arc<CommandResponse>>,
     ) -> BundleResult {
         // Only a transaction records its rejection.
-        let rejected = answers.iter().position(|answer| answer.outcome == EventOutcome::Rejected);
+        let rejected = responses.iter().position(|response| response.outcome == EventOutcome::Rejected);
         if let Some(index) = rejected.filter(|_| !self.is_transaction) {
             return Err(BundleError::Refused {
                 index,
-                reason: Refusal::Recorded(Box::new(Answer::clone(&answers[index]))),
+                reason: Refusal::Recorded(Box::new(CommandResponse::clone(&responses[index]))),
             });
         }
         let is_own = |stored: &StoredEvent| {
@@ -231,49 +231,49 @@ impl Bundle {
         let mut replay = if events.iter().all(is_own) { Replay::First } else { Replay::Again };
         // Requests that exceed this cannot be the recorded ones.
         let mut filler = Filler::new(BUNDLE_BYTES_MAX, BUNDLE_BYTES_MAX);
-        for (index, (answer, Bundled { command, from, .. })) in
-            answers.iter().zip(&self.commands).enumerate()
+        for (index, (response, Bundled { command, from, .. })) in
+            responses.iter().zip(&self.commands).enumerate()
         {
-            if !answer.is_recorded() {
+            if !response.is_recorded() {
                 continue;
             }
-            shared.caches.cache_response(beginning, answer);
+            shared.caches.cache_response(beginning, response);
             // A value from a read-only command is recorded only in the request that used it.
             let mut from = from.clone();
             for reference in &mut from {
-                if answers.get(reference.command).is_some_and(|source| !source.is_recorded()) {
+                if responses.get(reference.command).is_some_and(|source| !source.is_recorded()) {
                     (reference.command, reference.at) = (index, reference.to.clone());
                 }
             }
             let request = filler.fill(&command.request, &from, |source| {
                 if source == index {
-                    Some(&answer.request)
+                    Some(&response.request)
                 } else {
-                    Some(&answers.get(source)?.response)
+                    Some(&responses.get(source)?.response)
                 }
             });
             if request
-                .is_ok_and(|request| answer.replay_for(&command.name, &request) != Replay::Mismatch)
+                .is_ok_and(|request| response.replay_for(&command.name, &request) != Replay::Mismatch)
             {
                 continue;
             }
             if shared.options.refuse_reuse {
                 return Err(BundleError::Refused {
                     index,
-                    reason: Refusal::Reused(Box::new(Answer::clone(answer))),
+                    reason: Refusal::Reused(Box::new(CommandResponse::clone(response))),
                 });
             }
             replay = Replay::Mismatch;
         }
-        Ok((answers, replay))
+        Ok((responses, replay))
     }
 }
 
 /// Converts the result of a transaction into that of its root.
 fn result_of_root(result: BundleResult) -> CommandResult {
     Err(match result {
-        Ok((mut answers, replay)) => {
-            return answers.pop().map(|root| (root, replay)).ok_or(CommandError::OutcomeUnknown);
+        Ok((mut responses, replay)) => {
+            return responses.pop().map(|root| (root, replay)).ok_or(CommandError::OutcomeUnknown);
         }
         Err(BundleError::Whole(error)) => error,
         Err(BundleError::TimedOut { .. }) => Overload::TimedOutRunning.error(),
@@ -285,7 +285,7 @@ fn result_of_root(result: BundleResult) -> CommandResult {
         Err(BundleError::Refused { reason, .. }) => match reason {
             Refusal::Failed(failure) => CommandError::Failed(failure),
             Refusal::UnknownEntityType => CommandError::UnknownEntityType,
-            Refusal::Reused(answer) | Refusal::Recorded(answer) => CommandError::Reused(answer),
+            Refusal::Reused(response) | Refusal::Recorded(response) => CommandError::Reused(response),
             Refusal::Rejected(_) => CommandError::Internal("a rejection was not recorded".into()),
         },
     })

@@ -76,7 +76,7 @@ impl BundleRun {
             run.run_once(plan, bundles, shared, &snapshot.handlers).await?;
             run.claim(plan, shared, snapshot).await?;
             if run.left_out.len() == count {
-                run.answer_readers(plan, bundles);
+                run.respond_to_readers(plan, bundles);
                 run.drop_refused(plan)?;
                 return Ok(run.finish(plan, bundles));
             }
@@ -165,9 +165,9 @@ impl BundleRun {
     }
 
     /// Builds the results of the bundles that contain only read-only commands.
-    fn answer_readers(&mut self, plan: &Plan, bundles: &[Bundle]) {
+    fn respond_to_readers(&mut self, plan: &Plan, bundles: &[Bundle]) {
         for (bundle, Bundle { commands, .. }) in bundles.iter().enumerate() {
-            let answers = plan.of_bundle(bundle).zip(commands).map(|(number, bundled)| {
+            let responses = plan.of_bundle(bundle).zip(commands).map(|(number, bundled)| {
                 let Outcome::Read { outcome, response, version } =
                     self.outcomes[number].as_ref()?
                 else {
@@ -176,8 +176,8 @@ impl BundleRun {
                 let partition = &plan.entities[plan.commands[number].entity].partition;
                 Some(bundled.command.unrecorded(partition, *version, *outcome, response.clone()))
             });
-            if let Some(answers) = answers.collect() {
-                self.unrecorded.insert(bundle, Ok((answers, Replay::First)));
+            if let Some(responses) = responses.collect() {
+                self.unrecorded.insert(bundle, Ok((responses, Replay::First)));
             }
         }
     }
@@ -215,15 +215,15 @@ impl BundleRun {
         shared: &Shared,
         bytes_left: usize,
     ) -> Result<usize, StoreError> {
-        let mut places: HashMap<usize, usize> = HashMap::new();
+        let mut positions: HashMap<usize, usize> = HashMap::new();
         let mut touched: Vec<usize> = Vec::new();
         let tasks = call.iter().map(|number| {
             let Part { bundle, index, entity, .. } = plan.commands[*number];
-            let place = *places.entry(entity).or_insert_with(|| {
+            let position = *positions.entry(entity).or_insert_with(|| {
                 touched.push(entity);
                 touched.len() - 1
             });
-            let task = task(place, &bundles[bundle].commands[index].command, bundles[bundle].now);
+            let task = task(position, &bundles[bundle].commands[index].command, bundles[bundle].now);
             Invocation {
                 bundle,
                 request: self.filled.get(number).cloned().unwrap_or(task.request),
@@ -278,14 +278,14 @@ impl BundleRun {
             return;
         }
         let is_in_group = plan.firsts.len() > 2;
-        let was_seen = plan.of_bundle(bundle).any(|number| {
+        let was_read = plan.of_bundle(bundle).any(|number| {
             matches!(self.outcomes[number], Some(Outcome::Accepted { .. }))
                 && plan.entities[plan.commands[number].entity].is_shared
         });
         match reason {
             None if is_in_group => drop(self.left_out.insert(bundle, LeftOut::Waits)),
             None => drop(self.unrecorded.insert(bundle, Err(BundleError::TooLarge))),
-            Some(_) if was_seen => drop(self.left_out.insert(bundle, LeftOut::RunsAlone)),
+            Some(_) if was_read => drop(self.left_out.insert(bundle, LeftOut::RunsAlone)),
             Some(reason) => {
                 drop(self.unrecorded.insert(bundle, Err(BundleError::Refused { index, reason })))
             }
@@ -332,6 +332,6 @@ impl BundleRun {
             (bundle, Unrecorded { result, entities })
         });
         let BundleRun { entities, claims, left_out, .. } = self;
-        GroupRun { entities, is_seen, writes, claims, unrecorded: unrecorded.collect(), left_out }
+        GroupRun { entities, is_read: is_seen, writes, claims, unrecorded: unrecorded.collect(), left_out }
     }
 }

@@ -48,7 +48,7 @@ impl BundleContext {
         if self.shared.closing.is_cancelled() {
             return Err(BundleError::Whole(CommandError::ShuttingDown));
         }
-        let (caller, answer) = oneshot::channel();
+        let (caller, response) = oneshot::channel();
         let mut bundle = Bundle::new(commands, timeout, Caller::Bundle(caller));
         bundle.trace = sampled.map(|sampled| {
             Trace::of_bundle(sampled, &bundle.commands, |name| self.registry.handlers_of(name))
@@ -62,7 +62,7 @@ impl BundleContext {
         } else {
             self.serve(self.queue.put(vec![bundle]));
         }
-        match timeout_at(deadline + BUNDLE_LATE_MAX, answer).await {
+        match timeout_at(deadline + BUNDLE_LATE_MAX, response).await {
             Ok(Ok(result)) => result,
             // Its append was sent, and the outcome is not known yet.
             Ok(Err(_)) | Err(_) => Err(BundleError::Whole(CommandError::OutcomeUnknown)),
@@ -83,7 +83,7 @@ impl BundleContext {
     pub fn adopt_transaction(self: &Arc<Self>, entity_type: EntityType, envelope: Envelope) {
         match self.check_room() {
             Ok(()) => self.queue_transaction(entity_type, envelope),
-            Err(error) => envelope.answer(Err(error)),
+            Err(error) => envelope.respond(Err(error)),
         }
     }
 
@@ -134,7 +134,7 @@ impl BundleContext {
                 self.give_up(&mut bundle);
             }
             // Time out, so that deadlines are enforced even if all groups are blocked.
-            let Ok(Ok(place)) = timeout(POLL_INTERVAL, self.groups.clone().acquire_owned()).await
+            let Ok(Ok(permit)) = timeout(POLL_INTERVAL, self.groups.clone().acquire_owned()).await
             else {
                 continue;
             };
@@ -150,7 +150,7 @@ impl BundleContext {
                 let context = self.clone();
                 let trying = self.shared.workers.spawn(async move {
                     context.try_group(group, next).await;
-                    drop(place);
+                    drop(permit);
                 });
                 let _ =
                     timeout(NEXT_GROUP_AFTER, self.wait_for_next(trying, is_sent, enough)).await;
@@ -167,11 +167,11 @@ impl BundleContext {
     ) {
         let may_run = is_sent.await.is_ok();
         while !may_run || self.queue.commands() < enough {
-            let look =
+            let lookup =
                 async { if may_run { sleep(AHEAD_POLL_INTERVAL).await } else { pending().await } };
             tokio::select! {
                 _ = &mut trying => return,
-                () = look => {}
+                () = lookup => {}
             }
         }
     }
@@ -225,15 +225,15 @@ impl BundleContext {
             }
             _ => matches!(tried, Ok(AttemptResult::Blocked)),
         };
-        let trouble = if let Err(StoreError::Unavailable(reason)) = &tried {
+        let failure = if let Err(StoreError::Unavailable(reason)) = &tried {
             Some(reason.clone())
         } else {
             None
         };
         for bundle in &mut group.bundles {
-            self.note_trouble(bundle, trouble.as_ref());
+            self.note_outage(bundle, failure.as_ref());
         }
-        let failures = self.queue.note(is_done, trouble);
+        let failures = self.queue.note(is_done, failure);
         let go_alone = match tried {
             Ok(AttemptResult::Done | AttemptResult::TooMany | AttemptResult::Blocked) => false,
             Ok(AttemptResult::Lost) => {
@@ -258,10 +258,10 @@ impl BundleContext {
 
     /// Records why a bundle could not be attempted, and fails it if its deadline has passed. An
     /// attempt that the deadline cut short keeps the previous reason.
-    fn note_trouble(&self, bundle: &mut Bundle, trouble: Option<&String>) {
+    fn note_outage(&self, bundle: &mut Bundle, failure: Option<&String>) {
         let is_late = bundle.deadline <= Instant::now();
-        if trouble.is_some() || !is_late {
-            bundle.trouble = trouble.cloned();
+        if failure.is_some() || !is_late {
+            bundle.outage = failure.cloned();
         }
         if is_late {
             self.give_up(bundle);
@@ -277,13 +277,13 @@ impl BundleContext {
     async fn wait_for_permit(&self, bundle: &Bundle) -> Option<(OwnedSemaphorePermit, bool)> {
         let partitions: Vec<Partition> = self.partitions_of(bundle).collect();
         loop {
-            let place =
+            let permit =
                 timeout_at(bundle.deadline, self.alone.clone().acquire_owned()).await.ok()?.ok()?;
             match self.blocked.admit(&partitions) {
-                Admission::Free => return Some((place, false)),
-                Admission::Probe => return Some((place, true)),
+                Admission::Free => return Some((permit, false)),
+                Admission::Probe => return Some((permit, true)),
                 Admission::Wait(until) => {
-                    drop(place);
+                    drop(permit);
                     timeout_at(
                         bundle.deadline,
                         sleep_until(until.min(Instant::now() + POLL_INTERVAL)),
@@ -301,14 +301,14 @@ impl BundleContext {
         let mut group = Group::new(self.clone(), vec![bundle]);
         let (mut long, mut short) = (Backoff::new(), Backoff::short());
         loop {
-            let Some((place, is_probe)) = self.wait_for_permit(&group.bundles[0]).await else {
+            let Some((permit, is_probe)) = self.wait_for_permit(&group.bundles[0]).await else {
                 return self.give_up(&mut group.bundles[0]);
             };
             group.is_probe = is_probe;
             let tried = group.attempt().await;
-            drop(place);
+            drop(permit);
             let bundle = &mut group.bundles[0];
-            self.note_trouble(
+            self.note_outage(
                 bundle,
                 if let Err(StoreError::Unavailable(reason)) = &tried { Some(reason) } else { None },
             );

@@ -34,11 +34,11 @@ pub(super) async fn run(node: &Partitions, commands: &[(&str, &str, &str)]) -> B
 }
 
 /// Formats a bundle's result for assertions.
-pub(super) fn told(result: &BundleResult) -> String {
+pub(super) fn summary(result: &BundleResult) -> String {
     match result {
-        Ok((answers, replay)) => format!(
+        Ok((responses, replay)) => format!(
             "{replay:?} {}",
-            answers.iter().map(|answer| answer.response.to_string()).collect::<Vec<_>>().join(" ")
+            responses.iter().map(|recorded| recorded.response.to_string()).collect::<Vec<_>>().join(" ")
         ),
         Err(BundleError::Refused { index, reason }) => {
             format!(
@@ -161,7 +161,7 @@ async fn a_bundle_stops_at_its_first_failure() {
         (&[("a", "1", "add 5"), ("b", "1", "add 2"), ("a", "2", "add 1")], "First 5 2 6", 3),
     ] {
         runs.store(0, Ordering::Relaxed);
-        assert_eq!(told(&run(&node, commands).await), expected, "{commands:?}");
+        assert_eq!(summary(&run(&node, commands).await), expected, "{commands:?}");
         assert_eq!(runs.load(Ordering::Relaxed), ran, "{commands:?}");
     }
     assert_eq!(store.rows().len(), 3);
@@ -191,8 +191,8 @@ async fn events_record_their_callers() {
         .collect();
     callers.sort();
     let expected = [caller("alice"), caller("bob"), None, None, caller("carol")];
-    let places = ["a1", "a2", "a3", "a4", "b1"].map(str::to_owned);
-    assert_eq!(callers, places.into_iter().zip(expected).collect::<Vec<_>>());
+    let positions = ["a1", "a2", "a3", "a4", "b1"].map(str::to_owned);
+    assert_eq!(callers, positions.into_iter().zip(expected).collect::<Vec<_>>());
 }
 
 #[tokio::test(start_paused = true)]
@@ -233,9 +233,9 @@ async fn a_slow_bundle_for_a_busy_entity_does_not_delay_other_bundles() {
     tokio::select! {
         () = busy => unreachable!(),
         slow = run(&node, &[("hot", "slow", "add 1"), ("a", "1", "add 1")]) => {
-            panic!("the slow bundle ended first: {}", told(&slow));
+            panic!("the slow bundle ended first: {}", summary(&slow));
         }
-        other = other => assert_eq!(told(&other), "First 1"),
+        other = other => assert_eq!(summary(&other), "First 1"),
     }
 }
 
@@ -247,7 +247,7 @@ async fn a_long_bundle_is_run_in_its_order() {
     let node = node(&store);
     let mut rng = StdRng::seed_from_u64(11);
     let mut all = Observed::default();
-    all.answers.extend(
+    all.responses.extend(
         run(&node, &[("a", "1", "add 1"), ("b", "1", "add 1"), ("c", "1", "add 1")])
             .await
             .unwrap()
@@ -262,7 +262,7 @@ async fn a_long_bundle_is_run_in_its_order() {
             )
         };
         let commands: Vec<Bundled> = (0..200).map(command).collect();
-        all.answers.extend(node.run_bundle(commands).await.unwrap().0);
+        all.responses.extend(node.run_bundle(commands).await.unwrap().0);
     }
     assert_eq!(store.rows().len(), 1003);
     check_log(11, &store, &all);
@@ -278,10 +278,10 @@ async fn a_bundle_in_flight_is_never_reported_as_failed() {
         });
         *store.append_takes.lock() = Duration::from_millis(append_ms);
         let commands = [("a", "1", "add 1"), ("b", "1", "add 2")];
-        assert_eq!(told(&run(&node, &commands).await), expected);
+        assert_eq!(summary(&run(&node, &commands).await), expected);
         tokio::time::sleep(Duration::from_secs(10)).await;
         assert_eq!(store.rows().len(), 2);
-        assert_eq!(told(&run(&node, &commands).await), "Again 1 2");
+        assert_eq!(summary(&run(&node, &commands).await), "Again 1 2");
     }
 }
 
@@ -367,13 +367,13 @@ async fn a_node_that_stops_finishes_its_bundles() {
     });
     let taken = tokio::spawn({
         let node = node.clone();
-        async move { told(&run(&node, &[("a", "1", "add 1"), ("b", "1", "add 2")]).await) }
+        async move { summary(&run(&node, &[("a", "1", "add 1"), ("b", "1", "add 2")]).await) }
     });
     tokio::time::sleep(STEP / 2).await;
     node.shut_down().await;
     assert_eq!(store.rows().len(), 2);
     assert_eq!(taken.await.unwrap(), "First 1 2");
-    assert_eq!(told(&run(&node, &[("a", "2", "add 1")]).await), "shutting down");
+    assert_eq!(summary(&run(&node, &[("a", "2", "add 1")]).await), "shutting down");
 }
 
 /// While a bundle's handlers run for a second, commands for the same entity are not delayed. The
@@ -401,7 +401,7 @@ async fn slow_bundle_handlers_do_not_block_commands() {
         assert!(started.elapsed() < 2 * STEP, "{:?}", started.elapsed());
     }
     let expected: Vec<String> = (2001..=2010).map(|sum| sum.to_string()).collect();
-    assert_eq!(told(&bundle.await.unwrap()), format!("First {}", expected.join(" ")));
+    assert_eq!(summary(&bundle.await.unwrap()), format!("First {}", expected.join(" ")));
 }
 
 /// A bundle with fast handlers commits even if one of its entities is under constant load.
@@ -421,7 +421,7 @@ async fn a_quick_bundle_does_not_starve() {
     for number in 0..10 {
         let id = format!("b{number}");
         assert!(
-            told(&run(&node, &[("hot", &id, "add 1"), ("cold", &id, "add 1")]).await)
+            summary(&run(&node, &[("hot", &id, "add 1"), ("cold", &id, "add 1")]).await)
                 .starts_with("First")
         );
     }
@@ -444,7 +444,7 @@ async fn a_position_conflict_does_not_rerun_the_handlers() {
         });
         store.rivals.store(rivals, Ordering::Relaxed);
         assert_eq!(
-            told(&run(&node, &[("a", "1", "add 1"), ("b", "1", "add 2")]).await),
+            summary(&run(&node, &[("a", "1", "add 1"), ("b", "1", "add 2")]).await),
             "First 1 2"
         );
         assert_eq!(
@@ -497,7 +497,7 @@ async fn a_bundle_with_reused_ids_fails_if_so_configured() {
             ([("a", "1", "add 1"), ("b", "1", "add 3")], expected),
             ([("a", "1", "add 1"), ("b", "2", "add 2")], "0 Recorded"),
         ] {
-            assert_eq!(told(&run(&node, &commands).await), expected, "{commands:?}");
+            assert_eq!(summary(&run(&node, &commands).await), expected, "{commands:?}");
         }
     }
 }
@@ -509,7 +509,7 @@ type Open = (Vec<Bundled>, Vec<(EntityId, CommandId)>);
 /// fails.
 async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> (Observed, Vec<Open>) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number) << 32);
-    let (mut told, mut open) = (Observed::default(), Vec::new());
+    let (mut summary, mut open) = (Observed::default(), Vec::new());
     for step in 0..12 {
         let id = format!("b{number}-{step}");
         let from = rng.random_range(0..3);
@@ -525,7 +525,7 @@ async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> (Observe
         let mut is_doubtful = false;
         loop {
             match nodes[rng.random_range(0..2)].run_bundle(commands.clone()).await {
-                Ok((answers, _)) => told.answers.extend(answers),
+                Ok((responses, _)) => summary.responses.extend(responses),
                 Err(BundleError::Whole(CommandError::OutcomeUnknown)) => {
                     is_doubtful = true;
                     continue;
@@ -541,7 +541,7 @@ async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> (Observe
                         // This failure applies only to the latest attempt.
                         open.push((commands, keys));
                     } else {
-                        told.refused.extend(keys);
+                        summary.refused.extend(keys);
                     }
                 }
                 Err(error) => panic!("seed {seed}: {error}"),
@@ -549,7 +549,7 @@ async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> (Observe
             break;
         }
     }
-    (told, open)
+    (summary, open)
 }
 
 async fn simulate(seed: u64) {
@@ -565,15 +565,15 @@ async fn simulate(seed: u64) {
     let mut all = Observed::default();
     let mut open = Vec::new();
     for client in clients {
-        let (told, may_be) = client.await.unwrap();
-        all.answers.extend(told.answers);
-        all.refused.extend(told.refused);
+        let (summary, may_be) = client.await.unwrap();
+        all.responses.extend(summary.responses);
+        all.refused.extend(summary.refused);
         open.extend(may_be);
     }
     for client in singles {
-        let told = client.await.unwrap();
-        all.answers.extend(told.answers);
-        all.refused.extend(told.refused);
+        let summary = client.await.unwrap();
+        all.responses.extend(summary.responses);
+        all.refused.extend(summary.refused);
     }
     for node in &*nodes {
         node.shut_down().await;
@@ -583,7 +583,7 @@ async fn simulate(seed: u64) {
     for (commands, keys) in open {
         loop {
             match after.run_bundle(commands.clone()).await {
-                Ok((answers, _)) => all.answers.extend(answers),
+                Ok((responses, _)) => all.responses.extend(responses),
                 Err(BundleError::Refused { .. }) => all.refused.extend(keys),
                 Err(_) => continue,
             }
@@ -605,8 +605,8 @@ async fn simulate(seed: u64) {
     assert_eq!(ids.len(), bundles.len(), "seed {seed}: each bundle has an id of its own");
     for parts in bundles.values_mut() {
         parts.sort_by_key(|part| part.index);
-        let told: Vec<_> = parts.iter().map(|part| (&part.id, part.size, part.index)).collect();
-        assert_eq!(told, [(&parts[0].id, 2, 0), (&parts[0].id, 2, 1)], "seed {seed}");
+        let summary: Vec<_> = parts.iter().map(|part| (&part.id, part.size, part.index)).collect();
+        assert_eq!(summary, [(&parts[0].id, 2, 0), (&parts[0].id, 2, 1)], "seed {seed}");
     }
 }
 
@@ -631,25 +631,25 @@ async fn rollback_safe_no_partial_bundle_remains() {
             tokio::time::sleep(Duration::from_millis(rng.random_range(1..60))).await;
             store.fail_over(rng.random_range(1..12), seed % 2 == 0);
         }
-        let mut told = Vec::new();
+        let mut summary = Vec::new();
         for client in clients {
-            told.extend(client.await.unwrap().0.answers);
+            summary.extend(client.await.unwrap().0.responses);
         }
         // A node that is still connected notices within a second that the server was replaced.
         tokio::time::sleep(Duration::from_millis(1100)).await;
         let mut all = Observed::default();
-        for (number, pair) in told.chunks(2).enumerate() {
-            let again = pair.iter().map(|answer| {
+        for (number, pair) in summary.chunks(2).enumerate() {
+            let again = pair.iter().map(|response| {
                 bundled(
-                    answer.entity_id.as_str(),
-                    answer.command_id.as_str(),
-                    &format!("add {}", answer.request),
+                    response.entity_id.as_str(),
+                    response.command_id.as_str(),
+                    &format!("add {}", response.request),
                 )
             });
             let again: Vec<Bundled> = again.collect();
             loop {
                 match nodes[number % 2].run_bundle(again.clone()).await {
-                    Ok((answers, _)) => all.answers.extend(answers),
+                    Ok((responses, _)) => all.responses.extend(responses),
                     Err(BundleError::Refused { reason: Refusal::Rejected(_), .. }) => {}
                     Err(BundleError::Whole(_) | BundleError::TimedOut { .. }) => continue,
                     Err(error) => panic!("seed {seed}: {again:?}: {error:?}"),
@@ -666,9 +666,9 @@ async fn original_response_every_node_replays_a_bundle_identically() {
     let store = MemoryStore::simulated(7, 1, NO_FAULTS);
     let (first, other) = (node(&store), node(&store));
     let commands = [("a", "1", "add 5"), ("b", "1", "add 7"), ("a", "2", "add -1")];
-    let (answers, replay) = run(&first, &commands).await.unwrap();
+    let (responses, replay) = run(&first, &commands).await.unwrap();
     assert_eq!(replay, Replay::First);
     for node in [&first, &other] {
-        assert_eq!(run(node, &commands).await.unwrap(), (answers.clone(), Replay::Again));
+        assert_eq!(run(node, &commands).await.unwrap(), (responses.clone(), Replay::Again));
     }
 }

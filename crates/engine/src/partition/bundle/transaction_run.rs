@@ -78,9 +78,9 @@ struct Tainted {
 }
 
 impl Tainted {
-    fn add(&mut self, Finished { writes, seen, .. }: &Finished) {
+    fn add(&mut self, Finished { writes, used: used_key, .. }: &Finished) {
         for write in writes {
-            let key = &seen[write.entity];
+            let key = &used_key[write.entity];
             self.entities.insert(key.clone());
             let values =
                 write.outcome.unique().into_iter().flat_map(|it| it.wanted().chain(it.released()));
@@ -89,14 +89,14 @@ impl Tainted {
     }
 
     fn affects(&self, finished: &Finished) -> bool {
-        finished.seen.iter().any(|key| self.entities.contains(key))
+        finished.used.iter().any(|key| self.entities.contains(key))
             || wanted(finished).any(|(value, _)| self.values.contains(&value))
     }
 }
 
 /// The unique values that a transaction tried to claim, each with whether it was taken.
-fn wanted(Finished { wanted, seen, .. }: &Finished) -> impl Iterator<Item = (Value, bool)> {
-    wanted.iter().map(|(at, hash, is_taken)| ((seen[*at].entity_type.clone(), *hash), *is_taken))
+fn wanted(Finished { wanted, used: used_key, .. }: &Finished) -> impl Iterator<Item = (Value, bool)> {
+    wanted.iter().map(|(at, hash, is_taken)| ((used_key[*at].entity_type.clone(), *hash), *is_taken))
 }
 
 impl Group {
@@ -186,8 +186,8 @@ impl<'g> Rounds<'g> {
             self.stuck.push(*bundle);
             self.left_out.insert(*bundle, LeftOut::RunsAlone);
         }
-        for (bundle, Finished { seen, .. }) in pending.iter().zip(&finished) {
-            self.discovered.insert(*bundle, seen[1..].to_vec());
+        for (bundle, Finished { used: used_key, .. }) in pending.iter().zip(&finished) {
+            self.discovered.insert(*bundle, used_key[1..].to_vec());
         }
         let mut tainted = self.check_assumptions(&finished).await?;
         for (bundle, finished) in pending.into_iter().zip(finished) {
@@ -222,7 +222,7 @@ impl<'g> Rounds<'g> {
         let roots: Vec<Root> = pending.iter().map(root).collect();
         let mut entities = Vec::with_capacity(self.entities.len());
         for (address, entity) in self.addresses.iter().zip(&mut self.entities) {
-            entities.push((address.partition.entity_type.clone(), entity.whole()?));
+            entities.push((address.partition.entity_type.clone(), entity.full()?));
         }
         let interfaces =
             self.handlers.iter().map(|(name, it)| (name.clone(), uses::interface(&**it)));
@@ -272,7 +272,7 @@ impl<'g> Rounds<'g> {
             self.holders.entry(entity_type).or_default().extend(holders);
         }
         let keys: Vec<&EntityKey> =
-            keys.iter().chain(finished.iter().flat_map(|it| &it.seen)).collect();
+            keys.iter().chain(finished.iter().flat_map(|it| &it.used)).collect();
         let on_demand = self.group.loads_on_demand();
         for keys in keys.chunks(if on_demand { 1 } else { keys.len().max(1) }) {
             tainted.entities.extend(self.add_entities(keys).await?);
@@ -345,10 +345,10 @@ impl<'g> Rounds<'g> {
         self.indexes().map(|index| {
             let mut ledger =
                 self.holders.get(&index.entity_type).map(Ledger::new).unwrap_or_default();
-            for Finished { claims, seen, .. } in self.committing() {
+            for Finished { claims, used: used_key, .. } in self.committing() {
                 let claims =
-                    claims.iter().filter(|(at, _)| seen[*at].entity_type == index.entity_type);
-                claims.for_each(|(at, change)| ledger.enter(&seen[*at].entity_id, change));
+                    claims.iter().filter(|(at, _)| used_key[*at].entity_type == index.entity_type);
+                claims.for_each(|(at, change)| ledger.enter(&used_key[*at].entity_id, change));
             }
             (index, ledger)
         })
@@ -362,7 +362,7 @@ impl<'g> Rounds<'g> {
             Some(LeftOut::Waits)
         } else if self.group.next.is_some()
             && !blocked.is_empty()
-            && finished.seen.iter().any(is_blocked)
+            && finished.used.iter().any(is_blocked)
         {
             Some(LeftOut::RunsAlone)
         } else {
@@ -370,16 +370,16 @@ impl<'g> Rounds<'g> {
         }
     }
 
-    fn invalid_task(&self, Finished { writes, seen, .. }: &Finished) -> Option<Failure> {
+    fn invalid_task(&self, Finished { writes, used: used_key, .. }: &Finished) -> Option<Failure> {
         writes.iter().filter(|write| write.outcome.tasks().is_some()).find_map(|write| {
-            let active = self.group.snapshot.handlers.get(&seen[write.entity].entity_type)?;
+            let active = self.group.snapshot.handlers.get(&used_key[write.entity].entity_type)?;
             active.invalid_task(&write.command, &write.outcome)
         })
     }
 
     fn accept(&mut self, bundle: usize, finished: Finished) {
         for write in &finished.writes {
-            let key = &finished.seen[write.entity];
+            let key = &finished.used[write.entity];
             let shape = self.handlers.get(&key.entity_type).map_or(0, |it| it.description().shape);
             self.entities[self.numbers[key]].push(&write.outcome, shape);
             self.ended_tasks.add(
@@ -399,7 +399,7 @@ impl<'g> Rounds<'g> {
     /// because the holder is guarded too.
     async fn confirm(&mut self) -> Result<bool, Abort> {
         let mut cached: Vec<usize> =
-            self.committing().flat_map(|it| &it.seen).map(|key| self.numbers[key]).collect();
+            self.committing().flat_map(|it| &it.used).map(|key| self.numbers[key]).collect();
         cached.retain(|at| {
             let (entity, loaded) = (&self.entities[*at], self.entities[*at].loaded());
             !entity.is_written() && loaded.version > 0 && loaded.seen.is_none()
@@ -427,8 +427,8 @@ impl<'g> Rounds<'g> {
     }
 
     /// Reports the existing entities that a transaction has used, except large ones.
-    fn note_callees(&self, bundle: usize, Finished { seen, writes, .. }: &Finished) {
-        let callees = seen.iter().enumerate().skip(1).filter(|(_, key)| {
+    fn note_callees(&self, bundle: usize, Finished { used: used_key, writes, .. }: &Finished) {
+        let callees = used_key.iter().enumerate().skip(1).filter(|(_, key)| {
             let state = self.entities[self.numbers[*key]].loaded().state.as_ref();
             state.is_some_and(|state| state.len() <= LARGE_MIN)
         });
@@ -451,7 +451,7 @@ impl<'g> Rounds<'g> {
                     kept.len() - 1
                 })
             };
-            let entities: Vec<usize> = finished.seen.iter().map(renumber).collect();
+            let entities: Vec<usize> = finished.used.iter().map(renumber).collect();
             if let Some(outcome) = finished.unrecorded {
                 unrecorded.insert(
                     bundle,
@@ -461,7 +461,7 @@ impl<'g> Rounds<'g> {
             }
             for write in finished.writes {
                 let command = Command {
-                    entity_id: finished.seen[write.entity].entity_id.clone(),
+                    entity_id: finished.used[write.entity].entity_id.clone(),
                     command_id: write.command_id,
                     is_fresh_id: false,
                     name: write.command,
@@ -490,11 +490,11 @@ impl<'g> Rounds<'g> {
             entities.push(EntityChange {
                 before: entity.loaded().clone(),
                 is_read: true,
-                after: entity.whole()?,
+                after: entity.full()?,
             });
         }
         Ok((
-            GroupRun { entities, is_seen, writes, claims, unrecorded, left_out: self.left_out },
+            GroupRun { entities, is_read: is_seen, writes, claims, unrecorded, left_out: self.left_out },
             addresses,
         ))
     }
@@ -504,9 +504,9 @@ impl<'g> Rounds<'g> {
         let failure = match outcome {
             Outcome::Read { outcome, response, version } => {
                 let command = &self.group.bundles[bundle].commands[0].command;
-                let answer =
+                let reply =
                     command.unrecorded(self.group.partition_of(bundle), version, outcome, response);
-                return Ok((vec![answer], Replay::First));
+                return Ok((vec![reply], Replay::First));
             }
             Outcome::Failed(failure) => failure,
             Outcome::Accepted { .. } | Outcome::Rejected { .. } | Outcome::NoRoom => {

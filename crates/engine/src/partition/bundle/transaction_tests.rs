@@ -14,7 +14,7 @@ use model::{Model, Row};
 use parking_lot::Mutex;
 use program::{ENTITIES, Program, name};
 use quokka_core::origin::Via;
-use quokka_core::{Answer, Event, EventOutcome, Json};
+use quokka_core::{CommandResponse, Event, EventOutcome, Json};
 use quokka_handler::RandomKey;
 use quokka_storage::store::EventStore;
 use quokka_storage::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
@@ -28,7 +28,7 @@ use std::time::Duration;
 /// What the clients have received.
 #[derive(Default)]
 struct Observed {
-    recorded: Vec<Arc<Answer>>,
+    recorded: Vec<Arc<CommandResponse>>,
     unrecorded: Vec<Unrecorded>,
 }
 
@@ -55,10 +55,10 @@ impl Cluster {
             let node = &self.nodes[rng.random_range(0..2)];
             let pending = node.submit(&account(), command.clone(), WhenFull::Wait).await.unwrap();
             match pending.answer().await {
-                Ok((answer, _)) if command.name.as_str() == "audit" => {
-                    break Some(answer.response.parse().unwrap());
+                Ok((recorded, _)) if command.name.as_str() == "audit" => {
+                    break Some(recorded.response.parse().unwrap());
                 }
-                Ok((answer, _)) => return self.observed.lock().recorded.push(answer),
+                Ok((recorded, _)) => return self.observed.lock().recorded.push(recorded),
                 Err(CommandError::Failed(failure)) if failure == TASK_IS_GONE => return,
                 Err(CommandError::Failed(_)) => break None,
                 Err(
@@ -178,10 +178,10 @@ fn check(seed: u64, store: &MemoryStore, observed: &Observed) -> Vec<Event> {
 
     let numbers: HashMap<_, _> =
         events.iter().enumerate().map(|(at, it)| ((&it.entity_id, &it.command_id), at)).collect();
-    let number = |answer: &Arc<Answer>| {
-        let at = numbers.get(&(&answer.entity_id, &answer.command_id));
-        let at = *at.unwrap_or_else(|| panic!("seed {seed}: {answer:?} is not recorded"));
-        assert_eq!(**answer, Answer::of(&answer.position.partition, &events[at]), "seed {seed}");
+    let number = |reply: &Arc<CommandResponse>| {
+        let at = numbers.get(&(&reply.entity_id, &reply.command_id));
+        let at = *at.unwrap_or_else(|| panic!("seed {seed}: {reply:?} is not recorded"));
+        assert_eq!(**reply, CommandResponse::of(&reply.position.partition, &events[at]), "seed {seed}");
         at
     };
     let acknowledged: Vec<usize> = observed.recorded.iter().map(number).collect();

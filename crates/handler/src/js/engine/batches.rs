@@ -6,9 +6,9 @@ use super::session::{Limits, Session, Stop};
 use crate::js::language::context::LoadContext;
 use crate::js::language::module::Module;
 use crate::js::language::sources::module_file;
-use crate::js::language::{mistakes, set_fields};
-use crate::js::process::protocol::{End, Flush, Keep, Load, Loading, Problem, VIEWS_FOLDER};
-use crate::js::process::watch::Shared;
+use crate::js::language::{lints, set_fields};
+use crate::js::process::protocol::{End, Flush, Keep, Load, Loading, Problem, VIEWS_DIRECTORY};
+use crate::js::process::watchdog::Shared;
 use quokka_core::Work;
 use quokka_core::transaction::{Cursor, Entry};
 use std::sync::Arc;
@@ -44,10 +44,10 @@ impl Engine {
             shared.idle();
             let (module, report) = match loaded {
                 Ok((module, mut manifest)) => {
-                    manifest.mistakes = mistakes::find(&module, &manifest, engine.load.files());
+                    manifest.mistakes = lints::find(&module, &manifest, engine.load.files());
                     if load.are_views {
                         let view =
-                            module_file(&load.files, &format!("{VIEWS_FOLDER}{entity_type}"));
+                            module_file(&load.files, &format!("{VIEWS_DIRECTORY}{entity_type}"));
                         let source = engine.load.files().get(&view);
                         manifest.set_fields = set_fields::find(source.map_or("", String::as_str));
                     }

@@ -181,8 +181,8 @@ impl<'js> Session<'_, 'js> {
             }
             Ok(Decided::AsItIs(decision)) => decision,
             Ok(Decided::Changes { response, tasks, changes }) => {
-                let beside = response.len() + tasks.as_ref().map_or(0, Json::len);
-                match self.commit(call, &recorder, changes, beside, len)? {
+                let overhead = response.len() + tasks.as_ref().map_or(0, Json::len);
+                match self.commit(call, &recorder, changes, overhead, len)? {
                     Some(state) => Decision::Accept { response, state, unique: None, tasks },
                     None => return Ok(None),
                 }
@@ -202,12 +202,12 @@ impl<'js> Session<'_, 'js> {
         recording: &Recording<'js>,
         len: usize,
     ) -> Result<Decided<'js>, RerunReason> {
-        let answer = self.invoke(call, recording.state.clone());
+        let reply = self.invoke(call, recording.state.clone());
         if recording.is_exotic().map_err(|error| self.engine_failure(error))? {
             self.ctx.catch();
             return Err(RerunReason::NotWorthRecording);
         }
-        let accepted = match answer.map_err(|error| self.engine_failure(error))? {
+        let accepted = match reply.map_err(|error| self.engine_failure(error))? {
             HandlerResult::Accepted(accepted) => accepted,
             HandlerResult::Rejected(parts) => {
                 return Ok(Decided::AsItIs(self.rejection(call, parts)?));
@@ -243,7 +243,7 @@ impl<'js> Session<'_, 'js> {
             None
         };
         // Without a list of changes, serialize the full state.
-        let whole = if changes.is_none() { Some(self.write(left, Document::State)?) } else { None };
+        let full = if changes.is_none() { Some(self.write(left, Document::State)?) } else { None };
         // Script that ran during serialization may have changed parts that were already written.
         let is_final =
             recording.changes_made().map_err(|error| self.engine_failure(error))? == made;
@@ -263,7 +263,7 @@ impl<'js> Session<'_, 'js> {
                 let state = self.write(recording.root.clone().into_value(), Document::State)?;
                 (is_small.then_some(changes), Some(state))
             }
-            None => (None, whole),
+            None => (None, full),
         };
         if let Some(state) = &state {
             check(self.module.state_schema(), state, Failure::StateInvalid)?;
@@ -284,13 +284,13 @@ impl<'js> Session<'_, 'js> {
     }
 
     /// Applies the changes to the resident state, unless the event would be too large. Returns
-    /// `None` if the state alone is too large. `beside` is the size of the response and the tasks.
+    /// `None` if the state alone is too large. `overhead` is the size of the response and the tasks.
     fn commit(
         &mut self,
         call: Call<'_>,
         recorder: &Recorder<'js>,
         changes: Changes<'js>,
-        beside: usize,
+        overhead: usize,
         len: usize,
     ) -> Result<Option<Change>, Failure> {
         let mut write = self.member_writer();
@@ -305,7 +305,7 @@ impl<'js> Session<'_, 'js> {
             + call.command_id.as_str().len()
             + call.request.len()
             + call.caller.map_or(0, Json::len)
-            + beside
+            + overhead
             + len;
         if row_bytes <= self.bytes_max {
             prepared.apply(recorder).map_err(|error| self.lost(error))?;

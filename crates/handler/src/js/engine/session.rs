@@ -9,7 +9,7 @@ use crate::js::language::module::Module;
 use crate::js::language::prelude::Prelude;
 use crate::js::large::residents;
 use crate::js::process::protocol::Keep;
-use crate::js::process::watch::Shared;
+use crate::js::process::watchdog::Shared;
 use crate::js::values::{WriteError, Writer, to_js};
 use crate::schema::Schema;
 use quokka_core::batch::{Call, Decision, Execute, HandlerFaultKind, SchemaError};
@@ -412,18 +412,18 @@ impl<'js> Session<'_, 'js> {
         arguments.push_arg(call.command_id.as_str())?;
         arguments.push_arg(call.now as f64)?;
         arguments.push_args([caller, task])?;
-        let answer: Array<'js> = if command.uses.is_empty() {
+        let response: Array<'js> = if command.uses.is_empty() {
             arguments.apply(&self.prelude.invoke)?
         } else {
             let requests = Array::new(self.ctx.clone())?;
             arguments.push_args([self.results()?, requests.clone()])?;
             let promises = self.module.promises();
-            let answer = self.module.host().suspendable(|| arguments.apply(&self.prelude.invoke));
+            let response = self.module.host().suspendable(|| arguments.apply(&self.prelude.invoke));
             // Serializing the requests may run script, which must not find an exception pending.
-            let thrown = matches!(answer, Err(Error::Exception)).then(|| self.ctx.catch());
+            let thrown = matches!(response, Err(Error::Exception)).then(|| self.ctx.catch());
             // A promise would swallow rejections, and the calls after an `await` would never run.
             let followed = match self.module.promises() == promises {
-                true => self.follow(call.command, &requests, answer.is_err()),
+                true => self.follow(call.command, &requests, response.is_err()),
                 false => Err(self.exception(&format!(
                     "command {}: a transaction must not use promises or async functions; \
                      context.run and context.read return their results directly",
@@ -433,10 +433,10 @@ impl<'js> Session<'_, 'js> {
             match (followed, thrown) {
                 (Err(failure), _) => return Ok(HandlerResult::Discarded(failure)),
                 (Ok(()), Some(thrown)) => return Err(self.ctx.throw(thrown)),
-                (Ok(()), None) => answer?,
+                (Ok(()), None) => response?,
             }
         };
-        let part = |index| answer.get::<Value<'js>>(index);
+        let part = |index| response.get::<Value<'js>>(index);
         if part(0)?.as_bool() != Some(true) {
             return Ok(HandlerResult::Rejected([part(1)?, part(2)?, part(3)?, part(4)?]));
         }

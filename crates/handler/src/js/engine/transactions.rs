@@ -5,9 +5,9 @@
 
 use super::batches::Engine;
 use super::session::{Limits, Stop};
-use crate::js::process::places::hangs;
+use crate::js::process::slots::hangs;
 use crate::js::process::protocol::{End, Keep};
-use crate::js::process::watch::cpu_time;
+use crate::js::process::watchdog::cpu_time;
 use crate::sequence::{Sequence, TIME_SLICE};
 use quokka_core::transaction::{Entry, Finished, Progress, Transaction, World};
 use quokka_core::{EntityKey, Work};

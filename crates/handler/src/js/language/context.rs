@@ -3,7 +3,7 @@
 use super::fresh::Forms;
 use super::imports::Scripts;
 use crate::js::process::protocol::{Load, Problem};
-use crate::js::process::watch::Shared;
+use crate::js::process::watchdog::Shared;
 use crate::random::RandomKey;
 use quokka_core::EntityType;
 use std::cell::RefCell;

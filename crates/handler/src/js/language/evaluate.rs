@@ -82,13 +82,13 @@ fn compile<'js>(
     commands: Option<&BTreeMap<CommandName, Command>>,
 ) -> Result<Array<'js>, Error> {
     let functions = Array::new(ctx.clone())?;
-    for (place, (file, form)) in forms.list.iter().enumerate() {
+    for (index, (file, form)) in forms.list.iter().enumerate() {
         let function = match BuiltIn::named(file) {
             Some(built_in) => script::compile(ctx, file, "(exports) => () => exports")?
                 .call((built_in.exports(ctx)?,))?,
             None => script::compile(ctx, file, &form.text)?,
         };
-        functions.set(place, function)?;
+        functions.set(index, function)?;
     }
     for name in commands.into_iter().flat_map(BTreeMap::keys) {
         let made: Array<'js> = prelude.renew.call((functions.clone(), name.as_str()))?;
@@ -109,14 +109,14 @@ pub fn evaluate<'js>(
         if let Some(problem) = imports.refused.borrow_mut().take() {
             return vec![problem];
         }
-        let Explained { place, mut message, .. } = explain(error, &thrown, &imports.files);
+        let Explained { location: index, mut message, .. } = explain(error, &thrown, &imports.files);
         if message.ends_with("object is not extensible") || message.ends_with("' is read-only") {
             message.push_str(" (the global object and all built-in objects are frozen)");
         }
         if let Some(problem) = type_imported_as_value(&message, &imports.files, file) {
             return vec![problem];
         }
-        vec![match place {
+        vec![match index {
             Some((file, line, column)) => Problem { file, place: Some((line, column)), message },
             None => Problem { file: file.to_owned(), place: None, message },
         }]

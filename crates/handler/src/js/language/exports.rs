@@ -1,7 +1,7 @@
 //! Reads and validates the exports of a module.
 
 use super::prelude::Prelude;
-use super::reshape::duplicate_name;
+use super::migration_names::duplicate_name;
 use super::sources::locate;
 use crate::CommandSchemas;
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
@@ -472,9 +472,9 @@ impl<'js> Reader<'_, 'js> {
 
     fn reshape_list(&mut self, list: &Array<'js>) -> Vec<String> {
         let mut texts = Vec::new();
-        for (place, function) in list.iter::<Value<'js>>().enumerate() {
+        for (index, function) in list.iter::<Value<'js>>().enumerate() {
             let Some(text) = function.ok().as_ref().and_then(text_of) else {
-                self.problem(&["reshape"], format!("entry {} {NO_FUNCTION}", place + 1));
+                self.problem(&["reshape"], format!("entry {} {NO_FUNCTION}", index + 1));
                 break;
             };
             texts.push(text.split_whitespace().collect());

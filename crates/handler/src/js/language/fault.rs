@@ -14,7 +14,7 @@ pub struct Explained {
     /// The kind of fault.
     pub kind: HandlerFaultKind,
     /// File, line and column.
-    pub place: Option<(String, u32, u32)>,
+    pub location: Option<(String, u32, u32)>,
     /// A human-readable message.
     pub message: String,
     /// The stack trace, innermost frame first, one per line. Empty if unknown.
@@ -25,12 +25,12 @@ pub struct Explained {
 pub fn explain(error: Error, thrown: &Value<'_>, files: &BTreeMap<String, String>) -> Explained {
     let stack = thrown.as_exception().and_then(Exception::stack);
     let stack = bounded(stack.unwrap_or_default(), STACK_MAX);
-    let (place, message) = describe(error, thrown, files);
+    let (position, message) = describe(error, thrown, files);
     let kind = match message.as_str() {
         "RangeError: Maximum call stack size exceeded" => HandlerFaultKind::StackLimit,
         _ => HandlerFaultKind::Exception,
     };
-    Explained { kind, place, message, stack }
+    Explained { kind, location: position, message, stack }
 }
 
 fn describe(
@@ -47,9 +47,9 @@ fn describe(
                 .get::<_, String>("name")
                 .unwrap_or_else(|_| "Error".to_owned());
             let message = exception.message().unwrap_or_default();
-            let place = exception.stack().and_then(|stack| place_in(&stack, files));
+            let location = exception.stack().and_then(|stack| location_in(&stack, files));
             forget_exception(thrown.ctx());
-            (place, bounded(format!("{name}: {message}"), MESSAGE_MAX))
+            (location, bounded(format!("{name}: {message}"), MESSAGE_MAX))
         }
         Type::Object => {
             let shown = thrown.ctx().json_stringify(thrown.clone());
@@ -86,17 +86,17 @@ fn bounded(mut message: String, max: usize) -> String {
 }
 
 /// The innermost position of a stack trace that is in one of these files.
-pub fn place_in(stack: &str, files: &BTreeMap<String, String>) -> Option<(String, u32, u32)> {
-    stack.lines().find_map(|line| frame_place(line, files))
+pub fn location_in(stack: &str, files: &BTreeMap<String, String>) -> Option<(String, u32, u32)> {
+    stack.lines().find_map(|line| frame_location(line, files))
 }
 
 /// Parses the position of a stack frame: `at name (file:line:column)` or `at file:line:column`.
-fn frame_place(line: &str, files: &BTreeMap<String, String>) -> Option<(String, u32, u32)> {
-    let place = line.trim().trim_end_matches(')');
-    let place =
-        place.rsplit_once('(').map_or_else(|| place.trim_start_matches("at "), |(_, place)| place);
-    let (place, column) = place.rsplit_once(':')?;
-    let (file, line) = place.rsplit_once(':')?;
+fn frame_location(line: &str, files: &BTreeMap<String, String>) -> Option<(String, u32, u32)> {
+    let location = line.trim().trim_end_matches(')');
+    let location =
+        location.rsplit_once('(').map_or_else(|| location.trim_start_matches("at "), |(_, location)| location);
+    let (location, column) = location.rsplit_once(':')?;
+    let (file, line) = location.rsplit_once(':')?;
     files
         .contains_key(file)
         .then(|| Some((file.to_owned(), line.parse().ok()?, column.parse().ok()?)))?

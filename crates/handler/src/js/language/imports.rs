@@ -1,7 +1,7 @@
 //! Resolves imports. Only built-in modules and files in the handler directory can be imported.
 
 use super::built_in::BuiltIn;
-use super::sources::{locate, place_of, resolve};
+use super::sources::{locate, location_of, resolve};
 use super::typescript;
 use crate::js::process::protocol::Problem;
 use rquickjs::loader::{ImportAttributes, Loader, Resolver};
@@ -29,7 +29,7 @@ impl Scripts {
                 Ok(stripped) => *text = stripped,
                 Err((at, message)) => problems.push(Problem {
                     file: file.clone(),
-                    place: place_of(text, at),
+                    place: location_of(text, at),
                     message,
                 }),
             }

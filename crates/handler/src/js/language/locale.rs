@@ -2,7 +2,7 @@
 //!
 //! Calls that pass them are found in the source when a module loads, and detected when they run.
 
-use super::sources::place_of;
+use super::sources::location_of;
 use crate::js::process::protocol::Problem;
 use oxc_allocator::Allocator;
 use oxc_ast::AstKind;
@@ -54,7 +54,7 @@ pub fn find(file: &str, source: &str) -> Vec<Problem> {
     calls.visit_program(&Parser::new(&allocator, source, SourceType::mjs()).parse().program);
     let problem = |(at, method): (u32, &str)| Problem {
         file: file.into(),
-        place: place_of(source, at as usize),
+        place: location_of(source, at as usize),
         message: unsupported(method),
     };
     calls.0.into_iter().map(problem).collect()

@@ -316,12 +316,12 @@ impl Module {
     pub fn describe(&self, error: Error, thrown: &Value<'_>) -> HandlerFault {
         // Check this first, because inspecting the thrown value also allocates.
         let was_refused = self.memory.was_refused();
-        let Explained { kind, place, message, stack } = fault::explain(error, thrown, &self.files);
+        let Explained { kind, location: position, message, stack } = fault::explain(error, thrown, &self.files);
         if was_refused {
             let message = "the handler used more memory than allowed";
-            return self.fault(HandlerFaultKind::MemoryLimit, place, message, stack);
+            return self.fault(HandlerFaultKind::MemoryLimit, position, message, stack);
         }
-        self.fault(kind, place, &message, stack)
+        self.fault(kind, position, &message, stack)
     }
 
     /// The line of source code at which a fault occurred.
@@ -332,13 +332,13 @@ impl Module {
 
     /// Creates a fault at the position given by a stack trace.
     pub fn fault_at(&self, kind: HandlerFaultKind, message: &str, stack: &str) -> HandlerFault {
-        self.fault(kind, fault::place_in(stack, &self.files), message, stack.to_owned())
+        self.fault(kind, fault::location_in(stack, &self.files), message, stack.to_owned())
     }
 
     fn fault(
         &self,
         kind: HandlerFaultKind,
-        place: Option<(String, u32, u32)>,
+        location: Option<(String, u32, u32)>,
         message: &str,
         stack: String,
     ) -> HandlerFault {
@@ -346,7 +346,7 @@ impl Module {
         let shift = |file: &str, line: u32| {
             if let (1, Ok(forms)) = (line, self.forms.as_ref()) { forms.shift(file) } else { 0 }
         };
-        let Some((file, line, column)) = place else {
+        let Some((file, line, column)) = location else {
             return HandlerFault::new(kind, format!("{}: {message}", self.file));
         };
         let column = column.saturating_sub(shift(&file, line)).max(1);

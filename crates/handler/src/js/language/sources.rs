@@ -52,28 +52,28 @@ pub struct Sources {
 
 impl Sources {
     /// Reads a directory, with blocking I/O.
-    pub fn read(folder: &Path) -> Result<Sources, Vec<Problem>> {
-        Sources::read_also(folder, &|_| false)
+    pub fn read(directory: &Path) -> Result<Sources, Vec<Problem>> {
+        Sources::read_also(directory, &|_| false)
     }
 
     /// Like [`Sources::read`], and adds the `*.mjs` files whose paths `is_wanted` accepts. That is
     /// for files that are imported only from another directory.
     pub fn read_also(
-        folder: &Path,
+        directory: &Path,
         is_wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Sources, Vec<Problem>> {
-        let mut attempts = (0..ATTEMPTS_MAX).map(|_| Reading::of(folder, is_wanted));
+        let mut attempts = (0..ATTEMPTS_MAX).map(|_| Reading::of(directory, is_wanted));
         let Some(Reading { sources, problems, .. }) = attempts.find(Reading::is_current) else {
-            let message = format!("the links in {} keep changing: try again", folder.display());
+            let message = format!("the links in {} keep changing: try again", directory.display());
             return Err(vec![problem("", message)]);
         };
-        Sources::with_modules(sources.files, problems, &folder.display().to_string())
+        Sources::with_modules(sources.files, problems, &directory.display().to_string())
     }
 
-    /// The sources of a directory that was uploaded. `folder` names it in messages.
+    /// The sources of a directory that was uploaded. `directory` names it in messages.
     pub fn uploaded(
         files: BTreeMap<String, String>,
-        folder: &str,
+        directory: &str,
     ) -> Result<Sources, Vec<Problem>> {
         let is_source =
             |file: &&String| [".js", ".mjs", ".ts"].iter().any(|end| file.ends_with(end));
@@ -82,11 +82,11 @@ impl Sources {
             .collect();
         let bytes: usize = files.values().map(String::len).sum();
         if bytes as u64 > BYTES_MAX {
-            let message = format!("{folder} has more than {} MiB of sources", BYTES_MAX >> 20);
+            let message = format!("{directory} has more than {} MiB of sources", BYTES_MAX >> 20);
             problems.push(problem("", message));
         }
         if problems.is_empty() {
-            Sources::with_modules(files, problems, folder)
+            Sources::with_modules(files, problems, directory)
         } else {
             Err(problems)
         }
@@ -95,7 +95,7 @@ impl Sources {
     fn with_modules(
         files: BTreeMap<String, String>,
         mut problems: Vec<Problem>,
-        folder: &str,
+        directory: &str,
     ) -> Result<Sources, Vec<Problem>> {
         let mut sources = Sources { files, modules: Vec::new() };
         for (file, text) in sources.files.iter().filter(|(file, _)| !file.contains('/')) {
@@ -121,7 +121,7 @@ impl Sources {
         if sources.modules.is_empty() && problems.is_empty() {
             problems.push(problem(
                 "",
-                format!("{folder} contains no module (a file such as account.js)"),
+                format!("{directory} contains no module (a file such as account.js)"),
             ));
         }
         if problems.is_empty() { Ok(sources) } else { Err(problems) }
@@ -211,18 +211,18 @@ struct Reading {
 }
 
 impl Reading {
-    fn of(folder: &Path, is_wanted: &dyn Fn(&str) -> bool) -> Reading {
-        let root = std::fs::canonicalize(folder).ok();
+    fn of(directory: &Path, is_wanted: &dyn Fn(&str) -> bool) -> Reading {
+        let root = std::fs::canonicalize(directory).ok();
         let mut reading = Reading {
-            root: root.clone().unwrap_or_else(|| folder.to_owned()),
+            root: root.clone().unwrap_or_else(|| directory.to_owned()),
             sources: Sources::default(),
             problems: Vec::new(),
             bytes_left: BYTES_MAX,
             typed: Vec::new(),
             unread: BTreeMap::new(),
-            links: vec![(folder.to_owned(), root)],
+            links: vec![(directory.to_owned(), root)],
         };
-        reading.folder(folder, "", 0, true);
+        reading.directory(directory, "", 0, true);
         reading.typescript();
         reading.named_mjs(is_wanted);
         reading
@@ -249,14 +249,14 @@ impl Reading {
     /// Reads a directory recursively. Links to directories are not followed below another such
     /// link, where they could form a cycle or multiply, or in `node_modules`, which some package
     /// managers fill with them.
-    fn folder(&mut self, folder: &Path, below: &str, depth: usize, follows_links: bool) {
+    fn directory(&mut self, directory: &Path, below: &str, depth: usize, follows_links: bool) {
         let entries =
-            std::fs::read_dir(folder).and_then(|entries| entries.collect::<Result<Vec<_>, _>>());
+            std::fs::read_dir(directory).and_then(|entries| entries.collect::<Result<Vec<_>, _>>());
         let entries = match entries {
             Ok(entries) => entries,
             Err(error) => {
                 let what =
-                    if below.is_empty() { &folder.display().to_string() } else { "the directory" };
+                    if below.is_empty() { &directory.display().to_string() } else { "the directory" };
                 return self
                     .problems
                     .push(problem(below, format!("{what} cannot be read: {error}")));
@@ -270,7 +270,7 @@ impl Reading {
             let follows_links = follows_links && name != "node_modules";
             let path = if below.is_empty() { name } else { format!("{below}/{name}") };
             let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
-            let is_followed = is_link && self.note_link(folder, entry.path()) && follows_links;
+            let is_followed = is_link && self.note_link(directory, entry.path()) && follows_links;
             if is_followed || entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 if depth == DIRECTORY_DEPTH_MAX {
                     self.problems.push(problem(
@@ -280,7 +280,7 @@ impl Reading {
                         ),
                     ));
                 } else {
-                    self.folder(&entry.path(), &path, depth + 1, follows_links && !is_link);
+                    self.directory(&entry.path(), &path, depth + 1, follows_links && !is_link);
                 }
             } else if path.ends_with(".js") {
                 self.file(&entry.path(), path);
@@ -314,17 +314,17 @@ impl Reading {
         let mut open: Vec<String> = self.sources.files.keys().chain(wanted).cloned().collect();
         open.retain(|path| !path.contains("node_modules/") || path.ends_with(".mjs"));
         open.sort_by_key(|path| std::cmp::Reverse(path.matches('/').count()));
-        let mut seen = BTreeSet::new();
+        let mut visited = BTreeSet::new();
         while let Some(path) = open.pop() {
             if let Some(file) = self.unread.remove(&path) {
                 self.helper(&file, path.clone());
             }
             let files = &self.sources.files;
-            let Some(text) = files.get(&path).filter(|_| seen.insert(path.clone())) else {
+            let Some(text) = files.get(&path).filter(|_| visited.insert(path.clone())) else {
                 continue;
             };
             open.extend(quoted_paths(text).filter_map(|name| {
-                let unread = Some(beside(&path, name)).filter(|it| self.unread.contains_key(it));
+                let unread = Some(sibling(&path, name)).filter(|it| self.unread.contains_key(it));
                 unread.or_else(|| resolve(files, &path, name).ok())
             }));
         }
@@ -390,7 +390,7 @@ pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Resu
             "cannot import \"{name}\": only files of this folder can be imported, by a path that starts with ./ or ../ (bundle an npm package into one file)"
         ));
     }
-    let path = beside(base, name);
+    let path = sibling(base, name);
     // A TypeScript file can also be imported without an extension, or as `.js`.
     let typed = format!("{}.ts", path.trim_end_matches(".js"));
     if files.contains_key(&path) {
@@ -414,7 +414,7 @@ pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Resu
 }
 
 /// Normalizes a path that is relative to the directory of `base`.
-pub fn beside(base: &str, name: &str) -> String {
+pub fn sibling(base: &str, name: &str) -> String {
     let mut path: Vec<&str> = base.split('/').collect();
     path.pop();
     for step in name.split('/') {
@@ -449,11 +449,11 @@ pub fn locate(source: &str, words: &[&str]) -> Option<(u32, u32)> {
         found = Some(at);
         from = at + word.len();
     }
-    place_of(source, found?)
+    location_of(source, found?)
 }
 
 /// Converts a byte offset into a line and column.
-pub fn place_of(source: &str, at: usize) -> Option<(u32, u32)> {
+pub fn location_of(source: &str, at: usize) -> Option<(u32, u32)> {
     let before = source.get(..at)?;
     let line = before.matches('\n').count() + 1;
     let column = before.rsplit('\n').next().map_or(0, |line| line.chars().count()) + 1;

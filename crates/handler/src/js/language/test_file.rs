@@ -2,7 +2,7 @@
 //! I/O: `quokka:test` delegates every operation to a [`Stage`].
 
 use super::evaluate::evaluate;
-use super::fault::{explain, place_in};
+use super::fault::{explain, location_in};
 use super::imports::{Imports, Scripts};
 use super::sources::{Sources, reachable_texts};
 use super::{locale, scratch, web};
@@ -29,7 +29,7 @@ const DOCUMENT_MAX: usize = 64 << 20;
 /// Performs the operations that tests request.
 pub trait Stage {
     /// Performs one operation. `undefined` arguments are `None`. An error is thrown in the test.
-    fn ask(&mut self, question: &str, documents: &[Option<Json>]) -> Result<Reply, String>;
+    fn request(&mut self, request: &str, documents: &[Option<Json>]) -> Result<Reply, String>;
 }
 
 /// The result of an operation.
@@ -55,14 +55,14 @@ pub struct Thrown {
     /// A human-readable message.
     pub message: String,
     /// File, line and column of each stack frame, innermost first.
-    pub places: Vec<(String, u32, u32)>,
+    pub locations: Vec<(String, u32, u32)>,
 }
 
 impl From<Problem> for Thrown {
     fn from(Problem { file, place, message }: Problem) -> Thrown {
         Thrown {
             message,
-            places: place.map(|(line, column)| (file, line, column)).into_iter().collect(),
+            locations: place.map(|(line, column)| (file, line, column)).into_iter().collect(),
         }
     }
 }
@@ -96,7 +96,7 @@ impl TestFile {
         stage: Rc<RefCell<dyn Stage>>,
         time_limit: Duration,
     ) -> Result<TestFile, Thrown> {
-        let broken = |error: Error| Thrown { message: error.to_string(), places: Vec::new() };
+        let broken = |error: Error| Thrown { message: error.to_string(), locations: Vec::new() };
         let (runtime, imports) = (Runtime::new().map_err(broken)?, Imports::new(library.0.clone()));
         let began = Rc::new(Cell::new(Instant::now()));
         let watched = began.clone();
@@ -112,7 +112,7 @@ impl TestFile {
             for file in [MODULE, file] {
                 evaluate(&ctx, file, &imports).map_err(|mut problems| {
                     let mut thrown = Thrown::from(problems.remove(0));
-                    thrown.places.retain(|(file, ..)| file != MODULE);
+                    thrown.locations.retain(|(file, ..)| file != MODULE);
                     thrown
                 })?;
             }
@@ -130,12 +130,12 @@ impl TestFile {
             let is_late = self.began.replace(Instant::now()).elapsed() > self.time_limit;
             let explained = explain(error, &ctx.catch(), &self.imports.files);
             let frames = explained.stack.lines().filter(|line| !line.contains(MODULE));
-            let places = frames.filter_map(|line| place_in(line, &self.imports.files)).collect();
+            let positions = frames.filter_map(|line| location_in(line, &self.imports.files)).collect();
             let message = match is_late {
                 true => format!("the test took more than {:?} (--timeout)", self.time_limit),
                 false => explained.message.trim_start_matches("Error: ").to_owned(),
             };
-            Err(Thrown { message, places })
+            Err(Thrown { message, locations: positions })
         })
     }
 }
@@ -159,21 +159,21 @@ fn runner<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>, Error> {
 }
 
 fn offer<'js>(ctx: &Ctx<'js>, stage: Rc<RefCell<dyn Stage>>) -> Result<(), Error> {
-    let ask = move |ctx: Ctx<'js>, question: String, values: Rest<Value<'js>>| {
+    let request = move |ctx: Ctx<'js>, query: String, values: Rest<Value<'js>>| {
         let documents = write(&ctx, values.0)?;
-        let reply = stage.borrow_mut().ask(&question, &documents);
+        let reply = stage.borrow_mut().request(&query, &documents);
         let Reply { document, integers, refusal } =
             reply.map_err(|message| Exception::throw_message(&ctx, &message))?;
-        let told = Array::new(ctx.clone())?;
-        told.set(0, to_js(&ctx, &document, integers.as_deref().map(Integers::root))?)?;
+        let summary = Array::new(ctx.clone())?;
+        summary.set(0, to_js(&ctx, &document, integers.as_deref().map(Integers::root))?)?;
         if let Some((code, message)) = refusal {
-            told.set(1, code)?;
-            told.set(2, message)?;
+            summary.set(1, code)?;
+            summary.set(2, message)?;
         }
-        Ok::<_, Error>(told)
+        Ok::<_, Error>(summary)
     };
     let runner = Object::new(ctx.clone())?;
-    runner.set("ask", Function::new(ctx.clone(), ask)?)?;
+    runner.set("ask", Function::new(ctx.clone(), request)?)?;
     ctx.globals().set(MODULE, runner)
 }
 

@@ -164,11 +164,11 @@ impl<'js> Recording<'js> {
         integers: Option<&Integers>,
     ) -> Result<(), Error> {
         let slots = Array::new(ctx.clone())?;
-        let mut places = 0;
+        let mut positions = 0;
         let mut push = |raw: &Object<'js>, key: &Step, value: Value<'js>| {
             for part in [raw.clone().into_value(), key_value(ctx, key)?, value] {
-                slots.set(places, part)?;
-                places += 1;
+                slots.set(positions, part)?;
+                positions += 1;
             }
             Ok::<_, Error>(())
         };
@@ -212,19 +212,19 @@ impl<'js> Recording<'js> {
 
 impl<'js> Container<'js> {
     fn read(
-        told: &Array<'js>,
+        changes: &Array<'js>,
         write: Write<'_, 'js>,
         bytes_left: &mut usize,
     ) -> Written<Container<'js>> {
-        let path = told
+        let path = changes
             .get::<Array<'js>>(1)?
             .iter::<Value<'js>>()
             .map(|key| step(&key?))
             .collect::<Result<Vec<_>, Error>>()?;
-        let is_array = told.get(2)?;
+        let is_array = changes.get(2)?;
         let path_bytes: usize = path.iter().map(Step::key_bytes).sum();
         let (mut edits, mut left_out) = (Vec::new(), Vec::new());
-        for edit in told.get::<Array<'js>>(3)?.iter::<Array<'js>>() {
+        for edit in changes.get::<Array<'js>>(3)?.iter::<Array<'js>>() {
             let edit = edit?;
             let key = step(&edit.get::<Value<'js>>(1)?)?;
             let mut kind = match edit.get::<i32>(0)? {
@@ -233,7 +233,7 @@ impl<'js> Container<'js> {
                 _ => Kind::Remove,
             };
             let mut text = String::new();
-            if kind != Kind::Remove && !write(&mut text, edit.get(2)?, place(&key), path.len() + 1)?
+            if kind != Kind::Remove && !write(&mut text, edit.get(2)?, key_of(&key), path.len() + 1)?
             {
                 match kind {
                     _ if is_array => text.push_str("null"),
@@ -250,12 +250,12 @@ impl<'js> Container<'js> {
             edits.push(Changed { kind, key, text, before: edit.get(3)? });
         }
         Ok(Container {
-            raw: told.get(0)?,
+            raw: changes.get(0)?,
             path,
             is_array,
             edits,
             left_out,
-            counts: (told.get(4)?, told.get(5)?),
+            counts: (changes.get(4)?, changes.get(5)?),
         })
     }
 }
@@ -271,7 +271,7 @@ fn read<'js>(
     to_js(ctx, &Json::trusted(text), integers.map(|integers| integers.at(path.iter().chain([key]))))
 }
 
-fn place(step: &Step) -> Key<'_> {
+fn key_of(step: &Step) -> Key<'_> {
     match step {
         Step::Key(name) => Key::Name(name),
         // JavaScript arrays have fewer than 2^32 elements.
@@ -327,7 +327,7 @@ impl<'js> Changes<'js> {
         write: Write<'_, 'js>,
     ) -> Written<Prepared<'js>> {
         let edits = Array::new(ctx.clone())?;
-        let mut places = 0;
+        let mut positions = 0;
         let mut patch = String::from("[");
         let broken = || WriteError::Engine(Error::Unknown);
         for Container { raw, path, is_array, edits: changed, counts, .. } in self.0 {
@@ -386,8 +386,8 @@ impl<'js> Changes<'js> {
                     value,
                 ];
                 for part in parts {
-                    edits.set(places, part)?;
-                    places += 1;
+                    edits.set(positions, part)?;
+                    positions += 1;
                 }
             }
             if added != removed {

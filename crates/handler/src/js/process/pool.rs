@@ -11,7 +11,7 @@
 //! holds its states, and refers to them by name instead of sending them. If the process has evicted
 //! one, it says so and receives the full state.
 
-use super::places::{Place, Places};
+use super::slots::{Slot, Slots};
 use super::protocol::{
     ERROR_PREFIX, End, Flush, HEADER, Keep, LOG_PREFIX, Loading, Message, Named, Report,
     SUBCOMMAND, frame,
@@ -246,7 +246,7 @@ async fn log(errors: ChildStderr, is_quiet: bool) {
 pub struct Pool {
     start: Start,
     idle: Mutex<Vec<Worker>>,
-    pub(super) places: Arc<Places>,
+    pub(super) slots: Arc<Slots>,
     shared_calls: SharedCalls,
     /// The last name assigned to a resident state.
     last_name: AtomicU64,
@@ -258,7 +258,7 @@ impl Pool {
         Arc::new(Pool {
             start,
             idle: Mutex::new(vec![first]),
-            places: Places::new(processes),
+            slots: Slots::new(processes),
             shared_calls: SharedCalls::default(),
             last_name: AtomicU64::default(),
         })
@@ -307,7 +307,7 @@ impl Pool {
 
     /// Whether a command of a module is likely to hang on an entity.
     pub fn is_suspect(&self, module: usize, entity_id: &EntityId, command: &CommandName) -> bool {
-        self.places.is_suspect(module, entity_id, command)
+        self.slots.is_suspect(module, entity_id, command)
     }
 
     /// Runs a batch on one module, alone or in a call shared with other batches.
@@ -316,12 +316,12 @@ impl Pool {
         module: usize,
         work: Work,
     ) -> Result<Ran, HandlersUnavailable> {
-        if let Some(place) = self.places.take_free() {
-            return self.run_at(place, module, work).await;
+        if let Some(slot) = self.slots.take_free() {
+            return self.run_at(slot, module, work).await;
         }
         // A batch that may hang queues alone. One with a large state needs the process that holds
         // it.
-        let goes_alone = self.places.has_suspects() || !self.large(&work).is_empty();
+        let goes_alone = self.slots.has_suspects() || !self.large(&work).is_empty();
         if goes_alone || !self.shared_calls.admits(module, &work) {
             return self.run_alone(module, work).await;
         }
@@ -338,24 +338,24 @@ impl Pool {
         module: usize,
         work: Work,
     ) -> Result<Ran, HandlersUnavailable> {
-        let place = self.places.take(module, &work).await.ok_or_else(gone)?;
-        self.run_at(place, module, work).await
+        let slot = self.slots.take(module, &work).await.ok_or_else(gone)?;
+        self.run_at(slot, module, work).await
     }
 
     /// Runs the batches that wait to share a call.
     async fn run_shared(self: Arc<Self>, module: usize) {
         let mut has_more = true;
-        while has_more && let Some(place) = self.places.take_healthy().await {
+        while has_more && let Some(slot) = self.slots.take_healthy().await {
             let call;
             (call, has_more) = self.shared_calls.next(module);
             let Some(mut call) = call else { continue };
             let pool = self.clone();
             tokio::spawn(async move {
                 // If commands have become suspect in the meantime, run the batches separately.
-                if !pool.places.has_suspects()
-                    && let Ok(Some(ran)) = pool.run_call(place, module, &mut call.work).await
+                if !pool.slots.has_suspects()
+                    && let Ok(Some(ran)) = pool.run_call(slot, module, &mut call.work).await
                 {
-                    return call.answer(ran);
+                    return call.respond(ran);
                 }
                 for (work, reply) in call.into_batches() {
                     let pool = pool.clone();
@@ -370,7 +370,7 @@ impl Pool {
     /// Attempts a shared call once. Returns `None` if it did not finish in time or ran out of room.
     async fn run_call(
         self: &Arc<Self>,
-        place: Place,
+        slot: Slot,
         module: usize,
         work: &mut Work,
     ) -> Result<Option<Ran>, HandlersUnavailable> {
@@ -385,21 +385,21 @@ impl Pool {
         self.shared_calls.note(module, work, sent.elapsed());
         let Ok(Ended::Reported(End::Done)) = ended else {
             drop(worker);
-            self.replace(place);
+            self.replace(slot);
             return Ok(None);
         };
         self.idle().push(worker);
         if outcomes.iter().any(|outcome| matches!(outcome, Outcome::NoRoom)) {
             return Ok(None);
         }
-        self.places.note(module, work, 0, &outcomes);
+        self.slots.note(module, work, 0, &outcomes);
         let states = follow(work, &mut States::new(&work.entities), &outcomes)?;
         Ok(Some(Ran { outcomes, states }))
     }
 
     async fn run_at(
         self: &Arc<Self>,
-        place: Place,
+        slot: Slot,
         module: usize,
         mut work: Work,
     ) -> Result<Ran, HandlersUnavailable> {
@@ -435,7 +435,7 @@ impl Pool {
             match worker.exchange(&message, &mut outcomes, total).await {
                 Ended::Reported(End::Done) => {
                     self.shared_calls.note(module, &work, sent.elapsed());
-                    self.places.note(module, &work, first, &outcomes);
+                    self.slots.note(module, &work, first, &outcomes);
                     let texts = follow(&work, &mut states, &outcomes[work.done - first..])?;
                     for Named { entity, after, .. } in names {
                         if let Some(text) = texts[entity]
@@ -484,8 +484,8 @@ impl Pool {
             }
             drop(worker);
         }
-        self.places.note(module, &work, first, &outcomes);
-        self.replace(place);
+        self.slots.note(module, &work, first, &outcomes);
+        self.replace(slot);
         let texts = follow(&work, &mut states, &outcomes[work.done - first..])?;
         Ok(Ran { outcomes, states: texts })
     }
@@ -511,14 +511,14 @@ impl Pool {
     }
 
     /// Starts a replacement process in the background, and then releases the slot.
-    pub(super) fn replace(self: &Arc<Self>, place: Place) {
+    pub(super) fn replace(self: &Arc<Self>, slot: Slot) {
         let pool = Arc::downgrade(self);
         tokio::spawn(async move {
             let Some(pool) = pool.upgrade() else { return };
             if let Ok(worker) = pool.start_one().await {
                 pool.idle().push(worker);
             }
-            drop(place);
+            drop(slot);
         });
     }
 }

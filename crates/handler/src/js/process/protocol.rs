@@ -19,7 +19,7 @@ use std::time::Duration;
 pub const SUBCOMMAND: &str = "handler-process";
 
 /// The directory from which the wrappers of views import their modules.
-pub const VIEWS_FOLDER: &str = "views/";
+pub const VIEWS_DIRECTORY: &str = "views/";
 
 /// The prefix of each line of a handler's console output.
 pub const LOG_PREFIX: &str = "console";

@@ -150,7 +150,7 @@ impl Call {
     }
 
     /// Sends each batch its part of the result.
-    pub fn answer(self, ran: Ran) {
+    pub fn respond(self, ran: Ran) {
         let (mut outcomes, mut states) = (ran.outcomes.into_iter(), ran.states.into_iter());
         for Part { entities, tasks, reply, .. } in self.parts {
             let ran = Ran {
@@ -239,13 +239,13 @@ pub mod tests {
             outcomes: call.work.tasks.iter().map(rejected).collect(),
             states: call.work.entities.iter().map(|entity| Some(name(entity))).collect(),
         };
-        call.answer(ran);
+        call.respond(ran);
         for (entities, (_, mut ran)) in batches.iter().zip(waiting) {
             let Ran { outcomes, states } = ran.try_recv().unwrap().unwrap();
             let names: Vec<Json> =
                 entities.iter().map(|id| Json::trusted(format!("\"{id}\""))).collect();
-            let told = names.iter().map(|name| Outcome::Rejected { rejection: name.clone() });
-            assert_eq!(outcomes, told.collect::<Vec<_>>());
+            let summary = names.iter().map(|name| Outcome::Rejected { rejection: name.clone() });
+            assert_eq!(outcomes, summary.collect::<Vec<_>>());
             assert_eq!(states, names.into_iter().map(Some).collect::<Vec<_>>());
         }
     }

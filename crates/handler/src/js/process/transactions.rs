@@ -26,7 +26,7 @@ impl Pool {
         sequence: Sequence,
         module_of: impl Fn(&EntityType) -> Option<usize>,
     ) -> Result<Transacted, HandlersUnavailable> {
-        let place = self.places.take_healthy().await.ok_or_else(gone)?;
+        let slot = self.slots.take_healthy().await.ok_or_else(gone)?;
         let mut worker = self.worker(|_| 0).await?;
         let message = encode(&Message::Transact(Cow::Borrowed(&sequence)))?;
         let Sequence { roots, .. } = sequence;
@@ -38,7 +38,7 @@ impl Pool {
                 if let Some(Root { entity, invocation }) = roots.get(finished.len())
                     && let Some(module) = module_of(&entity.entity_type)
                 {
-                    self.places.note_failure(module, &entity.entity_id, &invocation.command);
+                    self.slots.note_failure(module, &entity.entity_id, &invocation.command);
                 }
                 1
             }
@@ -50,7 +50,7 @@ impl Pool {
         };
         match ended {
             Ended::Reported(End::Done | End::Paused | End::Stuck) => self.idle().push(worker),
-            Ended::Reported(_) | Ended::Died(_) => self.replace(place),
+            Ended::Reported(_) | Ended::Died(_) => self.replace(slot),
         }
         Ok(Transacted { finished, stuck })
     }
@@ -62,7 +62,7 @@ impl Pool {
         work: Work,
         journal: &[Entry],
     ) -> Result<Progress, HandlersUnavailable> {
-        let place = self.places.take(module, &work).await.ok_or_else(gone)?;
+        let slot = self.slots.take(module, &work).await.ok_or_else(gone)?;
         let message =
             encode(&Message::Step { module, work: Cow::Borrowed(&work), journal: journal.into() })?;
         let (mut results, mut attempts) = (Vec::new(), 0);
@@ -85,11 +85,11 @@ impl Pool {
             }
         };
         if let Progress::Finished(outcome) = &progress {
-            self.places.note(module, &work, 0, std::slice::from_ref(outcome));
+            self.slots.note(module, &work, 0, std::slice::from_ref(outcome));
         }
         match worker {
             Some(worker) => self.idle().push(worker),
-            None => self.replace(place),
+            None => self.replace(slot),
         }
         Ok(progress)
     }

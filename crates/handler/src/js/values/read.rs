@@ -1,6 +1,6 @@
 //! Parses JSON into JavaScript values.
 
-use crate::integers::Place;
+use crate::integers::SchemaNode;
 use quokka_core::Json;
 use quokka_core::json::SAFE_INTEGER_MAX;
 use rquickjs::object::Property;
@@ -8,21 +8,21 @@ use rquickjs::{Array, Atom, BigInt, Ctx, Error, Object, Value};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use std::fmt;
 
-/// Parses a document, or the part of one at `place`. Fails only if the engine is out of memory, and
+/// Parses a document, or the part of one at `node`. Fails only if the engine is out of memory, and
 /// leaves its exception pending.
 ///
-/// `place` determines which integers are always `BigInt`. Integers that a Number cannot represent
+/// `node` determines which integers are always `BigInt`. Integers that a Number cannot represent
 /// become `BigInt` anywhere.
 pub fn to_js<'js>(
     ctx: &Ctx<'js>,
     json: &Json,
-    place: Option<Place<'_>>,
+    location: Option<SchemaNode<'_>>,
 ) -> Result<Value<'js>, Error> {
     let text = json.as_str();
-    let place = place.filter(|place| !place.is_empty());
-    if place.is_some() || has_long_number(text.as_bytes()) {
+    let location = location.filter(|location| !location.is_empty());
+    if location.is_some() || has_long_number(text.as_bytes()) {
         let mut reader = serde_json::Deserializer::from_str(text);
-        return Build { ctx, place }.deserialize(&mut reader).map_err(|_| Error::Exception);
+        return Build { ctx, node: location }.deserialize(&mut reader).map_err(|_| Error::Exception);
     }
     // One extra byte for the terminator that the engine requires.
     let mut bytes = Vec::with_capacity(text.len() + 1);
@@ -47,19 +47,19 @@ pub(super) fn has_long_number(text: &[u8]) -> bool {
 struct Build<'a, 'js> {
     ctx: &'a Ctx<'js>,
     /// The value's location, or `None` if the schema declares no `BigInt` at or below it.
-    place: Option<Place<'a>>,
+    node: Option<SchemaNode<'a>>,
 }
 
 impl<'a, 'js> Build<'a, 'js> {
-    fn below(&self, step: impl FnOnce(&Place<'a>) -> Place<'a>) -> Build<'a, 'js> {
+    fn below(&self, step: impl FnOnce(&SchemaNode<'a>) -> SchemaNode<'a>) -> Build<'a, 'js> {
         Build {
             ctx: self.ctx,
-            place: self.place.as_ref().map(step).filter(|place| !place.is_empty()),
+            node: self.node.as_ref().map(step).filter(|node| !node.is_empty()),
         }
     }
 
     fn is_big(&self) -> bool {
-        self.place.as_ref().is_some_and(Place::is_big)
+        self.node.as_ref().is_some_and(SchemaNode::is_big)
     }
 }
 
@@ -114,7 +114,7 @@ impl<'de, 'js> Visitor<'de> for Build<'_, 'js> {
         let array = Array::new(self.ctx.clone()).map_err(serde::de::Error::custom)?;
         let mut index = 0;
         while let Some(element) =
-            elements.next_element_seed(self.below(|place| place.element(index)))?
+            elements.next_element_seed(self.below(|node| node.element(index)))?
         {
             array.set(index, element).map_err(serde::de::Error::custom)?;
             index += 1;
@@ -125,7 +125,7 @@ impl<'de, 'js> Visitor<'de> for Build<'_, 'js> {
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value<'js>, A::Error> {
         let object = Object::new(self.ctx.clone()).map_err(serde::de::Error::custom)?;
         while let Some(key) = members.next_key::<std::borrow::Cow<'de, str>>()? {
-            let member = members.next_value_seed(self.below(|place| place.member(&key)))?;
+            let member = members.next_value_seed(self.below(|node| node.member(&key)))?;
             let atom = Atom::from_str(self.ctx.clone(), &key).map_err(serde::de::Error::custom)?;
             // Define rather than set, so that keys such as "__proto__" and "constructor" are plain
             // data.

@@ -31,7 +31,7 @@ const BYTES_MAX: usize = 1 << 20;
 /// The currently loaded keys.
 #[derive(Debug)]
 pub struct Keys {
-    place: Source,
+    source: Source,
     /// `None` until the first successful load.
     known: ArcSwap<Option<Vec<Arc<Key>>>>,
     is_missed: Notify,
@@ -71,16 +71,16 @@ struct Document {
 
 impl Keys {
     /// The keys in a file or at a URL. Nothing is loaded yet.
-    pub fn new(place: &str) -> Result<Keys, String> {
-        let place = match http_url(place) {
+    pub fn new(address: &str) -> Result<Keys, String> {
+        let address = match http_url(address) {
             Some(url) => Source::Address(url),
-            None if place.is_empty() => {
+            None if address.is_empty() => {
                 return Err("is empty: set it to the file or URL of a JSON Web Key Set".into());
             }
-            None => Source::File(place.into()),
+            None => Source::File(address.into()),
         };
         Ok(Keys {
-            place,
+            source: address,
             known: ArcSwap::default(),
             is_missed: Notify::new(),
             loads: watch::Sender::default(),
@@ -114,7 +114,7 @@ impl Keys {
 
     /// Starts with the keys of `others`, if both have the same source.
     pub fn take_over(&self, others: &Keys) {
-        if self.place == others.place {
+        if self.source == others.source {
             self.known.store(others.known.load_full());
         }
     }
@@ -136,7 +136,7 @@ impl Keys {
     /// Loads the keys once.
     pub async fn read(&self) -> Result<Change, String> {
         self.loads.send_modify(|loads| loads.started += 1);
-        let change = self.place.key_set().await.map(|set| self.activate(set));
+        let change = self.source.key_set().await.map(|set| self.activate(set));
         self.loads.send_modify(|loads| {
             loads.finished = loads.started;
             loads.has_last_failed = change.is_err();
@@ -239,10 +239,10 @@ mod tests {
 
     #[test]
     fn a_discovery_document_cannot_downgrade_to_http() {
-        let place = Keys::new("https://127.0.0.1/discovery").unwrap().place;
-        assert!(place.follow("https://127.0.0.1/keys").is_ok());
+        let source = Keys::new("https://127.0.0.1/discovery").unwrap().source;
+        assert!(source.follow("https://127.0.0.1/keys").is_ok());
         for uri in ["http://127.0.0.1/keys", "file:///keys.json", "keys.json"] {
-            assert!(place.follow(uri).is_err(), "{uri}");
+            assert!(source.follow(uri).is_err(), "{uri}");
         }
     }
 }

@@ -258,7 +258,7 @@ async fn nested_claims_and_lists_reach_roles_and_handlers() {
         jwt.claims.push("app.plan".into());
     };
     let (callers, _keys) = callers_with(&issuer, nest).await;
-    let ask = |tenants: Value| {
+    let request = |tenants: Value| {
         let realm = json!({"roles": ["admin", "own"]});
         let changes = json!({"realm_access": realm, "app": {"plan": "pro"}, "tenant": tenants});
         let access = callers.recognise(token_with(&issuer, changes).as_bytes()).unwrap();
@@ -269,12 +269,12 @@ async fn nested_claims_and_lists_reach_roles_and_handlers() {
         (ids.collect::<Vec<_>>().join(" "), known["claims"].clone())
     };
     assert_eq!(
-        ask(json!(["a", 7, "b-c", ["d"], {"d": "d"}, null])),
+        request(json!(["a", 7, "b-c", ["d"], {"d": "d"}, null])),
         ("a-1 7-1".into(), json!({"app.plan": "pro", "tenant": ["a", "7", "b-c"]}))
     );
-    assert_eq!(ask(json!([])), (String::new(), json!({"app.plan": "pro", "tenant": []})));
+    assert_eq!(request(json!([])), (String::new(), json!({"app.plan": "pro", "tenant": []})));
     let many = (0..200).map(|number| format!("{number:032}")).chain(["d".to_owned()]);
-    assert_eq!(ask(many.collect()), ("d-1".into(), json!({"app.plan": "pro"})));
+    assert_eq!(request(many.collect()), ("d-1".into(), json!({"app.plan": "pro"})));
     let not_nested = callers.recognise(token_with(&issuer, json!({})).as_bytes()).unwrap();
     assert!(!not_nested.allows(Right::Read("account")));
 }

@@ -129,11 +129,11 @@ fn in_archive_url(text: &str) -> Option<String> {
     if url.port().is_some() {
         return Some("has a port after the bucket name: set the server in AWS_ENDPOINT".into());
     }
-    let folder = url.to_file_path().ok().filter(|folder| !folder.exists())?;
+    let directory = url.to_file_path().ok().filter(|directory| !directory.exists())?;
     if !text.starts_with("file:/") || text.starts_with("file:///./") {
-        return Some(format!("would resolve to {}: use an absolute path", folder.display()));
+        return Some(format!("would resolve to {}: use an absolute path", directory.display()));
     }
-    in_path(&folder.to_string_lossy())
+    in_path(&directory.to_string_lossy())
 }
 
 #[cfg(test)]
@@ -174,8 +174,8 @@ mod tests {
 
     #[test]
     fn unusual_but_correct_values_are_accepted() {
-        let folder = tempfile::tempdir().unwrap();
-        let used_before = folder.path().join("q.sqlite\r");
+        let directory = tempfile::tempdir().unwrap();
+        let used_before = directory.path().join("q.sqlite\r");
         std::fs::write(&used_before, "").unwrap();
         for (key, text) in [
             ("storage.url", &*format!("sqlite:{}", used_before.display())),

@@ -7,7 +7,7 @@ use super::releases::deployment;
 use crate::http::protocol::{
     Chunk, Code, HttpResult, Problem, RequestBody, json, request, streamed,
 };
-use crate::http::state::deployment::StatusWithCode;
+use crate::http::state::releases::StatusWithCode;
 use crate::http::state::{App, Shared};
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -15,12 +15,12 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
 use quokka_engine::cluster;
 use quokka_engine::cluster::link::{MEDIA_TYPE, TAKES_BUNDLES, TAKES_CALLERS};
-use quokka_views::Question;
+use quokka_views::ProgressRequest;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
 /// The maximum size of a request from another node. A heartbeat can describe 4096 shards.
-const QUESTION_BYTES_MAX: usize = 1 << 20;
+const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// How many chunks are buffered between a link and its connection.
 const CHUNKS: usize = 4;
 
@@ -28,7 +28,7 @@ const CHUNKS: usize = 4;
 pub async fn status(shared: &Shared, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let code = async {
-        let deployment = shared.app.deployment.as_ref()?;
+        let deployment = shared.app.releases.as_ref()?;
         Some((deployment.served().0, deployment.others().await))
     };
     let (status, code) = tokio::join!(shared.app.cluster.status_with_programs(), code);
@@ -51,13 +51,13 @@ fn check_peer(app: &App, parts: &Parts) -> Result<(), Problem> {
 }
 
 /// Authenticates another node and parses its request.
-async fn question<T: DeserializeOwned>(
+async fn read_node_request<T: DeserializeOwned>(
     shared: &Shared,
     parts: &Parts,
     body: impl RequestBody,
 ) -> Result<T, Problem> {
     check_peer(&shared.app, parts)?;
-    let text = shared.read_body(body, QUESTION_BYTES_MAX).await?;
+    let text = shared.read_body(body, REQUEST_BYTES_MAX).await?;
     serde_json::from_slice(&text)
         .map_err(|error| Problem::invalid_request(format!("invalid cluster request: {error}")))
 }
@@ -65,44 +65,44 @@ async fn question<T: DeserializeOwned>(
 /// `POST /v1/cluster/heartbeat`: receives a heartbeat, or returns this process's identity.
 pub async fn heartbeat(shared: &Shared, parts: &Parts, body: impl RequestBody) -> HttpResult {
     let cluster = &shared.app.cluster;
-    match question(shared, parts, body).await? {
+    match read_node_request(shared, parts, body).await? {
         // A refusal is returned as data, because the sender needs to know its kind.
-        cluster::Question::Heartbeat(beat) => json::respond(&cluster.hear(&beat).await),
-        cluster::Question::Bare(beat) => match cluster.hear(&beat).await {
+        cluster::HeartbeatRequest::Heartbeat(beat) => json::respond(&cluster.hear(&beat).await),
+        cluster::HeartbeatRequest::Bare(beat) => match cluster.hear(&beat).await {
             Ok(reply) => json::respond(&reply),
             Err(refusal) => Err(Problem::new(Code::Forbidden, refusal.to_string())),
         },
-        cluster::Question::Identity => json::respond(&cluster.identity()),
+        cluster::HeartbeatRequest::Identity => json::respond(&cluster.identity()),
     }
 }
 
 /// `POST /v1/cluster/view`: whether a view that this node updates has progressed as far as another
 /// node needs.
-pub async fn answer_view_question(
+pub async fn confirm_view(
     shared: &Shared,
     parts: &Parts,
     body: impl RequestBody,
 ) -> HttpResult {
-    let question: Question = question(shared, parts, body).await?;
-    json::respond(&shared.app.views.answer(&question).await)
+    let request: ProgressRequest = read_node_request(shared, parts, body).await?;
+    json::respond(&shared.app.views.confirm_progress(&request).await)
 }
 
 /// `POST /v1/cluster/changes`: the rows that this node has changed in a view, if it updates it.
-pub async fn answer_changes_question(
+pub async fn report_changes(
     shared: &Shared,
     parts: &Parts,
     body: impl RequestBody,
 ) -> HttpResult {
-    json::respond(&shared.app.views.changes(&question(shared, parts, body).await?))
+    json::respond(&shared.app.views.changes(&read_node_request(shared, parts, body).await?))
 }
 
 /// `POST /v1/cluster/archive`: whether this node can see a file that another node wrote.
-pub async fn answer_archive_question(
+pub async fn confirm_archive(
     shared: &Shared,
     parts: &Parts,
     body: impl RequestBody,
 ) -> HttpResult {
-    let probe = question(shared, parts, body).await?;
+    let probe = read_node_request(shared, parts, body).await?;
     match &shared.app.archiver {
         Some(archiver) => json::respond(&archiver.sees(probe).await),
         None => json::respond(&false),
@@ -110,15 +110,15 @@ pub async fn answer_archive_question(
 }
 
 /// `POST /v1/cluster/code`: reports this node's code, or takes part in a deploy.
-pub async fn answer_code_question(
+pub async fn report_code(
     shared: &Shared,
     parts: &Parts,
     body: impl RequestBody,
 ) -> HttpResult {
-    let (question, deployment) = (question(shared, parts, body).await?, deployment(shared)?);
+    let (request, deployment) = (read_node_request(shared, parts, body).await?, deployment(shared)?);
     // Spawned, so that loading continues if the other node stops waiting.
-    let answer = tokio::spawn(async move { deployment.answer(question).await }).await;
-    json::respond(&answer.map_err(|error| Problem::internal(error.to_string()))?)
+    let response = tokio::spawn(async move { deployment.respond(request).await }).await;
+    json::respond(&response.map_err(|error| Problem::internal(error.to_string()))?)
 }
 
 /// `POST /v1/cluster/link`: streams frames in the request and response bodies until either side
@@ -142,8 +142,8 @@ pub async fn link(app: &App, parts: &Parts, body: impl RequestBody) -> HttpResul
     let (chunks, sent) = mpsc::channel(CHUNKS);
     let task = tokio::spawn(async move {
         let (frames, taken) = mpsc::channel(CHUNKS);
-        let (answers, given) = mpsc::channel(CHUNKS);
-        let talk = async { tokio::join!(cluster.serve_link(taken, answers), write(given, chunks)) };
+        let (responses, given) = mpsc::channel(CHUNKS);
+        let talk = async { tokio::join!(cluster.serve_link(taken, responses), write(given, chunks)) };
         let read = async {
             read(body, frames).await;
             // The other half ends once it sees that the channel is closed.

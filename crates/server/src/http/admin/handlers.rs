@@ -20,12 +20,12 @@ struct LoadedType {
 }
 
 /// `GET` and `POST /v1/admin/reshape`.
-pub async fn reshape(app: &App, parts: &Parts) -> HttpResult {
+pub async fn migrate(app: &App, parts: &Parts) -> HttpResult {
     request::parameters(parts.uri.query(), [])?;
     if parts.method == hyper::Method::POST {
-        app.reshaper.try_again().await.map_err(Problem::store)?;
+        app.migrator.try_again().await.map_err(Problem::store)?;
     }
-    json::respond(&app.reshaper.status().await.map_err(Problem::store)?)
+    json::respond(&app.migrator.status().await.map_err(Problem::store)?)
 }
 
 /// `POST /v1/admin/handlers/reload`.

@@ -2,7 +2,7 @@
 
 use crate::http::protocol::{Body, Code, HttpResult, NOT_READY, body, json, with_headers};
 use crate::http::state::Shared;
-use crate::http::state::deployment::{Deployment, OwnFiles, ServedCode};
+use crate::http::state::releases::{ReleaseService, OwnFiles, ServedCode};
 use hyper::Response;
 use hyper::header::CONTENT_TYPE;
 use quokka_core::EntityType;
@@ -70,7 +70,7 @@ pub async fn ready(shared: &Shared, access: &Access) -> HttpResult {
     }
     let code = async {
         let deployment =
-            shared.app.deployment.as_ref().filter(|_| !matches!(access, Access::Nobody))?;
+            shared.app.releases.as_ref().filter(|_| !matches!(access, Access::Nobody))?;
         Some(code_with_warnings(&**deployment).await)
     };
     let (is_storage_ready, code) = tokio::join!(shared.app.health.is_storage_ready(), code);
@@ -109,7 +109,7 @@ fn report_jobs(failures: &[Failure], reasons: &mut Vec<Reason>, warnings: &mut V
     }
 }
 
-async fn code_with_warnings(deployment: &dyn Deployment) -> (ServedCode, Vec<Reason>) {
+async fn code_with_warnings(deployment: &dyn ReleaseService) -> (ServedCode, Vec<Reason>) {
     let (others, (code, files)) = (deployment.others().await, deployment.served());
     let differs = others.values().any(|other| other.digest != code.digest).then_some(Reason {
         code: "code-differs",
@@ -165,7 +165,7 @@ pub async fn metrics(shared: &Shared) -> Response<Body> {
     metrics::queue_depth().set(app.partitions.queue_depth() as f64);
     metrics::oldest_append().set(app.partitions.oldest_append().as_secs_f64());
     let mut text = metrics::render(&app.metrics);
-    if let Some((code, _)) = shared.app.deployment.as_ref().map(|deployment| deployment.served()) {
+    if let Some((code, _)) = shared.app.releases.as_ref().map(|deployment| deployment.served()) {
         text += &metrics::node::code_info(code.release, &code.digest);
     }
     let response = body::response(text);

@@ -2,7 +2,7 @@
 
 use crate::http::policy::ListenAddress;
 use crate::http::protocol::{Code, HttpResult, Media, Problem, RequestBody, json, request};
-use crate::http::state::deployment::{Deployed, Deployment, ReleaseRequest};
+use crate::http::state::releases::{Deployed, ReleaseService, ReleaseRequest};
 use crate::http::state::{ReloadError, Shared};
 use crate::http::transport::Client;
 use hyper::http::request::Parts;
@@ -79,10 +79,10 @@ pub async fn turn_off(
     .await
 }
 
-pub(super) fn deployment(shared: &Shared) -> Result<Arc<dyn Deployment>, Problem> {
+pub(super) fn deployment(shared: &Shared) -> Result<Arc<dyn ReleaseService>, Problem> {
     shared
         .app
-        .deployment
+        .releases
         .clone()
         .ok_or_else(|| Problem::new(Code::NotFound, "this server has no releases"))
 }
@@ -92,7 +92,7 @@ fn enabled(
     shared: &Shared,
     address: &ListenAddress,
     access: &Access,
-) -> Result<Arc<dyn Deployment>, Problem> {
+) -> Result<Arc<dyn ReleaseService>, Problem> {
     let deployment = deployment(shared)?;
     let detail = if !deployment.is_enabled() {
         "deploys are disabled on this node: set handlers.deploy = true, and restart it"

@@ -11,11 +11,11 @@ use crate::http::transport::Outgoing;
 use hyper::http::request::Parts;
 use quokka_core::EntityKey;
 use quokka_core::tasks::{TaskKey, task_name};
-use quokka_engine::cluster::Asker;
+use quokka_engine::cluster::RequestSender;
 use quokka_engine::partition::CommandError;
 use quokka_engine::tasks::status::{ListedTask, TaskList};
 use quokka_platform::access::{Access, Area, Right};
-use quokka_storage::store::tasks::{Filter, Place, State, TIMERS};
+use quokka_storage::store::tasks::{Filter, TaskPosition, State, TIMERS};
 use serde_json::{Value, json};
 
 const OPERATOR: Right<'static> = Right::Admin(Area::Tasks);
@@ -74,7 +74,7 @@ async fn page(
 ) -> HttpResult {
     let refused =
         || Problem::invalid_query("cursor", "cursor must be `next` from the previous page");
-    let after = cursor.map(|cursor| Place::parse(cursor).ok_or_else(refused)).transpose()?;
+    let after = cursor.map(|cursor| TaskPosition::parse(cursor).ok_or_else(refused)).transpose()?;
     let limit = request::limit(limit)?;
     let page = app.tasks.list(filter, after.as_ref(), limit).await.map_err(Problem::store)?;
     let is_operator = access.allows(OPERATOR);
@@ -114,8 +114,8 @@ pub async fn cancel(
     request_id: &RequestId,
 ) -> HttpResult {
     let task = named(app, access, task, query)?;
-    let asker = Asker::Client { trace_id: request_id.trace() };
-    let cancelled = app.tasks.cancel(&task, access.caller(), asker).await;
+    let sender = RequestSender::Client { trace_id: request_id.trace() };
+    let cancelled = app.tasks.cancel(&task, access.caller(), sender).await;
     let version = cancelled.map_err(|error| failed(app, access, &task.entity, error))?;
     let version = version.ok_or_else(|| not_found(&task.entity))?;
     done(&task, "version", version.into())

@@ -3,13 +3,13 @@
 use crate::http::endpoints::{find_view, reads};
 use crate::http::policy::LongIds;
 use crate::http::protocol::{Code, HttpResult, Problem, body, json, request, uncached};
-use crate::http::routes::VIEW_QUESTION;
+use crate::http::routes::VIEW_PATH;
 use crate::http::state::App;
 use quokka_core::{EntityId, EntityType, Member, Version};
 use quokka_platform::access::{Access, Area, Right};
 use quokka_views::documents::type_of;
 use quokka_views::status::ViewsStatus;
-use quokka_views::{DropError, Question, Settle};
+use quokka_views::{DropError, ProgressRequest, Settle};
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 /// The maximum number of dead letters in a response.
 const LETTERS_MAX: usize = 1000;
 /// How long another node has to say whether it updates a view.
-const ASK_MAX: Duration = Duration::from_secs(3);
+const REQUEST_MAX: Duration = Duration::from_secs(3);
 
 /// `GET /v1/views`.
 pub async fn list(app: &App, query: Option<&str>) -> HttpResult {
@@ -126,9 +126,9 @@ async fn possible_use(app: &App, view: &EntityType, generations: &[u32]) -> Opti
     for node in status.nodes.into_iter().filter(|node| node.id != status.node) {
         let node = Member { id: node.id, url: node.url };
         for &generation in generations {
-            let question =
-                Question { view: view.clone(), generation, places: Vec::new(), wait_ms: 0 };
-            match timeout(ASK_MAX, app.cluster.ask(&node, VIEW_QUESTION, &question)).await {
+            let request =
+                ProgressRequest { view: view.clone(), generation, places: Vec::new(), wait_ms: 0 };
+            match timeout(REQUEST_MAX, app.cluster.ask(&node, VIEW_PATH, &request)).await {
                 Ok(Some(false)) => {}
                 Ok(Some(true)) => return Some(format!("node {} still serves the view", node.id)),
                 Ok(None) | Err(_) => return Some(format!("node {} does not respond", node.id)),

@@ -28,7 +28,7 @@ fn auth() -> Auth {
 }
 
 /// Returns the status and body of a response. A POST sends a number for the test's handlers.
-async fn ask(server: &Server, caller: &str, method: &str, path: &str, key: &str) -> (u16, String) {
+async fn call(server: &Server, caller: &str, method: &str, path: &str, key: &str) -> (u16, String) {
     let mut request = server
         .client
         .request(method.parse().unwrap(), format!("{}{path}", server.base))
@@ -43,8 +43,8 @@ async fn ask(server: &Server, caller: &str, method: &str, path: &str, key: &str)
     if !key.is_empty() {
         request = request.header("idempotency-key", key);
     }
-    let answer = request.send().await.unwrap();
-    (answer.status().as_u16(), answer.text().await.unwrap())
+    let response = request.send().await.unwrap();
+    (response.status().as_u16(), response.text().await.unwrap())
 }
 
 #[tokio::test]
@@ -123,18 +123,18 @@ async fn every_route_admits_only_authorized_callers() {
         ("POST /v1/hooks/stripe", ""),
         ("DELETE /v1/entities/account/alice", "admin"),
     ];
-    for (asked, expected) in cases {
-        let (method, path) = asked.split_once(' ').unwrap();
+    for (requested, expected) in cases {
+        let (method, path) = requested.split_once(' ').unwrap();
         let mut let_in = Vec::new();
         for caller in CALLERS {
-            let (status, body) = ask(&server, caller, method, path, "").await;
+            let (status, body) = call(&server, caller, method, path, "").await;
             match status {
-                401 => assert!(caller == "stranger" || path.contains("/hooks/"), "{asked}: {body}"),
-                403 => assert!(caller != "stranger" || expected.is_empty(), "{asked}: {body}"),
+                401 => assert!(caller == "stranger" || path.contains("/hooks/"), "{requested}: {body}"),
+                403 => assert!(caller != "stranger" || expected.is_empty(), "{requested}: {body}"),
                 _ => let_in.push(caller),
             }
         }
-        assert_eq!(let_in.join(" "), expected, "{asked}");
+        assert_eq!(let_in.join(" "), expected, "{requested}");
     }
     let is_of = |path: &str, resource: &str| {
         let path = path.split_once(' ').unwrap().1;
@@ -150,8 +150,8 @@ async fn every_route_admits_only_authorized_callers() {
 #[tokio::test]
 async fn forbidden_and_missing_resources_get_the_same_response() {
     let server = start_for(&auth()).await;
-    assert_eq!(ask(&server, "admin", "POST", "/v1/entities/account/bob/add", "k").await.0, 200);
-    let answers = [
+    assert_eq!(call(&server, "admin", "POST", "/v1/entities/account/bob/add", "k").await.0, 200);
+    let responses = [
         ("GET", "/v1/entities/account/bob"),
         ("GET", "/v1/entities/account/nobody"),
         ("GET", "/v1/entities/other/bob"),
@@ -163,16 +163,16 @@ async fn forbidden_and_missing_resources_get_the_same_response() {
         ("GET", "/v1/views/by_owner"),
         ("GET", "/v1/admin/archive"),
     ];
-    let mut seen = Vec::new();
-    for (method, path) in answers {
-        seen.push(ask(&server, "alice", method, path, "k").await);
+    let mut observed = Vec::new();
+    for (method, path) in responses {
+        observed.push(call(&server, "alice", method, path, "k").await);
     }
-    seen.dedup();
-    let [(403, body)] = seen.as_slice() else { panic!("{seen:?}") };
+    observed.dedup();
+    let [(403, body)] = observed.as_slice() else { panic!("{observed:?}") };
     assert!(!body.contains("bob") && !body.contains("available"), "{body}");
     // An unknown path is still a 404.
     let (status, body) =
-        ask(&server, "alice", "POST", "/v1/entities/account/alice/add/x", "").await;
+        call(&server, "alice", "POST", "/v1/entities/account/alice/add/x", "").await;
     assert_eq!(status, 404, "{body}");
 }
 
@@ -182,10 +182,10 @@ async fn a_customer_follows_the_feed_and_sees_only_own_events() {
     for (entity, key) in [("bob", "1"), ("alice", "2"), ("zoe", "3"), ("alice", "4"), ("bob", "5")]
     {
         let path = format!("/v1/entities/account/{entity}/add");
-        assert_eq!(ask(&server, "admin", "POST", &path, key).await.0, 200);
+        assert_eq!(call(&server, "admin", "POST", &path, key).await.0, 200);
     }
     let read = async |path: &str| -> Value {
-        let (status, body) = ask(&server, "alice", "GET", path, "").await;
+        let (status, body) = call(&server, "alice", "GET", path, "").await;
         assert_eq!(status, 200, "{path}: {body}");
         serde_json::from_str(&body).unwrap()
     };
@@ -199,7 +199,7 @@ async fn a_customer_follows_the_feed_and_sees_only_own_events() {
     }
     // A page without her events still advances past the events of other entities.
     let token = read("/v1/feed").await["next_batch"].as_str().unwrap().to_owned();
-    ask(&server, "admin", "POST", "/v1/entities/account/bob/add", "6").await;
+    call(&server, "admin", "POST", "/v1/entities/account/bob/add", "6").await;
     let page = read(&format!("/v1/feed?since={token}")).await;
     assert!(page["events"].as_array().unwrap().is_empty() && page["next_batch"] != token.as_str());
 }
@@ -214,21 +214,21 @@ async fn a_tenant_sees_the_entities_that_begin_with_its_name() {
     let entities = ["a-1", "b-1", "b", "b-2", "c-1", "b_4", "b-3", "a-2", "b-1", "bb-1", "c-2"];
     for (key, entity) in entities.iter().enumerate() {
         let path = format!("/v1/entities/account/{entity}/add");
-        assert_eq!(ask(&server, "admin", "POST", &path, &format!("k{key}")).await.0, 200);
+        assert_eq!(call(&server, "admin", "POST", &path, &format!("k{key}")).await.0, 200);
     }
     // Reads all pages of a path, following the cursor.
     let read = async |path: &str, list: &str, next: &str, parameter: &str| {
-        let (mut seen, mut from) = (Vec::new(), String::new());
+        let (mut observed, mut from) = (Vec::new(), String::new());
         loop {
             let (status, body) =
-                ask(&server, "alice", "GET", &format!("{path}limit=2{from}"), "").await;
+                call(&server, "alice", "GET", &format!("{path}limit=2{from}"), "").await;
             assert_eq!(status, 200, "{path}: {body}");
             let page: Value = serde_json::from_str(&body).unwrap();
             let ids = page[list].as_array().unwrap().iter().map(|entry| &entry["entity_id"]);
             let ids: Vec<String> = ids.map(|id| id.as_str().unwrap().to_owned()).collect();
             let is_last = ids.is_empty();
-            seen.extend(ids);
-            let Some(next) = page[next].as_str().filter(|_| !is_last) else { return seen };
+            observed.extend(ids);
+            let Some(next) = page[next].as_str().filter(|_| !is_last) else { return observed };
             assert!(next.starts_with("b-") || next.starts_with("s_"), "{next}");
             from = format!("&{parameter}={next}");
         }
@@ -245,22 +245,22 @@ async fn a_tenant_sees_the_entities_that_begin_with_its_name() {
 async fn a_reused_command_id_does_not_leak_the_response_of_another_command() {
     let server = start_for(&auth()).await;
     let path = "/v1/entities/account/alice";
-    assert_eq!(ask(&server, "admin", "POST", &format!("{path}/open"), "secret").await.0, 200);
+    assert_eq!(call(&server, "admin", "POST", &format!("{path}/open"), "secret").await.0, 200);
     // A caller that may send both commands gets the original response, marked as a mismatch.
-    let (status, body) = ask(&server, "service", "POST", &format!("{path}/add"), "secret").await;
+    let (status, body) = call(&server, "service", "POST", &format!("{path}/add"), "secret").await;
     assert!(status == 200 && body.contains(r#""sum":5"#), "{body}");
-    let (status, body) = ask(&server, "alice", "POST", &format!("{path}/add"), "secret").await;
+    let (status, body) = call(&server, "alice", "POST", &format!("{path}/add"), "secret").await;
     assert!(status == 200 && body.contains(r#""sum":5"#), "she may read the history: {body}");
 
     let only_adds = Role { rules: vec!["command:account.add".into()], entity: None };
     let mut auth = auth();
     auth.roles.insert("customer".into(), only_adds);
     let server = start_for(&auth).await;
-    assert_eq!(ask(&server, "admin", "POST", &format!("{path}/open"), "secret").await.0, 200);
-    let (status, body) = ask(&server, "alice", "POST", &format!("{path}/add"), "secret").await;
+    assert_eq!(call(&server, "admin", "POST", &format!("{path}/open"), "secret").await.0, 200);
+    let (status, body) = call(&server, "alice", "POST", &format!("{path}/add"), "secret").await;
     assert!(status == 422 && body.contains("command-id-reused") && !body.contains("sum"), "{body}");
-    let (status, body) = ask(&server, "alice", "GET", &format!("{path}/commands/secret"), "").await;
-    let never = ask(&server, "alice", "GET", &format!("{path}/commands/never"), "").await;
+    let (status, body) = call(&server, "alice", "GET", &format!("{path}/commands/secret"), "").await;
+    let never = call(&server, "alice", "GET", &format!("{path}/commands/never"), "").await;
     assert_eq!((status, body.replace("secret", "never")), never);
     assert_eq!(never.0, 404);
 }
@@ -269,14 +269,14 @@ async fn a_reused_command_id_does_not_leak_the_response_of_another_command() {
 async fn a_batch_read_requires_permission_for_every_entity() {
     let server = start_for(&auth()).await;
     for id in ["alice", "bob"] {
-        ask(&server, "admin", "POST", &format!("/v1/entities/account/{id}/add"), "").await;
+        call(&server, "admin", "POST", &format!("/v1/entities/account/{id}/add"), "").await;
     }
     for (other, status) in [("account/alice", 200), ("account/bob", 403), ("other/alice", 403)] {
         let request = server.client.post(format!("{}/v1/reads", server.base)).bearer_auth("alice");
         let body = json!({"entities": ["account/alice", other]}).to_string();
-        let answer = request.header("content-type", "application/json").body(body).send().await;
-        assert_eq!(answer.unwrap().status(), status, "{other}");
+        let response = request.header("content-type", "application/json").body(body).send().await;
+        assert_eq!(response.unwrap().status(), status, "{other}");
     }
-    let (_, listed) = ask(&server, "alice", "GET", "/v1/entities/account?include=state", "").await;
+    let (_, listed) = call(&server, "alice", "GET", "/v1/entities/account?include=state", "").await;
     assert!(listed.contains("alice") && !listed.contains("bob"), "{listed}");
 }

@@ -36,13 +36,13 @@ use http_body_util::BodyExt;
 use hyper::Version as HttpVersion;
 use hyper::header::{EXPECT, HeaderMap};
 use hyper::http::request::Parts;
-use idle::LastSeen;
+use idle::LastActivity;
 use lines::{Lines, parse_line};
 pub use lines::{ParsedCommand, parse_command};
 use order::Order;
 use outbox::Outbox;
 use quokka_core::{CommandId, CommandName, EntityId, EntityType};
-use quokka_engine::cluster::{Asker, Pending};
+use quokka_engine::cluster::{RequestSender, Pending};
 use quokka_engine::partition::{Command, WhenFull};
 use quokka_platform::access::{Access, Reason};
 use std::net::IpAddr;
@@ -92,16 +92,16 @@ pub async fn run(
         // body that ends early.
         let (slots, waiting) = mpsc::unbounded_channel();
         let (texts, made) = mpsc::channel(1);
-        let (seen, is_full) = (LastSeen::now(), CancellationToken::new());
+        let (activity, is_full) = (LastActivity::now(), CancellationToken::new());
         let window = Window {
-            places: Arc::new(Semaphore::new(WINDOW)),
+            permits: Arc::new(Semaphore::new(WINDOW)),
             bytes: Arc::new(Semaphore::new(WINDOW_BYTES)),
             throttle: BulkThrottle::new(shared.app.options.bulk_window),
         };
         let budget = body.size_hint().exact().is_some().then(|| shared.disk_budget.clone());
         let outbox = Outbox {
             chunks,
-            seen: &seen,
+            activity: &activity,
             idle_timeout: shared.app.options.idle_timeout,
             budget,
             is_full: &is_full,
@@ -111,13 +111,13 @@ pub async fn run(
             access: &access,
             client_address: ClientAddress::of(&head),
             request_id: &request_id,
-            asker: shared.app.asker(&head, request_id.trace()),
-            untraced: shared.app.asker(&head, request_id.trace_id()),
+            sender: shared.app.sender(&head, request_id.trace()),
+            untraced: shared.app.sender(&head, request_id.trace_id()),
             slots,
             window,
             order: Order::default(),
             missed_at: None,
-            seen: &seen,
+            activity: &activity,
             is_full: &is_full,
             begun: Some(begun),
             headers: &head.headers,
@@ -174,13 +174,13 @@ struct Waiting {
 
 /// Limits the lines in flight to [`WINDOW`] lines and [`WINDOW_BYTES`] bytes.
 struct Window {
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     throttle: BulkThrottle,
 }
 
 struct Share {
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
     _bytes: OwnedSemaphorePermit,
     _throttle: Option<OwnedSemaphorePermit>,
 }
@@ -191,15 +191,15 @@ impl Window {
         let bytes = u32::try_from(bytes.min(WINDOW_BYTES)).map_err(|_| Gone)?;
         // Neither semaphore is ever closed. The wait ends when earlier lines complete, or when the
         // whole task is dropped.
-        let _place = self.places.clone().acquire_owned().await.map_err(|_| Gone)?;
+        let _place = self.permits.clone().acquire_owned().await.map_err(|_| Gone)?;
         let _bytes = self.bytes.clone().acquire_many_owned(bytes).await.map_err(|_| Gone)?;
-        let _throttle = self.throttle.place(singles).await;
-        Ok(Share { _place, _bytes, _throttle })
+        let _throttle = self.throttle.acquire(singles).await;
+        Ok(Share { _permit: _place, _bytes, _throttle })
     }
 
     /// Waits until only the line that holds the newest share is in flight.
     async fn drain(&self) {
-        let _ = self.places.acquire_many(WINDOW as u32 - 1).await;
+        let _ = self.permits.acquire_many(WINDOW as u32 - 1).await;
     }
 }
 
@@ -224,15 +224,15 @@ struct Reader<'a> {
     access: &'a Access,
     client_address: Option<IpAddr>,
     request_id: &'a RequestId,
-    asker: Asker<'a>,
-    /// Used instead of `asker` for lines that get no spans.
-    untraced: Asker<'a>,
+    sender: RequestSender<'a>,
+    /// Used instead of `sender` for lines that get no spans.
+    untraced: RequestSender<'a>,
     slots: mpsc::UnboundedSender<Slot>,
     window: Window,
     order: Order,
     /// When a line last made the node confirm the active release.
     missed_at: Option<Instant>,
-    seen: &'a LastSeen,
+    activity: &'a LastActivity,
     /// Cancelled when no more results can be buffered.
     is_full: &'a CancellationToken,
     /// Signalled when the first part of the body arrives, or the body ends.
@@ -264,7 +264,7 @@ impl Reader<'_> {
                 }
                 Next::End => lines.finish(),
                 Next::Early(problem) => {
-                    self.answer(lines.number + 1, Outcome::Failed(problem), None);
+                    self.respond(lines.number + 1, Outcome::Failed(problem), None);
                     return;
                 }
             };
@@ -281,7 +281,7 @@ impl Reader<'_> {
     async fn next(&self, body: &mut impl RequestBody) -> Next {
         let wait = async {
             while let Some(frame) = body.frame().await {
-                self.seen.note();
+                self.activity.note();
                 match frame.map(hyper::body::Frame::into_data) {
                     Ok(Ok(data)) => return Next::Data(data),
                     // Trailers are ignored.
@@ -302,7 +302,7 @@ impl Reader<'_> {
             biased;
             next = wait => next,
             () = self.shared.stop_reading.cancelled() => Next::Early(Problem::shutting_down()),
-            () = self.seen.silence(self.shared.app.options.idle_timeout) => {
+            () = self.activity.silence(self.shared.app.options.idle_timeout) => {
                 let detail = "timed out waiting for the body; this line and later lines were \
                               not run";
                 Next::Early(Problem::new(Code::RequestTimeout, detail))
@@ -311,7 +311,7 @@ impl Reader<'_> {
     }
 
     async fn take(&mut self, number: u64, line: Result<Bytes, Problem>) -> Result<(), Halt> {
-        let _kept_waiting = self.seen.keep_waiting();
+        let _kept_waiting = self.activity.keep_waiting();
         let bytes = line.as_ref().map_or(0, Bytes::len);
         let share = tokio::select! {
             biased;
@@ -323,7 +323,7 @@ impl Reader<'_> {
             // On shutdown, fail the line without waiting for the rate limit.
             () = self.shared.stop.cancelled() => {}
         }
-        let asker = if number <= TRACED_LINES_MAX { self.asker } else { self.untraced };
+        let sender = if number <= TRACED_LINES_MAX { self.sender } else { self.untraced };
         let outcome = match self.prepare(line).await {
             Ok((entity_type, command)) => {
                 let is_transaction =
@@ -334,15 +334,15 @@ impl Reader<'_> {
                         .await
                         .ok_or(Halt::Full)?;
                 }
-                self.submit(entity_type, command, asker).await
+                self.submit(entity_type, command, sender).await
             }
             Err(problem) => Outcome::Failed(problem),
         };
-        if self.answer(number, outcome, Some(share)) { Ok(()) } else { Err(Halt::Gone) }
+        if self.respond(number, outcome, Some(share)) { Ok(()) } else { Err(Halt::Gone) }
     }
 
     /// Returns false if the client has disconnected.
-    fn answer(&self, line: u64, outcome: Outcome, share: Option<Share>) -> bool {
+    fn respond(&self, line: u64, outcome: Outcome, share: Option<Share>) -> bool {
         self.slots.send(Slot { line, outcome, _share: share }).is_ok()
     }
 
@@ -357,7 +357,7 @@ impl Reader<'_> {
         let detail = "earlier results were not read in time and the result buffer is full \
                       (limits.bulk_spill_max); this line and later lines were not run. Resend \
                       them in smaller requests, or read the results while sending";
-        self.answer(number, Outcome::Failed(Problem::new(Code::Overloaded, detail)), None);
+        self.respond(number, Outcome::Failed(Problem::new(Code::Overloaded, detail)), None);
         while let Next::Data(_) = self.next(&mut body).await {}
     }
 
@@ -388,7 +388,7 @@ impl Reader<'_> {
         prepared
     }
 
-    async fn submit(&self, entity_type: EntityType, command: Command, asker: Asker<'_>) -> Outcome {
+    async fn submit(&self, entity_type: EntityType, command: Command, sender: RequestSender<'_>) -> Outcome {
         let (entity_id, command_id, name) =
             (command.entity_id.clone(), command.command_id.clone(), command.name.clone());
         match self
@@ -396,7 +396,7 @@ impl Reader<'_> {
             .app
             .cluster
             .router()
-            .submit(&entity_type, command, WhenFull::Wait, asker)
+            .submit(&entity_type, command, WhenFull::Wait, sender)
             .await
         {
             Ok(pending) => Outcome::Waiting(Box::new(Waiting {
@@ -430,10 +430,10 @@ struct Writer<'a> {
 impl Writer<'_> {
     /// Ends when all results are written, or when the client disconnects.
     async fn run(mut self, mut slots: mpsc::UnboundedReceiver<Slot>) {
-        let _ = self.answer_all(&mut slots).await;
+        let _ = self.respond_to_all(&mut slots).await;
     }
 
-    async fn answer_all(&mut self, slots: &mut mpsc::UnboundedReceiver<Slot>) -> Result<(), Gone> {
+    async fn respond_to_all(&mut self, slots: &mut mpsc::UnboundedReceiver<Slot>) -> Result<(), Gone> {
         loop {
             let Slot { line, outcome, _share } = match slots.try_recv() {
                 Ok(slot) => slot,
@@ -446,7 +446,7 @@ impl Writer<'_> {
             };
             match outcome {
                 Outcome::Failed(problem) => self.write_problem(problem, line),
-                Outcome::Waiting(waiting) => self.answer(*waiting, line).await?,
+                Outcome::Waiting(waiting) => self.respond(*waiting, line).await?,
             }
             if self.buffer.len() >= CHUNK_BYTES {
                 self.flush().await?;
@@ -454,22 +454,22 @@ impl Writer<'_> {
         }
     }
 
-    async fn answer(&mut self, waiting: Waiting, line: u64) -> Result<(), Gone> {
+    async fn respond(&mut self, waiting: Waiting, line: u64) -> Result<(), Gone> {
         let Waiting { pending, name, entity_type, entity_id, command_id } = waiting;
-        let mut answer = pin!(pending.answer());
-        let answered = match poll_immediate(answer.as_mut()).await {
-            Some(answered) => answered,
+        let mut response = pin!(pending.answer());
+        let ready = match poll_immediate(response.as_mut()).await {
+            Some(ready) => ready,
             None => {
                 self.flush().await?;
-                answer.await
+                response.await
             }
         };
-        match answered.result.and_then(|found| commands::may_see(self.access, found)) {
-            Ok((answer, replay)) => {
-                commands::wait_for_sync_views(self.app, &answer).await;
+        match ready.result.and_then(|found| commands::may_see(self.access, found)) {
+            Ok((response, replay)) => {
+                commands::wait_for_sync_views(self.app, &response).await;
                 command_response::write_line(
                     &mut self.buffer,
-                    &answer,
+                    &response,
                     replay,
                     &self.app.identity,
                     self.request_id,
@@ -494,7 +494,7 @@ impl Writer<'_> {
 
     fn write_problem(&mut self, problem: Problem, line: u64) {
         problem
-            .with_causes(self.app.options.tells_causes)
+            .with_causes(self.app.options.shows_causes)
             .with_number("line", line)
             .write_line(&mut self.buffer, self.request_id);
         self.buffer.push_str("}\n");

@@ -11,7 +11,7 @@ use hyper::header::HeaderMap;
 use hyper::http::request::Parts;
 use quokka_core::feed_token::TypesCut;
 use quokka_core::json::write_string;
-use quokka_core::{Answer, Failure, Json, LogIdentity, Position, Replay, pointer};
+use quokka_core::{CommandResponse, Failure, Json, LogIdentity, Position, Replay, pointer};
 use quokka_engine::partition::{
     BundleError, Bundled, Command, CommandError, Reference, Refusal, fill,
 };
@@ -51,32 +51,32 @@ pub async fn run(
     shared.rates.take_content(access, ClientAddress::of(parts), bundle.len() - 1)?;
     // Read the identity first, so that the token is invalid if a log rollback loses the bundle.
     let log = app.partitions.log().identity();
-    let asker = app.asker(parts, request_id.trace());
-    let handled = app.cluster.router().run_bundle(bundle.clone(), asker).await;
-    let result = handled.result.and_then(|(answers, replay)| {
+    let sender = app.sender(parts, request_id.trace());
+    let handled = app.cluster.router().run_bundle(bundle.clone(), sender).await;
+    let result = handled.result.and_then(|(responses, replay)| {
         // The same check as `commands::may_see`.
-        let is_hidden = |answer: &Arc<Answer>| {
-            replay == Replay::Mismatch && !commands::allows_answer(access, answer)
+        let is_hidden = |reply: &Arc<CommandResponse>| {
+            replay == Replay::Mismatch && !commands::allows_response(access, reply)
         };
-        match answers.iter().position(is_hidden) {
-            None => Ok((answers, replay)),
+        match responses.iter().position(is_hidden) {
+            None => Ok((responses, replay)),
             Some(index) => {
-                let reason = Refusal::Reused(Box::new((*answers[index]).clone()));
+                let reason = Refusal::Reused(Box::new((*responses[index]).clone()));
                 Err(BundleError::Refused { index, reason })
             }
         }
     });
     let mut response = match result {
-        Ok((answers, replay)) => {
-            let positions: Vec<Position> = answers
+        Ok((responses, replay)) => {
+            let positions: Vec<Position> = responses
                 .iter()
-                .filter(|answer| answer.is_recorded())
-                .map(|answer| answer.position.clone())
+                .filter(|reply| reply.is_recorded())
+                .map(|reply| reply.position.clone())
                 .collect();
             app.views.wait_for_sync_views(&positions).await;
             let shards = usize::from(app.partitions.log().shards().get());
             let token = TypesCut::through(&positions, shards).token(&log);
-            let mut response = body::response(results_json(&answers, &token, &app.identity));
+            let mut response = body::response(results_json(&responses, &token, &app.identity));
             command_response::mark_replay(&mut response, replay);
             response
         }
@@ -88,16 +88,16 @@ pub async fn run(
     Ok(response)
 }
 
-fn results_json(answers: &[Arc<Answer>], token: &str, identity: &LogIdentity) -> String {
+fn results_json(responses: &[Arc<CommandResponse>], token: &str, identity: &LogIdentity) -> String {
     let mut out = String::from("{\"results\":[");
-    let is_recorded = answers.iter().any(|answer| answer.is_recorded());
-    for (number, answer) in answers.iter().enumerate() {
+    let is_recorded = responses.iter().any(|response| response.is_recorded());
+    for (number, response) in responses.iter().enumerate() {
         out.push_str(if number > 0 { "," } else { "" });
-        if is_recorded && !answer.is_recorded() {
-            reads::write_name(&mut out, &answer.position.partition.entity_type, &answer.entity_id);
+        if is_recorded && !response.is_recorded() {
+            reads::write_name(&mut out, &response.position.partition.entity_type, &response.entity_id);
         } else {
             out.push('{');
-            command_response::write_members(&mut out, answer, identity);
+            command_response::write_members(&mut out, response, identity);
         }
         out.push('}');
     }
@@ -153,9 +153,9 @@ fn check_command_ids(bundle: &[(usize, &Bundled)]) -> Result<(), Problem> {
             .with_entity(entity_type, &command.entity_id)
             .with_number("index", index as u64));
     }
-    let mut seen = HashSet::with_capacity(bundle.len());
+    let mut used = HashSet::with_capacity(bundle.len());
     for &(index, Bundled { entity_type, command, .. }) in bundle {
-        if !seen.insert((entity_type, &command.entity_id, &command.command_id)) {
+        if !used.insert((entity_type, &command.entity_id, &command.command_id)) {
             let problem = Problem::invalid_request(
                 "the bundle uses this command id twice for the same entity",
             );
@@ -199,7 +199,7 @@ fn check_references(index: usize, request: &Json, from: &[Reference]) -> Result<
                  command {index}; indexes start at 0"
             )));
         }
-        if let Some(wrong) = [to, at].into_iter().find(|place| pointer::names(place).is_none()) {
+        if let Some(wrong) = [to, at].into_iter().find(|pointer_text| pointer::names(pointer_text).is_none()) {
             return Err(Problem::invalid_request(format!(
                 "`from` takes {to:?} from {at:?}, but {wrong:?} is not a JSON pointer, such as \
                  \"/amount\""
@@ -207,9 +207,9 @@ fn check_references(index: usize, request: &Json, from: &[Reference]) -> Result<
         }
     }
     let any = Json::null();
-    let whole: Vec<Reference> =
+    let resolved: Vec<Reference> =
         from.iter().map(|reference| Reference { at: String::new(), ..reference.clone() }).collect();
-    fill(request, &whole, |_| Some(&any)).map(drop).map_err(|error| {
+    fill(request, &resolved, |_| Some(&any)).map(drop).map_err(|error| {
         Problem::invalid_request(format!("`from` does not fit the request: {}", error.message))
     })
 }
@@ -258,7 +258,7 @@ fn refused(
     let of_command = |error: CommandError| {
         let (key, name) = ((entity_type, entity_id, command_id), command.name.as_str());
         commands::failed_by_name(error, key, name, &app.types(access))
-            .with_causes(app.options.tells_causes)
+            .with_causes(app.options.shows_causes)
     };
     let problem = match reason {
         // Erasure removed the evidence of an earlier commit, so do not claim that nothing changed.
@@ -279,12 +279,12 @@ fn refused(
         }
         Refusal::Failed(failure) => of_command(CommandError::Failed(failure)),
         Refusal::UnknownEntityType => of_command(CommandError::UnknownEntityType),
-        Refusal::Reused(answer) => of_command(CommandError::Reused(answer)),
+        Refusal::Reused(response) => of_command(CommandError::Reused(response)),
         Refusal::Rejected(rejection) => named(Problem::rejection(&rejection)),
-        Refusal::Recorded(answer) => {
+        Refusal::Recorded(response) => {
             let detail = "this command id was already used outside this bundle";
             named(
-                Problem::new(Code::CommandIdReused, detail).with_number("version", answer.version),
+                Problem::new(Code::CommandIdReused, detail).with_number("version", response.version),
             )
         }
     };

@@ -9,14 +9,14 @@ use crate::http::transport::CommandTurn;
 use hyper::header::{HeaderValue, LOCATION};
 use hyper::http::request::Parts;
 use quokka_core::{
-    Answer, CommandId, CommandName, EntityId, EntityKey, EntityType, Failure, Json, LogIdentity,
+    CommandResponse, CommandId, CommandName, EntityId, EntityKey, EntityType, Failure, Json, LogIdentity,
     Precondition, Replay,
 };
 use quokka_engine::cluster::link::Handled;
 use quokka_engine::partition::{Command, CommandError, WhenFull};
 use quokka_handler::uses;
 use quokka_platform::access::{Access, Right};
-use quokka_storage::log::{Found, When};
+use quokka_storage::log::{VersionLookup, When};
 use quokka_views::offload::offload;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -113,22 +113,22 @@ pub async fn run(
     if let Some(turn) = turn {
         turn.wait().await;
     }
-    let asker = app.asker(parts, request_id.trace());
-    let queued = app.cluster.router().submit(&entity_type, command, WhenFull::Refuse, asker).await;
+    let sender = app.sender(parts, request_id.trace());
+    let queued = app.cluster.router().submit(&entity_type, command, WhenFull::Refuse, sender).await;
     turn.inspect(|turn| turn.finish());
     let handled = match queued {
         Ok(pending) => pending.answer().await,
         Err(error) => Handled { result: Err(error), by: None },
     };
     let mut response = match handled.result.and_then(|found| may_see(access, found)) {
-        Ok((answer, replay)) => {
-            wait_for_sync_views(app, &answer).await;
-            command_response::respond(&answer, replay, &app.identity, request_id)
+        Ok((reply, replay)) => {
+            wait_for_sync_views(app, &reply).await;
+            command_response::respond(&reply, replay, &app.identity, request_id)
         }
         Err(error) => {
             let key = (&entity_type, &entity_id, &command_id);
             let problem = failed_by_name(error, key, target.command, &app.types(access))
-                .with_causes(app.options.tells_causes);
+                .with_causes(app.options.shows_causes);
             let mut response = problem.respond(request_id);
             let (name, value) = command_response::idempotency_key(&command_id);
             response.headers_mut().insert(name, value);
@@ -148,12 +148,12 @@ pub async fn run(
 }
 
 /// Waits until the sync views have applied a command's event, and the others of its transaction.
-pub async fn wait_for_sync_views(app: &App, answer: &Answer) {
-    let (position, entity_type) = (&answer.position, &answer.position.partition.entity_type);
-    let is_transaction = app.partitions.is_transaction(entity_type, &answer.command);
-    if is_transaction && answer.is_recorded() {
+pub async fn wait_for_sync_views(app: &App, response: &CommandResponse) {
+    let (position, entity_type) = (&response.position, &response.position.partition.entity_type);
+    let is_transaction = app.partitions.is_transaction(entity_type, &response.command);
+    if is_transaction && response.is_recorded() {
         let callees =
-            uses::reach(&app.partitions.handlers(), entity_type, &answer.command).commands;
+            uses::reach(&app.partitions.handlers(), entity_type, &response.command).commands;
         let types: Vec<EntityType> = callees.into_iter().map(|(name, _)| name).collect();
         app.views.wait_for_sync_views_of(position, &types).await;
     } else {
@@ -197,16 +197,16 @@ pub async fn look_up(
     let command_id =
         CommandId::new(command_id).map_err(|error| Problem::invalid_command_id(&error))?;
     request::parameters(parts.uri.query(), [])?;
-    let asker = app.asker(parts, request_id.trace_id());
-    let found = app.cluster.router().look_up(entity, &command_id, asker).await;
+    let sender = app.sender(parts, request_id.trace_id());
+    let found = app.cluster.router().look_up(entity, &command_id, sender).await;
     let found = found.map_err(|error| failed(error, entity_type, entity_id, &command_id))?;
-    if let Some(answer) = found.filter(|answer| allows_answer(access, answer)) {
-        return Ok(command_response::respond(&answer, Replay::Again, &app.identity, request_id));
+    if let Some(response) = found.filter(|response| allows_response(access, response)) {
+        return Ok(command_response::respond(&response, Replay::Again, &app.identity, request_id));
     }
     let problem =
         match app.partitions.log().entity(entity, When::Now).await.map_err(Problem::store)? {
-            Found::Erased => Problem::erased(),
-            Found::Event(_) | Found::Nothing | Found::Absent(_) | Found::NotThen(_) => {
+            VersionLookup::Erased => Problem::erased(),
+            VersionLookup::Event(_) | VersionLookup::Nothing | VersionLookup::Absent(_) | VersionLookup::NotThen(_) => {
                 Problem::new(
                     Code::CommandNotFound,
                     "the entity has no recorded command with this id",
@@ -217,23 +217,23 @@ pub async fn look_up(
 }
 
 /// Whether a caller may see a recorded response: it may send the command or read the history.
-pub fn allows_answer(access: &Access, answer: &Answer) -> bool {
-    let entity_type = answer.position.partition.entity_type.as_str();
-    let command = Right::Command { entity_type, name: answer.command.as_str() };
+pub fn allows_response(access: &Access, response: &CommandResponse) -> bool {
+    let entity_type = response.position.partition.entity_type.as_str();
+    let command = Right::Command { entity_type, name: response.command.as_str() };
     [command, Right::History(entity_type)]
         .into_iter()
-        .any(|right| access.allows_on(right, answer.entity_id.as_str()))
+        .any(|right| access.allows_on(right, response.entity_id.as_str()))
 }
 
 /// Withholds the recorded response of a different command from a caller that may not see it.
 pub fn may_see(
     access: &Access,
-    (answer, replay): (Arc<Answer>, Replay),
-) -> Result<(Arc<Answer>, Replay), CommandError> {
-    if replay == Replay::Mismatch && !allows_answer(access, &answer) {
-        return Err(CommandError::Reused(Box::new((*answer).clone())));
+    (response, replay): (Arc<CommandResponse>, Replay),
+) -> Result<(Arc<CommandResponse>, Replay), CommandError> {
+    if replay == Replay::Mismatch && !allows_response(access, &response) {
+        return Err(CommandError::Reused(Box::new((*response).clone())));
     }
-    Ok((answer, replay))
+    Ok((response, replay))
 }
 
 /// The problem of a command that has no recorded response.

@@ -43,7 +43,7 @@ async fn newest(
     match source.entities_of_replica(entity_type, ids, shape_of(app, entity_type), bytes_max).await
     {
         Some(found) => Ok(found),
-        None => app.reshaper.read(entity_type, ids, bytes_max).await,
+        None => app.migrator.read(entity_type, ids, bytes_max).await,
     }
 }
 
@@ -151,7 +151,7 @@ pub async fn many(
 /// A document as `POST /v1/reads` lists it.
 pub(super) async fn current(app: &App, entity: &EntityKey) -> Result<String, Problem> {
     let ids = std::slice::from_ref(&entity.entity_id);
-    let found = app.reshaper.read(&entity.entity_type, ids, usize::MAX).await;
+    let found = app.migrator.read(&entity.entity_type, ids, usize::MAX).await;
     let mut out = String::new();
     write_found(&mut out, entity, found.map_err(Problem::store)?.pop().flatten().as_ref());
     Ok(out)

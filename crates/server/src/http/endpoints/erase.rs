@@ -19,10 +19,10 @@ pub async fn run(
 ) -> HttpResult {
     request::parameters(query, [])?;
     let (eraser, key) = (shared.app.eraser.clone(), entity.clone());
-    let place = shared.erasures.clone().acquire_owned().await;
+    let permit = shared.erasures.clone().acquire_owned().await;
     let (access, request_id) = (access.clone(), request_id.clone());
     let erased = tokio::spawn(async move {
-        let _place = place;
+        let _permit = permit;
         let erased = eraser.erase(&key).await;
         if let Ok(Some(_)) = erased {
             let (caller, request_id) = (access.name(), request_id.as_str());
@@ -61,11 +61,11 @@ pub async fn caller(
             "no caller's name has over {KNOWN_MAX} bytes"
         )));
     }
-    let eraser = CallerEraser::new(shared.app.reshaper.store.clone(), &shared.app.eraser);
-    let place = shared.erasures.clone().acquire_owned().await;
+    let eraser = CallerEraser::new(shared.app.migrator.store.clone(), &shared.app.eraser);
+    let permit = shared.erasures.clone().acquire_owned().await;
     let (subject, access, request_id) = (name.to_owned(), access.clone(), request_id.clone());
     let erased = tokio::spawn(async move {
-        let _place = place;
+        let _permit = permit;
         let is_found = eraser.erase(&subject).await?;
         let (caller, request_id) = (access.name(), request_id.as_str());
         tracing::info!(target: "quokka::audit", subject, caller, request_id, "a caller was erased");

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use hyper::Response;
 use hyper::http::request::Parts;
 use quokka_core::{EventOutcome, Failure, Replay};
-use quokka_engine::cluster::Asker;
+use quokka_engine::cluster::RequestSender;
 use quokka_engine::hooks;
 use quokka_engine::partition::{Command, CommandError, WhenFull};
 use quokka_platform::access::Access;
@@ -158,19 +158,19 @@ async fn deliver(
         precondition: None,
         caller: None,
     };
-    let asker = Asker::Client { trace_id: request_id.trace() };
-    let result = match app.cluster.router().submit(entity_type, sent, WhenFull::Refuse, asker).await
+    let sender = RequestSender::Client { trace_id: request_id.trace() };
+    let result = match app.cluster.router().submit(entity_type, sent, WhenFull::Refuse, sender).await
     {
         Ok(pending) => pending.answer().await.result,
         Err(error) => Err(error),
     };
     match result {
-        Ok((answer, _)) if !answer.is_recorded() => {
+        Ok((response, _)) if !response.is_recorded() => {
             Err(misconfigured(format!("hooks.{name} runs a command that only reads")))
         }
-        Ok((answer, Replay::First)) => {
-            wait_for_sync_views(app, &answer).await;
-            if answer.outcome == EventOutcome::Accepted {
+        Ok((response, Replay::First)) => {
+            wait_for_sync_views(app, &response).await;
+            if response.outcome == EventOutcome::Accepted {
                 return Ok(HookOutcome::Accepted);
             }
             // The sender never learns of it, and does not retry.
@@ -198,7 +198,7 @@ async fn deliver(
                 tracing::warn!(hook = name, "a webhook failed: {entity_type}.{command} {fault}");
             }
             let problem = failed(error, entity_type, &entity_id, &command_id);
-            Err(problem.with_causes(app.options.tells_causes))
+            Err(problem.with_causes(app.options.shows_causes))
         }
     }
 }

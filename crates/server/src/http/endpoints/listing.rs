@@ -7,7 +7,7 @@ use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::{EntityId, EntityKey, EntityType, Version};
 use quokka_platform::access::bound::Bound;
 use quokka_platform::access::{Access, Reach, Right};
-use quokka_storage::log::{Found, Source, When};
+use quokka_storage::log::{VersionLookup, Source, When};
 use quokka_storage::store::{Listing, StoreError};
 use serde::Serialize;
 
@@ -107,7 +107,7 @@ async fn one(
     let mut entities = Vec::new();
     if after.is_none_or(|after| entity_id > *after) {
         let key = EntityKey { entity_type: entity_type.clone(), entity_id };
-        if let Found::Event(stored) = source.entity(&key, When::Now).await? {
+        if let VersionLookup::Event(stored) = source.entity(&key, When::Now).await? {
             entities.push((key.entity_id, stored.event.version));
         }
     }

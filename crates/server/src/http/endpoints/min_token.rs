@@ -16,13 +16,13 @@ pub fn source<const N: usize>(
     let log = app.partitions.log();
     let mut given = known.into_iter().zip(request::parameters(query, known)?);
     let min = given.find_map(|(name, value)| value.filter(|_| name == "min"));
-    let places = match min.as_deref() {
+    let locations = match min.as_deref() {
         None => return Ok(Source::primary(log)),
         Some("any") => Vec::new(),
-        Some(token) => places(log, read(log, token)?),
+        Some(token) => positions(log, read(log, token)?),
     };
     Ok(match app.feed.tail().replica() {
-        Some(replica) => Source::not_before(replica, places),
+        Some(replica) => Source::not_before(replica, locations),
         None => Source::primary(log),
     })
 }
@@ -40,7 +40,7 @@ pub fn read(log: &Log, token: &str) -> Result<Cut, Problem> {
 }
 
 /// The last event of each partition that a token covers.
-pub fn places(log: &Log, cut: Cut) -> Vec<(Partition, u64)> {
+pub fn positions(log: &Log, cut: Cut) -> Vec<(Partition, u64)> {
     match cut {
         Cut::Answer(Position { partition, event_id }) => vec![(partition, event_id)],
         Cut::Entity(cut) => {
@@ -48,14 +48,14 @@ pub fn places(log: &Log, cut: Cut) -> Vec<(Partition, u64)> {
             vec![(log.partition_of(&entity), cut.event_id)]
         }
         Cut::Types(cut) => {
-            let mut places = Vec::new();
+            let mut locations = Vec::new();
             for (entity_type, positions) in cut.positions {
                 for (shard, event_id) in (0..).zip(positions).filter(|(_, passed)| *passed > 0) {
                     let entity_type = entity_type.clone();
-                    places.push((Partition { entity_type, shard: ShardId(shard) }, event_id));
+                    locations.push((Partition { entity_type, shard: ShardId(shard) }, event_id));
                 }
             }
-            places
+            locations
         }
     }
 }

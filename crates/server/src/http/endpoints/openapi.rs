@@ -76,7 +76,7 @@ fn describe(declared: &Declared, audience: Audience, access: &Access, has_consol
         found.is_some_and(|found| match found.endpoint {
             Endpoint::Console | Endpoint::ConsoleFile if !has_console => false,
             Endpoint::Schemas if !knows_all(access) => false,
-            _ => may_ask(audience, access, found.needs()),
+            _ => may_request(audience, access, found.needs()),
         })
     };
     let reader = Reader { shows_token: access.caller().is_some(), may_ask: &may_ask };
@@ -84,7 +84,7 @@ fn describe(declared: &Declared, audience: Audience, access: &Access, has_consol
 }
 
 /// Whether the caller may use a path template, for at least some values of its placeholders.
-fn may_ask(audience: Audience, access: &Access, needs: Needs<'_>) -> bool {
+fn may_request(audience: Audience, access: &Access, needs: Needs<'_>) -> bool {
     audience.serves(&needs)
         && match needs {
             Needs::Node => false,

@@ -19,7 +19,7 @@ use jiff::fmt::temporal::Pieces;
 use quokka_core::json::write_string;
 use quokka_core::{EntityId, EntityKey, EntityType, Json, StoredEvent, Version, event_json};
 use quokka_platform::access::Right;
-use quokka_storage::log::{Found, History, Order, Source, When};
+use quokka_storage::log::{VersionLookup, History, Order, Source, When};
 use quokka_storage::store::Content;
 use quokka_views::offload::offload;
 use std::fmt::Write;
@@ -92,12 +92,12 @@ pub async fn entity(
 ) -> HttpResult {
     let when = when(query)?;
     let stored = match source.entity(entity, when).await.map_err(Problem::store)? {
-        Found::Event(stored) => stored,
-        Found::Nothing | Found::Absent(_) => return Err(entity_not_found(entity)),
-        Found::Erased => {
+        VersionLookup::Event(stored) => stored,
+        VersionLookup::Nothing | VersionLookup::Absent(_) => return Err(entity_not_found(entity)),
+        VersionLookup::Erased => {
             return Err(Problem::erased().with_entity(&entity.entity_type, &entity.entity_id));
         }
-        Found::NotThen(newest) => {
+        VersionLookup::NotThen(newest) => {
             let detail = match when {
                 When::Version(version) => format!("the entity has no state at version {version}"),
                 When::Time(_) | When::Now => "the entity did not exist at that time".to_owned(),

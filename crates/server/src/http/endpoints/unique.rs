@@ -76,15 +76,15 @@ async fn holder(
             }
             continue;
         };
-        let newest = app.reshaper.read(entity_type, std::slice::from_ref(&id), usize::MAX).await?;
+        let newest = app.migrator.read(entity_type, std::slice::from_ref(&id), usize::MAX).await?;
         let Some(stored) = newest.into_iter().flatten().next() else { continue };
-        let seen = Some((id, stored.event.version));
+        let observed = Some((id, stored.event.version));
         if stored.event.state.is_some() && holds(app, entity_type, &stored, hash).await? {
             return Ok(Some(stored));
         }
         // The entity released the value after the index was read. If neither changes again, the
         // index entry is left over, as during an erasure.
-        if std::mem::replace(&mut mismatched, seen.clone()) == seen {
+        if std::mem::replace(&mut mismatched, observed.clone()) == observed {
             log.refresh_catalog().await?;
             if log.rules(entity_type).index == index {
                 return Ok(None);

@@ -53,14 +53,14 @@ impl BulkThrottle {
     }
 
     /// Waits until one more command may be in flight. Hold the permit until it completes.
-    pub async fn place(&self, singles: &SingleCommands) -> Option<OwnedSemaphorePermit> {
+    pub async fn acquire(&self, singles: &SingleCommands) -> Option<OwnedSemaphorePermit> {
         loop {
-            let place = self.0.clone().try_acquire_owned().ok();
-            if place.is_some() || !singles.are_active() {
-                return place;
+            let permit = self.0.clone().try_acquire_owned().ok();
+            if permit.is_some() || !singles.are_active() {
+                return permit;
             }
-            if let Ok(Ok(place)) = timeout(ACTIVE_FOR, self.0.clone().acquire_owned()).await {
-                return Some(place);
+            if let Ok(Ok(permit)) = timeout(ACTIVE_FOR, self.0.clone().acquire_owned()).await {
+                return Some(permit);
             }
         }
     }
@@ -76,7 +76,7 @@ mod tests {
     #[tokio::test]
     async fn a_bulk_request_is_throttled_while_others_send_single_commands() {
         let (singles, throttle) = (SingleCommands::default(), BulkThrottle::new(FEW));
-        let take = || throttle.place(&singles).now_or_never();
+        let take = || throttle.acquire(&singles).now_or_never();
         let mut in_flight: Vec<_> = (0..FEW + 9).map(|_| take().unwrap()).collect();
         assert_eq!(in_flight.iter().flatten().count(), FEW, "not throttled yet");
         singles.note();

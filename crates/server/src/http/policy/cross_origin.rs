@@ -201,7 +201,7 @@ mod tests {
     }
 
     /// A request to `/v1/commands` with this method, host and headers.
-    fn asked(method: &str, host: &str, headers: &[(&str, &str)]) -> Parts {
+    fn request_parts(method: &str, host: &str, headers: &[(&str, &str)]) -> Parts {
         let mut request = Request::builder().method(method).uri("/v1/commands").header(HOST, host);
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -249,7 +249,7 @@ mod tests {
                 "allowed",
             ),
         ] {
-            let found = match browsers(Some(HostCheck::Loopback)).check(&asked(
+            let found = match browsers(Some(HostCheck::Loopback)).check(&request_parts(
                 method,
                 "127.0.0.1:9865",
                 headers,
@@ -275,16 +275,16 @@ mod tests {
             "API.example",
         ] {
             assert!(
-                browsers(Some(HostCheck::Loopback)).check(&asked("GET", host, &[])).is_ok(),
+                browsers(Some(HostCheck::Loopback)).check(&request_parts("GET", host, &[])).is_ok(),
                 "{host}"
             );
         }
         for host in ["evil.example:9865", "localhost.evil.example", "127.0.0.1.nip.io"] {
             assert!(
-                browsers(Some(HostCheck::Loopback)).check(&asked("GET", host, &[])).is_err(),
+                browsers(Some(HostCheck::Loopback)).check(&request_parts("GET", host, &[])).is_err(),
                 "{host}"
             );
-            assert!(browsers(None).check(&asked("GET", host, &[])).is_ok(), "{host}");
+            assert!(browsers(None).check(&request_parts("GET", host, &[])).is_ok(), "{host}");
         }
     }
 
@@ -297,7 +297,7 @@ mod tests {
             (Some(HostCheck::Console), "10.0.0.7:9865", false, true),
             (None, "evil.example", false, true),
         ] {
-            let (browsers, parts) = (browsers(host_check), asked("GET", host, &[]));
+            let (browsers, parts) = (browsers(host_check), request_parts("GET", host, &[]));
             let checked = browsers.check_caller(&parts, &Access::open(), || is_node);
             assert_eq!(checked.is_ok(), is_allowed, "{host} {is_node}");
             // With `[auth]`, tokens decide.
@@ -313,12 +313,12 @@ mod tests {
             ("access-control-request-method", "POST"),
             ("access-control-request-headers", "idempotency-key"),
         ];
-        let parts = asked("OPTIONS", "api.example", &wanted);
+        let parts = request_parts("OPTIONS", "api.example", &wanted);
         let page = browsers(Some(HostCheck::Loopback)).check(&parts).ok().flatten().unwrap();
         let mut response = page.preflight(&parts).unwrap();
         page.allow(response.headers_mut());
         assert_eq!(response.headers()[ACCESS_CONTROL_ALLOW_HEADERS], "idempotency-key");
         assert_eq!(response.headers()[ACCESS_CONTROL_ALLOW_ORIGIN], "https://shop.example");
-        assert!(page.preflight(&asked("POST", "api.example", &wanted)).is_none());
+        assert!(page.preflight(&request_parts("POST", "api.example", &wanted)).is_none());
     }
 }

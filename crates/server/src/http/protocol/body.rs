@@ -22,7 +22,7 @@ pub struct Body {
 
 enum Content {
     /// Taken when sent.
-    Whole(Bytes),
+    Full(Bytes),
     InParts(InParts),
     Streamed(Streamed),
 }
@@ -81,7 +81,7 @@ impl Body {
         bytes_max: usize,
         part: impl FnMut(Bytes) -> Bytes + Send + Sync + 'static,
     ) -> Body {
-        if let Content::Whole(bytes) = &mut self.content {
+        if let Content::Full(bytes) = &mut self.content {
             self.content = Content::InParts(InParts {
                 rest: std::mem::take(bytes),
                 bytes_max,
@@ -94,7 +94,7 @@ impl Body {
     /// The length of a complete body, or `None` if it is streamed.
     pub fn len(&self) -> Option<usize> {
         match &self.content {
-            Content::Whole(bytes) => Some(bytes.len()),
+            Content::Full(bytes) => Some(bytes.len()),
             Content::InParts(parts) => Some(parts.rest.len()),
             Content::Streamed(_) => None,
         }
@@ -104,7 +104,7 @@ impl Body {
     #[cfg(test)]
     pub fn bytes(&self) -> &[u8] {
         match &self.content {
-            Content::Whole(bytes) => bytes,
+            Content::Full(bytes) => bytes,
             Content::InParts(parts) => &parts.rest,
             Content::Streamed(_) => &[],
         }
@@ -113,7 +113,7 @@ impl Body {
 
 impl From<Bytes> for Body {
     fn from(bytes: Bytes) -> Body {
-        Body { content: Content::Whole(bytes), guard: None }
+        Body { content: Content::Full(bytes), guard: None }
     }
 }
 
@@ -167,8 +167,8 @@ impl hyper::body::Body for Body {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Truncated>>> {
         match &mut self.content {
-            Content::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
-            Content::Whole(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
+            Content::Full(bytes) if bytes.is_empty() => Poll::Ready(None),
+            Content::Full(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
             Content::InParts(InParts { rest, .. }) if rest.is_empty() => Poll::Ready(None),
             Content::InParts(InParts { rest, bytes_max, part }) => {
                 let next = rest.split_to(rest.len().min(*bytes_max));
@@ -180,7 +180,7 @@ impl hyper::body::Body for Body {
                     Some(Chunk::End) => None,
                     None => Some(Err(Truncated)),
                 };
-                self.content = Content::Whole(Bytes::new());
+                self.content = Content::Full(Bytes::new());
                 self.guard = None;
                 Poll::Ready(end)
             }

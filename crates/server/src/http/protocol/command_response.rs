@@ -8,7 +8,7 @@ use hyper::Response;
 use hyper::header::{ETAG, HeaderName, HeaderValue};
 use quokka_core::event::EventOutcome;
 use quokka_core::json::write_string;
-use quokka_core::{Answer, CommandId, LogIdentity, NodeId, Replay, Version};
+use quokka_core::{CommandResponse, CommandId, LogIdentity, NodeId, Replay, Version};
 use quokka_engine::cluster::peer::FORWARDED;
 
 /// The header that names the node that handled a request.
@@ -49,24 +49,24 @@ pub fn mark_passed_on(response: &mut Response<Body>, by: &HeaderValue, owner: &N
 
 /// Builds the HTTP response.
 pub fn respond(
-    answer: &Answer,
+    recorded: &CommandResponse,
     replay: Replay,
     identity: &LogIdentity,
     request_id: &RequestId,
 ) -> Response<Body> {
-    let mut response = match answer.outcome {
+    let mut response = match recorded.outcome {
         EventOutcome::Accepted => {
-            let mut out = String::with_capacity(224 + answer.response.len());
+            let mut out = String::with_capacity(224 + recorded.response.len());
             out.push('{');
-            write_members(&mut out, answer, identity);
+            write_members(&mut out, recorded, identity);
             out.push('}');
             body::response(out.into_bytes())
         }
-        EventOutcome::Rejected => Problem::rejected(answer, identity).respond(request_id),
+        EventOutcome::Rejected => Problem::rejected(recorded, identity).respond(request_id),
     };
     let headers = response.headers_mut();
-    headers.insert(ETAG, etag(answer.version));
-    let (name, value) = idempotency_key(&answer.command_id);
+    headers.insert(ETAG, etag(recorded.version));
+    let (name, value) = idempotency_key(&recorded.command_id);
     headers.insert(name, value);
     mark_replay(&mut response, replay);
     response
@@ -87,18 +87,18 @@ pub fn mark_replay(response: &mut Response<Body>, replay: Replay) {
 /// number of its request line.
 pub fn write_line(
     out: &mut String,
-    answer: &Answer,
+    response: &CommandResponse,
     replay: Replay,
     identity: &LogIdentity,
     request_id: &RequestId,
     line: u64,
 ) {
-    match answer.outcome {
+    match response.outcome {
         EventOutcome::Accepted => {
             out.push_str("{\"status\":200,");
-            write_members(out, answer, identity);
+            write_members(out, response, identity);
         }
-        EventOutcome::Rejected => Problem::rejected(answer, identity)
+        EventOutcome::Rejected => Problem::rejected(response, identity)
             .with_number("line", line)
             .write_line(out, request_id),
     }
@@ -110,20 +110,20 @@ pub fn write_line(
 }
 
 /// Appends the fields of an accepted command's response.
-pub fn write_members(out: &mut String, answer: &Answer, identity: &LogIdentity) {
+pub fn write_members(out: &mut String, recorded: &CommandResponse, identity: &LogIdentity) {
     out.push_str("\"entity_type\":");
-    write_string(out, answer.position.partition.entity_type.as_str());
+    write_string(out, recorded.position.partition.entity_type.as_str());
     out.push_str(",\"entity_id\":");
-    write_string(out, answer.entity_id.as_str());
+    write_string(out, recorded.entity_id.as_str());
     out.push_str(",\"version\":");
-    out.push_str(itoa::Buffer::new().format(answer.version));
+    out.push_str(itoa::Buffer::new().format(recorded.version));
     out.push_str(",\"command_id\":");
-    write_string(out, answer.command_id.as_str());
+    write_string(out, recorded.command_id.as_str());
     out.push_str(",\"response\":");
-    out.push_str(answer.response.as_str());
-    if answer.is_recorded() {
+    out.push_str(recorded.response.as_str());
+    if recorded.is_recorded() {
         out.push_str(",\"token\":");
-        write_string(out, &answer.position.token(identity));
+        write_string(out, &recorded.position.token(identity));
     }
 }
 
@@ -132,10 +132,10 @@ mod tests {
     use super::*;
     use quokka_core::{CommandName, EntityId, EntityType, Json, Partition, Position, ShardId};
 
-    fn answer(outcome: EventOutcome, response: &str) -> Answer {
+    fn recorded(outcome: EventOutcome, response: &str) -> CommandResponse {
         let partition =
             Partition { entity_type: EntityType::trusted("account"), shard: ShardId(3) };
-        Answer {
+        CommandResponse {
             position: Position { partition, event_id: 9 },
             entity_id: EntityId::trusted("a1"),
             version: 7,
@@ -152,21 +152,21 @@ mod tests {
         response: &str,
         replay: Replay,
     ) -> (u16, Vec<(String, String)>, String, String) {
-        let (answer, identity, request_id) =
-            (answer(outcome, response), LogIdentity::new([7; 32]), RequestId::fresh());
-        let token = answer.position.token(&identity);
-        let answered = respond(&answer, replay, &identity, &request_id);
-        let mut headers: Vec<_> = answered
+        let (reply, identity, request_id) =
+            (recorded(outcome, response), LogIdentity::new([7; 32]), RequestId::fresh());
+        let token = reply.position.token(&identity);
+        let responded = respond(&reply, replay, &identity, &request_id);
+        let mut headers: Vec<_> = responded
             .headers()
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned()))
             .collect();
         headers.sort();
         let mut line = String::new();
-        write_line(&mut line, &answer, replay, &identity, &request_id, 5);
-        let text = String::from_utf8(answered.body().bytes().to_vec()).unwrap();
+        write_line(&mut line, &reply, replay, &identity, &request_id, 5);
+        let text = String::from_utf8(responded.body().bytes().to_vec()).unwrap();
         (
-            answered.status().as_u16(),
+            responded.status().as_u16(),
             headers,
             text.replace(&token, "TOKEN"),
             line.replace(&token, "TOKEN"),

@@ -263,7 +263,7 @@ impl Problem {
     }
 
     /// Builds a raw HTTP/1.1 response for a connection that is closed afterwards.
-    pub fn whole_answer(&self, date: Option<&str>) -> String {
+    pub fn raw_response(&self, date: Option<&str>) -> String {
         let content = self.to_json(&RequestId::fresh());
         let status = self.0.code.status();
         let mut out = format!(
@@ -286,20 +286,20 @@ impl Problem {
     pub fn write_line(&self, out: &mut String, request_id: &RequestId) {
         self.log(request_id);
         let _ = write!(out, "{{\"status\":{},", self.0.code.status().as_u16());
-        self.write_members(out, request_id, StatusPlace::Before);
+        self.write_members(out, request_id, StatusPosition::Before);
     }
 
     fn to_json(&self, request_id: &RequestId) -> String {
         let mut out = String::with_capacity(192 + self.0.members.len() + self.0.detail.len());
         out.push('{');
-        self.write_members(&mut out, request_id, StatusPlace::AfterTitle);
+        self.write_members(&mut out, request_id, StatusPosition::AfterTitle);
         out + "}"
     }
 
-    fn write_members(&self, out: &mut String, request_id: &RequestId, status: StatusPlace) {
+    fn write_members(&self, out: &mut String, request_id: &RequestId, status: StatusPosition) {
         let (code, name, title) = self.0.code.entry();
         let _ = write!(out, "\"type\":\"/problems/{name}\",\"title\":\"{title}\",");
-        if status == StatusPlace::AfterTitle {
+        if status == StatusPosition::AfterTitle {
             let _ = write!(out, "\"status\":{},", code.as_u16());
         }
         let _ = write!(out, "\"code\":\"{name}\",\"detail\":");
@@ -314,7 +314,7 @@ impl Problem {
 
 /// The position of `status` among the fields.
 #[derive(PartialEq, Eq)]
-enum StatusPlace {
+enum StatusPosition {
     /// The caller has written it as the first field.
     Before,
     AfterTitle,

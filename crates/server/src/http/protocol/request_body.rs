@@ -110,10 +110,10 @@ async fn collect(
     if more.is_empty() {
         return Ok(first);
     }
-    let mut whole = BytesMut::with_capacity(first.len() + more.len());
-    whole.extend_from_slice(&first);
-    whole.extend_from_slice(&more);
-    Ok(whole.freeze())
+    let mut full = BytesMut::with_capacity(first.len() + more.len());
+    full.extend_from_slice(&first);
+    full.extend_from_slice(&more);
+    Ok(full.freeze())
 }
 
 #[cfg(test)]
@@ -183,9 +183,9 @@ mod tests {
             .await
             .map_err(|problem| problem.code());
         assert_eq!(read, Err(Code::ShuttingDown));
-        let whole = read_body(chunks(&["a", "b"]), 8, Duration::from_secs(60), &stop_reading)
+        let full = read_body(chunks(&["a", "b"]), 8, Duration::from_secs(60), &stop_reading)
             .await
             .map_err(|problem| problem.code());
-        assert_eq!(whole, Ok(Bytes::from_static(b"ab")), "a complete body is read during shutdown");
+        assert_eq!(full, Ok(Bytes::from_static(b"ab")), "a complete body is read during shutdown");
     }
 }

@@ -46,7 +46,7 @@ impl quokka_views::Owners for Alone {
         true
     }
 
-    async fn ask(&self, _: &quokka_views::Question) -> Option<bool> {
+    async fn ask(&self, _: &quokka_views::ProgressRequest) -> Option<bool> {
         None
     }
 }
@@ -76,7 +76,7 @@ pub async fn start_for(auth: &Auth) -> Server {
         origins: Vec::new(),
         hosts: Vec::new(),
         has_console: false,
-        tells_causes: false,
+        shows_causes: false,
         body_max: 10_000,
         bulk_line_max: 1000,
         bulk_spill_max: 1 << 20,
@@ -134,7 +134,7 @@ pub async fn start_for(auth: &Auth) -> Server {
     let app = App {
         callers: Arc::new(Callers::new(auth).unwrap()),
         partitions: partitions.clone(),
-        reshaper: quokka_engine::rules::Reshaper { store: store.clone(), cluster: cluster.clone() },
+        migrator: quokka_engine::rules::Migrator { store: store.clone(), cluster: cluster.clone() },
         tasks: quokka_engine::tasks::Tasks::new(Default::default(), store.clone(), cluster.clone()),
         cluster,
         feed,
@@ -148,15 +148,15 @@ pub async fn start_for(auth: &Auth) -> Server {
         metrics: PrometheusBuilder::new().build_recorder().handle(),
         identity: LogIdentity::new([7; 32]),
         operators: None,
-        deployment: None,
+        releases: None,
         hooks: Arc::default(),
         deliveries: None,
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let base = format!("http://{}", listener.local_addr().unwrap());
-    let (shutdown, asked) = oneshot::channel();
+    let (shutdown, requested) = oneshot::channel();
     let ended = tokio::spawn(serve(listener, app, async move {
-        let _ = asked.await;
+        let _ = requested.await;
     }));
     Server { base, client: Client::new(), shutdown, ended, partitions }
 }
@@ -193,9 +193,9 @@ impl Server {
 
 /// Returns the status, the command-related headers and the body.
 async fn shown(request: RequestBuilder) -> (u16, Vec<String>, String) {
-    let answer = request.send().await.unwrap();
-    assert_eq!(answer.headers()["quokka-handled-by"], "n1");
-    assert!(answer.headers().contains_key("request-id"));
+    let response = request.send().await.unwrap();
+    assert_eq!(response.headers()["quokka-handled-by"], "n1");
+    assert!(response.headers().contains_key("request-id"));
     let names = [
         "allow",
         "content-type",
@@ -209,10 +209,10 @@ async fn shown(request: RequestBuilder) -> (u16, Vec<String>, String) {
     let headers = names
         .iter()
         .filter_map(|name| {
-            answer.headers().get(*name).map(|value| format!("{name}: {}", value.to_str().unwrap()))
+            response.headers().get(*name).map(|value| format!("{name}: {}", value.to_str().unwrap()))
         })
         .collect();
-    (answer.status().as_u16(), headers, answer.text().await.unwrap())
+    (response.status().as_u16(), headers, response.text().await.unwrap())
 }
 
 async fn problem(request: RequestBuilder) -> String {
@@ -442,7 +442,7 @@ async fn bulk_commands_get_one_result_per_line_and_fail_independently() {
             .collect::<String>();
         format!("{}{}{}{}{marks}", value["status"], text("code"), text("version"), text("response"))
     };
-    let answers: Vec<String> = body.lines().map(show).collect();
+    let responses: Vec<String> = body.lines().map(show).collect();
     let expected = [
         r#"200 1 {"sum":5}"#,
         "422 rejected 2",
@@ -455,7 +455,7 @@ async fn bulk_commands_get_one_result_per_line_and_fail_independently() {
         r#"200 1 {"sum":1}"#,
         "404 unknown-entity-type",
     ];
-    assert_eq!(answers, expected);
+    assert_eq!(responses, expected);
     assert!(body.contains(r#""entity_id":"0vn4gv9pq00n3rvagu60""#), "{body}");
     assert!(body.ends_with('\n'));
 }
@@ -477,9 +477,9 @@ async fn a_client_may_wait_for_each_result_before_its_next_line() {
         )
     };
     lines.send(Ok(line(1))).await.unwrap();
-    let mut answer = request.send().await.unwrap();
+    let mut response = request.send().await.unwrap();
     for number in 1..=5 {
-        let chunk = answer.chunk().await.unwrap().unwrap();
+        let chunk = response.chunk().await.unwrap().unwrap();
         let value: Value = serde_json::from_slice(&chunk).unwrap();
         assert_eq!(
             (value["status"].as_u64(), value["version"].as_u64()),
@@ -490,7 +490,7 @@ async fn a_client_may_wait_for_each_result_before_its_next_line() {
         }
     }
     drop(lines);
-    assert_eq!(answer.chunk().await.unwrap(), None);
+    assert_eq!(response.chunk().await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -546,14 +546,14 @@ async fn operators_see_health_and_metrics_and_reload_handlers() {
 #[tokio::test]
 async fn a_request_id_is_echoed_and_in_the_problem() {
     let server = start().await;
-    let answer = server
+    let response = server
         .post("/v1/entities/account/a1/break", "k", "5")
         .header("request-id", "abc-1")
         .send()
         .await
         .unwrap();
-    assert_eq!(answer.headers()["request-id"], "abc-1");
-    let body = answer.text().await.unwrap();
+    assert_eq!(response.headers()["request-id"], "abc-1");
+    let body = response.text().await.unwrap();
     assert!(
         body.ends_with(
             r#""entity_type":"account","entity_id":"a1","command_id":"k","request_id":"abc-1"}"#

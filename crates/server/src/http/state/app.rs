@@ -2,7 +2,7 @@
 
 use super::coalesced::Coalesced;
 use super::deploy_turns::DeployTurns;
-use super::deployment::Deployment;
+use super::releases::ReleaseService;
 use super::disk_budget::DiskBudget;
 use super::health::Health;
 use super::quotas::{CallerSlot, Quotas};
@@ -18,11 +18,11 @@ use hyper::http::request::Parts;
 use metrics_exporter_prometheus::PrometheusHandle;
 use quokka_core::LogIdentity;
 use quokka_engine::cluster::peer::FORWARDED;
-use quokka_engine::cluster::{Asker, Cluster};
+use quokka_engine::cluster::{RequestSender, Cluster};
 use quokka_engine::delivery::Deliveries;
 use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
-use quokka_engine::rules::Reshaper;
+use quokka_engine::rules::Migrator;
 use quokka_engine::tasks::Tasks;
 use quokka_maintenance::archive::status::Job;
 use quokka_maintenance::archive::{Archiver, Stopped};
@@ -67,7 +67,7 @@ pub struct App {
     /// Erases entities.
     pub eraser: Arc<Eraser>,
     /// Reads documents in the newest schema version.
-    pub reshaper: Reshaper,
+    pub migrator: Migrator,
     /// Timers and calls.
     pub tasks: Tasks,
     /// Whether the node should get requests.
@@ -81,7 +81,7 @@ pub struct App {
     /// The admin listener, if `admin.listen` is set.
     pub operators: Option<TcpListener>,
     /// Deploys releases, unless the server was assembled without that.
-    pub deployment: Option<Arc<dyn Deployment>>,
+    pub releases: Option<Arc<dyn ReleaseService>>,
     /// The incoming webhooks.
     pub hooks: Arc<Hooks>,
     /// The deliveries of the feed, unless the server was assembled without them.
@@ -98,11 +98,11 @@ impl App {
     ///
     /// A forwarded request is handled here regardless of the shard map. The sender must therefore
     /// prove that it is a node: two nodes that handle commands of one entity cause conflicts.
-    pub(crate) fn asker<'a>(&self, parts: &Parts, trace_id: Option<&'a str>) -> Asker<'a> {
+    pub(crate) fn sender<'a>(&self, parts: &Parts, trace_id: Option<&'a str>) -> RequestSender<'a> {
         if parts.headers.contains_key(FORWARDED) && self.cluster.is_of_this_cluster(parts) {
-            Asker::Node
+            RequestSender::Node
         } else {
-            Asker::Client { trace_id }
+            RequestSender::Client { trace_id }
         }
     }
 }

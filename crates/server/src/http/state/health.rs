@@ -67,7 +67,7 @@ impl Health {
             return check.is_ready;
         }
         let found = match tokio::time::timeout(CHECK_TIMEOUT, self.store.ready()).await {
-            Ok(answered) => answered.map_err(|error| error.to_string()),
+            Ok(result) => result.map_err(|error| error.to_string()),
             Err(_) => Err("the check timed out".to_owned()),
         };
         let was_ready = last.as_ref().is_none_or(|check| check.is_ready);

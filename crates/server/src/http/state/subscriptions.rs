@@ -14,7 +14,7 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub struct Subscriptions {
     /// The latest result of each query.
-    pub questions: Tasks<Option<Answer>>,
+    pub queries: Tasks<Option<QueryResult>>,
     turns: Mutex<HashMap<(String, Reads), Turn>>,
 }
 
@@ -27,8 +27,8 @@ pub type Turn = Arc<tokio::sync::Mutex<Option<Instant>>>;
 
 /// The outcome of one run of a query.
 #[derive(Clone)]
-pub struct Answer {
-    pub asked_at: Instant,
+pub struct QueryResult {
+    pub queried_at: Instant,
     /// The result as a server-sent event, or the error with which the query has ended.
     pub event: Result<Bytes, Arc<Problem>>,
 }

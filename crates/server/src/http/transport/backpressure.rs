@@ -24,17 +24,17 @@ const CONNECTION_MAX: usize = 16 * 1024 * 1024;
 
 /// The kind of request that a response belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AnswerTo {
+pub enum ResponseKind {
     /// A read, which can safely fail and be retried.
     Read,
     /// A command, which may have been committed, so its response is always sent.
     Command,
 }
 
-impl AnswerTo {
+impl ResponseKind {
     /// Classifies a request by its route.
-    pub fn of(method: &Method, path: &str) -> AnswerTo {
-        if routes::is_read(method, path) { AnswerTo::Read } else { AnswerTo::Command }
+    pub fn of(method: &Method, path: &str) -> ResponseKind {
+        if routes::is_read(method, path) { ResponseKind::Read } else { ResponseKind::Command }
     }
 }
 
@@ -138,7 +138,7 @@ impl Outgoing {
     }
 
     /// Counts a response until it is sent, or replaces it with 503 if the limit is exceeded.
-    pub fn count(&self, mut response: Response<Body>, to: AnswerTo) -> Response<Body> {
+    pub fn count(&self, mut response: Response<Body>, to: ResponseKind) -> Response<Body> {
         // Hold the turn until this page is counted, or the next page would not see its size.
         let _turn = response.extensions_mut().remove::<PageTurn>();
         let Some(bytes) = response.body().len().filter(|length| *length >= COUNTED_MIN) else {
@@ -147,7 +147,7 @@ impl Outgoing {
         let before = self.0.all.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.0.bytes.fetch_add(bytes, Ordering::Relaxed);
         let mut left = Left { bytes, outgoing: self.clone() };
-        if to == AnswerTo::Read && before + bytes > self.0.all.max {
+        if to == ResponseKind::Read && before + bytes > self.0.all.max {
             return refusal(&response);
         }
         let part = move |content: Bytes| {
@@ -207,7 +207,7 @@ mod tests {
     use crate::http::protocol::body;
     use http_body_util::BodyExt;
 
-    fn answer(length: usize) -> Response<Body> {
+    fn response_of(length: usize) -> Response<Body> {
         body::response(vec![b'1'; length])
     }
 
@@ -222,15 +222,15 @@ mod tests {
             }
         });
         let waiting = || all.bytes.load(Ordering::Relaxed);
-        drop(outgoing.count(answer(COUNTED_MIN - 1), AnswerTo::Read));
-        let small = outgoing.count(answer(COUNTED_MIN - 1), AnswerTo::Read);
+        drop(outgoing.count(response_of(COUNTED_MIN - 1), ResponseKind::Read));
+        let small = outgoing.count(response_of(COUNTED_MIN - 1), ResponseKind::Read);
         assert_eq!((small.status().as_u16(), waiting()), (200, 0));
-        let first = outgoing.count(answer(3 * COUNTED_MIN), AnswerTo::Read);
+        let first = outgoing.count(response_of(3 * COUNTED_MIN), ResponseKind::Read);
         assert_eq!(waiting(), 3 * COUNTED_MIN);
-        let refused = outgoing.count(answer(3 * COUNTED_MIN), AnswerTo::Read);
+        let refused = outgoing.count(response_of(3 * COUNTED_MIN), ResponseKind::Read);
         assert_eq!((refused.status().as_u16(), waiting()), (503, 3 * COUNTED_MIN));
         assert!(refused.headers().contains_key("retry-after"));
-        let command = outgoing.count(answer(3 * COUNTED_MIN), AnswerTo::Command);
+        let command = outgoing.count(response_of(3 * COUNTED_MIN), ResponseKind::Command);
         assert_eq!((command.status().as_u16(), waiting()), (200, 6 * COUNTED_MIN));
         drop(command);
         assert_eq!((waiting(), taken.load(Ordering::Relaxed)), (3 * COUNTED_MIN, 0));
@@ -251,7 +251,7 @@ mod tests {
         parts.extensions.insert(outgoing.clone());
         let stop = CancellationToken::new();
         let turn = Outgoing::page_turn(&parts, &stop).await.unwrap();
-        let made = turn.clone().with(answer(COUNTED_MIN));
+        let made = turn.clone().with(response_of(COUNTED_MIN));
         drop(turn);
         // The size of that page has not been counted yet.
         assert!(
@@ -259,15 +259,15 @@ mod tests {
                 .await
                 .is_err()
         );
-        drop(outgoing.count(made, AnswerTo::Read));
+        drop(outgoing.count(made, ResponseKind::Read));
         let turn = Outgoing::page_turn(&parts, &stop).await.unwrap();
-        let large = outgoing.count(answer(CONNECTION_MAX), AnswerTo::Read);
+        let large = outgoing.count(response_of(CONNECTION_MAX), ResponseKind::Read);
         drop(turn);
         let mut next = std::pin::pin!(Outgoing::page_turn(&parts, &stop));
         assert!(tokio::time::timeout(Duration::from_secs(10), next.as_mut()).await.is_err());
         drop(large);
         drop(next.await.unwrap());
-        let _large = outgoing.count(answer(CONNECTION_MAX), AnswerTo::Read);
+        let _large = outgoing.count(response_of(CONNECTION_MAX), ResponseKind::Read);
         assert_eq!(
             Outgoing::page_turn(&parts, &stop).await.map_err(|problem| problem.code()).unwrap_err(),
             Code::Overloaded

@@ -15,9 +15,9 @@ pub struct CommandTurns(Mutex<HashMap<String, CancellationToken>>);
 
 /// A request extension: a command's turn among those for the same entity on its connection.
 #[derive(Clone)]
-pub struct CommandTurn(Arc<Place>);
+pub struct CommandTurn(Arc<OrderSlot>);
 
-struct Place {
+struct OrderSlot {
     before: Option<CancellationToken>,
     over: CancellationToken,
 }
@@ -36,7 +36,7 @@ impl CommandTurns {
         }
         let before = turns.insert(entity, over.clone());
         drop(turns);
-        request.extensions_mut().insert(CommandTurn(Arc::new(Place { before, over })));
+        request.extensions_mut().insert(CommandTurn(Arc::new(OrderSlot { before, over })));
     }
 }
 
@@ -61,7 +61,7 @@ impl CommandTurn {
     }
 }
 
-impl Drop for Place {
+impl Drop for OrderSlot {
     fn drop(&mut self) {
         self.over.cancel();
     }

@@ -27,7 +27,7 @@ use crate::http::options::Options;
 use crate::http::policy::ClientAddress;
 use crate::http::protocol::Body;
 use activity::{Activity, Refusal};
-pub use handshake::answer_last;
+pub use handshake::respond_and_close;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -144,7 +144,7 @@ where
             turns: CommandTurns::default(),
         };
         let socket = TokioIo::new(Socket::new(stream, &activity, &client));
-        let service = service_fn(|request| requests.answer(request));
+        let service = service_fn(|request| requests.respond(request));
         let mut connection = pin!(self.builder.serve_connection(socket, service));
         let mut timeouts = Timeouts::new(&activity, self.limits, &self.stop);
         std::future::poll_fn(|cx| {

@@ -8,7 +8,7 @@
 //! bodies are abandoned. Connections that only have responses to reads left are dropped soon,
 //! whether or not the client reads them. The rest are dropped when the grace period ends.
 
-use super::connection::{Connections, LINGER, answer_last};
+use super::connection::{Connections, LINGER, respond_and_close};
 use super::incoming_body::IncomingBody;
 use crate::http::options::Options;
 use crate::http::protocol::{Body, problem};
@@ -141,9 +141,9 @@ where
             let cut = self.cut.clone();
             self.tasks.spawn(async move {
                 let _permit = permit;
-                let answer = problem::too_many_connections();
-                let answered = timeout(LINGER, answer_last(stream, &answer));
-                let _ = cut.run_until_cancelled(answered).await;
+                let response = problem::too_many_connections();
+                let responded = timeout(LINGER, respond_and_close(stream, &response));
+                let _ = cut.run_until_cancelled(responded).await;
             });
         }
     }

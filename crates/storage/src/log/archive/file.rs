@@ -103,11 +103,11 @@ pub fn encode(partition: &Partition, events: &[StoredEvent]) -> std::io::Result<
     let mut entities: BTreeMap<EntityId, Versions> = BTreeMap::new();
     let (mut keys, mut commands, mut times, mut time) =
         (Vec::new(), Vec::with_capacity(events.len()), Vec::with_capacity(events.len()), 0);
-    for (place, stored) in events.iter().enumerate() {
+    for (position, stored) in events.iter().enumerate() {
         let event = &stored.event;
         write_line(&mut lines, partition, stored);
         count += 1;
-        if lines.len() >= BLOCK_BYTES || place + 1 == events.len() {
+        if lines.len() >= BLOCK_BYTES || position + 1 == events.len() {
             let frame = compressor.compress(lines.as_bytes())?;
             blocks.push(Block {
                 at: bytes.len() as u64,
@@ -123,7 +123,7 @@ pub fn encode(partition: &Partition, events: &[StoredEvent]) -> std::io::Result<
             .entry(event.entity_id.clone())
             .or_insert_with(|| Versions { first: event.version, places: Vec::new() })
             .places
-            .push(place as u32);
+            .push(position as u32);
         let key = Key::of_command(&event.entity_id, &event.command_id).0;
         keys.push(key);
         commands.push(key as u32);
@@ -190,29 +190,29 @@ impl Index {
     /// The candidate positions of a command's event. There is almost never more than one.
     pub fn places_of(&self, id: &EntityId, command_id: &CommandId) -> impl Iterator<Item = u32> {
         let hash = Key::of_command(id, command_id).0 as u32;
-        let places = self.entities.get(id).map_or(&[][..], |versions| &versions.places);
-        places
+        let positions = self.entities.get(id).map_or(&[][..], |versions| &versions.places);
+        positions
             .iter()
             .copied()
-            .filter(move |place| self.commands.get(*place as usize) == Some(&hash))
+            .filter(move |position| self.commands.get(*position as usize) == Some(&hash))
     }
 
-    /// The commit times of the events at `places`, which must be ascending.
-    pub fn times(&self, places: &[u32]) -> Vec<i64> {
+    /// The commit times of the events at `positions`, which must be ascending.
+    pub fn times(&self, positions: &[u32]) -> Vec<i64> {
         let (mut time, mut next) = (0, 0);
-        let at = |place: &u32| {
-            let end = (*place as usize + 1).min(self.times.len());
+        let at = |position: &u32| {
+            let end = (*position as usize + 1).min(self.times.len());
             time += self.times[next.min(end)..end].iter().sum::<i64>();
             next = next.max(end);
             time
         };
-        places.iter().map(at).collect()
+        positions.iter().map(at).collect()
     }
 
-    /// Returns the number of the block that holds the event at `place`, and the event's position in
+    /// Returns the number of the block that holds the event at `position`, and the event's position in
     /// that block.
-    pub fn block_of(&self, place: u32) -> Option<(usize, u32)> {
-        let mut before = place;
+    pub fn block_of(&self, position: u32) -> Option<(usize, u32)> {
+        let mut before = position;
         for (number, block) in self.blocks.iter().enumerate() {
             match before.checked_sub(block.events) {
                 Some(left) => before = left,
@@ -452,26 +452,26 @@ mod tests {
             2000
         );
 
-        let places: Vec<u32> = vec![0, 5, 6, 1999];
+        let positions: Vec<u32> = vec![0, 5, 6, 1999];
         assert_eq!(
-            index.times(&places),
-            places.iter().map(|place| events[*place as usize].committed_at).collect::<Vec<_>>()
+            index.times(&positions),
+            positions.iter().map(|position| events[*position as usize].committed_at).collect::<Vec<_>>()
         );
         let filter = Filter::decode(&filter.encode()).unwrap();
-        for (place, stored) in events.iter().enumerate() {
+        for (position, stored) in events.iter().enumerate() {
             let Event { entity_id, command_id, version, .. } = &stored.event;
             assert!(
                 filter.may_hold(Key::of_entity(entity_id))
                     && filter.may_hold(Key::of_command(entity_id, command_id))
             );
-            assert_eq!(index.places_of(entity_id, command_id).collect::<Vec<_>>(), [place as u32]);
+            assert_eq!(index.places_of(entity_id, command_id).collect::<Vec<_>>(), [position as u32]);
             let versions = index.versions(entity_id).unwrap();
-            assert_eq!(versions.places[(version - versions.first) as usize] as usize, place);
-            let (block, before) = index.block_of(place as u32).unwrap();
+            assert_eq!(versions.places[(version - versions.first) as usize] as usize, position);
+            let (block, before) = index.block_of(position as u32).unwrap();
             assert_eq!(
                 index.blocks[..block].iter().map(|block| block.events as usize).sum::<usize>()
                     + before as usize,
-                place
+                position
             );
         }
         assert!(!(0..10_000).any(|number| {

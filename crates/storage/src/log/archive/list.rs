@@ -111,8 +111,8 @@ impl List {
     pub async fn renew(&self) -> Result<(), StoreError> {
         // The fence must never have been used before, because a restored database may continue from
         // an older list.
-        let edition = rand::random_range(1..=i64::MAX as u64);
-        let renew = Sql::plain(format!("UPDATE {LOG} SET edition = {edition} WHERE id = 1"));
+        let fence = rand::random_range(1..=i64::MAX as u64);
+        let renew = Sql::plain(format!("UPDATE {LOG} SET edition = {fence} WHERE id = 1"));
         self.0.change_edition(vec![renew]).await.map(drop)
     }
 
@@ -140,13 +140,13 @@ impl List {
         }
         select.limit(PAGE as u64);
         if let Some(File { partition, first, .. }) = last {
-            let place = [
+            let position = [
                 Expr::val(partition.entity_type.as_str()),
                 Expr::val(partition.shard.0),
                 Expr::val(*first),
             ];
             select.and_where(
-                Expr::tuple(KEY.map(|column| Expr::col(name(column)))).gt(Expr::tuple(place)),
+                Expr::tuple(KEY.map(|column| Expr::col(name(column)))).gt(Expr::tuple(position)),
             );
         }
         let read = |cells: Cells| {

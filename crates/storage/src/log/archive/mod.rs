@@ -13,7 +13,7 @@
 //! cached by the nodes that need it. A command therefore reads a file only if it is recorded there.
 
 pub mod file;
-pub mod folder;
+pub mod directory;
 pub mod list;
 mod reader;
 

@@ -1,7 +1,7 @@
 //! Reads events from archived files.
 
 use super::file::{Compressed, Damage, Filter, Index, Key, Versions, read_line};
-use super::folder::Folder;
+use super::directory::Directory;
 use super::list::{File, List};
 use crate::log::catalog::Catalog;
 use crate::store::{Content, Store, StoreError, rules};
@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
-use quokka_core::{CommandId, EntityId, Partition, Place, StoredEvent, Version};
+use quokka_core::{CommandId, EntityId, Partition, EventPosition, StoredEvent, Version};
 use quokka_platform::metrics::ArchiveMetrics;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub struct Archive {
     pub list: List,
     pub(in crate::log) store: Arc<dyn Store>,
     /// The location of the files, or `None` if `archive.url` is not set.
-    pub folder: Option<Folder>,
+    pub folder: Option<Directory>,
     known: ArcSwap<Catalog>,
     /// Held while the catalog is read.
     reading: Mutex<()>,
@@ -56,8 +56,8 @@ pub struct Archive {
 }
 
 impl Archive {
-    /// Creates a reader for the archive of `store`, whose files are in `folder`.
-    pub fn new(store: Arc<dyn Store>, folder: Option<Folder>) -> Archive {
+    /// Creates a reader for the archive of `store`, whose files are in `directory`.
+    pub fn new(store: Arc<dyn Store>, folder: Option<Directory>) -> Archive {
         Archive {
             list: List::new(store.clone()),
             store,
@@ -147,7 +147,7 @@ impl Archive {
         StoreError::Unavailable(format!("the archived file {} cannot be read: {reason}", file.name))
     }
 
-    fn folder(&self, file: &File) -> Result<&Folder, StoreError> {
+    fn directory(&self, file: &File) -> Result<&Directory, StoreError> {
         self.folder
             .as_ref()
             .ok_or_else(|| self.unreadable(file, &"archive.url is not set on this node"))
@@ -172,7 +172,7 @@ impl Archive {
 
     /// Reads a file, bypassing the cache.
     pub async fn download(&self, file: &File) -> Result<Arc<Compressed<Bytes>>, StoreError> {
-        let bytes = self.folder(file)?.read_all(&file.name).await;
+        let bytes = self.directory(file)?.read_all(&file.name).await;
         let bytes = bytes.map_err(|error| self.unreadable(file, &error))?;
         let compressed = self.decode(file, move || Compressed::new(bytes)).await?;
         let index = compressed.index();
@@ -235,9 +235,9 @@ impl Archive {
     /// Returns the index of a file.
     pub async fn index(&self, file: &File) -> Result<Arc<Index>, StoreError> {
         let read = async || {
-            let (folder, mut length) = (self.folder(file)?, END_BYTES);
+            let (directory, mut length) = (self.directory(file)?, END_BYTES);
             let index = loop {
-                let end = folder
+                let end = directory
                     .read_end(&file.name, length)
                     .await
                     .map_err(|error| self.unreadable(file, &error))?;
@@ -270,7 +270,7 @@ impl Archive {
         let read = async || {
             let range = block.at..block.at + u64::from(block.bytes);
             let frame = self
-                .folder(file)?
+                .directory(file)?
                 .read(&file.name, range)
                 .await
                 .map_err(|error| self.unreadable(file, &error))?;
@@ -284,22 +284,22 @@ impl Archive {
         }
     }
 
-    /// Reads the events at `places`, which must be ascending. Stops after the event that reaches
+    /// Reads the events at `positions`, which must be ascending. Stops after the event that reaches
     /// `bytes_max`.
     async fn events(
         &self,
         file: &File,
-        places: impl Iterator<Item = u32> + Clone,
+        positions: impl Iterator<Item = u32> + Clone,
         bytes_max: usize,
     ) -> Result<Vec<StoredEvent>, StoreError> {
         let index = self.index(file).await?;
-        let read = self.events_by(&index, file, places.clone(), bytes_max).await;
+        let read = self.events_by(&index, file, positions.clone(), bytes_max).await;
         let Err(error) = read else { return read };
         // An erasure may have rewritten the file since its index was read. Events keep their
         // positions when that happens.
         self.forget(file);
         match self.index(file).await {
-            Ok(newer) if newer != index => self.events_by(&newer, file, places, bytes_max).await,
+            Ok(newer) if newer != index => self.events_by(&newer, file, positions, bytes_max).await,
             _ => {
                 tracing::error!(
                     file = file.name,
@@ -315,21 +315,21 @@ impl Archive {
         &self,
         index: &Index,
         file: &File,
-        places: impl Iterator<Item = u32>,
+        positions: impl Iterator<Item = u32>,
         bytes_max: usize,
     ) -> Result<Vec<StoredEvent>, StoreError> {
-        let (mut found, mut bytes, mut places) = (Vec::new(), 0, places.peekable());
-        while let Some(next) = places.peek() {
+        let (mut found, mut bytes, mut positions) = (Vec::new(), 0, positions.peekable());
+        while let Some(next) = positions.peek() {
             let (number, before) =
                 index.block_of(*next).ok_or_else(|| self.damaged(file, &Damage::Index))?;
             let first = next - before;
             let lines = self.lines(file, index, number).await?;
-            for (place, line) in (first..).zip(lines.lines()) {
-                if places.next_if_eq(&place).is_none() {
+            for (position, line) in (first..).zip(lines.lines()) {
+                if positions.next_if_eq(&position).is_none() {
                     continue;
                 }
                 let stored = read_line(line)
-                    .filter(|stored| stored.event.event_id == file.first + u64::from(place));
+                    .filter(|stored| stored.event.event_id == file.first + u64::from(position));
                 let stored = stored.ok_or_else(|| self.damaged(file, &Damage::Block(number)))?;
                 bytes += stored.event.weight();
                 found.push(stored);
@@ -428,18 +428,18 @@ impl Archive {
         partition: &Partition,
         id: &EntityId,
         version: Version,
-    ) -> Result<Option<Place>, StoreError> {
+    ) -> Result<Option<EventPosition>, StoreError> {
         let Some((file, index)) = self.file_after(known, partition, id, version - 1).await? else {
             return Ok(None);
         };
-        let place = index
+        let position = index
             .versions(id)
             .and_then(|versions| versions.places.get(version.checked_sub(versions.first)? as usize))
             .copied();
-        Ok(place.map(|place| Place {
+        Ok(position.map(|position| EventPosition {
             version,
-            event_id: file.first + u64::from(place),
-            committed_at: index.times(&[place])[0],
+            event_id: file.first + u64::from(position),
+            committed_at: index.times(&[position])[0],
         }))
     }
 
@@ -515,8 +515,8 @@ impl Archive {
             if !self.filter(file).await?.may_hold(key) {
                 continue;
             }
-            let places: Vec<u32> = self.index(file).await?.places_of(id, command_id).collect();
-            for mut stored in self.events(file, places.into_iter(), usize::MAX).await? {
+            let positions: Vec<u32> = self.index(file).await?.places_of(id, command_id).collect();
+            for mut stored in self.events(file, positions.into_iter(), usize::MAX).await? {
                 if stored.event.command_id == *command_id {
                     (stored.event.state, stored.event.patch) = (None, None);
                     return Ok(Some(stored));

@@ -99,18 +99,18 @@ impl Replica {
             && now.erased >= *self.primary.0.memory.erased.borrow()
     }
 
-    /// Runs `read` on the replica if it has the events at `places`. Also returns the replica's log
+    /// Runs `read` on the replica if it has the events at `positions`. Also returns the replica's log
     /// state from before the read. Returns `None` if the caller must read from the primary.
-    pub(super) async fn ask<T, F: Future<Output = Result<T, StoreError>>>(
+    pub(super) async fn query<T, F: Future<Output = Result<T, StoreError>>>(
         &self,
-        places: &[(Partition, u64)],
+        positions: &[(Partition, u64)],
         read: impl FnOnce(Log) -> F,
     ) -> Option<(T, LogNow)> {
         let log = self.usable()?;
         let (read_start, of_primary) = (log.read_start(), self.primary.read_start());
-        let asked = async {
-            let (ends, now) = log.store().table().ends(places).await?;
-            let is_behind = places
+        let requested = async {
+            let (ends, now) = log.store().table().ends(positions).await?;
+            let is_behind = positions
                 .iter()
                 .zip(&ends)
                 .any(|((_, event_id), end)| Head::id_of(end.newest.as_ref()) < *event_id);
@@ -119,7 +119,7 @@ impl Replica {
             }
             Ok(Some((read(log.clone()).await?, now)))
         };
-        let reason = match timeout(READ_TIMEOUT, asked).await {
+        let reason = match timeout(READ_TIMEOUT, requested).await {
             Ok(Ok(found)) => {
                 // A replica that crashed between the check and the read may have rolled back.
                 let is_unbroken =

@@ -44,7 +44,7 @@ impl Replica {
             Sequence::Entity(entity, _) => self.primary.partition_of(entity),
         };
         let (events, before) = self
-            .ask(&[], |log| async move { log.forwards(sequence, after, limit, bytes_max).await })
+            .query(&[], |log| async move { log.forwards(sequence, after, limit, bytes_max).await })
             .await?;
         let bytes: usize = events.iter().map(|stored| stored.event.weight()).sum();
         if events.len() < limit && bytes < bytes_max {

@@ -3,7 +3,7 @@
 //! They need no barrier, because a replica has only what the primary has committed.
 
 use super::admitted::Replica;
-use crate::log::{Found, History, Log, Order, When};
+use crate::log::{VersionLookup, History, Log, Order, When};
 use crate::store::{Content, Listing, StoreError};
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version};
 use std::sync::Arc;
@@ -13,40 +13,40 @@ pub struct Source {
     primary: Log,
     replica: Option<Arc<Replica>>,
     /// The events that the replica must have.
-    places: Vec<(Partition, u64)>,
+    positions: Vec<(Partition, u64)>,
 }
 
 impl Source {
     /// Reads only from the primary.
     pub fn primary(log: &Log) -> Source {
-        Source { primary: log.clone(), replica: None, places: Vec::new() }
+        Source { primary: log.clone(), replica: None, positions: Vec::new() }
     }
 
-    /// Reads from the replica if it has the events at `places`, and otherwise from the primary.
-    pub fn not_before(replica: &Arc<Replica>, places: Vec<(Partition, u64)>) -> Source {
-        Source { primary: replica.primary.clone(), replica: Some(replica.clone()), places }
+    /// Reads from the replica if it has the events at `locations`, and otherwise from the primary.
+    pub fn not_before(replica: &Arc<Replica>, locations: Vec<(Partition, u64)>) -> Source {
+        Source { primary: replica.primary.clone(), replica: Some(replica.clone()), positions: locations }
     }
 
-    async fn ask_replica<T, F: Future<Output = Result<Option<T>, StoreError>>>(
+    async fn query_replica<T, F: Future<Output = Result<Option<T>, StoreError>>>(
         &self,
         read: impl FnOnce(Log) -> F,
     ) -> Option<T> {
         let replica = self.replica.as_ref()?;
         // Boxed so that it does not enlarge the future of every read from the primary.
-        let found = Box::pin(replica.ask(&self.places, read)).await.and_then(|(found, _)| found);
+        let found = Box::pin(replica.query(&self.positions, read)).await.and_then(|(found, _)| found);
         replica.metrics.reads.count(&found);
         found
     }
 
     /// As [`Log::entity`].
-    pub async fn entity(&self, entity: &EntityKey, when: When) -> Result<Found, StoreError> {
+    pub async fn entity(&self, entity: &EntityKey, when: When) -> Result<VersionLookup, StoreError> {
         let read = |log: Log| async move {
             let found = log.find_entity(entity, when).await?;
             // A version requested by number may not have been replicated yet.
-            let may_come = matches!(when, When::Version(_)) && !matches!(found, Found::Event(_));
+            let may_come = matches!(when, When::Version(_)) && !matches!(found, VersionLookup::Event(_));
             Ok((!may_come).then_some(found))
         };
-        match self.ask_replica(read).await {
+        match self.query_replica(read).await {
             Some(found) => Ok(found),
             None => self.primary.entity(entity, when).await,
         }
@@ -61,7 +61,7 @@ impl Source {
         shape: u32,
         bytes_max: usize,
     ) -> Option<Vec<Option<StoredEvent>>> {
-        self.ask_replica(|log| async move {
+        self.query_replica(|log| async move {
             let mut ids = ids;
             let found = loop {
                 match log.find_newest(entity_type, ids, bytes_max).await {
@@ -98,7 +98,7 @@ impl Source {
             });
             Ok(is_joined.then_some(found))
         };
-        match self.ask_replica(read).await {
+        match self.query_replica(read).await {
             Some(found) => Ok(found),
             None => self.primary.history(entity, order, next_to, limits, content).await,
         }
@@ -113,7 +113,7 @@ impl Source {
     ) -> Result<Listing, StoreError> {
         let read =
             |log: Log| async move { log.find_listing(entity_type, after, limit).await.map(Some) };
-        match self.ask_replica(read).await {
+        match self.query_replica(read).await {
             Some(found) => Ok(found),
             None => self.primary.list(entity_type, after, limit).await,
         }

@@ -3,7 +3,7 @@
 use super::admitted::Admitted;
 use super::heartbeat::Beats;
 use super::{Replica, Source, refuse_vitess};
-use crate::log::{Found, Log, Order, Sequence, When};
+use crate::log::{VersionLookup, Log, Order, Sequence, When};
 use crate::store::conformance::{event, id, partition};
 use crate::store::memory::MemoryStore;
 use crate::store::{Content, EventStore};
@@ -15,8 +15,8 @@ use tokio::time::{Instant, advance};
 /// A database with one version of an entity per letter (also its command id). A space is a gap.
 fn database(commands: &str) -> Arc<MemoryStore> {
     let commands = (1..).zip(commands.chars()).filter(|(_, command)| *command != ' ');
-    let stored = commands.map(|(place, command)| StoredEvent {
-        event: event(place, "a", place, &command.to_string()),
+    let stored = commands.map(|(position, command)| StoredEvent {
+        event: event(position, "a", position, &command.to_string()),
         committed_at: 0,
     });
     MemoryStore::holding(stored.collect())
@@ -41,7 +41,7 @@ fn key() -> EntityKey {
 async fn version(replica: &Arc<Replica>, min: u64, when: When) -> u64 {
     let source = Source::not_before(replica, vec![(partition(0), min)]);
     match source.entity(&key(), when).await.unwrap() {
-        Found::Event(stored) => stored.event.version,
+        VersionLookup::Event(stored) => stored.event.version,
         other => panic!("{other:?}"),
     }
 }

@@ -47,15 +47,15 @@ pub async fn a_lease_changes_hands_only_as_it_was_seen(url: &str) {
 /// Exactly one of several concurrent swaps succeeds, both on creation and on every takeover.
 pub async fn of_many_who_take_a_lease_one_gets_it(url: &str) {
     let stores = join_all((0..4).map(|_| store(url))).await;
-    let mut seen = None;
+    let mut expected = None;
     for term in 1..=20 {
         let tries = stores.iter().enumerate().map(|(number, store)| {
-            let (seen, next) = (seen.clone(), lease(&format!("{number}-{term}"), term, 0));
-            async move { store.swap_lease(seen.as_ref(), &next).await.unwrap().then_some(next) }
+            let (expected, next) = (expected.clone(), lease(&format!("{number}-{term}"), term, 0));
+            async move { store.swap_lease(expected.as_ref(), &next).await.unwrap().then_some(next) }
         });
         let won: Vec<_> = join_all(tries).await.into_iter().flatten().collect();
         assert_eq!(won.len(), 1, "term {term}");
-        seen = won.into_iter().next();
-        assert_eq!(stores[0].lease().await.unwrap(), seen);
+        expected = won.into_iter().next();
+        assert_eq!(stores[0].lease().await.unwrap(), expected);
     }
 }

@@ -168,11 +168,11 @@ pub async fn rows_are_read_as_they_are_kept(url: &str) {
         state: events[row].state.clone(),
         patch: events[row].patch.clone(),
     };
-    let asked = [(id("b"), 1..=9), (id("a"), 2..=3), (id("c"), 1..=9), (id("a"), 0..=0)];
+    let requested = [(id("b"), 1..=9), (id("a"), 2..=3), (id("c"), 1..=9), (id("a"), 0..=0)];
     assert_eq!(
-        store.states(&account(), &asked[..3], 1 << 20).await.unwrap(),
+        store.states(&account(), &requested[..3], 1 << 20).await.unwrap(),
         [vec![kept(1), kept(3)], vec![kept(2), kept(4)], vec![]]
     );
-    assert_eq!(store.states(&account(), &asked[3..], 1 << 20).await.unwrap(), [vec![]]);
+    assert_eq!(store.states(&account(), &requested[3..], 1 << 20).await.unwrap(), [vec![]]);
     assert_eq!(store.states(&account(), &[], 1 << 20).await.unwrap(), Vec::<Vec<KeptState>>::new());
 }

@@ -22,14 +22,14 @@ pub async fn rows_leave_and_come_back(url: &str) {
     let store = store(url).await;
     let events = full_events(4);
     store.append(&partition(7), &events).await.unwrap();
-    let whole = store.read(&partition(7), 0, 10, usize::MAX).await.unwrap();
+    let full = store.read(&partition(7), 0, 10, usize::MAX).await.unwrap();
     let older = [Versions { id: id("a"), from: 1, to: 4 }];
     delete(&*store, &account(), &older, Expr::val(1).eq(2)).await.unwrap();
-    assert_eq!(store.read(&partition(7), 0, 10, usize::MAX).await.unwrap(), whole);
+    assert_eq!(store.read(&partition(7), 0, 10, usize::MAX).await.unwrap(), full);
     delete(&*store, &account(), &older, Expr::val(1).eq(1)).await.unwrap();
-    assert_eq!(store.read(&partition(7), 0, 10, usize::MAX).await.unwrap(), whole[3..]);
-    restore::insert(&*store, &partition(7), &whole).await.unwrap();
-    assert_eq!(store.read(&partition(7), 0, 10, usize::MAX).await.unwrap(), whole);
+    assert_eq!(store.read(&partition(7), 0, 10, usize::MAX).await.unwrap(), full[3..]);
+    restore::insert(&*store, &partition(7), &full).await.unwrap();
+    assert_eq!(store.read(&partition(7), 0, 10, usize::MAX).await.unwrap(), full);
 }
 
 /// Imported rows are written exactly, and none of them if one conflicts.

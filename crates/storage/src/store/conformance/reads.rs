@@ -2,7 +2,7 @@
 
 use super::{account, command, event, id, partition, store};
 use crate::store::{Content, Listing, Store, StoreError};
-use quokka_core::{Event, EventOutcome, Json, Place, StoredEvent};
+use quokka_core::{Event, EventOutcome, Json, EventPosition, StoredEvent};
 
 /// Entities `e0000`, `e0001` … with two versions each.
 async fn many(store: &dyn Store, count: u64) {
@@ -47,14 +47,14 @@ pub async fn newest_events_come_in_the_order_asked(url: &str) {
 pub async fn commands_are_found_without_states(url: &str) {
     let store = store(url).await;
     many(store.as_ref(), 600).await;
-    let mut asked: Vec<_> = (0..1200)
+    let mut requested: Vec<_> = (0..1200)
         .map(|row| (id(&format!("e{:04}", row / 2)), command(&format!("k{row}"))))
         .collect();
-    asked.insert(5, (id("e0000"), command("k5")));
-    asked.push((id("e0000"), command("k0")));
-    let read = store.find(&account(), &asked).await.unwrap();
-    assert_eq!(read.len(), asked.len());
-    for (stored, (entity_id, command_id)) in read.into_iter().zip(asked) {
+    requested.insert(5, (id("e0000"), command("k5")));
+    requested.push((id("e0000"), command("k0")));
+    let read = store.find(&account(), &requested).await.unwrap();
+    assert_eq!(read.len(), requested.len());
+    for (stored, (entity_id, command_id)) in read.into_iter().zip(requested) {
         let Some(stored) = stored else {
             assert_eq!((entity_id.as_str(), command_id.as_str()), ("e0000", "k5"));
             continue;
@@ -73,7 +73,7 @@ pub async fn commands_are_found_without_states(url: &str) {
 }
 
 /// Positions and commit times are exact, for the newest version and for any other.
-pub async fn places_are_exact(url: &str) {
+pub async fn positions_are_exact(url: &str) {
     let store = store(url).await;
     for version in 1..=3 {
         store
@@ -82,18 +82,18 @@ pub async fn places_are_exact(url: &str) {
             .unwrap();
     }
     store.append(&partition(7), &[event(7, "b", 1, "k")]).await.unwrap();
-    let places: Vec<Place> = store
+    let positions: Vec<EventPosition> = store
         .versions(&account(), &id("a"), 0, 9, 1 << 20, Content::Whole)
         .await
         .unwrap()
         .iter()
         .map(StoredEvent::place)
         .collect();
-    assert!(places.iter().map(|place| place.committed_at).is_sorted());
+    assert!(positions.iter().map(|position| position.committed_at).is_sorted());
     for (versions, expected) in [
         (&[][..], &[][..]),
-        (&[2], &places[1..2]),
-        (&[0, 1, 3, 4, u64::MAX >> 1], &[places[0], places[2]]),
+        (&[2], &positions[1..2]),
+        (&[0, 1, 3, 4, u64::MAX >> 1], &[positions[0], positions[2]]),
     ] {
         assert_eq!(
             store.places(&account(), &id("a"), versions).await.unwrap(),
@@ -103,8 +103,8 @@ pub async fn places_are_exact(url: &str) {
     }
     let newest =
         store.newest_places(&account(), &[id("c"), id("a"), id("b"), id("a")]).await.unwrap();
-    assert_eq!((newest[0], newest[1], newest[3]), (None, Some(places[2]), Some(places[2])));
-    assert_eq!(newest[2].map(|place| (place.version, place.event_id)), Some((1, 7)));
+    assert_eq!((newest[0], newest[1], newest[3]), (None, Some(positions[2]), Some(positions[2])));
+    assert_eq!(newest[2].map(|position| (position.version, position.event_id)), Some((1, 7)));
     assert_eq!(
         store.have_begun(&account(), &[id("c"), id("a"), id("b"), id("a")]).await.unwrap(),
         [false, true, true, true]

@@ -157,8 +157,8 @@ pub async fn what_was_only_read_has_to_be_unchanged(url: &str) {
         .append(&of(&account(), 3), &[event(1, "a", 1, "k"), event(2, "a", 2, "l")])
         .await
         .unwrap();
-    let places = store.places(&account(), &id("a"), &[1, 2]).await.unwrap();
-    let (first, second) = (places[0].committed_at, places[1].committed_at);
+    let positions = store.places(&account(), &id("a"), &[1, 2]).await.unwrap();
+    let (first, second) = (positions[0].committed_at, positions[1].committed_at);
     let mut next = 1;
     for (name, version, committed_at, holds) in [
         ("a", 0, None, false),

@@ -42,17 +42,17 @@ impl Tables {
         let is_before_there = event.needs.event_before.as_ref().is_none_or(|before| {
             self.at(partition, before.event_id).is_some_and(|found| before.is_still(&found))
         });
-        let is_seen_there = event.needs.version_before.is_none_or(|time| {
+        let has_predecessor = event.needs.version_before.is_none_or(|time| {
             let before =
                 event.version.checked_sub(1).and_then(|before| self.versions.get(&version(before)));
             before.is_some_and(|row| self.rows[*row].1.committed_at == time)
         });
         let mut unchanged = event.needs.guards.iter().flat_map(|guards| &guards.unchanged);
-        let are_unchanged = unchanged.all(|seen| {
-            let newest = self.newest(&seen.entity.entity_type, &seen.entity.entity_id);
-            newest.map(|stored| stored.committed_at) == seen.committed_at
+        let are_unchanged = unchanged.all(|expected| {
+            let newest = self.newest(&expected.entity.entity_type, &expected.entity.entity_id);
+            newest.map(|stored| stored.committed_at) == expected.committed_at
         });
-        if !are_unchanged || !is_before_there || !is_seen_there {
+        if !are_unchanged || !is_before_there || !has_predecessor {
             return Err(AppendError::KeyTaken);
         }
         if self.positions.contains_key(&(partition.clone(), event.event_id)) {

@@ -45,10 +45,10 @@ pub(super) async fn append_all(
         appends.iter().all(|(partition, _)| partition.entity_type == appends[0].0.entity_type);
     // All events of a transaction share one time. Otherwise each INSERT would have its own.
     let time = if is_of_one { statement::NOW } else { statement::SET_TIME };
-    let edition = FenceCheck::InLog(appends.first().map_or(0, |(_, events)| fence_of(events)));
+    let fence = FenceCheck::InLog(appends.first().map_or(0, |(_, events)| fence_of(events)));
     let mut statements: Vec<Statement> =
         (!is_of_one).then(statement::set_time).into_iter().collect();
-    statements.extend(inserts(appends.iter(), time, edition));
+    statements.extend(inserts(appends.iter(), time, fence));
     statements.extend(guards::statements(guards_of(appends).as_slice()));
     statements.extend(tasks::statements(&[&Effects::of_all(appends).in_database(log)], |_| true));
     send(pool, is_checked, &statements, statement_max, LockWait::Short).await
@@ -58,7 +58,7 @@ pub(super) async fn append_all(
 pub(super) fn inserts<'a>(
     appends: impl Iterator<Item = &'a (Partition, Vec<Event>)>,
     time: &str,
-    edition: FenceCheck,
+    fence: FenceCheck,
 ) -> Vec<Statement> {
     let mut tables: BTreeMap<&EntityType, Vec<Rows>> = BTreeMap::new();
     for (partition, events) in appends {
@@ -66,7 +66,7 @@ pub(super) fn inserts<'a>(
     }
     let inserts = tables.into_iter().enumerate().map(|(number, (entity_type, rows))| {
         let rows: Vec<&Rows> = rows.iter().collect();
-        statement::insert(entity_type, &rows, time, (number == 0).then_some(edition))
+        statement::insert(entity_type, &rows, time, (number == 0).then_some(fence))
     });
     inserts.collect()
 }

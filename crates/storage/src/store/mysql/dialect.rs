@@ -65,16 +65,16 @@ impl Dialect {
     }
 
     fn named(version: &str, comment: &str) -> Result<Dialect, String> {
-        let said = format!("{version} {comment}").to_lowercase();
-        if let Some((_, name)) = OTHERS.iter().find(|(word, _)| said.contains(word)) {
+        let printed = format!("{version} {comment}").to_lowercase();
+        if let Some((_, name)) = OTHERS.iter().find(|(word, _)| printed.contains(word)) {
             return Err(format!(
                 "it is {name} ({version}), which is only MySQL-compatible; quokka's guarantees \
                  require MySQL, MariaDB or Vitess"
             ));
         }
         // Vitess can be configured to report any MySQL version.
-        let of_vitess = comment.strip_prefix("Version: ").filter(|_| said.contains("git revision"));
-        if of_vitess.is_none() && !said.contains("vitess") {
+        let of_vitess = comment.strip_prefix("Version: ").filter(|_| printed.contains("git revision"));
+        if of_vitess.is_none() && !printed.contains("vitess") {
             let is_mariadb = version.contains("MariaDB");
             return Ok(if is_mariadb { Dialect::MariaDb } else { Dialect::MySql });
         }

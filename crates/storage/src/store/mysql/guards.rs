@@ -68,7 +68,7 @@ pub(super) fn for_claims(all: &[&Guards]) -> Vec<Statement> {
 
 fn placeholder(Unchanged { entity, version, committed_at }: &Unchanged) -> Event {
     Event {
-        event_id: place_of(&entity.entity_id),
+        event_id: guard_event_id(&entity.entity_id),
         entity_id: entity.entity_id.clone(),
         version: version + 1,
         command_id: CommandId::trusted(" unchanged"),
@@ -90,6 +90,6 @@ fn placeholder(Unchanged { entity, version, committed_at }: &Unchanged) -> Event
 
 /// The placeholder's event id. It is constant per entity, so that deleted rows do not accumulate in
 /// the indexes until a purge.
-fn place_of(id: &EntityId) -> u64 {
+fn guard_event_id(id: &EntityId) -> u64 {
     Sha256::digest(id.as_str()).first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes) >> 1)
 }

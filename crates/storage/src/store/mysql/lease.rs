@@ -31,10 +31,10 @@ impl LeaseStore for MysqlStore {
         }))
     }
 
-    async fn swap_lease(&self, seen: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {
+    async fn swap_lease(&self, expected: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {
         match self
             .pool
-            .query(statement::swap_lease(seen, next, &write_member(&next.member)?).as_bytes())
+            .query(statement::swap_lease(expected, next, &write_member(&next.member)?).as_bytes())
             .await
         {
             Ok(_) => {}

@@ -16,7 +16,7 @@
 mod address;
 mod append_all;
 mod barrier;
-mod combine;
+mod group_commit;
 mod connect;
 mod database_shard;
 mod dialect;
@@ -27,7 +27,7 @@ mod guards;
 mod lease;
 mod migrate;
 mod open;
-mod over_shards;
+mod cross_shard;
 mod pool;
 mod privileges;
 mod refusals;

@@ -578,8 +578,8 @@ impl Pool {
         self.close_stale();
         let mut stack = self.0.idle.lock();
         let fitting = wanted.and_then(|wanted| stack.iter().rposition(|idle| idle.mode == wanted));
-        let place = fitting.or_else(|| stack.len().checked_sub(1))?;
-        Some(stack.remove(place))
+        let index = fitting.or_else(|| stack.len().checked_sub(1))?;
+        Some(stack.remove(index))
     }
 
     async fn connect(&self, address: &Address) -> Result<Conn, NotConnected> {

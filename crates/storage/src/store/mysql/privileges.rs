@@ -35,12 +35,12 @@ pub(super) async fn lacking(pool: &Pool) -> Vec<&'static str> {
 }
 
 fn has(lines: &[impl AsRef<str>], database: &str, privilege: &str) -> bool {
-    let says = |verb: &str| {
+    let mentions = |verb: &str| {
         let mut lines =
             lines.iter().filter_map(|line| line.as_ref().strip_prefix(verb)?.split_once(" ON "));
         lines.any(|(list, target)| names(list, privilege) && covers(target, database))
     };
-    says("GRANT ") && !says("REVOKE ")
+    mentions("GRANT ") && !mentions("REVOKE ")
 }
 
 fn names(list: &str, privilege: &str) -> bool {

@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use mysql_async::{Row, Value};
 use quokka_core::{
     BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Head, Json,
-    Needs, Place, StoredEvent, Version,
+    Needs, EventPosition, StoredEvent, Version,
 };
 use std::str::FromStr;
 
@@ -77,11 +77,11 @@ impl Cells {
     }
 
     /// Decodes a row of `statement::newest_places` or `statement::places`.
-    pub(super) fn place(mut self) -> Result<(EntityId, Place), StoreError> {
+    pub(super) fn position(mut self) -> Result<(EntityId, EventPosition), StoreError> {
         let id = self.entity_id()?;
         Ok((
             id,
-            Place {
+            EventPosition {
                 version: self.number("version")?,
                 event_id: self.number("event_id")?,
                 committed_at: self.number("committed_at")?,

@@ -34,7 +34,7 @@ const BYTES_MAX: usize = 1 << 20;
 const SEPARATE_FOR: Duration = Duration::from_secs(10);
 
 /// The rows that were found, by entity.
-pub(super) type Found<T> = HashMap<EntityId, T>;
+pub(super) type ByEntity<T> = HashMap<EntityId, T>;
 
 /// A read of one row per entity.
 pub(super) trait ReadRows: Clone + Send + Sync + 'static {
@@ -47,7 +47,7 @@ pub(super) trait ReadRows: Clone + Send + Sync + 'static {
         entity_type: &EntityType,
         ids: &[EntityId],
         bytes_max: usize,
-    ) -> impl Future<Output = Result<Found<Self::Row>, StoreError>> + Send;
+    ) -> impl Future<Output = Result<ByEntity<Self::Row>, StoreError>> + Send;
 }
 
 /// Combines the small reads of `R`.
@@ -65,8 +65,8 @@ struct Table<T> {
     separate_until: Instant,
 }
 
-type Reply<T> = oneshot::Sender<Result<Arc<Found<T>>, StoreError>>;
-type Receiver<T> = oneshot::Receiver<Result<Arc<Found<T>>, StoreError>>;
+type Reply<T> = oneshot::Sender<Result<Arc<ByEntity<T>>, StoreError>>;
+type Receiver<T> = oneshot::Receiver<Result<Arc<ByEntity<T>>, StoreError>>;
 
 impl<R: ReadRows> SharedReads<R> {
     pub(super) fn new(rows: R) -> SharedReads<R> {
@@ -80,7 +80,7 @@ impl<R: ReadRows> SharedReads<R> {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<R::Row>>, StoreError> {
-        let in_order = |found: &Found<_>| ids.iter().map(|id| found.get(id).cloned()).collect();
+        let in_order = |found: &ByEntity<_>| ids.iter().map(|id| found.get(id).cloned()).collect();
         let is_small = ids.len() <= SMALL_MAX && bytes_max >= BYTES_MAX;
         let turn = is_small.then(|| self.turns.try_acquire());
         if let Some(Err(_)) = turn
@@ -156,7 +156,7 @@ mod tests {
             _: &EntityType,
             ids: &[EntityId],
             _: usize,
-        ) -> Result<Found<usize>, StoreError> {
+        ) -> Result<ByEntity<usize>, StoreError> {
             let number = {
                 let mut statements = self.0.lock();
                 *statements += 1;

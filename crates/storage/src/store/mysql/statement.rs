@@ -56,10 +56,10 @@ pub(super) fn head(partition: &Partition, read_mode: ReadMode) -> Statement {
 /// without which one of the engines scans the whole table.
 pub(super) fn heads(partitions: &[Partition]) -> Statement {
     let mut statement = Statement(Vec::new());
-    for (place, partition) in partitions.iter().enumerate() {
+    for (index, partition) in partitions.iter().enumerate() {
         let (table, shard) = (table(&partition.entity_type), partition.shard);
-        statement.sql(if place == 0 { "" } else { " UNION ALL " }).sql(&format!(
-            "SELECT {place}, COALESCE(MAX(event_id), 0) FROM {table} WHERE shard = {shard}"
+        statement.sql(if index == 0 { "" } else { " UNION ALL " }).sql(&format!(
+            "SELECT {index}, COALESCE(MAX(event_id), 0) FROM {table} WHERE shard = {shard}"
         ));
     }
     with_log(statement, partitions.len())
@@ -85,12 +85,12 @@ pub(super) fn heads_by_lists(partitions: &[Partition]) -> Statement {
 }
 
 fn with_log(mut statement: Statement, heads: usize) -> Statement {
-    for (place, column) in (heads as u64..).zip(["erased", "restored", "edition"]) {
-        statement.sql(" UNION ALL SELECT ").number(place).sql(", ").sql(column);
+    for (index, column) in (heads as u64..).zip(["erased", "restored", "edition"]) {
+        statement.sql(" UNION ALL SELECT ").number(index).sql(", ").sql(column);
         statement.sql(" FROM quokka_log WHERE id = 1");
     }
-    for (place, value) in (heads as u64 + 3..).zip([INCARNATION, IS_READ_ONLY]) {
-        statement.sql(" UNION ALL SELECT ").number(place).sql(", ").sql(value);
+    for (index, value) in (heads as u64 + 3..).zip([INCARNATION, IS_READ_ONLY]) {
+        statement.sql(" UNION ALL SELECT ").number(index).sql(", ").sql(value);
     }
     statement
 }
@@ -100,10 +100,10 @@ fn with_log(mut statement: Statement, heads: usize) -> Statement {
 /// server.
 pub(super) fn ends(wanted: &[(Partition, u64)]) -> Statement {
     let mut statement = Statement(Vec::new());
-    for (place, (partition, known)) in wanted.iter().enumerate() {
+    for (index, (partition, known)) in wanted.iter().enumerate() {
         let (table, shard) = (table(&partition.entity_type), partition.shard);
         statement.sql(&format!(
-            "SELECT {place}, event_id, entity_id, version, handled_at, command_id FROM {table} \
+            "SELECT {index}, event_id, entity_id, version, handled_at, command_id FROM {table} \
              FORCE INDEX (PRIMARY) WHERE shard = {shard} AND event_id IN \
              ({known}, (SELECT MAX(event_id) FROM {table} WHERE shard = {shard})) UNION ALL "
         ));
@@ -114,10 +114,10 @@ pub(super) fn ends(wanted: &[(Partition, u64)]) -> Statement {
     statement
 }
 
-/// Sets `restored` to `next` if it still equals `seen`.
-pub(super) fn raise_restored(seen: u64, next: u64) -> Statement {
+/// Sets `restored` to `next` if it still equals `expected`.
+pub(super) fn raise_restored(expected: u64, next: u64) -> Statement {
     Statement::new(&format!(
-        "UPDATE quokka_log SET restored = {next} WHERE id = 1 AND restored = {seen}"
+        "UPDATE quokka_log SET restored = {next} WHERE id = 1 AND restored = {expected}"
     ))
 }
 
@@ -169,16 +169,16 @@ pub(super) fn newest(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
 }
 
 /// The columns of an event's position.
-const PLACE: &str =
+const POSITION: &str =
     "entity_id, version, event_id, TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)";
 
 /// The position of the newest event of each id.
-pub(super) fn newest_places(
+pub(super) fn newest_positions(
     entity_type: &EntityType,
     ids: &[EntityId],
     read_mode: ReadMode,
 ) -> Statement {
-    let mut statement = by_version(PLACE, entity_type);
+    let mut statement = by_version(POSITION, entity_type);
     are_newest(&mut statement, entity_type, ids, read_mode);
     statement.sql(read_mode.lock());
     statement
@@ -194,8 +194,8 @@ pub(super) fn have_begun(entity_type: &EntityType, ids: &[EntityId]) -> Statemen
 }
 
 /// The positions of some versions of an entity.
-pub(super) fn places(entity_type: &EntityType, id: &EntityId, versions: &[Version]) -> Statement {
-    let mut statement = by_version(PLACE, entity_type);
+pub(super) fn positions(entity_type: &EntityType, id: &EntityId, versions: &[Version]) -> Statement {
+    let mut statement = by_version(POSITION, entity_type);
     statement.sql("entity_id = ").text(id.as_str()).sql(" AND version IN (");
     statement
         .list(versions, |statement, version| _ = statement.number(*version))
@@ -355,15 +355,15 @@ pub(super) fn barrier(slot: u16) -> Statement {
     ))
 }
 
-/// Replaces the lease if it equals `seen`, or inserts it if `seen` is `None`.
-pub(super) fn swap_lease(seen: Option<&Lease>, next: &Lease, member: &str) -> Statement {
-    let mut statement = Statement::new(if seen.is_some() { "UPDATE" } else { "INSERT INTO" });
+/// Replaces the lease if it equals `expected`, or inserts it if `expected` is `None`.
+pub(super) fn swap_lease(expected: Option<&Lease>, next: &Lease, member: &str) -> Statement {
+    let mut statement = Statement::new(if expected.is_some() { "UPDATE" } else { "INSERT INTO" });
     statement.sql(" quokka_lease SET id = 1, holder = ").text_or_null(next.holder.as_deref());
     statement.sql(", member = ").text(member);
     statement.sql(", term = ").number(next.term.0).sql(", beat = ").number(next.beat);
-    if let Some(seen) = seen {
-        statement.sql(" WHERE id = 1 AND holder <=> ").text_or_null(seen.holder.as_deref());
-        statement.sql(" AND term = ").number(seen.term.0).sql(" AND beat = ").number(seen.beat);
+    if let Some(expected) = expected {
+        statement.sql(" WHERE id = 1 AND holder <=> ").text_or_null(expected.holder.as_deref());
+        statement.sql(" AND term = ").number(expected.term.0).sql(" AND beat = ").number(expected.beat);
     }
     statement
 }

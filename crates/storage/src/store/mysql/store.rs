@@ -2,7 +2,7 @@
 
 use super::address::Address;
 use super::barrier::Barrier;
-use super::combine::Combiner;
+use super::group_commit::Combiner;
 use super::failures::{read_error, setup_error};
 use super::fence::{fence, fence_shapeless};
 use super::findings::{clock_offset, findings};
@@ -11,7 +11,7 @@ use super::open::{self, Changes};
 use super::pool::{Abort, Failure, Pool};
 use super::rows::Cells;
 use super::server::{self, INCARNATION, IS_READ_ONLY, Responder};
-use super::shared_reads::{Found, ReadRows, SharedReads};
+use super::shared_reads::{ByEntity, ReadRows, SharedReads};
 use super::statement;
 use super::statement::{ReadMode, Statement};
 use crate::store::error::{AppendError, OpenError, StoreError, mysql_is_killed};
@@ -23,7 +23,7 @@ use async_trait::async_trait;
 use mysql_async::Row;
 use quokka_core::tasks::Firing;
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
+    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, EventPosition, ShardCount, ShardId,
     StoredEvent, Version,
 };
 use rand::seq::IndexedRandom;
@@ -118,7 +118,7 @@ impl MysqlStore {
     async fn in_order(
         &self,
         statement: impl Fn(u64, usize) -> Statement + Send + Sync,
-        place: fn(&Event) -> u64,
+        position: fn(&Event) -> u64,
         after: u64,
         limit: usize,
         bytes_max: usize,
@@ -126,7 +126,7 @@ impl MysqlStore {
         let (mut read, mut bytes, mut wanted) = (Vec::<StoredEvent>::new(), 0, FIRST_READ);
         while read.len() < limit && bytes < bytes_max {
             wanted = wanted.min(limit - read.len());
-            let after = read.last().map_or(after, |last| place(&last.event));
+            let after = read.last().map_or(after, |last| position(&last.event));
             let (rows, _) = self
                 .pool
                 .query_up_to(statement(after, wanted).as_bytes(), bytes_max - bytes)
@@ -200,7 +200,7 @@ impl ReadRows for Newest {
         entity_type: &EntityType,
         ids: &[EntityId],
         bytes_max: usize,
-    ) -> Result<Found<StoredEvent>, StoreError> {
+    ) -> Result<ByEntity<StoredEvent>, StoreError> {
         let wanted = sorted_unique(ids);
         let (mut found, mut bytes_left) = (HashMap::with_capacity(wanted.len()), bytes_max);
         for chunk in wanted.chunks(CHUNK) {
@@ -297,14 +297,14 @@ impl EventStore for MysqlStore {
         &self,
         entity_type: &EntityType,
         ids: &[EntityId],
-    ) -> Result<Vec<Option<Place>>, StoreError> {
+    ) -> Result<Vec<Option<EventPosition>>, StoreError> {
         let mut found = HashMap::with_capacity(ids.len());
         for chunk in sorted_unique(ids).chunks(CHUNK) {
             for row in
-                self.rows(statement::newest_places(entity_type, chunk, self.read_mode())).await?
+                self.rows(statement::newest_positions(entity_type, chunk, self.read_mode())).await?
             {
-                let (id, place) = Cells::new(row).place()?;
-                found.insert(id, place);
+                let (id, position) = Cells::new(row).position()?;
+                found.insert(id, position);
             }
         }
         Ok(ids.iter().map(|id| found.get(id).copied()).collect())
@@ -329,14 +329,14 @@ impl EventStore for MysqlStore {
         entity_type: &EntityType,
         id: &EntityId,
         versions: &[Version],
-    ) -> Result<Vec<Place>, StoreError> {
+    ) -> Result<Vec<EventPosition>, StoreError> {
         if versions.is_empty() {
             return Ok(Vec::new());
         }
-        self.rows(statement::places(entity_type, id, versions))
+        self.rows(statement::positions(entity_type, id, versions))
             .await?
             .into_iter()
-            .map(|row| Ok(Cells::new(row).place()?.1))
+            .map(|row| Ok(Cells::new(row).position()?.1))
             .collect()
     }
 
@@ -462,12 +462,12 @@ impl EventStore for MysqlStore {
             let mut responder = Responder::default();
             for row in self.rows(select(partitions)).await? {
                 let mut cells = Cells::new(row);
-                let (place, head): (usize, u64) =
+                let (position, head): (usize, u64) =
                     (cells.number("place")?, cells.number("event_id")?);
-                match partitions.get(place) {
+                match partitions.get(position) {
                     Some(partition) if head > 0 => heads.partitions.push((partition.clone(), head)),
                     Some(_) => {}
-                    None => match place - partitions.len() {
+                    None => match position - partitions.len() {
                         0 => log.erased = head,
                         1 => log.restored = head,
                         2 => log.edition = head,
@@ -490,15 +490,15 @@ impl EventStore for MysqlStore {
         {
             for row in self.rows(statement::ends(wanted)).await? {
                 let mut cells = Cells::new(row);
-                let Some(place) = cells.text_or_null("place")? else {
+                let Some(position) = cells.text_or_null("place")? else {
                     log.erased = cells.number("erased")?;
                     cells.text_or_null("nothing")?;
                     log.restored = cells.number("restored")?;
                     log.edition = cells.number::<i64>("edition")?.cast_unsigned();
                     continue;
                 };
-                let place: usize = place.parse().map_err(|_| StoreError::unreadable("place"))?;
-                if place == wanted.len() {
+                let position: usize = position.parse().map_err(|_| StoreError::unreadable("place"))?;
+                if position == wanted.len() {
                     let incarnation = cells.number("incarnation")?;
                     cells.text_or_null("nothing")?;
                     let is_read_only = server::is_on(&cells.text("read_only")?);
@@ -508,8 +508,8 @@ impl EventStore for MysqlStore {
                         .map_err(read_error)?;
                     continue;
                 }
-                let (head, known) = (cells.head()?, wanted[place].1);
-                let end = &mut ends[number * HEADS_CHUNK + place];
+                let (head, known) = (cells.head()?, wanted[position].1);
+                let end = &mut ends[number * HEADS_CHUNK + position];
                 if head.event_id == known {
                     end.known = Some(head.clone());
                 }
@@ -521,8 +521,8 @@ impl EventStore for MysqlStore {
         Ok((ends, log))
     }
 
-    async fn raise_restored(&self, seen: u64, next: u64) -> Result<u64, StoreError> {
-        self.rows(statement::raise_restored(seen, next)).await?;
+    async fn raise_restored(&self, expected: u64, next: u64) -> Result<u64, StoreError> {
+        self.rows(statement::raise_restored(expected, next)).await?;
         Ok(self.ends(&[]).await?.1.restored)
     }
 

@@ -221,8 +221,8 @@ fn compare(connection: &Connection, shards: ShardCount) -> Result<(u32, [u8; 32]
 fn create_parent_directory(path: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => {
-            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)
+        Some(directory) if !directory.as_os_str().is_empty() => {
+            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)
         }
         _ => Ok(()),
     }

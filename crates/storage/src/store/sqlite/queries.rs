@@ -82,11 +82,11 @@ pub(super) fn log_now(connection: &Connection) -> Result<LogNow, StoreError> {
     let mut statement = connection
         .prepare_cached("SELECT erased, restored, edition FROM quokka_log WHERE id = 1")?;
     let numbers = statement.query_row([], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)));
-    let (erased, restored, edition): (i64, i64, i64) = numbers?;
+    let (erased, restored, fence): (i64, i64, i64) = numbers?;
     Ok(LogNow {
         erased: integer(erased, "erased")?,
         restored: integer(restored, "restored")?,
-        edition: edition.unsigned_abs(),
+        edition: fence.unsigned_abs(),
     })
 }
 

@@ -4,21 +4,21 @@ use crate::store::KeptState;
 use crate::store::error::StoreError;
 use quokka_core::{
     BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Head, Json,
-    Needs, Place, StoredEvent, Version,
+    Needs, EventPosition, StoredEvent, Version,
 };
 use rusqlite::Row;
 use rusqlite::types::{FromSql, ValueRef};
 
 /// All columns of an event; the table follows.
-pub(super) const SELECT_WHOLE: &str = "SELECT event_id, entity_id, version, command_id, command_name, outcome, handler_version, request, response, \
+pub(super) const SELECT_FULL: &str = "SELECT event_id, entity_id, version, command_id, command_name, outcome, handler_version, request, response, \
     handled_at, committed_at, state, state_base, bundle_id, bundle_size, bundle_index, caller, shape, tasks";
 /// The columns that [`state`] reads; the table follows.
 pub(super) const SELECT_STATE: &str = "SELECT version, state, state_base";
 /// The columns that [`place`] reads; the table follows.
-pub(super) const SELECT_PLACE: &str = "SELECT version, event_id, committed_at";
+pub(super) const SELECT_POSITION: &str = "SELECT version, event_id, committed_at";
 /// The columns that [`head`] reads; the table follows.
 pub(super) const SELECT_HEAD: &str = "SELECT event_id, entity_id, version, handled_at, command_id";
-/// The same as [`SELECT_WHOLE`] with no state.
+/// The same as [`SELECT_FULL`] with no state.
 pub(super) const SELECT_WITHOUT_STATE: &str = "SELECT event_id, entity_id, version, command_id, command_name, outcome, handler_version, request, response, \
     handled_at, committed_at, NULL, NULL, bundle_id, bundle_size, bundle_index, caller, shape, tasks";
 
@@ -43,9 +43,9 @@ fn state_of(
     KeptState::from_columns(version, state.map(Json::trusted), base)
 }
 
-/// Reads a row of [`SELECT_PLACE`].
-pub(super) fn place(row: &Row) -> Result<Place, StoreError> {
-    Ok(Place {
+/// Reads a row of [`SELECT_POSITION`].
+pub(super) fn position(row: &Row) -> Result<EventPosition, StoreError> {
+    Ok(EventPosition {
         version: integer(get(row, 0)?, "version")?,
         event_id: integer(get(row, 1)?, "event_id")?,
         committed_at: get(row, 2)?,
@@ -68,7 +68,7 @@ pub(super) fn state(row: &Row) -> Result<KeptState, StoreError> {
     state_of(integer(get(row, 0)?, "version")?, get(row, 1)?, get(row, 2)?)
 }
 
-/// Reads a row of [`SELECT_WHOLE`] or [`SELECT_WITHOUT_STATE`].
+/// Reads a row of [`SELECT_FULL`] or [`SELECT_WITHOUT_STATE`].
 pub(super) fn event(row: &Row) -> Result<StoredEvent, StoreError> {
     let text = |at| get::<String>(row, at);
     let outcome = match text(5)?.as_str() {

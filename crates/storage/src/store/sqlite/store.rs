@@ -6,8 +6,8 @@ use super::queries::{
 };
 use super::readers::Readers;
 use super::rows::{
-    SELECT_HEAD, SELECT_PLACE, SELECT_STATE, SELECT_WHOLE, SELECT_WITHOUT_STATE, event, head,
-    integer, place,
+    SELECT_HEAD, SELECT_POSITION, SELECT_STATE, SELECT_FULL, SELECT_WITHOUT_STATE, event, head,
+    integer, position,
 };
 use super::writer::{Part, Writer};
 use super::{connection, rows, writer};
@@ -20,7 +20,7 @@ use crate::store::{
 use async_trait::async_trait;
 use quokka_core::tasks::{Effects, Firing};
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
+    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, EventPosition, ShardCount, ShardId,
     StoredEvent, Term, Version,
 };
 use rusqlite::{Connection, OptionalExtension, params};
@@ -219,7 +219,7 @@ impl EventStore for SqliteStore {
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         let sql = format!(
-            "{SELECT_WHOLE} FROM {} WHERE entity_id = ?1 ORDER BY version DESC LIMIT 1",
+            "{SELECT_FULL} FROM {} WHERE entity_id = ?1 ORDER BY version DESC LIMIT 1",
             table(entity_type)
         );
         let ids = ids.to_vec();
@@ -240,15 +240,15 @@ impl EventStore for SqliteStore {
         &self,
         entity_type: &EntityType,
         ids: &[EntityId],
-    ) -> Result<Vec<Option<Place>>, StoreError> {
+    ) -> Result<Vec<Option<EventPosition>>, StoreError> {
         let sql = format!(
-            "{SELECT_PLACE} FROM {} WHERE entity_id = ?1 ORDER BY version DESC LIMIT 1",
+            "{SELECT_POSITION} FROM {} WHERE entity_id = ?1 ORDER BY version DESC LIMIT 1",
             table(entity_type)
         );
         let ids = ids.to_vec();
         self.readers
             .read(move |connection| {
-                ids.iter().map(|id| one(connection, &sql, [id.as_str()], place)).collect()
+                ids.iter().map(|id| one(connection, &sql, [id.as_str()], position)).collect()
             })
             .await
     }
@@ -259,14 +259,14 @@ impl EventStore for SqliteStore {
         ids: &[EntityId],
     ) -> Result<Vec<bool>, StoreError> {
         let sql = format!(
-            "{SELECT_PLACE} FROM {} WHERE entity_id = ?1 AND version = 1",
+            "{SELECT_POSITION} FROM {} WHERE entity_id = ?1 AND version = 1",
             table(entity_type)
         );
         let ids = ids.to_vec();
         self.readers
             .read(move |connection| {
                 ids.iter()
-                    .map(|id| Ok(one(connection, &sql, [id.as_str()], place)?.is_some()))
+                    .map(|id| Ok(one(connection, &sql, [id.as_str()], position)?.is_some()))
                     .collect()
             })
             .await
@@ -277,15 +277,15 @@ impl EventStore for SqliteStore {
         entity_type: &EntityType,
         id: &EntityId,
         versions: &[Version],
-    ) -> Result<Vec<Place>, StoreError> {
+    ) -> Result<Vec<EventPosition>, StoreError> {
         let sql = format!(
-            "{SELECT_PLACE} FROM {} WHERE entity_id = ?1 AND version = ?2",
+            "{SELECT_POSITION} FROM {} WHERE entity_id = ?1 AND version = ?2",
             table(entity_type)
         );
         let (id, versions) = (id.clone(), versions.to_vec());
         let read = move |connection: &Connection| {
             let found = versions.iter().map(|version| {
-                one(connection, &sql, params![id.as_str(), signed(*version)], place)
+                one(connection, &sql, params![id.as_str(), signed(*version)], position)
             });
             found.filter_map(Result::transpose).collect()
         };
@@ -334,7 +334,7 @@ impl EventStore for SqliteStore {
         content: Content,
     ) -> Result<Vec<StoredEvent>, StoreError> {
         let select = match content {
-            Content::Whole => SELECT_WHOLE,
+            Content::Whole => SELECT_FULL,
             Content::WithoutState => SELECT_WITHOUT_STATE,
         };
         let sql = format!(
@@ -455,9 +455,9 @@ impl EventStore for SqliteStore {
         self.readers.read(read).await
     }
 
-    async fn raise_restored(&self, seen: u64, next: u64) -> Result<u64, StoreError> {
+    async fn raise_restored(&self, expected: u64, next: u64) -> Result<u64, StoreError> {
         let raise =
-            format!("UPDATE quokka_log SET restored = {next} WHERE id = 1 AND restored = {seen}");
+            format!("UPDATE quokka_log SET restored = {next} WHERE id = 1 AND restored = {expected}");
         self.execute(vec![Sql::plain(raise)]).await?;
         self.readers.read(|connection| Ok(log_now(connection)?.restored)).await
     }
@@ -470,7 +470,7 @@ impl EventStore for SqliteStore {
         bytes_max: usize,
     ) -> Result<Vec<StoredEvent>, StoreError> {
         let sql = format!(
-            "{SELECT_WHOLE} FROM {} WHERE shard = ?1 AND event_id > ?2 ORDER BY event_id LIMIT ?3",
+            "{SELECT_FULL} FROM {} WHERE shard = ?1 AND event_id > ?2 ORDER BY event_id LIMIT ?3",
             table(&partition.entity_type)
         );
         let (shard, after, limit) = (partition.shard.0, signed(after), signed(limit as u64));
@@ -515,24 +515,24 @@ impl LeaseStore for SqliteStore {
         self.readers.read(read).await
     }
 
-    async fn swap_lease(&self, seen: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {
+    async fn swap_lease(&self, expected: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {
         const ENTER: &str = "INSERT INTO quokka_lease (id, holder, member, term, beat) VALUES (1, ?1, ?2, ?3, ?4) ON CONFLICT DO NOTHING";
         const CHANGE: &str = "UPDATE quokka_lease SET holder = ?1, member = ?2, term = ?3, beat = ?4 WHERE id = 1 AND holder IS ?5 AND term = ?6 AND beat = ?7";
-        let (seen, next, member) = (seen.cloned(), next.clone(), write_member(&next.member)?);
+        let (expected, next, member) = (expected.cloned(), next.clone(), write_member(&next.member)?);
         let swapping = self.on_own_connection(move |connection| {
             let (term, beat) = (signed(next.term.0), signed(next.beat));
-            let changed = match seen {
+            let changed = match expected {
                 None => connection.execute(ENTER, params![next.holder, member, term, beat]),
-                Some(seen) => connection.execute(
+                Some(expected) => connection.execute(
                     CHANGE,
                     params![
                         next.holder,
                         member,
                         term,
                         beat,
-                        seen.holder,
-                        signed(seen.term.0),
-                        signed(seen.beat)
+                        expected.holder,
+                        signed(expected.term.0),
+                        signed(expected.beat)
                     ],
                 ),
             };

@@ -266,10 +266,10 @@ fn is_unchanged(connection: &Connection, unchanged: &Unchanged) -> Result<bool, 
 
 /// The current fence.
 fn archive(connection: &Connection) -> Result<u64, rusqlite::Error> {
-    let edition: i64 = connection
+    let fence: i64 = connection
         .prepare_cached("SELECT edition FROM quokka_log WHERE id = 1")?
         .query_row([], |row| row.get(0))?;
-    Ok(edition.unsigned_abs())
+    Ok(fence.unsigned_abs())
 }
 
 /// Rewrites the first page of the file unchanged. `user_version` is reserved for applications, and
@@ -466,8 +466,8 @@ mod tests {
 
     #[test]
     fn a_lock_held_by_another_process_is_a_retryable_error() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("q.db");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("q.db");
         let mut connection = Connection::open(&path).unwrap();
         super::super::connection::create_log(&connection).unwrap();
         super::super::connection::create_events(&connection, "\"account\"").unwrap();

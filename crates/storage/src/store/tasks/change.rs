@@ -96,8 +96,8 @@ async fn take_with(
     let now = now(store.dialect());
     let update =
         format!("UPDATE quokka_tasks SET due_at = {now} + {for_time}, attempts = {attempts}");
-    let seen = row.due_at.map_or("IS NULL".into(), |due_at| format!("= {due_at}"));
-    change(store, row, (update, Vec::new()), &format!(" AND due_at {seen}")).await
+    let expected = row.due_at.map_or("IS NULL".into(), |due_at| format!("= {due_at}"));
+    change(store, row, (update, Vec::new()), &format!(" AND due_at {expected}")).await
 }
 
 /// One shard from each database server.

@@ -24,7 +24,7 @@ const PAGE_BYTES: usize = 2 << 20;
 const TASK_BYTES: usize = 500;
 /// The maximum number of stuck tasks counted per address.
 const COUNTED_MAX: usize = 10_000;
-const PLACES: &str = "SELECT due_at, shard, entity_type, entity_id, name FROM quokka_tasks";
+const POSITIONS: &str = "SELECT due_at, shard, entity_type, entity_id, name FROM quokka_tasks";
 
 /// The state of a pending task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,32 +95,32 @@ impl Filter {
 
 /// A task's position in both indexes. It sorts like the index on due times.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct TaskPosition {
     due_at: Option<i64>,
     shard: u16,
     task: TaskKey,
 }
 
-impl Place {
+impl TaskPosition {
     /// Parses the `Display` form.
-    pub fn parse(text: &str) -> Option<Place> {
+    pub fn parse(text: &str) -> Option<TaskPosition> {
         let parts: Vec<&str> = text.split('.').collect();
         let [due_at, shard, entity_type, entity_id, name] = parts[..] else { return None };
         let entity = EntityKey {
             entity_type: EntityType::new(entity_type).ok()?,
             entity_id: EntityId::new(entity_id, ENTITY_ID_LIMIT).ok()?,
         };
-        Some(Place {
+        Some(TaskPosition {
             due_at: if due_at == "stuck" { None } else { Some(due_at.parse().ok()?) },
             shard: shard.parse().ok()?,
             task: TaskKey { entity, name: task_name(name).ok()? },
         })
     }
 
-    fn read(cells: Cells) -> Result<Place, StoreError> {
+    fn read(cells: Cells) -> Result<TaskPosition, StoreError> {
         let mut cells = Reader(cells.into_iter());
         let (due_at, shard) = (cells.optional("due_at")?, cells.number("shard")?);
-        Ok(Place { due_at, shard, task: read_key(&mut cells)? })
+        Ok(TaskPosition { due_at, shard, task: read_key(&mut cells)? })
     }
 
     /// The columns of the index on due times. The last three are the primary key.
@@ -131,9 +131,9 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for TaskPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Place { due_at, shard, task: TaskKey { entity, name } } = self;
+        let TaskPosition { due_at, shard, task: TaskKey { entity, name } } = self;
         let due_at = due_at.map_or("stuck".into(), |due_at| due_at.to_string());
         write!(f, "{due_at}.{shard}.{}.{}.{name}", entity.entity_type, entity.entity_id)
     }
@@ -145,7 +145,7 @@ pub struct Page {
     /// The tasks. Their `now` is the time at which the filter was evaluated.
     pub rows: Vec<Row>,
     /// The position after which to resume, or `None` on the last page.
-    pub next: Option<Place>,
+    pub next: Option<TaskPosition>,
 }
 
 /// Lists at most `limit` tasks. The tasks of an entity, or all tasks of a type, are ordered by key.
@@ -153,50 +153,50 @@ pub struct Page {
 pub async fn list(
     store: &dyn SqlStore,
     filter: &Filter,
-    after: Option<&Place>,
+    after: Option<&TaskPosition>,
     limit: usize,
 ) -> Result<Page, StoreError> {
     let clock = store.select(Sql::plain(format!("SELECT {}", now(store.dialect()))), 1).await?;
     let now: i64 = Reader(clock.concat().into_iter()).number("now")?;
-    let asks_time = filter.state.is_some() || filter.before.is_some();
-    let asks_key = filter.entity.is_some() || filter.entity_type.is_some();
-    let scanned = if asks_time && asks_key { SCANNED_MAX.max(limit) } else { limit };
+    let filters_time = filter.state.is_some() || filter.before.is_some();
+    let filters_key = filter.entity.is_some() || filter.entity_type.is_some();
+    let scanned = if filters_time && filters_key { SCANNED_MAX.max(limit) } else { limit };
     // One extra entry shows whether there is another page.
-    let mut places = match (&filter.entity, &filter.entity_type) {
+    let mut positions = match (&filter.entity, &filter.entity_type) {
         (Some(EntityKey { entity_type, entity_id }), _) => {
             by_key(store, entity_type, Some(entity_id), after, scanned + 1).await?
         }
-        (None, Some(entity_type)) if !asks_time => {
+        (None, Some(entity_type)) if !filters_time => {
             by_key(store, entity_type, None, after, scanned + 1).await?
         }
         (None, _) => by_time(store, filter, now, after, scanned + 1).await?,
     };
-    let mut next = cut(&mut places, scanned);
-    places.retain(|place| filter.holds(&place.task, place.due_at, now));
-    next = cut(&mut places, limit).or(next);
+    let mut next = cut(&mut positions, scanned);
+    positions.retain(|position| filter.holds(&position.task, position.due_at, now));
+    next = cut(&mut positions, limit).or(next);
     let (mut rows, mut bytes) = (Vec::new(), 0);
-    for places in places.chunks(ROWS_MAX) {
-        let mut found = rows_at(store, places).await?;
+    for positions in positions.chunks(ROWS_MAX) {
+        let mut found = rows_at(store, positions).await?;
         // Some may have run meanwhile.
         found.retain(|row| filter.holds(&row.task, row.due_at, now));
-        for place in places {
-            let Some(at) = found.iter().position(|row| row.task == place.task) else { continue };
+        for position in positions {
+            let Some(at) = found.iter().position(|row| row.task == position.task) else { continue };
             let row = Row { now, ..found.swap_remove(at) };
             bytes += TASK_BYTES + row.options.len() + row.reason.as_ref().map_or(0, String::len);
             rows.push(row);
             if bytes >= PAGE_BYTES {
-                return Ok(Page { rows, next: Some(place.clone()) });
+                return Ok(Page { rows, next: Some(position.clone()) });
             }
         }
     }
     Ok(Page { rows, next })
 }
 
-/// Truncates `places` to `count`. Returns the last remaining one if any were removed.
-fn cut(places: &mut Vec<Place>, count: usize) -> Option<Place> {
-    let are_more = places.len() > count;
-    places.truncate(count);
-    places.last().filter(|_| are_more).cloned()
+/// Truncates `positions` to `count`. Returns the last remaining one if any were removed.
+fn cut(positions: &mut Vec<TaskPosition>, count: usize) -> Option<TaskPosition> {
+    let are_more = positions.len() > count;
+    positions.truncate(count);
+    positions.last().filter(|_| are_more).cloned()
 }
 
 /// Adds a keyset condition for the rows after these values. Each engine can use only one of the two
@@ -224,11 +224,11 @@ async fn by_key(
     store: &dyn SqlStore,
     entity_type: &EntityType,
     entity_id: Option<&EntityId>,
-    after: Option<&Place>,
+    after: Option<&TaskPosition>,
     count: usize,
-) -> Result<Vec<Place>, StoreError> {
+) -> Result<Vec<TaskPosition>, StoreError> {
     let mut select = Sql {
-        text: format!("{PLACES} WHERE entity_type = ?"),
+        text: format!("{POSITIONS} WHERE entity_type = ?"),
         values: vec![text(entity_type.as_str())],
     };
     if let Some(entity_id) = entity_id {
@@ -244,9 +244,9 @@ async fn by_key(
         Some(id) => store.select_at(Whereabouts::Entity(id), select, usize::MAX).await?,
         None => store.select_everywhere(select, usize::MAX).await?.concat(),
     };
-    let mut places = found.into_iter().map(Place::read).collect::<Result<Vec<_>, _>>()?;
-    places.sort_by(|one, other| one.task.cmp(&other.task));
-    Ok(places)
+    let mut positions = found.into_iter().map(TaskPosition::read).collect::<Result<Vec<_>, _>>()?;
+    positions.sort_by(|one, other| one.task.cmp(&other.task));
+    Ok(positions)
 }
 
 /// The first positions in order of due time, across all addresses.
@@ -254,9 +254,9 @@ async fn by_time(
     store: &dyn SqlStore,
     filter: &Filter,
     now: i64,
-    after: Option<&Place>,
+    after: Option<&TaskPosition>,
     count: usize,
-) -> Result<Vec<Place>, StoreError> {
+) -> Result<Vec<TaskPosition>, StoreError> {
     let (dialect, times) = (store.dialect(), filter.times(now));
     let mut pieces = Vec::new();
     if filter.has_stuck() && after.is_none_or(|after| after.due_at.is_none()) {
@@ -283,26 +283,26 @@ async fn by_time(
     // One statement reads one snapshot, so it finds a task that becomes stuck or due meanwhile.
     let select = |piece: &Sql| {
         let (by, piece) = (by(dialect), &piece.text);
-        format!("SELECT * FROM ({PLACES} {by} WHERE address = ? AND {piece} LIMIT {count}) AS part")
+        format!("SELECT * FROM ({POSITIONS} {by} WHERE address = ? AND {piece} LIMIT {count}) AS part")
     };
     let select = Vec::from_iter(pieces.iter().map(select)).join(" UNION ALL ");
-    let mut places = Vec::new();
+    let mut positions = Vec::new();
     for address in all_addresses(store).await? {
         let values = |piece: &Sql| [vec![text(&address)], piece.values.clone()].concat();
         let values = pieces.iter().flat_map(values).collect();
         for cells in select_all(store, select.clone(), values).await? {
-            places.push(Place::read(cells)?);
+            positions.push(TaskPosition::read(cells)?);
         }
-        places.sort();
-        places.truncate(count);
+        positions.sort();
+        positions.truncate(count);
     }
-    Ok(places)
+    Ok(positions)
 }
 
-async fn rows_at(store: &dyn SqlStore, places: &[Place]) -> Result<Vec<Row>, StoreError> {
-    let named = vec![IS_TASK; places.len()].join(") OR (");
+async fn rows_at(store: &dyn SqlStore, positions: &[TaskPosition]) -> Result<Vec<Row>, StoreError> {
+    let named = vec![IS_TASK; positions.len()].join(") OR (");
     let select = format!("{} WHERE ({named})", Row::select(store.dialect()));
-    let values = places.iter().flat_map(|place| key_values(&place.task)).collect();
+    let values = positions.iter().flat_map(|position| key_values(&position.task)).collect();
     select_all(store, select, values).await?.into_iter().map(Row::read).collect()
 }
 

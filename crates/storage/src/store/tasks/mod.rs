@@ -7,16 +7,16 @@
 mod change;
 mod due;
 mod listing;
-mod moving;
-mod released;
+mod transfer;
+mod hold;
 mod row;
 
 pub use change::{Retry, erase, move_on, remove, retry, retry_stuck, retry_stuck_for, take};
 pub use change::{begin_attempt, retry_stuck_in};
 pub use due::{Due, addresses, due, first_due};
-pub use listing::{Filter, Page, Place, State, all_addresses, count_stuck, list};
-pub use moving::{clear, each, put};
-pub use released::{RAISED_BY_ITSELF, are_calls_held, hold, release};
+pub use listing::{Filter, Page, TaskPosition, State, all_addresses, count_stuck, list};
+pub use transfer::{clear, each, put};
+pub use hold::{RAISED_BY_ITSELF, are_calls_held, hold, release};
 pub(super) use row::NOW;
 pub use row::widen_names;
 pub use row::{Row, TIMERS, are_pending, create, exists, of_entity};

@@ -1,6 +1,6 @@
 //! Creates the task table and decodes its rows.
 
-use super::released;
+use super::hold;
 use crate::store::scan::Reader;
 use crate::store::table::{self, text};
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
@@ -152,7 +152,7 @@ pub(super) async fn select_all(
 
 /// Creates the task tables if they are missing.
 pub async fn create(store: &dyn SqlStore) -> Result<(), StoreError> {
-    released::create(store).await?;
+    hold::create(store).await?;
     table::create(store, TABLE, ON_SERVERS, &ON_SQLITE).await
 }
 

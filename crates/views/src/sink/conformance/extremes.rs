@@ -1,8 +1,8 @@
 //! Values at the limits of the servers. A query is correct or fails, and the view never stops.
 
-use super::{Make, applied, definition, filter, keys, question, read, set, text};
+use super::{Make, applied, definition, filter, keys, query_of, read, set, text};
 use crate::definition::Definition;
-use crate::query::{Figure, GroupQuery, Query, Test, plan};
+use crate::query::{Aggregate, GroupQuery, Query, Test, plan};
 use crate::sink::{Sink, SinkError, apply};
 use crate::value::Value;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ fn json_of(bytes: usize) -> Value {
 }
 
 /// An aggregate over all rows, or `None` if the sink rejects the query.
-async fn figure(sink: &dyn Sink, figure: Figure, column: &str) -> Option<Value> {
+async fn aggregate(sink: &dyn Sink, aggregate: Aggregate, column: &str) -> Option<Value> {
     let query = GroupQuery {
         filter: filter(&[]),
         index: None,
         by: Vec::new(),
-        figures: vec![(figure, definition().column(column).unwrap().0)],
+        figures: vec![(aggregate, definition().column(column).unwrap().0)],
         order: Vec::new(),
         after: None,
         limit: 1,
@@ -45,9 +45,9 @@ pub async fn pages_of_large_documents_are_shorter(make: Make) {
     let sink = make(definition()).await;
     let large = |key: usize| set(&key.to_string(), 1, &[("json", json_of(1 << 20))]);
     applied(&*sink, &(10..28).map(large).collect::<Vec<_>>()).await;
-    let first = sink.find(&question(&[], &[], 100)).await.unwrap();
+    let first = sink.find(&query_of(&[], &[], 100)).await.unwrap();
     let after = first.documents.last().map(|last| vec![text(&last.key)]);
-    let rest = sink.find(&Query { after, ..question(&[], &[], 100) }).await.unwrap();
+    let rest = sink.find(&Query { after, ..query_of(&[], &[], 100) }).await.unwrap();
     assert!(first.has_more && !rest.has_more);
     assert_eq!(first.documents.len() + rest.documents.len(), 18);
 }
@@ -65,7 +65,7 @@ pub async fn sums_are_exact_or_refused(make: Make) {
         let sized =
             |at: usize| set(&at.to_string(), version, &[("size", Value::Integer(sizes[at]))]);
         applied(&*sink, &[0, 1, 2].map(sized)).await;
-        match figure(&*sink, Figure::Sum, "size").await {
+        match aggregate(&*sink, Aggregate::Sum, "size").await {
             Some(sum) => assert_eq!(sum, Value::Json(sizes.iter().sum::<i64>().to_string())),
             None => assert!(may_be_refused, "{sizes:?}"),
         }
@@ -77,8 +77,8 @@ pub async fn the_smallest_number_is_not_nothing(make: Make) {
     let sink = make(definition()).await;
     let smallest = |key| set(key, 1, &[("size", Value::Integer(i64::MIN))]);
     applied(&*sink, &[set("a", 1, &[]), smallest("b"), set("c", 1, &[]), smallest("d")]).await;
-    assert_eq!(figure(&*sink, Figure::Largest, "size").await, Some(Value::Integer(i64::MIN)));
-    let nothing = question(&[("size", Test::Equal(Value::Null))], &[], 9);
+    assert_eq!(aggregate(&*sink, Aggregate::Largest, "size").await, Some(Value::Integer(i64::MIN)));
+    let nothing = query_of(&[("size", Test::Equal(Value::Null))], &[], 9);
     assert_eq!(keys(&sink.find(&nothing).await.unwrap()), "a c");
 }
 
@@ -106,6 +106,6 @@ pub async fn long_texts_are_compared(make: Make) {
         let found = sink.find(&Query { filter, plan, after: None, limit: 9 }).await.unwrap();
         assert_eq!(keys(&found), expected);
     }
-    let largest = figure(&*sink, Figure::Largest, "note").await;
+    let largest = aggregate(&*sink, Aggregate::Largest, "note").await;
     assert!(largest.is_none_or(|largest| largest == notes[4]));
 }

@@ -1,8 +1,8 @@
 //! Conformance tests for groups and aggregates.
 
-use super::{Make, applied, definition, filter, keys, question, set, text, things};
+use super::{Make, applied, definition, filter, keys, query_of, set, text, things};
 use crate::document::Sourced;
-use crate::query::{Figure, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Test};
+use crate::query::{Aggregate, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Test};
 use crate::sink::Groups;
 use crate::value::Value;
 
@@ -17,7 +17,7 @@ pub async fn sums_do_not_overflow(make: Make) {
         .collect();
     for count in 1..=sizes.len() {
         applied(&*sink, &things[..count]).await;
-        let figures = vec![(Figure::Sum, definition().column("size").unwrap().0)];
+        let figures = vec![(Aggregate::Sum, definition().column("size").unwrap().0)];
         let groups = sink
             .group(&GroupQuery { figures, limit: 1, ..GroupQuery::default() })
             .await
@@ -41,8 +41,8 @@ pub async fn a_restriction_hides_other_documents(make: Make) {
     let three = vec![between("a", "b"), between("bob", "boc"), between("g", "h")];
     for (alternatives, all, small) in [(three, "3 4", "4"), (Vec::new(), "", "")] {
         let Some(sink) = sink.restricted(alternatives) else { return };
-        assert_eq!(keys(&sink.find(&question(&[], &[], 9)).await.unwrap()), all);
-        let of_size = question(&[("size", Test::Equal(Value::Integer(10)))], &[], 9);
+        assert_eq!(keys(&sink.find(&query_of(&[], &[], 9)).await.unwrap()), all);
+        let of_size = query_of(&[("size", Test::Equal(Value::Integer(10)))], &[], 9);
         assert_eq!(keys(&sink.find(&of_size).await.unwrap()), small);
         let count = GroupQuery {
             filter: Filter::default(),
@@ -65,11 +65,11 @@ pub async fn a_restriction_hides_other_documents(make: Make) {
     };
     let sink = sink.restricted(not("name", text("bob"))).unwrap();
     let sink = sink.restricted(not("size", Value::Integer(20))).unwrap();
-    assert_eq!(keys(&sink.find(&question(&[], &[], 9)).await.unwrap()), "4 5 6");
+    assert_eq!(keys(&sink.find(&query_of(&[], &[], 9)).await.unwrap()), "4 5 6");
 }
 
 /// Sums are exact, averages are the same in all sinks, and both ignore `null`.
-pub async fn groups_have_figures(make: Make) {
+pub async fn groups_have_aggregates(make: Make) {
     let sink = make(definition()).await;
     applied(&*sink, &things()).await;
     let large = [
@@ -80,10 +80,10 @@ pub async fn groups_have_figures(make: Make) {
     applied(&*sink, &[set("9", 1, &large)]).await;
     let column = |name: &str| definition().column(name).unwrap().0;
     let figures = vec![
-        (Figure::Sum, column("size")),
-        (Figure::Average, column("size")),
-        (Figure::Smallest, column("number")),
-        (Figure::Largest, column("time")),
+        (Aggregate::Sum, column("size")),
+        (Aggregate::Average, column("size")),
+        (Aggregate::Smallest, column("number")),
+        (Aggregate::Largest, column("time")),
     ];
     let query = GroupQuery {
         filter: Filter::default(),
@@ -124,7 +124,7 @@ pub async fn groups_have_figures(make: Make) {
         filter: filter(&[("name", Test::Equal(text("nobody")))]),
         index: Some(Index::Declared(0)),
         by: Vec::new(),
-        figures: vec![(Figure::Sum, column("size"))],
+        figures: vec![(Aggregate::Sum, column("size"))],
         order: Vec::new(),
         after: None,
         limit: 9,
@@ -157,13 +157,13 @@ pub async fn groups_are_ordered_by_their_figures(make: Make) {
     ];
     applied(&*sink, &more).await;
     let column = |name: &str| definition().column(name).unwrap().0;
-    let figures = vec![
-        (Figure::Sum, column("size")),
-        (Figure::Sum, column("number")),
-        (Figure::Average, column("size")),
-        (Figure::Average, column("number")),
-        (Figure::Smallest, column("name")),
-        (Figure::Largest, column("time")),
+    let aggregates = vec![
+        (Aggregate::Sum, column("size")),
+        (Aggregate::Sum, column("number")),
+        (Aggregate::Average, column("size")),
+        (Aggregate::Average, column("number")),
+        (Aggregate::Smallest, column("name")),
+        (Aggregate::Largest, column("time")),
     ];
     let ordering = |field, is_descending| GroupOrdering { field, is_descending };
     let last = ordering(GroupField::Common(0), false);
@@ -175,7 +175,7 @@ pub async fn groups_are_ordered_by_their_figures(make: Make) {
         filter: Filter::default(),
         index: None,
         by: vec![column("name")],
-        figures: figures.clone(),
+        figures: aggregates.clone(),
         order,
         after: None,
         limit,
@@ -197,23 +197,23 @@ pub async fn groups_are_ordered_by_their_figures(make: Make) {
         let found = sink.group(&query(order, 100)).await.unwrap().groups;
         assert_eq!(names(&found), expected, "{field:?} {is_descending}");
     }
-    let fields = (0..figures.len()).map(GroupField::Figure);
+    let fields = (0..aggregates.len()).map(GroupField::Figure);
     for field in fields.chain([GroupField::Count, GroupField::Common(0)]) {
         for is_descending in [false, true] {
             let mut order = vec![ordering(field, is_descending)];
             order.extend((field != last.field).then_some(last));
-            let whole = sink.group(&query(order.clone(), 100)).await.unwrap().groups;
-            assert_eq!(whole.len(), 11);
-            let (mut query, mut seen) = (query(order, 2), Vec::new());
+            let all = sink.group(&query(order.clone(), 100)).await.unwrap().groups;
+            assert_eq!(all.len(), 11);
+            let (mut query, mut observed) = (query(order, 2), Vec::new());
             loop {
                 let Groups { groups, has_more } = sink.group(&query).await.unwrap();
-                seen.extend(groups);
+                observed.extend(groups);
                 if !has_more {
                     break;
                 }
-                query.after = seen.last().map(|last| last.place(&query.order));
+                query.after = observed.last().map(|last| last.place(&query.order));
             }
-            assert_eq!(names(&seen), names(&whole), "{field:?} {is_descending}");
+            assert_eq!(names(&observed), names(&all), "{field:?} {is_descending}");
         }
     }
 }

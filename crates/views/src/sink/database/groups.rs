@@ -1,9 +1,9 @@
 //! Groups and aggregates, computed by the database from the rows or from a stored total.
 
-use super::place::{self, CursorKey, beyond};
+use super::pagination::{self, CursorKey, beyond};
 use super::totals::{COUNT, TotalTable, sum_column, values_column};
 use super::{Database, read_cell};
-use crate::query::{Field, Figure, Group, GroupField, GroupOrdering, GroupQuery};
+use crate::query::{Field, Aggregate, Group, GroupField, GroupOrdering, GroupQuery};
 use crate::sink::{Groups, SinkError};
 use crate::value::{Kind, Value};
 use quokka_storage::store::table::name;
@@ -36,9 +36,9 @@ impl Database {
             None => (&self.table, self.condition(&query.filter)),
         };
         select.from(name(table)).limit(query.limit as u64 + 1);
-        let place =
-            query.after.as_deref().map(|place| self.cursor_keys(query, place)).transpose()?;
-        if let Some(after) = place.map(|cursor_keys| beyond(&cursor_keys)) {
+        let position =
+            query.after.as_deref().map(|position| self.cursor_keys(query, position)).transpose()?;
+        if let Some(after) = position.map(|cursor_keys| beyond(&cursor_keys)) {
             let is_common =
                 |ordering: &GroupOrdering| matches!(ordering.field, GroupField::Common(_));
             if query.order.iter().all(is_common) {
@@ -54,8 +54,8 @@ impl Database {
             select.expr(column.clone()).add_group_by([column]);
         }
         select.expr(Expr::cust(self.count(total, None)));
-        for (figure, column) in &query.figures {
-            select.exprs(self.figure(total, *figure, *column).into_iter().map(Expr::cust));
+        for (aggregate, column) in &query.figures {
+            select.exprs(self.aggregate(total, *aggregate, *column).into_iter().map(Expr::cust));
         }
         for GroupOrdering { field, is_descending } in &query.order {
             let direction = if *is_descending { Order::Desc } else { Order::Asc };
@@ -69,19 +69,19 @@ impl Database {
     /// The expressions that a sort key of groups consists of. Most have only one.
     fn compared(&self, query: &GroupQuery, field: GroupField) -> Vec<Expr> {
         let total = self.total_for(query);
-        let (figure, column) = match field {
-            GroupField::Common(place) => return vec![self.column(Field::Column(query.by[place]))],
+        let (aggregate, column) = match field {
+            GroupField::Common(position) => return vec![self.column(Field::Column(query.by[position]))],
             GroupField::Count => return vec![Expr::cust(self.count(total, None))],
-            GroupField::Figure(place) => query.figures[place],
+            GroupField::Figure(position) => query.figures[position],
         };
         let carried = |high: &str, low: &str| {
             [format!("{high} + ({low} >> 32)"), format!("{low} & 4294967295")]
         };
-        let expressions = match (figure, self.figure(total, figure, column).as_slice()) {
-            (Figure::Sum, [high, low]) => carried(high, low).to_vec(),
-            // Bit for bit the number that `read_figure` computes from the sum and the count.
-            (Figure::Average, [sum, count]) => vec![format!("{sum} * 1e0 / {count}")],
-            (Figure::Average, [high, low, count]) => {
+        let expressions = match (aggregate, self.aggregate(total, aggregate, column).as_slice()) {
+            (Aggregate::Sum, [high, low]) => carried(high, low).to_vec(),
+            // Bit for bit the number that `read_aggregate` computes from the sum and the count.
+            (Aggregate::Average, [sum, count]) => vec![format!("{sum} * 1e0 / {count}")],
+            (Aggregate::Average, [high, low, count]) => {
                 let [high, low] = carried(high, low);
                 vec![format!("(({high}) * 4294967296.0 + ({low})) / {count}")]
             }
@@ -94,15 +94,15 @@ impl Database {
     fn cursor_keys(
         &self,
         query: &GroupQuery,
-        place: &[Value],
+        position: &[Value],
     ) -> Result<Vec<CursorKey>, SinkError> {
         let mut cursor_keys = Vec::new();
-        for (GroupOrdering { field, is_descending }, value) in query.order.iter().zip(place) {
+        for (GroupOrdering { field, is_descending }, value) in query.order.iter().zip(position) {
             let compared = self.compared(query, *field);
             let values = match value {
                 Value::Json(sum) => sum_as_compared(sum, compared.len())
                     .ok_or_else(|| SinkError::Refused("the cursor has an invalid sum".into()))?,
-                value => vec![place::value(value); compared.len()],
+                value => vec![pagination::value(value); compared.len()],
             };
             cursor_keys.extend(compared.into_iter().zip(values).map(|(of, value)| CursorKey {
                 of,
@@ -113,8 +113,8 @@ impl Database {
         Ok(cursor_keys)
     }
 
-    /// The expressions that `read_figure` computes an aggregate from.
-    fn figure(&self, total: Option<&TotalTable>, figure: Figure, column: usize) -> Vec<String> {
+    /// The expressions that `read_aggregate` computes an aggregate from.
+    fn aggregate(&self, total: Option<&TotalTable>, aggregate: Aggregate, column: usize) -> Vec<String> {
         let values = self.quoted(&self.columns[column]);
         let sum = |(at, term): (usize, String)| match total {
             None => format!("SUM({term})"),
@@ -124,12 +124,12 @@ impl Database {
             }
         };
         let sums = self.terms(column).into_iter().enumerate().map(sum);
-        match figure {
-            Figure::Sum => sums.collect(),
+        match aggregate {
+            Aggregate::Sum => sums.collect(),
             // Databases round averages differently, so compute it from the sum and the count.
-            Figure::Average => sums.chain([self.count(total, Some(column))]).collect(),
-            Figure::Smallest => vec![format!("MIN({values})")],
-            Figure::Largest => vec![format!("MAX({values})")],
+            Aggregate::Average => sums.chain([self.count(total, Some(column))]).collect(),
+            Aggregate::Smallest => vec![format!("MIN({values})")],
+            Aggregate::Largest => vec![format!("MAX({values})")],
         }
     }
 
@@ -171,28 +171,28 @@ impl Database {
         }
         let count = cells.next()??.parse().ok()?;
         let mut figures = Vec::with_capacity(query.figures.len());
-        for (figure, column) in &query.figures {
-            figures.push(self.read_figure(*figure, *column, &mut cells)?);
+        for (aggregate, column) in &query.figures {
+            figures.push(self.read_aggregate(*aggregate, *column, &mut cells)?);
         }
         Some(Group { by, count, figures })
     }
 
-    fn read_figure(
+    fn read_aggregate(
         &self,
-        figure: Figure,
+        aggregate: Aggregate,
         column: usize,
         cells: &mut impl Iterator<Item = Option<String>>,
     ) -> Option<Value> {
         let kind = self.kind(column)?;
-        match figure {
-            Figure::Smallest | Figure::Largest => read_cell(cells.next()?, kind),
-            Figure::Sum => Some(match self.read_sum(column, cells)? {
+        match aggregate {
+            Aggregate::Smallest | Aggregate::Largest => read_cell(cells.next()?, kind),
+            Aggregate::Sum => Some(match self.read_sum(column, cells)? {
                 None => Value::Null,
                 // A sum of integers may exceed 64 bits.
                 Some(sum) if kind == Kind::Integer => Value::Json(sum),
                 Some(sum) => Value::Number(sum.parse().ok()?),
             }),
-            Figure::Average => {
+            Aggregate::Average => {
                 let sum = self.read_sum(column, cells)?;
                 let count = cells.next()??.parse::<f64>().ok()?;
                 Some(match sum {

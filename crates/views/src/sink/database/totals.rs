@@ -7,7 +7,7 @@
 use super::{DELETED, Database};
 use crate::definition::KEY;
 use crate::definition::{Definition, Total};
-use crate::query::{Field, Figure, GroupQuery};
+use crate::query::{Field, Aggregate, GroupQuery};
 use quokka_core::EntityType;
 use quokka_storage::store::table::name;
 use quokka_storage::store::{Dialect, Sql, StoreError};
@@ -70,8 +70,8 @@ impl Database {
             let mut fields =
                 tests.map(|it| it.0).chain(query.by.iter().copied().map(Field::Column));
             fields.all(|field| matches!(field, Field::Column(it) if total.by.contains(&it)))
-                && query.figures.iter().all(|(figure, column)| {
-                    matches!(figure, Figure::Sum | Figure::Average) && total.sum.contains(column)
+                && query.figures.iter().all(|(aggregate, column)| {
+                    matches!(aggregate, Aggregate::Sum | Aggregate::Average) && total.sum.contains(column)
                 })
         };
         let usable = self.totals.iter().filter(serves);
@@ -105,7 +105,7 @@ impl Database {
 
     fn create_total(&self, total: &TotalTable) -> Vec<Sql> {
         let dialect = self.store.dialect();
-        let (key, figure) = if dialect == Dialect::Sqlite {
+        let (key, aggregate) = if dialect == Dialect::Sqlite {
             ("TEXT", "INTEGER")
         } else {
             ("BINARY(32)", "DECIMAL(40)")
@@ -114,8 +114,8 @@ impl Database {
         table.table(name(&total.name)).if_not_exists();
         table.col(ColumnDef::new(name(GROUP)).custom(name(key)).not_null().primary_key());
         total.by.iter().for_each(|column| _ = table.col(self.column_definition(*column)));
-        for (column, _) in self.figures(total) {
-            table.col(ColumnDef::new(name(&column)).custom(name(figure)).not_null());
+        for (column, _) in self.aggregates(total) {
+            table.col(ColumnDef::new(name(&column)).custom(name(aggregate)).not_null());
         }
         let by = Vec::from_iter(total.by.iter().map(|column| self.columns[*column].as_str()));
         let mut further = Vec::new();
@@ -167,15 +167,15 @@ impl Database {
     }
 
     /// The columns that accumulate, each with its aggregate over rows.
-    fn figures(&self, total: &TotalTable) -> Vec<(String, String)> {
-        let mut figures = vec![(COUNT.to_owned(), "COUNT(*)".to_owned())];
+    fn aggregates(&self, total: &TotalTable) -> Vec<(String, String)> {
+        let mut aggregates = vec![(COUNT.to_owned(), "COUNT(*)".to_owned())];
         for &column in &total.sum {
             let values = self.quoted(&self.columns[column]);
-            figures.push((values_column(column), format!("COUNT({values})")));
+            aggregates.push((values_column(column), format!("COUNT({values})")));
             let sum = |(at, term)| (sum_column(column, at), format!("COALESCE(SUM({term}), 0)"));
-            figures.extend(self.terms(column).into_iter().enumerate().map(sum));
+            aggregates.extend(self.terms(column).into_iter().enumerate().map(sum));
         }
-        figures
+        aggregates
     }
 
     /// The statement that adds the rows with these keys, or all rows, to their groups. With the
@@ -187,11 +187,11 @@ impl Database {
         columns.extend_from_slice(&by);
         values.extend_from_slice(&by);
         let mut updates = Vec::new();
-        for (column, figure) in self.figures(total) {
+        for (column, aggregate) in self.aggregates(total) {
             let new =
                 if is_sqlite { format!("excluded.{column}") } else { format!("VALUES({column})") };
             updates.push(format!("{column} = {name}.{column} + {new}"));
-            values.push(format!("{sign}{figure}"));
+            values.push(format!("{sign}{aggregate}"));
             columns.push(column);
         }
         let rows = self.grouped_rows(&by, keys.map(<[_]>::len));
@@ -218,12 +218,12 @@ impl Database {
     fn count_wrong_groups(&self, total: &TotalTable) -> Sql {
         let by = self.grouping_columns(total);
         let (id, table, rows) = (self.group_id(&by), &total.name, self.grouped_rows(&by, None));
-        let figures = self.figures(total);
+        let aggregates = self.aggregates(total);
         let each = |text: fn(&str, &str) -> String| {
-            String::from_iter(figures.iter().map(|(column, figure)| text(column, figure)))
+            String::from_iter(aggregates.iter().map(|(column, aggregate)| text(column, aggregate)))
         };
         let stored = each(|column, _| format!(", {column}"));
-        let computed = each(|_, figure| format!(", -{figure}"));
+        let computed = each(|_, aggregate| format!(", -{aggregate}"));
         let remains = each(|column, _| format!(" OR SUM({column}) <> 0"));
         Sql::plain(format!(
             "SELECT COUNT(*) FROM (SELECT 1 FROM (\

@@ -5,7 +5,7 @@ use super::SearchSink;
 use super::long_texts::COMPARED_MAX;
 use super::queries::{any_of, compared, is_long};
 use super::server::{Body, parse, unreadable};
-use crate::query::{Field, Figure, Group, GroupOrdering, GroupQuery};
+use crate::query::{Field, Aggregate, Group, GroupOrdering, GroupQuery};
 use crate::sink::{Groups, SinkError};
 use crate::value::{Kind, Value};
 use reqwest::Method;
@@ -27,17 +27,17 @@ impl SearchSink {
         }
         let body = self.request_body(query);
         let path = self.search_path();
-        let asked = self.server.send(Method::POST, &path, Body::Json(&body));
-        let response: Json = parse(&asked.await?.found()?)?;
-        let figures = |response: &Json| {
-            let read = |(number, (figure, column)): (usize, &(Figure, usize))| {
-                self.read_figure(*figure, *column, &response[format!("f{number}")])
+        let covered = self.server.send(Method::POST, &path, Body::Json(&body));
+        let response: Json = parse(&covered.await?.found()?)?;
+        let aggregates = |response: &Json| {
+            let read = |(number, (aggregate, column)): (usize, &(Aggregate, usize))| {
+                self.read_aggregate(*aggregate, *column, &response[format!("f{number}")])
             };
             query.figures.iter().enumerate().map(read).collect::<Result<Vec<Value>, SinkError>>()
         };
         if query.by.is_empty() {
             let count = response["hits"]["total"]["value"].as_u64().ok_or_else(unreadable)?;
-            let all = Group { by: Vec::new(), count, figures: figures(&response["aggregations"])? };
+            let all = Group { by: Vec::new(), count, figures: aggregates(&response["aggregations"])? };
             return Ok(Groups { groups: vec![all], has_more: false });
         }
         let kinds: Vec<Kind> = self.definition.columns.values().copied().collect();
@@ -56,7 +56,7 @@ impl SearchSink {
             Ok(Group {
                 by,
                 count: bucket["doc_count"].as_u64().ok_or_else(unreadable)?,
-                figures: figures(bucket)?,
+                figures: aggregates(bucket)?,
             })
         };
         let groups =
@@ -65,36 +65,36 @@ impl SearchSink {
     }
 
     fn request_body(&self, query: &GroupQuery) -> Json {
-        let figures: BTreeMap<String, Json> = query
+        let aggregates: BTreeMap<String, Json> = query
             .figures
             .iter()
             .enumerate()
-            .map(|(number, (figure, column))| (format!("f{number}"), self.figure(*figure, *column)))
+            .map(|(number, (aggregate, column))| (format!("f{number}"), self.aggregate(*aggregate, *column)))
             .collect();
         let by: Vec<String> =
             query.by.iter().map(|column| self.field(Field::Column(*column))).collect();
         let mut body = json!({ "size": 0, "track_total_hits": true, "query": { "bool": { "filter": self.filter(&query.filter) } } });
         if by.is_empty() {
-            body["aggs"] = json!(figures);
+            body["aggs"] = json!(aggregates);
         } else {
             let sources: Vec<Json> =
                 by.iter().enumerate().map(|(number, field)| json!({ format!("b{number}"): { "terms": { "field": field, "missing_bucket": true } } })).collect();
             let mut composite = json!({ "size": query.limit + 1, "sources": sources });
-            if let Some(place) = &query.after {
-                composite["after"] = place
+            if let Some(position) = &query.after {
+                composite["after"] = position
                     .iter()
                     .enumerate()
                     .map(|(number, value)| (format!("b{number}"), compared(value)))
                     .collect::<serde_json::Map<_, _>>()
                     .into();
             }
-            body["aggs"] = json!({ "groups": { "composite": composite, "aggs": figures } });
+            body["aggs"] = json!({ "groups": { "composite": composite, "aggs": aggregates } });
         }
         body
     }
 
     /// The aggregation for one aggregate, over the rows in which its column is not null.
-    fn figure(&self, figure: Figure, column: usize) -> Json {
+    fn aggregate(&self, aggregate: Aggregate, column: usize) -> Json {
         let (name, field) = (
             Field::Column(column).name(&self.definition.columns),
             self.field(Field::Column(column)),
@@ -110,15 +110,15 @@ impl SearchSink {
             let sort = json!([{ &field: { "order": order } }]);
             json!({ "first": { "top_hits": { "size": 1, "sort": sort, "_source": [name] } } })
         };
-        let mut parts = match figure {
+        let mut parts = match aggregate {
             // Both partial sums are monotonic, so their results show whether they were rounded.
-            Figure::Sum if self.definition.columns[name] == Kind::Integer => {
+            Aggregate::Sum if self.definition.columns[name] == Kind::Integer => {
                 json!({ "positive": sum_of("gt"), "negative": sum_of("lt") })
             }
-            Figure::Sum => json!({ "number": { "sum": { "field": field } } }),
-            Figure::Average => json!({ "number": { "avg": { "field": field } } }),
-            Figure::Smallest => first("asc"),
-            Figure::Largest => first("desc"),
+            Aggregate::Sum => json!({ "number": { "sum": { "field": field } } }),
+            Aggregate::Average => json!({ "number": { "avg": { "field": field } } }),
+            Aggregate::Smallest => first("asc"),
+            Aggregate::Largest => first("desc"),
         };
         let mut holds_something = json!({ "exists": { "field": field } });
         if self.may_be_long(name) {
@@ -128,9 +128,9 @@ impl SearchSink {
         json!({ "filter": holds_something, "aggs": parts })
     }
 
-    fn read_figure(
+    fn read_aggregate(
         &self,
-        figure: Figure,
+        aggregate: Aggregate,
         column: usize,
         response: &Json,
     ) -> Result<Value, SinkError> {
@@ -145,19 +145,19 @@ impl SearchSink {
                  search server cannot order"
             )));
         }
-        match figure {
-            Figure::Sum if kind == Kind::Integer => {
-                let sum = whole_sum(&response["positive"])? + whole_sum(&response["negative"])?;
+        match aggregate {
+            Aggregate::Sum if kind == Kind::Integer => {
+                let sum = integer_sum(&response["positive"])? + integer_sum(&response["negative"])?;
                 Ok(Value::Json(sum.to_string()))
             }
-            Figure::Sum | Figure::Average => match &response["number"]["value"] {
+            Aggregate::Sum | Aggregate::Average => match &response["number"]["value"] {
                 // "Infinity"
                 Json::String(_) => {
                     Err(SinkError::Refused(format!("the sum of {name} is too large for a number")))
                 }
                 number => number.as_f64().map(Value::Number).ok_or_else(unreadable),
             },
-            Figure::Smallest | Figure::Largest => {
+            Aggregate::Smallest | Aggregate::Largest => {
                 let value = &response["first"]["hits"]["hits"][0]["_source"][name];
                 kind.from_json(&value.to_string()).map_err(|_| unreadable())
             }
@@ -166,7 +166,7 @@ impl SearchSink {
 }
 
 /// Reads a sum of integers that all have the same sign.
-fn whole_sum(response: &Json) -> Result<i64, SinkError> {
+fn integer_sum(response: &Json) -> Result<i64, SinkError> {
     let sum = response["sum"]["value"].as_f64().ok_or_else(unreadable)?;
     if sum.abs() < EXACT_MAX {
         return Ok(sum as i64);

@@ -100,10 +100,10 @@ impl SearchSink {
     }
 
     /// The condition for the rows after a cursor. `null` sorts as the smallest value.
-    pub(super) fn after(&self, order: &[Ordering], place: &[Value]) -> Json {
+    pub(super) fn after(&self, order: &[Ordering], position: &[Value]) -> Json {
         let mut any = Vec::new();
-        for (at, (ordering, value)) in order.iter().zip(place).enumerate() {
-            let same = order[..at].iter().zip(place).map(|(same, value)| {
+        for (at, (ordering, value)) in order.iter().zip(position).enumerate() {
+            let same = order[..at].iter().zip(position).map(|(same, value)| {
                 passes(&self.field(same.field), &[Test::Equal(value.clone())])
             });
             let name = self.field(ordering.field);

@@ -13,7 +13,7 @@ use quokka_core::tasks::{
     Cause, Firing, HttpOptions, METHODS, OutsideCall, Pending, TaskKey, Timer, Wanted,
 };
 use quokka_core::{CommandName, Creates, EntityKey, Invocation, Json};
-use quokka_engine::tasks::replies::{self, Verdict, whole_pause};
+use quokka_engine::tasks::replies::{self, Verdict, full_pause};
 use quokka_handler::js::test_file::Reply;
 use quokka_platform::calls::{self, BODY_BYTES_MAX, Body, Call, Destination, Options};
 use serde::Deserialize;
@@ -43,15 +43,15 @@ fn firing(task: &TaskKey, Pending { set, planned, .. }: &Pending) -> Firing {
 }
 
 /// Converts a mock's response to what a server would read. `None` means no response.
-fn reply(answer: Option<&Json>) -> anyhow::Result<Option<(calls::Reply, HeaderMap)>> {
+fn reply(response: Option<&Json>) -> anyhow::Result<Option<(calls::Reply, HeaderMap)>> {
     #[derive(Deserialize)]
-    struct Answer {
+    struct MockResponse {
         status: u16,
         body: Box<RawValue>,
         bytes: Option<Vec<u8>>,
         headers: BTreeMap<String, String>,
     }
-    let Some(Answer { status, body, bytes, headers }) = answer
+    let Some(MockResponse { status, body, bytes, headers }) = response
         .map(Json::parse)
         .transpose()
         .context("the headers of a mock must be strings")?
@@ -80,7 +80,7 @@ impl World {
     pub(super) fn due(&mut self, now: i64, end: i64) -> anyhow::Result<Reply> {
         self.test.due = self.test.agenda.next(end)?;
         let Some((task, pending)) = &self.test.due else { return Ok(Json::null().into()) };
-        let mut told = json!({"time": pending.due.max(now), "task": task.to_string()});
+        let mut report = json!({"time": pending.due.max(now), "task": task.to_string()});
         if let Wanted::Call(call) = wanted(task, pending)?
             && let http = http_options(pending)?
             && self.why_not_sent(task, pending, (&call, &http), pending.due.max(now)).is_none()
@@ -93,28 +93,28 @@ impl World {
                     "warning: the configuration has no [calls.{to}]: on a server, {task} would be stuck"
                 ));
             }
-            told["to"] = call.to.into();
-            told["call"] = json!({
+            report["to"] = call.to.into();
+            report["call"] = json!({
                 "id": pending.set.webhook_id,
                 "path": call.path,
                 "url": call.url,
                 "body": call.body.parse::<Value>()?,
                 "attempt": self.test.agenda.attempts(task) + 1,
             });
-            told["http"] = json!({
+            report["http"] = json!({
                 "method": http.method,
                 "query": http.query.as_ref().map(Json::parse::<Value>).transpose()?,
                 "form": http.form.as_ref().map(Json::parse::<Value>).transpose()?,
                 "headers": http.headers,
             });
         }
-        Ok(plain(told))
+        Ok(plain(report))
     }
 
-    /// Runs the due task, unless the mock has cancelled or replaced it. `answer` is the mock's
+    /// Runs the due task, unless the mock has cancelled or replaced it. `response` is the mock's
     /// response. If the task's command fails, the reply carries the error.
-    pub(super) async fn fire(&mut self, now: i64, answer: Option<&Json>) -> anyhow::Result<Reply> {
-        let due = self.test.due.take().filter(|(task, seen)| self.test.agenda.has(task, seen));
+    pub(super) async fn fire(&mut self, now: i64, response: Option<&Json>) -> anyhow::Result<Reply> {
+        let due = self.test.due.take().filter(|(task, expected)| self.test.agenda.has(task, expected));
         let Some((task, pending)) = due else { return Ok(Json::null().into()) };
         let (own, firing) = (&task.entity, firing(&task, &pending));
         match wanted(&task, &pending)? {
@@ -124,8 +124,8 @@ impl World {
             }
             Wanted::Call(call) => {
                 let options = (&call, &http_options(&pending)?);
-                let told = self.record_attempt(&task, &pending, options, reply(answer)?, now);
-                match call.then.zip(told) {
+                let report = self.record_attempt(&task, &pending, options, reply(response)?, now);
+                match call.then.zip(report) {
                     Some((then, request)) => self.send(&firing, own, then, request, now).await,
                     None => Ok(Json::null().into()),
                 }
@@ -190,7 +190,7 @@ impl World {
             return Some(replies::failed(&reason, attempts));
         }
         let due = (!has_ended)
-            .then(|| now + replies::delay(whole_pause(attempts), retry_after, end - now));
+            .then(|| now + replies::delay(full_pause(attempts), retry_after, end - now));
         self.test.agenda.retry(task, (attempts, reason), due);
         None
     }

@@ -1,6 +1,6 @@
 //! Runs the transactions of a test, each in two handler processes that must agree.
 
-use super::{COMMAND_OVERHEAD, World, place_of, refusal};
+use super::{COMMAND_OVERHEAD, World, location_of, refusal};
 use crate::tools::develop::again::{self, Happened};
 use crate::tools::develop::transaction::{self, Start};
 use anyhow::{Context, ensure};
@@ -25,17 +25,17 @@ impl World {
         };
         let load = async |key: &EntityKey, _| Ok(entities.get(key));
         let finished = transaction::run(&self.handlers, start.clone(), load).await?;
-        let Finished { writes, seen, .. } = &finished;
+        let Finished { writes, used: used_key, .. } = &finished;
         let invalid_task = writes.iter().find_map(|write| {
-            self.targets.refuse(&seen[write.entity].entity_type, &write.command, &write.outcome)
+            self.targets.refuse(&used_key[write.entity].entity_type, &write.command, &write.outcome)
         });
         let made = invalid_task
             .map(Outcome::Failed)
             .or(finished.outcome().cloned())
             .context("no outcome")?;
-        let reply = match again::answer_of(&made) {
-            Ok((outcome, answer)) => self.reply_for(key, &task.command, outcome, answer)?,
-            Err((code, message)) => return Ok(refusal(code, message, place_of(&made))),
+        let reply = match again::response_of(&made) {
+            Ok((outcome, response)) => self.reply_for(key, &task.command, outcome, response)?,
+            Err((code, message)) => return Ok(refusal(code, message, location_of(&made))),
         };
         ensure!(self.repeaters.keys().eq(self.handlers.keys()), "the files have changed");
         let repeated = transaction::run(&self.repeaters, start, load).await?;
@@ -45,7 +45,7 @@ impl World {
             task.command
         );
         for write in writes {
-            self.append(&seen[write.entity], write, &task);
+            self.append(&used_key[write.entity], write, &task);
         }
         let id = BundleId(self.next_id().into());
         self.commit(Some(id));
@@ -53,15 +53,15 @@ impl World {
     }
 
     fn append(&mut self, key: &EntityKey, write: &Write, root: &Invocation) {
-        let Ok((outcome, answer)) = again::answer_of(&write.outcome) else { return };
+        let Ok((outcome, reply)) = again::response_of(&write.outcome) else { return };
         let (before, Write { command_id, command, request, .. }) =
             (self.test.entities.get(key), write.clone());
         let after = again::state_after(&before, &write.outcome);
         let task = Invocation { command_id, command, request, ..root.clone() };
-        let (answer, tasks) = (answer.clone(), write.outcome.tasks().cloned());
+        let (reply, tasks) = (reply.clone(), write.outcome.tasks().cloned());
         self.test.unsettled_bytes +=
             COMMAND_OVERHEAD + task.request.len() + write.outcome.documents_len();
-        let happened = Happened { before, task, outcome, answer, after, tasks };
+        let happened = Happened { before, task, outcome, response: reply, after, tasks };
         let values = write.outcome.unique().map(|it| it.after.iter().map(|one| one.hash).collect());
         self.test.entities.append(
             key,

@@ -105,10 +105,10 @@ impl Run {
             _ => serde_json::from_value(request.clone()).unwrap(),
         };
         let mut sum = self.model.sum(id).unwrap_or(0) + program.amount;
-        let (mut seen, mut deletes, mut has_tasks) = (vec![sum], false, false);
+        let (mut observed, mut deletes, mut has_tasks) = (vec![sum], false, false);
         self.stack.push(id.into());
         for mut step in &program.steps {
-            let last = seen[seen.len() - 1];
+            let last = observed[observed.len() - 1];
             while let (Step::IfOdd(inner), true) = (step, last % 2 != 0) {
                 step = inner;
             }
@@ -118,20 +118,20 @@ impl Run {
                     match inner.call(&name(target.unwrap_or(last)), *creates, program) {
                         Ok(numbers) => {
                             (*self, sum) = (inner, sum - program.amount);
-                            seen.extend(numbers);
+                            observed.extend(numbers);
                         }
                         Err(Stop::Rejected(rejection)) if *catches => {
-                            seen.push(-(rejection["code"].as_str().unwrap().len() as i64));
+                            observed.push(-(rejection["code"].as_str().unwrap().len() as i64));
                         }
                         Err(stop) => return Err(stop),
                     }
                 }
-                Step::Read(target) => seen.push(match name(target.unwrap_or(last)) {
+                Step::Read(target) => observed.push(match name(target.unwrap_or(last)) {
                     id if self.stack.contains(&id) => -2,
                     id => self.model.sum(&id).unwrap_or(-1),
                 }),
                 Step::IfOdd(_) => {}
-                Step::Reject => return Err(rejection("no", &format!("{seen:?}"))),
+                Step::Reject => return Err(rejection("no", &format!("{observed:?}"))),
                 Step::Fail => return Err(Stop::Failed),
                 Step::DeleteIfEmpty => deletes = true,
                 Step::SetTimer | Step::CancelTimer => has_tasks = true,
@@ -139,12 +139,12 @@ impl Run {
         }
         self.stack.pop();
         if sum < 0 {
-            let message = if command == "add" { String::new() } else { format!("{seen:?}") };
+            let message = if command == "add" { String::new() } else { format!("{observed:?}") };
             return Err(rejection("low", &message));
         }
         let sum = (!deletes || sum != 0).then_some(sum);
-        self.record((id, command, request), &json!(seen), sum, has_tasks);
-        Ok(seen)
+        self.record((id, command, request), &json!(observed), sum, has_tasks);
+        Ok(observed)
     }
 
     fn call(&mut self, id: &str, creates: bool, program: &Program) -> Result<Vec<i64>, Stop> {

@@ -97,10 +97,10 @@ fn run(
     context: &Context<'_>,
 ) -> Result<Vec<i64>, Rejection> {
     *state = Account { sum: state.sum + amount, pad: pad() };
-    let (mut seen, mut deletes) = (vec![state.sum], false);
+    let (mut observed, mut deletes) = (vec![state.sum], false);
     steps.reverse();
     while let Some(step) = steps.pop() {
-        let last = seen[seen.len() - 1];
+        let last = observed[observed.len() - 1];
         match step {
             Step::Pay { target, creates, catches, program } => {
                 let (id, command) =
@@ -108,18 +108,18 @@ fn run(
                 match context.run::<Vec<i64>>("account", &id, command, &program) {
                     Ok(numbers) => {
                         state.sum -= program.amount;
-                        seen.extend(numbers);
+                        observed.extend(numbers);
                     }
-                    Err(rejection) if catches => seen.push(-(rejection.code().len() as i64)),
+                    Err(rejection) if catches => observed.push(-(rejection.code().len() as i64)),
                     Err(rejection) => return Err(rejection),
                 }
             }
             Step::Read(target) => {
                 let found = context.read::<Account>("account", &name(target.unwrap_or(last)));
-                seen.push(found.map_or(-2, |found| found.map_or(-1, |it| it.sum)));
+                observed.push(found.map_or(-2, |found| found.map_or(-1, |it| it.sum)));
             }
             Step::IfOdd(step) => steps.extend((last % 2 != 0).then_some(*step)),
-            Step::Reject => return Err(Rejection::new("no", format!("{seen:?}"))),
+            Step::Reject => return Err(Rejection::new("no", format!("{observed:?}"))),
             Step::Fail => drop(context.read::<Account>("account", "not an id")),
             Step::DeleteIfEmpty => deletes = true,
             Step::SetTimer => context.schedule("ring", Timer::after(Duration::ZERO)),
@@ -127,12 +127,12 @@ fn run(
         }
     }
     if state.sum < 0 {
-        return Err(Rejection::new("low", format!("{seen:?}")));
+        return Err(Rejection::new("low", format!("{observed:?}")));
     }
     if deletes && state.sum == 0 {
         context.delete();
     }
-    Ok(seen)
+    Ok(observed)
 }
 
 pub fn handlers(random: RandomKey) -> HandlerSet {

@@ -61,8 +61,8 @@ struct Rewriter<'a> {
 impl Rewriter<'_> {
     /// Rewrites a file after its imports, and returns its index.
     fn file(&mut self, file: &str) -> Result<usize, (String, String)> {
-        if let Some(place) = self.done.iter().position(|done| done.file == file) {
-            return Ok(place);
+        if let Some(index) = self.done.iter().position(|done| done.file == file) {
+            return Ok(index);
         }
         if let Some(built_in) = BuiltIn::named(file) {
             let names = || built_in.names().iter().map(|name| (*name).to_owned());
@@ -83,18 +83,18 @@ impl Rewriter<'_> {
         };
         let mut parsed = parse(source).map_err(wrong)?;
         self.open.push(file.to_owned());
-        let mut places = Vec::new();
+        let mut indexes = Vec::new();
         for import in &parsed.imports {
             let import = resolve(self.files, file, import).map_err(wrong)?;
-            places.push(self.file(&import)?);
+            indexes.push(self.file(&import)?);
         }
         self.open.pop();
         let others: Vec<&BTreeSet<String>> =
-            places.iter().filter_map(|place| self.names.get(&self.done[*place].file)).collect();
+            indexes.iter().filter_map(|index| self.names.get(&self.done[*index].file)).collect();
         parsed.complete(names, &others).map_err(wrong)?;
-        let constants = self.constants(&parsed, &places).map_err(wrong)?;
-        let form = parsed.form(&places, &constants).map_err(wrong)?;
-        let kinds = self.kinds(source, &parsed, &places).unwrap_or_else(|reason| {
+        let constants = self.constants(&parsed, &indexes).map_err(wrong)?;
+        let form = parsed.form(&indexes, &constants).map_err(wrong)?;
+        let kinds = self.kinds(source, &parsed, &indexes).unwrap_or_else(|reason| {
             self.may_keep.get_or_insert(format!("{file}: {reason}"));
             BTreeMap::new()
         });
@@ -104,12 +104,12 @@ impl Rewriter<'_> {
 
     /// The exports that are never reassigned. Fails if an imported name may be, because a local
     /// copy would not follow the change.
-    fn constants(&self, parsed: &Parsed, places: &[usize]) -> Result<BTreeSet<String>, String> {
+    fn constants(&self, parsed: &Parsed, indexes: &[usize]) -> Result<BTreeSet<String>, String> {
         let is_constant =
-            |number: usize, name: &str| self.done[places[number]].constants.contains(name);
+            |number: usize, name: &str| self.done[indexes[number]].constants.contains(name);
         for (number, name, _) in &parsed.names {
             if !is_constant(*number, name) {
-                let from = &self.done[places[*number]].file;
+                let from = &self.done[indexes[*number]].file;
                 return Err(format!(
                     "it imports `{name}`, which {from} may assign to after its export"
                 ));
@@ -128,14 +128,14 @@ impl Rewriter<'_> {
         &self,
         source: &str,
         parsed: &Parsed,
-        places: &[usize],
+        indexes: &[usize],
     ) -> Result<BTreeMap<String, Kind>, String> {
         let other = |number: usize, name: &str| {
-            self.done[places[number]].kinds.get(name).copied().unwrap_or(Kind::Other)
+            self.done[indexes[number]].kinds.get(name).copied().unwrap_or(Kind::Other)
         };
         let names = parsed.names.iter();
         let names = names.map(|(number, name, local)| (local.clone(), other(*number, name)));
-        let all = |number: usize| match BuiltIn::named(&self.done[places[number]].file) {
+        let all = |number: usize| match BuiltIn::named(&self.done[indexes[number]].file) {
             Some(_) => Kind::Free,
             None => Kind::Other,
         };

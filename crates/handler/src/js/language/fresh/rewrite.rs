@@ -344,13 +344,13 @@ impl Parsed {
         !self.assigned.contains(local)
     }
 
-    /// Generates the function. `places` has the index of each imported file, and `constants` the
+    /// Generates the function. `indexes` has the index of each imported file, and `constants` the
     /// exports that are never reassigned.
-    pub fn form(&self, places: &[usize], constants: &BTreeSet<String>) -> Result<Form, String> {
+    pub fn form(&self, indexes: &[usize], constants: &BTreeSet<String>) -> Result<Form, String> {
         let quoted = |text: &str| serde_json::to_string(text).map_err(|error| error.to_string());
         let mut text = format!("(function({OWN}i){{");
-        for (number, place) in places.iter().enumerate() {
-            let _ = write!(text, "const {OWN}{number}={OWN}i({place});");
+        for (number, index) in indexes.iter().enumerate() {
+            let _ = write!(text, "const {OWN}{number}={OWN}i({index});");
         }
         for (number, name, local) in &self.names {
             let _ = write!(text, "const {{{}:{local}}}={OWN}{number};", quoted(name)?);

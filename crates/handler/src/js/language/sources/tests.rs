@@ -68,7 +68,7 @@ fn imports_stay_inside_the_directory() {
 #[test]
 fn words_are_located() {
     let source = "export const commands = {\n  reopen: {},\n  open: { handel() {} },\n};\n";
-    for (words, place) in [
+    for (words, location) in [
         (&["commands"][..], Some((1, 14))),
         (&["commands", "open"], Some((3, 3))),
         (&["commands", "open", "handel"], Some((3, 11))),
@@ -76,16 +76,16 @@ fn words_are_located() {
         (&["missing"], None),
         (&[""], None),
     ] {
-        assert_eq!(locate(source, words), place, "{words:?}");
+        assert_eq!(locate(source, words), location, "{words:?}");
     }
 }
 
 #[test]
 fn a_directory_is_read() {
-    let folder = tempfile::tempdir().unwrap();
-    let write = |name: &str, text: &[u8]| std::fs::write(folder.path().join(name), text).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &[u8]| std::fs::write(directory.path().join(name), text).unwrap();
     let messages = || {
-        Sources::read(folder.path())
+        Sources::read(directory.path())
             .unwrap_err()
             .iter()
             .map(ToString::to_string)
@@ -95,9 +95,9 @@ fn a_directory_is_read() {
     write("account.js", b"a");
     write("readme.md", b"b");
     write(".hidden.js", b"c");
-    std::fs::create_dir(folder.path().join("lib")).unwrap();
+    std::fs::create_dir(directory.path().join("lib")).unwrap();
     write("lib/money.js", b"d");
-    let sources = Sources::read(folder.path()).unwrap();
+    let sources = Sources::read(directory.path()).unwrap();
     assert_eq!(sources.files.keys().collect::<Vec<_>>(), ["account.js", "lib/money.js"]);
     assert_eq!(sources.modules, [EntityType::trusted("account")]);
     write("Bad-Name.js", b"");
@@ -105,7 +105,7 @@ fn a_directory_is_read() {
     write("zero.js", b"\0");
     assert_eq!(messages().len(), 3, "{:?}", messages());
     assert!(
-        Sources::read(&folder.path().join("missing")).unwrap_err()[0]
+        Sources::read(&directory.path().join("missing")).unwrap_err()[0]
             .message
             .contains("cannot be read")
     );
@@ -113,7 +113,7 @@ fn a_directory_is_read() {
 
 #[test]
 fn mjs_files_are_read_only_if_they_are_named() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let huge = vec![b' '; BYTES_MAX as usize + 1];
     for (name, text) in [
         ("account.js", &b"import './top.mjs'; import './lib/typed'; // not './huge.mjs'"[..]),
@@ -130,7 +130,7 @@ fn mjs_files_are_read_only_if_they_are_named() {
         ("Build-Script.mjs", b"\xff\0"),
         ("lib/for_views.mjs", b""),
     ] {
-        let file = folder.path().join(name);
+        let file = directory.path().join(name);
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(file, text).unwrap();
     }
@@ -138,44 +138,44 @@ fn mjs_files_are_read_only_if_they_are_named() {
         let names = files.keys().filter_map(|file| file.strip_suffix(".mjs"));
         Vec::from_iter(names).join(" ")
     };
-    let sources = Sources::read(folder.path()).unwrap();
+    let sources = Sources::read(directory.path()).unwrap();
     assert_eq!(sources.modules, [EntityType::trusted("account")]);
     assert_eq!(mjs(&sources.files), "huge lib/one node_modules/a/a tests/helper top");
     assert_eq!(mjs(&sources.needed()), "huge lib/one node_modules/a/a top");
     assert!(sources.files["huge.mjs"].starts_with("throw new Error(\"the sources take more"));
     assert_eq!(Sources::uploaded(sources.files.clone(), "entities"), Ok(sources));
-    let sources = Sources::read_also(folder.path(), &|path| path.contains("views")).unwrap();
+    let sources = Sources::read_also(directory.path(), &|path| path.contains("views")).unwrap();
     assert!(sources.files.contains_key("lib/for_views.mjs"));
 }
 
 /// Writes a version of a ConfigMap and activates it, as the kubelet does.
-fn publish(folder: &Path, version: &str) {
-    let data = folder.join(version);
+fn publish(directory: &Path, version: &str) {
+    let data = directory.join(version);
     std::fs::create_dir_all(data.join("lib/deep")).unwrap();
     for file in ["account.js", "lib/money.js", "lib/deep/round.ts"] {
         std::fs::write(data.join(file), version).unwrap();
     }
-    symlink(version, folder.join("..data_tmp")).unwrap();
-    std::fs::rename(folder.join("..data_tmp"), folder.join("..data")).unwrap();
+    symlink(version, directory.join("..data_tmp")).unwrap();
+    std::fs::rename(directory.join("..data_tmp"), directory.join("..data")).unwrap();
 }
 
 #[test]
 fn a_config_map_is_read_in_one_version() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path();
-    publish(folder, "..2026_1");
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    publish(directory, "..2026_1");
     for name in ["account.js", "lib"] {
-        symlink(format!("..data/{name}"), folder.join(name)).unwrap();
+        symlink(format!("..data/{name}"), directory.join(name)).unwrap();
     }
     let expected = |version: &str| {
         let names = ["account.js", "lib/money.js", "lib/deep/round.ts"];
         BTreeMap::from(names.map(|name| (name.to_owned(), version.to_owned())))
     };
-    assert_eq!(Sources::read(folder).unwrap().files, expected("..2026_1"));
-    let overtaken = Reading::of(folder, &|_| false);
-    publish(folder, "..2026_2");
+    assert_eq!(Sources::read(directory).unwrap().files, expected("..2026_1"));
+    let overtaken = Reading::of(directory, &|_| false);
+    publish(directory, "..2026_2");
     assert!(!overtaken.is_current());
-    assert_eq!(Sources::read(folder).unwrap().files, expected("..2026_2"));
+    assert_eq!(Sources::read(directory).unwrap().files, expected("..2026_2"));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 /// When the client last sent part of its body or read part of the response.
 ///
 /// Time during which this process is not reading from the client does not count as idle.
-pub struct LastSeen(Mutex<State>);
+pub struct LastActivity(Mutex<State>);
 
 struct State {
     time: Instant,
@@ -16,12 +16,12 @@ struct State {
 }
 
 /// A guard that pauses the idle timer until it is dropped.
-pub struct KeptWaiting<'a>(&'a LastSeen);
+pub struct KeptWaiting<'a>(&'a LastActivity);
 
-impl LastSeen {
+impl LastActivity {
     /// Starts the idle timer.
-    pub fn now() -> LastSeen {
-        LastSeen(Mutex::new(State { time: Instant::now(), is_kept_waiting: false }))
+    pub fn now() -> LastActivity {
+        LastActivity(Mutex::new(State { time: Instant::now(), is_kept_waiting: false }))
     }
 
     /// Records activity.
@@ -79,41 +79,41 @@ mod tests {
 
     const TIME: Duration = Duration::from_secs(8);
 
-    async fn is_silent_within(seen: &LastSeen, seconds: u64) -> bool {
-        timeout(Duration::from_secs(seconds), seen.silence(TIME)).await.is_ok()
+    async fn is_silent_within(activity: &LastActivity, seconds: u64) -> bool {
+        timeout(Duration::from_secs(seconds), activity.silence(TIME)).await.is_ok()
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_client_is_silent_once_it_has_done_nothing_for_the_whole_time() {
-        let seen = LastSeen::now();
-        assert!(!is_silent_within(&seen, 7).await);
-        assert!(is_silent_within(&seen, 9).await);
+        let activity = LastActivity::now();
+        assert!(!is_silent_within(&activity, 7).await);
+        assert!(is_silent_within(&activity, 9).await);
         let noting = async {
             sleep(Duration::from_secs(5)).await;
-            seen.note();
+            activity.note();
             sleep(Duration::from_secs(60)).await;
         };
         tokio::select! {
             () = noting => panic!("never silent"),
-            is_silent = is_silent_within(&seen, 12) => assert!(!is_silent),
+            is_silent = is_silent_within(&activity, 12) => assert!(!is_silent),
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_is_kept_waiting_is_not_silent() {
-        let seen = LastSeen::now();
-        let kept = seen.keep_waiting();
-        seen.note();
-        assert!(!is_silent_within(&seen, 60).await);
+        let activity = LastActivity::now();
+        let kept = activity.keep_waiting();
+        activity.note();
+        assert!(!is_silent_within(&activity, 60).await);
         drop(kept);
-        assert!(!is_silent_within(&seen, 7).await);
-        assert!(is_silent_within(&seen, 9).await);
+        assert!(!is_silent_within(&activity, 7).await);
+        assert!(is_silent_within(&activity, 9).await);
     }
 
     #[tokio::test(start_paused = true)]
     async fn time_in_which_this_process_was_suspended_does_not_count() {
-        let seen = LastSeen::now();
-        let mut silence = std::pin::pin!(seen.silence(TIME));
+        let activity = LastActivity::now();
+        let mut silence = std::pin::pin!(activity.silence(TIME));
         assert!(futures_util::poll!(silence.as_mut()).is_pending());
         advance(Duration::from_secs(60)).await;
         assert!(futures_util::poll!(silence.as_mut()).is_pending());

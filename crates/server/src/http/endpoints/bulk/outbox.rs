@@ -7,7 +7,7 @@
 //! outbox reports that it is full. For other clients the outbox buffers nothing, and reports that
 //! after `limits.idle_timeout`.
 
-use super::idle::LastSeen;
+use super::idle::LastActivity;
 use crate::http::protocol::{Chunk, Gone};
 use crate::http::state::DiskBudget;
 use bytes::Bytes;
@@ -33,7 +33,7 @@ pub struct Outbox<'a> {
     /// The response body.
     pub chunks: mpsc::Sender<Chunk>,
     /// The client's idle timer.
-    pub seen: &'a LastSeen,
+    pub activity: &'a LastActivity,
     /// How long the client may be idle while results are waiting for it.
     pub idle_timeout: Duration,
     /// The disk budget for results that the client has not read. Without one, the sender blocks.
@@ -63,7 +63,7 @@ impl Outbox<'_> {
                 biased;
                 chunk = self.chunks.reserve(), if !backlog.is_empty() => {
                     let chunk = chunk.map_err(|_| Gone)?;
-                    self.seen.note();
+                    self.activity.note();
                     chunk.send(Chunk::Data(backlog.pop().await?));
                 }
                 text = texts.recv(), if is_open && has_room => match text {
@@ -74,7 +74,7 @@ impl Outbox<'_> {
                     self.is_full.cancel();
                 }
                 () = self.is_full.cancelled(), if !is_full => {}
-                () = self.seen.silence(self.idle_timeout), if !backlog.is_empty() && (is_full || self.budget.is_some()) => return Err(Gone),
+                () = self.activity.silence(self.idle_timeout), if !backlog.is_empty() && (is_full || self.budget.is_some()) => return Err(Gone),
             }
         }
         Ok(())
@@ -146,13 +146,13 @@ impl Backlog {
         let (file, texts, length) = (self.file.clone(), self.memory.clone(), self.length);
         let write = move || {
             let file = file.map_or_else(|| tempfile::tempfile().map(Arc::new), Ok)?;
-            let mut place = length;
+            let mut offset = length;
             for text in &texts {
-                if let Err(error) = file.write_all_at(text, place) {
+                if let Err(error) = file.write_all_at(text, offset) {
                     let _ = file.set_len(length);
                     return Err(error);
                 }
-                place += text.len() as u64;
+                offset += text.len() as u64;
             }
             Ok(file)
         };

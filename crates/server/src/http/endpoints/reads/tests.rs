@@ -61,8 +61,8 @@ fn key(id: &str) -> EntityKey {
     EntityKey { entity_type: EntityType::trusted("account"), entity_id: EntityId::trusted(id) }
 }
 
-fn shown(answered: HttpResult) -> String {
-    match answered {
+fn shown(responded: HttpResult) -> String {
+    match responded {
         Ok(response) => format!(
             "{} {}",
             response.status().as_u16(),
@@ -119,10 +119,10 @@ async fn an_entity_is_read_now_and_in_the_past() {
             "{id} {query:?}"
         );
         // Every response that reveals a version, even in a 404, has passed a durability barrier.
-        let is_answered = expected.starts_with("200") || expected.ends_with("version-not-found");
+        let has_response = expected.starts_with("200") || expected.ends_with("version-not-found");
         assert_eq!(
             store.barriers.load(Ordering::Relaxed),
-            usize::from(is_answered),
+            usize::from(has_response),
             "{id} {query:?}"
         );
     }
@@ -258,7 +258,7 @@ async fn a_page_of_large_events_ends_early_with_a_cursor() {
         StoredEvent { event, ..template }
     });
     let log = Log::new(MemoryStore::holding(events.collect()));
-    let mut seen = Vec::new();
+    let mut observed = Vec::new();
     let mut query = "limit=1000&include=state".to_owned();
     loop {
         let response =
@@ -271,11 +271,11 @@ async fn a_page_of_large_events_ends_early_with_a_cursor() {
             .map(|event| event["version"].as_u64().unwrap())
             .collect();
         assert!((1..=10).contains(&versions.len()), "{versions:?}");
-        seen.extend(versions);
+        observed.extend(versions);
         let Some(next) = page["next"].as_u64() else { break };
         query = format!("limit=1000&include=state&after={next}");
     }
-    assert_eq!(seen, (1..=200).collect::<Vec<u64>>());
+    assert_eq!(observed, (1..=200).collect::<Vec<u64>>());
     // States that were not requested neither use memory nor count toward the page size.
     let bare = reads::history(&Source::primary(&log), &key("a1"), Some("limit=200")).await.unwrap();
     let bare: serde_json::Value = serde_json::from_slice(bare.body().bytes()).unwrap();

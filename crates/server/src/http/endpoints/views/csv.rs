@@ -95,7 +95,7 @@ struct StateColumns {
 impl Export {
     /// Returns the lines of the next page, or `None` if no query slot became free in time.
     async fn next_page(&mut self, app: &App) -> Result<Option<String>, Problem> {
-        let Some(_place) = app.views.query_place(self.page.select.reads()).await else {
+        let Some(_slot) = app.views.query_slot(self.page.select.reads()).await else {
             return Ok(None);
         };
         let mut results =
@@ -115,7 +115,7 @@ impl Export {
         }
         match (results, self.page.select.grouping(), &self.columns) {
             (Results::Groups(found), Some(query), _) => {
-                let figures = figures(query);
+                let figures = aggregates(query);
                 for group in &found.items {
                     let count = self.page.shows_count.then(|| Value::Json(group.count.to_string()));
                     let figures = figures.iter().map(|(_, at)| &group.figures[*at]);
@@ -145,7 +145,7 @@ impl Export {
         let mut columns = StateColumns::default();
         let names: Vec<String> = match (first, select.grouping()) {
             (_, Some(query)) => {
-                let figures = figures(query).into_iter().map(|(function, at)| {
+                let figures = aggregates(query).into_iter().map(|(function, at)| {
                     format!(
                         "{function}.{}",
                         select.fields().name(Field::Column(query.figures[at].1))
@@ -176,7 +176,7 @@ fn key_of(row: &Document) -> Value {
 }
 
 /// The function name and position of each aggregate, in the order of a JSON response.
-fn figures(query: &GroupQuery) -> Vec<(&'static str, usize)> {
+fn aggregates(query: &GroupQuery) -> Vec<(&'static str, usize)> {
     let of_function = |(function, name)| {
         (0..query.figures.len())
             .filter(move |at| query.figures[*at].0 == function)

@@ -7,7 +7,7 @@
 
 use crate::http::protocol::Problem;
 use quokka_core::LogIdentity;
-use quokka_core::token::{open_place, seal_place};
+use quokka_core::token::{open_cursor, seal_cursor};
 use quokka_views::fields::Fields;
 use quokka_views::query::{Field, GroupField, GroupQuery, Ordering};
 use quokka_views::value::{Kind, Value};
@@ -106,7 +106,7 @@ pub(super) fn of_groups(fields: &Fields, query: &GroupQuery) -> Signature {
 pub(super) fn cursor(log: &LogIdentity, order: Signature, values: Vec<Value>) -> String {
     // Serializing these values cannot fail.
     let content = postcard::to_stdvec(&(order.positions, values, order.hash));
-    seal_place(log, &content.unwrap_or_default())
+    seal_cursor(log, &content.unwrap_or_default())
 }
 
 pub(super) fn read_cursor(
@@ -119,7 +119,7 @@ pub(super) fn read_cursor(
         let advice = "repeat all other parameters, or omit the cursor to start over";
         Problem::invalid_query("cursor", format!("the cursor {cause}: {advice}"))
     };
-    let content = open_place(cursor, log).unwrap_or_default();
+    let content = open_cursor(cursor, log).unwrap_or_default();
     let ((positions, values), hash) =
         postcard::take_from_bytes::<(Positions, Vec<Value>)>(&content)
             .map_err(|_| invalid("is damaged or belongs to a different query"))?;
@@ -135,7 +135,7 @@ pub(super) fn read_cursor(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quokka_views::query::{Figure, Filter, GroupOrdering};
+    use quokka_views::query::{Aggregate, Filter, GroupOrdering};
 
     fn view(columns: &str) -> Fields {
         let definition = format!(r#"{{"from":["a"],"columns":{{{columns}}}}}"#);
@@ -183,40 +183,40 @@ mod tests {
     fn cursors_are_compatible_with_the_released_format() {
         let (log, columns) = (LogIdentity::new([7; 32]), r#""m":"integer","n":"integer""#);
         let released: (Positions, _) = (vec![(Some(1), false)], vec![Value::Integer(5)]);
-        let old = seal_place(&log, &postcard::to_stdvec(&released).unwrap());
+        let old = seal_cursor(&log, &postcard::to_stdvec(&released).unwrap());
         let read = |name| read_cursor(&log, &sorted_by(name, columns), Some(&old));
         assert_eq!(read("n").unwrap().as_ref(), Some(&released.1));
         assert!(read("m").is_err());
 
         let new = cursor(&log, sorted_by("n", columns), released.1.clone());
-        let content = open_place(&new, &log).unwrap();
+        let content = open_cursor(&new, &log).unwrap();
         assert_eq!(postcard::from_bytes::<(Positions, Vec<Value>)>(&content).unwrap(), released);
     }
 
     #[test]
     fn groups_in_different_orders_have_different_cursors() {
-        let signature = |field, is_descending, figure| {
+        let signature = |field, is_descending, aggregate| {
             of_groups(
                 &fields(),
                 &GroupQuery {
                     filter: Filter::default(),
                     index: None,
                     by: vec![3],
-                    figures: vec![figure],
+                    figures: vec![aggregate],
                     order: vec![GroupOrdering { field, is_descending }],
                     after: None,
                     limit: 1,
                 },
             )
         };
-        let sum = (Figure::Sum, 3);
+        let sum = (Aggregate::Sum, 3);
         let orders = [
             signature(GroupField::Common(0), false, sum),
             signature(GroupField::Count, false, sum),
             signature(GroupField::Count, true, sum),
             signature(GroupField::Figure(0), false, sum),
-            signature(GroupField::Figure(0), false, (Figure::Largest, 3)),
-            signature(GroupField::Figure(0), false, (Figure::Sum, 2)),
+            signature(GroupField::Figure(0), false, (Aggregate::Largest, 3)),
+            signature(GroupField::Figure(0), false, (Aggregate::Sum, 2)),
         ];
         let different = std::collections::BTreeSet::from_iter(orders.iter().map(|it| it.hash));
         assert_eq!(different.len(), orders.len());

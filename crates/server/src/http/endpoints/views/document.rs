@@ -31,7 +31,7 @@ pub async fn document(
     };
     let cut = TypesCut::through(&reached, usize::from(app.partitions.log().shards().get()));
     let token = cut.token(&app.identity);
-    Ok(uncached(body::response(answer(&view, key, Some(&document), Some(&token)))))
+    Ok(uncached(body::response(row_response(&view, key, Some(&document), Some(&token)))))
 }
 
 /// Finds the view, and waits until it has caught up with `min`.
@@ -69,7 +69,7 @@ async fn read(sink: &dyn Sink, key: &str) -> Result<Option<Document>, SinkError>
     read.map(|mut read| read.documents.pop())
 }
 
-pub(super) fn answer(
+pub(super) fn row_response(
     view: &LiveView,
     key: &str,
     document: Option<&Document>,

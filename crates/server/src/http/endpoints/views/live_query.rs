@@ -8,7 +8,7 @@ use super::wait::{find_view, naming};
 use crate::http::endpoints::documents;
 use crate::http::protocol::{Code, Problem};
 use crate::http::state::{
-    Account, Answer, Charge, Purpose, RequestCharge, Shared, Signature, Turn,
+    Account, QueryResult, Charge, Purpose, RequestCharge, Shared, Signature, Turn,
 };
 use bytes::Bytes;
 use quokka_core::EntityKey;
@@ -46,7 +46,7 @@ enum Subject {
 }
 
 /// The source of notifications for a subject.
-enum News {
+enum Notifications {
     Rows(watch::Receiver<()>),
     Entity(EntityChanges),
 }
@@ -177,7 +177,7 @@ impl LiveQuery {
                 // Updates are limited by their turns, so they never wait for other queries.
                 let _slot = match purpose {
                     Purpose::Start => {
-                        let slot = app.views.query_place(page.select.reads()).await;
+                        let slot = app.views.query_slot(page.select.reads()).await;
                         Some(slot.ok_or_else(too_many_queries)?)
                     }
                     Purpose::Update => None,
@@ -188,7 +188,7 @@ impl LiveQuery {
             }
             Subject::Row(view, key) => {
                 let found = document::find(view, &self.access, key).await?;
-                document::answer(view, key, found.as_ref(), None)
+                document::row_response(view, key, found.as_ref(), None)
             }
             Subject::Document(entity) => documents::current(app, entity).await?,
         };
@@ -205,8 +205,8 @@ impl LiveQuery {
         followed(view.clone(), &self.access, parameters)
     }
 
-    /// Switches to the current generation, and makes `news` report the changes from now on.
-    async fn renew(&mut self, news: &mut Option<News>) -> Result<(), Problem> {
+    /// Switches to the current generation, and makes `notifications` report the changes from now on.
+    async fn renew(&mut self, notifications: &mut Option<Notifications>) -> Result<(), Problem> {
         let app = &self.shared.app;
         if let Subject::Query(view, _) | Subject::Row(view, _) = &mut self.subject {
             if let Some(entity_type) = type_of(view.name.as_str()) {
@@ -214,13 +214,13 @@ impl LiveQuery {
             }
             let current = find_view(app, &self.access, view.name.as_str()).await?;
             if !current.is_same_generation(view) {
-                *news = None;
+                *notifications = None;
             }
             *view = current;
         }
-        let rows = |view: &LiveView, tests: &[_]| News::Rows(app.views.watch(view, tests));
-        let news = match (news, &self.subject) {
-            (Some(news), _) => news,
+        let rows = |view: &LiveView, tests: &[_]| Notifications::Rows(app.views.watch(view, tests));
+        let notifications = match (notifications, &self.subject) {
+            (Some(notifications), _) => notifications,
             (none, Subject::Query(view, query)) => {
                 none.insert(rows(view, self.page(view, query).await?.select.tests()))
             }
@@ -228,26 +228,26 @@ impl LiveQuery {
                 none.insert(rows(view, &[(Field::Key, Test::Equal(Value::Text(key.clone())))]))
             }
             (none, Subject::Document(entity)) => {
-                none.insert(News::Entity(EntityChanges::new(app.feed.tail().clone(), entity)))
+                none.insert(Notifications::Entity(EntityChanges::new(app.feed.tail().clone(), entity)))
             }
         };
-        match news {
-            News::Rows(rows) => rows.mark_unchanged(),
-            News::Entity(entity) => entity.mark_unchanged(),
+        match notifications {
+            Notifications::Rows(rows) => rows.mark_unchanged(),
+            Notifications::Entity(entity) => entity.mark_unchanged(),
         }
         Ok(())
     }
 
     /// Reruns the query when its result may have changed or a subscriber joins. Ends when no
     /// subscribers are left, or with its error after failing for [`FAILING_MAX`].
-    pub async fn rerun(mut self, answers: watch::Sender<Option<Answer>>, joined: Arc<Notify>) {
-        let (turns, mut news, mut failing_since) = (self.turn.clone(), None, None);
+    pub async fn rerun(mut self, responses: watch::Sender<Option<QueryResult>>, joined: Arc<Notify>) {
+        let (turns, mut notifications, mut failing_since) = (self.turn.clone(), None, None);
         let mut current = None;
         let (asked_at, problem) = loop {
             let waits_since = Instant::now();
             let mut turn = tokio::select! {
                 biased;
-                () = answers.closed() => return,
+                () = responses.closed() => return,
                 turn = turns.lock() => turn,
             };
             // Otherwise each query would wait in turn for a hung sink, the last one for hours.
@@ -256,17 +256,17 @@ impl LiveQuery {
                 break (Instant::now(), Problem::sink(cause));
             }
             let asked_at = Instant::now();
-            let asked = async {
-                self.renew(&mut news).await?;
+            let queried = async {
+                self.renew(&mut notifications).await?;
                 self.run(Purpose::Update).await
             };
-            let asked = asked.await;
+            let queried = queried.await;
             let is_unavailable = |problem: &Problem| problem.code() == Code::StorageUnavailable;
-            if asked.as_ref().is_err_and(is_unavailable) && asked_at.elapsed() >= FAILING_MAX {
+            if queried.as_ref().is_err_and(is_unavailable) && asked_at.elapsed() >= FAILING_MAX {
                 *turn = Some(Instant::now());
             }
             drop(turn);
-            let (event, charge) = match asked {
+            let (event, charge) = match queried {
                 Ok(result) => result,
                 Err(problem) if failing_since.get_or_insert(asked_at).elapsed() >= FAILING_MAX => {
                     break (asked_at, problem);
@@ -278,12 +278,12 @@ impl LiveQuery {
             };
             failing_since = None;
             current.replace(charge);
-            answers.send_replace(Some(Answer { asked_at, event: Ok(event) }));
+            responses.send_replace(Some(QueryResult { queried_at: asked_at, event: Ok(event) }));
             sleep(PAUSE_MIN.max(asked_at.elapsed() * REST_FACTOR)).await;
             let changed = async {
-                match &mut news {
-                    Some(News::Rows(rows)) => drop(rows.changed().await),
-                    Some(News::Entity(entity)) => entity.changed().await,
+                match &mut notifications {
+                    Some(Notifications::Rows(rows)) => drop(rows.changed().await),
+                    Some(Notifications::Entity(entity)) => entity.changed().await,
                     None => {}
                 }
             };
@@ -291,10 +291,10 @@ impl LiveQuery {
                 () = changed => {}
                 () = joined.notified() => {}
                 () = sleep(PAUSE_MAX) => {}
-                () = answers.closed() => return,
+                () = responses.closed() => return,
             }
         };
         let event = Err(Arc::new(for_all_subscribers(problem)));
-        answers.send_replace(Some(Answer { asked_at, event }));
+        responses.send_replace(Some(QueryResult { queried_at: asked_at, event }));
     }
 }

@@ -13,8 +13,8 @@ use quokka_views::document::Document;
 use quokka_views::fields::Fields;
 use quokka_views::offload::offload;
 use quokka_views::query::Group;
-use quokka_views::scan::{self, Budget, Found};
-use quokka_views::select::Select;
+use quokka_views::scan::{self, Budget, ScanPage};
+use quokka_views::index_or_scan::Select;
 use quokka_views::value::Value;
 use quokka_views::{LiveView, documents};
 use std::sync::Arc;
@@ -27,13 +27,13 @@ pub async fn page_of(
     log: &LogIdentity,
     query: &str,
 ) -> Result<String, String> {
-    let answer = async {
+    let response = async {
         let parameters = Parameters::read(fields_of(&view, |_| schema), Some(query))?;
         let budget = Budget { rows_max: scan::ROWS_DEFAULT_MAX, partitions: None };
         let page = Page::new(view, &Access::open(), parameters)?;
         Ok::<_, Problem>(page.render(log, page.first(log, &budget).await?).await)
     };
-    answer.await.map_err(|problem| problem.detail().to_owned())
+    response.await.map_err(|problem| problem.detail().to_owned())
 }
 
 fn fields_of(view: &LiveView, schema_of: impl FnOnce(&str) -> Option<Json>) -> Fields {
@@ -100,8 +100,8 @@ pub(super) struct Page {
 
 /// The result of a query.
 pub(super) enum Results {
-    Rows(Found<Document>),
-    Groups(Found<Group>),
+    Rows(ScanPage<Document>),
+    Groups(ScanPage<Group>),
 }
 
 impl Results {
@@ -186,8 +186,8 @@ impl Page {
 
     /// Runs the query and returns the response as JSON.
     pub async fn read(&self, app: &App) -> Result<String, Problem> {
-        let _place =
-            app.views.query_place(self.select.reads()).await.ok_or_else(too_many_queries)?;
+        let _slot =
+            app.views.query_slot(self.select.reads()).await.ok_or_else(too_many_queries)?;
         let results = self.first(&app.identity, &app.views.budget()).await?;
         Ok(self.render(&app.identity, results).await)
     }
@@ -201,7 +201,7 @@ impl Page {
     /// Returns the response as JSON.
     pub async fn render(&self, log: &LogIdentity, mut results: Results) -> String {
         offload(results.weight(), || {
-            let next = results.take_next().map(|place| cursor(log, self.signature(), place));
+            let next = results.take_next().map(|position| cursor(log, self.signature(), position));
             match results {
                 Results::Rows(found) => render::rows(&self.view, found, next),
                 Results::Groups(found) => {

@@ -6,20 +6,20 @@ use quokka_views::definition::Definition;
 use quokka_views::documents;
 use quokka_views::fields::{FieldError, Fields};
 use quokka_views::query::{
-    self, Field, Figure, Filter, GroupField, GroupOrdering, GroupQuery, Ordering, Test,
+    self, Field, Aggregate, Filter, GroupField, GroupOrdering, GroupQuery, Ordering, Test,
 };
-use quokka_views::select::Selection;
+use quokka_views::index_or_scan::Selection;
 use quokka_views::value::{Kind, Value};
 use std::borrow::Cow;
 
 /// The prefix of log tokens.
 pub(super) const TOKEN: &str = "s_";
 /// The fields of a group other than its grouping columns.
-pub(super) const FIGURES: [&str; 5] = ["count", "sum", "avg", "min", "max"];
+pub(super) const AGGREGATES: [&str; 5] = ["count", "sum", "avg", "min", "max"];
 /// Limits on the sort or grouping columns, aggregates, comparisons, values and search words of a
 /// query. Each of them costs the database time and memory.
 const ORDER_MAX: usize = 8;
-const FIGURES_MAX: usize = 16;
+const AGGREGATES_MAX: usize = 16;
 const TESTS_MAX: usize = 500;
 const EXCLUDED_MAX: usize = 50;
 const VALUES_MAX: usize = 10_000;
@@ -87,8 +87,8 @@ impl Parameters {
                 "count" => found.read_count(&value)?,
                 "order" => orders.push(value),
                 "by" => found.read_by(&value)?,
-                _ => match figure_named(&name) {
-                    Some(figure) => found.read_figures(figure, &name, &value)?,
+                _ => match aggregate_named(&name) {
+                    Some(aggregate) => found.read_aggregates(aggregate, &name, &value)?,
                     None => found.read_comparison(&name, &value)?,
                 },
             }
@@ -168,14 +168,14 @@ impl Parameters {
             let field = if name == "count" {
                 self.shows_count = true;
                 GroupField::Count
-            } else if let Some((figure, column)) =
-                aggregate.and_then(|(name, column)| Some((figure_named(name)?, column)))
+            } else if let Some((function, column)) =
+                aggregate.and_then(|(name, column)| Some((aggregate_named(name)?, column)))
             {
-                GroupField::Figure(self.add_figure("order", figure, column)?)
+                GroupField::Figure(self.add_aggregate("order", function, column)?)
             } else {
                 let of_column = self.column("order", name).ok().map(|(column, _)| column);
-                let place = self.groups().by.iter().position(|column| Some(*column) == of_column);
-                GroupField::Common(place.ok_or_else(|| {
+                let index = self.groups().by.iter().position(|column| Some(*column) == of_column);
+                GroupField::Common(index.ok_or_else(|| {
                     Problem::invalid_query(
                         "order",
                         "groups can be sorted by the columns in by, by count, and by aggregates \
@@ -190,7 +190,7 @@ impl Parameters {
 
     fn read_by(&mut self, value: &str) -> Result<(), Problem> {
         for name in value.split(',') {
-            if FIGURES.contains(&name) {
+            if AGGREGATES.contains(&name) {
                 let advice = match self.fields.is_type() {
                     true => format!("write $.{name}"),
                     false => "rename the column".into(),
@@ -207,44 +207,44 @@ impl Parameters {
         at_most("by", self.groups().by.len(), ORDER_MAX, "columns")
     }
 
-    fn read_figures(
+    fn read_aggregates(
         &mut self,
-        figure: Figure,
+        aggregate: Aggregate,
         parameter: &str,
         value: &str,
     ) -> Result<(), Problem> {
         let first = value.split(',').next().unwrap_or_default();
         let is_unknown = !self.fields.is_type() && self.fields.definition.column(first).is_none();
-        if figure == Figure::Smallest && is_unknown {
+        if aggregate == Aggregate::Smallest && is_unknown {
             return Err(Problem::invalid_query(
                 "min",
                 "min must be a token, which starts with s_, or a column",
             ));
         }
-        value.split(',').try_for_each(|name| self.add_figure(parameter, figure, name).map(drop))
+        value.split(',').try_for_each(|name| self.add_aggregate(parameter, aggregate, name).map(drop))
     }
 
     /// Selects an aggregate unless it is already selected, and returns its index.
-    fn add_figure(
+    fn add_aggregate(
         &mut self,
         parameter: &str,
-        figure: Figure,
+        aggregate: Aggregate,
         name: &str,
     ) -> Result<usize, Problem> {
         let (column, kind) = self.column(parameter, name)?;
-        if matches!(figure, Figure::Sum | Figure::Average)
+        if matches!(aggregate, Aggregate::Sum | Aggregate::Average)
             && !matches!(kind, Kind::Integer | Kind::Number | Kind::Json)
         {
             let detail = format!("{name} is not a numeric column");
             return Err(Problem::invalid_query(parameter, detail));
         }
-        let figures = &mut self.groups().figures;
-        let known = figures.iter().position(|known| *known == (figure, column));
+        let aggregates = &mut self.groups().figures;
+        let known = aggregates.iter().position(|known| *known == (aggregate, column));
         if known.is_none() {
-            figures.push((figure, column));
-            at_most(parameter, figures.len(), FIGURES_MAX, "aggregates")?;
+            aggregates.push((aggregate, column));
+            at_most(parameter, aggregates.len(), AGGREGATES_MAX, "aggregates")?;
         }
-        Ok(known.unwrap_or(figures.len() - 1))
+        Ok(known.unwrap_or(aggregates.len() - 1))
     }
 
     /// Reads `field=value` and `field[comparison]=value`.
@@ -316,12 +316,12 @@ impl Parameters {
     }
 }
 
-fn figure_named(name: &str) -> Option<Figure> {
+fn aggregate_named(name: &str) -> Option<Aggregate> {
     Some(match name {
-        "sum" => Figure::Sum,
-        "avg" => Figure::Average,
-        "min" => Figure::Smallest,
-        "max" => Figure::Largest,
+        "sum" => Aggregate::Sum,
+        "avg" => Aggregate::Average,
+        "min" => Aggregate::Smallest,
+        "max" => Aggregate::Largest,
         _ => return None,
     })
 }
@@ -338,8 +338,8 @@ fn add_once(order: &mut Vec<GroupOrdering>, ordering: GroupOrdering) {
     }
 }
 
-fn set_once(place: &mut Option<String>, name: &str, value: String) -> Result<(), Problem> {
-    match place.replace(value) {
+fn set_once(index: &mut Option<String>, name: &str, value: String) -> Result<(), Problem> {
+    match index.replace(value) {
         None => Ok(()),
         Some(_) => Err(Problem::invalid_query(name, format!("{name} is given more than once"))),
     }
@@ -466,7 +466,7 @@ mod tests {
         assert!(groups.by == [3] && read("count").unwrap().shows_count);
         assert_eq!(
             groups.figures,
-            [(Figure::Sum, 1), (Figure::Smallest, 1), (Figure::Smallest, 2)]
+            [(Aggregate::Sum, 1), (Aggregate::Smallest, 1), (Aggregate::Smallest, 2)]
         );
         // Sorting by an aggregate selects it, wherever `order` appears in the query.
         let ordered = groups_of("order=-sum.limit,count&by=owner,limit&order=-limit&avg=limit");
@@ -480,7 +480,7 @@ mod tests {
                 ordering(GroupField::Common(0), false),
             ]
         );
-        assert_eq!(ordered.figures, [(Figure::Average, 1), (Figure::Sum, 1)]);
+        assert_eq!(ordered.figures, [(Aggregate::Average, 1), (Aggregate::Sum, 1)]);
         assert!(read("by=owner&order=count").unwrap().shows_count);
         // Repeated parameters have no further effect.
         let again = groups_of(&format!("by=owner,owner&{}", ["min=limit"; 100].join("&")));

@@ -1,31 +1,31 @@
 //! Renders rows, documents and groups as JSON.
 
-use super::parameters::FIGURES;
+use super::parameters::AGGREGATES;
 use crate::http::endpoints::reads;
 use quokka_core::json::write_string;
 use quokka_core::{EntityId, EntityType};
 use quokka_views::LiveView;
 use quokka_views::document::Document;
 use quokka_views::documents::{self, IN_STATE, metadata};
-use quokka_views::query::{Field, Figure, Group};
-use quokka_views::scan::Found;
-use quokka_views::select::Select;
+use quokka_views::query::{Field, Aggregate, Group};
+use quokka_views::scan::ScanPage;
+use quokka_views::index_or_scan::Select;
 use quokka_views::value::Value;
 use std::fmt::Write;
 
 /// The aggregate functions with their names, in the order of a response.
-pub(super) const FUNCTIONS: [(Figure, &str); 4] = [
-    (Figure::Sum, "sum"),
-    (Figure::Average, "avg"),
-    (Figure::Smallest, "min"),
-    (Figure::Largest, "max"),
+pub(super) const FUNCTIONS: [(Aggregate, &str); 4] = [
+    (Aggregate::Sum, "sum"),
+    (Aggregate::Average, "avg"),
+    (Aggregate::Smallest, "min"),
+    (Aggregate::Largest, "max"),
 ];
 
 /// The typical size of the field names and punctuation of an item.
 const ITEM_BYTES: usize = 128;
 
 /// A page of a view's rows, or of a type's documents.
-pub(super) fn rows(view: &LiveView, found: Found<Document>, next: Option<String>) -> String {
+pub(super) fn rows(view: &LiveView, found: ScanPage<Document>, next: Option<String>) -> String {
     let bytes = found.weight();
     let Some(entity_type) = documents::type_of(view.name.as_str()) else {
         return page("documents", found, bytes, next, |out, row| {
@@ -53,17 +53,17 @@ pub(super) fn rows(view: &LiveView, found: Found<Document>, next: Option<String>
 /// The name of a grouping column in a group.
 pub(super) fn common_name(select: &Select, column: usize) -> String {
     let name = select.fields().name(Field::Column(column));
-    if FIGURES.contains(&name) { format!("{IN_STATE}{name}") } else { name.to_owned() }
+    if AGGREGATES.contains(&name) { format!("{IN_STATE}{name}") } else { name.to_owned() }
 }
 
 /// A page of groups: their grouping columns and the requested aggregates.
 pub(super) fn groups(
     select: &Select,
     shows_count: bool,
-    found: Found<Group>,
+    found: ScanPage<Group>,
     next: Option<String>,
 ) -> String {
-    let (by, figures) = select.grouping().map_or((&[][..], &[][..]), |it| (&it.by, &it.figures));
+    let (by, aggregates) = select.grouping().map_or((&[][..], &[][..]), |it| (&it.by, &it.figures));
     let by: Vec<String> = by.iter().map(|column| common_name(select, *column)).collect();
     let bytes = found.weight();
     page("groups", found, bytes, next, |out, group| {
@@ -72,9 +72,9 @@ pub(super) fn groups(
         let common = by.iter().map(String::as_str).zip(&group.by);
         write_columns(out, common.chain(shows_count.then_some(("count", &count))));
         for (function, name) in FUNCTIONS {
-            let all = figures.iter().zip(&group.figures);
+            let all = aggregates.iter().zip(&group.figures);
             let mut own = all
-                .filter(|((figure, _), _)| *figure == function)
+                .filter(|((aggregate, _), _)| *aggregate == function)
                 .map(|((_, column), value)| (select.fields().name(Field::Column(*column)), value))
                 .peekable();
             if own.peek().is_some() {
@@ -91,7 +91,7 @@ pub(super) fn groups(
 /// Frees each item once it is written. `bytes` is the size of their values.
 fn page<T>(
     name: &str,
-    found: Found<T>,
+    found: ScanPage<T>,
     bytes: usize,
     next: Option<String>,
     write: impl Fn(&mut String, &T),

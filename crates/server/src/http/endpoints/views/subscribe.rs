@@ -77,23 +77,23 @@ pub(super) async fn results(
     let (first, first_charge) = query.run(Purpose::Start).await?;
     // A run that started earlier may have an older result, or an error that no longer applies.
     let since = Instant::now();
-    let task = shared.subscriptions.questions.join(query.signature, |answers, joined| async move {
-        query.rerun(answers, joined).await;
+    let task = shared.subscriptions.queries.join(query.signature, |responses, joined| async move {
+        query.rerun(responses, joined).await;
         drop(charge);
     });
     let start = Some((task.values.clone(), (first.clone(), Some(first_charge)), (task, slots)));
     let changes = stream::unfold(start, move |state| async move {
-        let (mut answers, mut sent, held) = state?;
-        while answers.changed().await.is_ok() {
-            let newest = answers.borrow_and_update().clone();
-            match newest.filter(|answer| answer.asked_at >= since).map(|answer| answer.event) {
+        let (mut responses, mut sent, held) = state?;
+        while responses.changed().await.is_ok() {
+            let newest = responses.borrow_and_update().clone();
+            match newest.filter(|response| response.queried_at >= since).map(|response| response.event) {
                 Some(Err(problem)) => return Some((Err(problem), None)),
                 Some(Ok(event)) => {
                     // Replace even an equal result, so that all subscribers share one copy.
                     let is_changed = event != sent.0;
                     sent = (event, None);
                     if is_changed {
-                        return Some((Ok(sent.0.clone()), Some((answers, sent, held))));
+                        return Some((Ok(sent.0.clone()), Some((responses, sent, held))));
                     }
                 }
                 None => {}

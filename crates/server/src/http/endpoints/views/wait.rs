@@ -93,9 +93,9 @@ impl Wait {
             }
             Cut::Entity(_) | Cut::Types(_) => Vec::new(),
         };
-        let mut places = min_token::places(app.partitions.log(), cut);
-        places.extend(heads.into_iter().map(|head| (head.partition, head.event_id)));
-        let waited = app.views.wait(&view.name, &places, until).await;
+        let mut positions = min_token::positions(app.partitions.log(), cut);
+        positions.extend(heads.into_iter().map(|head| (head.partition, head.event_id)));
+        let waited = app.views.wait(&view.name, &positions, until).await;
         match waited {
             Ok(Some(view)) => Ok(view),
             Ok(None) => find_view(app, access, view.name.as_str()).await,

@@ -3,7 +3,7 @@
 use super::code::RETRY_SOON;
 use super::{Code, Problem};
 use quokka_core::batch::{HandlerFaultKind, SchemaError, Trace};
-use quokka_core::{Answer, EntityType, Failure, IdError, Json, JsonError, LogIdentity, Version};
+use quokka_core::{CommandResponse, EntityType, Failure, IdError, Json, JsonError, LogIdentity, Version};
 use quokka_engine::feed::FeedError;
 use quokka_engine::partition::{CommandError, Outage, Overload};
 use quokka_platform::access::Reason;
@@ -133,14 +133,14 @@ impl Problem {
     }
 
     /// A rejection at a version. If it is recorded, every replay returns the same bytes.
-    pub fn rejected(answer: &Answer, identity: &LogIdentity) -> Problem {
-        let problem = Problem::new(Code::Rejected, rejection_message(&answer.response))
-            .with_entity(&answer.position.partition.entity_type, &answer.entity_id)
-            .with_number("version", answer.version)
-            .with_command(&answer.command_id)
-            .with_json("rejection", answer.response.as_str());
-        if answer.is_recorded() {
-            problem.with_text("token", &answer.position.token(identity))
+    pub fn rejected(recorded: &CommandResponse, identity: &LogIdentity) -> Problem {
+        let problem = Problem::new(Code::Rejected, rejection_message(&recorded.response))
+            .with_entity(&recorded.position.partition.entity_type, &recorded.entity_id)
+            .with_number("version", recorded.version)
+            .with_command(&recorded.command_id)
+            .with_json("rejection", recorded.response.as_str());
+        if recorded.is_recorded() {
+            problem.with_text("token", &recorded.position.token(identity))
         } else {
             problem
         }
@@ -167,10 +167,10 @@ impl Problem {
     pub fn command(error: CommandError) -> Problem {
         match error {
             CommandError::Failed(failure) => Problem::failure(failure),
-            CommandError::Reused(answer) => {
+            CommandError::Reused(response) => {
                 let detail = "this command id was already used with a different command or \
                               request; nothing was changed";
-                Problem::new(Code::CommandIdReused, detail).with_number("version", answer.version)
+                Problem::new(Code::CommandIdReused, detail).with_number("version", response.version)
             }
             CommandError::UnknownEntityType => {
                 Problem::new(Code::UnknownEntityType, "this server has no entity type of that name")
@@ -331,12 +331,12 @@ impl Problem {
 /// The raw HTTP/1.1 response to a connection that exceeds the connection limit.
 pub fn too_many_connections() -> String {
     Problem::overloaded("the server has reached its connection limit; retry later")
-        .whole_answer(None)
+        .raw_response(None)
 }
 
 /// The raw HTTP/1.1 response to a plaintext request on a TLS port.
 pub fn tls_expected() -> String {
-    Problem::new(Code::MalformedHttp, "this port requires TLS; use an https URL").whole_answer(None)
+    Problem::new(Code::MalformedHttp, "this port requires TLS; use an https URL").raw_response(None)
 }
 
 /// The message of a rejection. Replays include the fallback, so it must never change.
@@ -355,9 +355,9 @@ fn rejection_message(rejection: &Json) -> Cow<'static, str> {
 /// The first error, and how many more there are.
 fn summary(errors: &[SchemaError]) -> String {
     let Some(first) = errors.first() else { return "the value does not match its schema".into() };
-    let place = if first.pointer.is_empty() { "" } else { " at " };
+    let preposition = if first.pointer.is_empty() { "" } else { " at " };
     match errors.len() - 1 {
-        0 => format!("{}{place}{}", first.message, first.pointer),
-        more => format!("{}{place}{} (and {more} more)", first.message, first.pointer),
+        0 => format!("{}{preposition}{}", first.message, first.pointer),
+        more => format!("{}{preposition}{} (and {more} more)", first.message, first.pointer),
     }
 }

@@ -8,7 +8,7 @@ use hyper::header::HeaderMap;
 use quokka_core::batch::{HandlerFaultKind, SchemaError, Trace};
 use quokka_core::event::EventOutcome;
 use quokka_core::{
-    Answer, CommandId, CommandName, EntityId, EntityType, Failure, HandlerFault, Json, Partition,
+    CommandResponse, CommandId, CommandName, EntityId, EntityType, Failure, HandlerFault, Json, Partition,
     Position, ShardId,
 };
 use quokka_engine::partition::CommandError;
@@ -38,9 +38,9 @@ fn schema_errors() -> Vec<SchemaError> {
     ]
 }
 
-fn earlier() -> Box<Answer> {
+fn earlier() -> Box<CommandResponse> {
     let partition = Partition { entity_type: EntityType::trusted("account"), shard: ShardId(1) };
-    Box::new(Answer {
+    Box::new(CommandResponse {
         position: Position { partition, event_id: 1 },
         entity_id: EntityId::trusted("a1"),
         version: 4,

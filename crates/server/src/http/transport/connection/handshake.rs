@@ -47,7 +47,7 @@ async fn greet(tls: &Acceptor, stream: TcpStream) -> io::Result<Option<(Stream, 
         (_, [HANDSHAKE]) => tls.accept(stream).await.map(Some),
         // Every HTTP method starts with an uppercase letter.
         (_, [b'A'..=b'Z']) => {
-            let _ = timeout(LINGER, answer_last(stream, &problem::tls_expected())).await;
+            let _ = timeout(LINGER, respond_and_close(stream, &problem::tls_expected())).await;
             Ok(None)
         }
         _ => Err(io::ErrorKind::InvalidData.into()),
@@ -55,8 +55,8 @@ async fn greet(tls: &Acceptor, stream: TcpStream) -> io::Result<Option<(Stream, 
 }
 
 /// Sends the only response of a connection, and waits until the peer closes.
-pub async fn answer_last(mut stream: TcpStream, answer: &str) -> io::Result<()> {
-    stream.write_all(answer.as_bytes()).await?;
+pub async fn respond_and_close(mut stream: TcpStream, response: &str) -> io::Result<()> {
+    stream.write_all(response.as_bytes()).await?;
     stream.shutdown().await?;
     let mut scratch = [0; 1024];
     while stream.read(&mut scratch).await? > 0 {}

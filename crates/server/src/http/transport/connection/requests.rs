@@ -4,7 +4,7 @@
 use super::activity::{Activity, InFlight};
 use crate::http::policy::{ClientAddress, ClientCertificate};
 use crate::http::protocol::{Body, Problem, RequestId, request};
-use crate::http::transport::backpressure::{AnswerTo, Outgoing};
+use crate::http::transport::backpressure::{ResponseKind, Outgoing};
 use crate::http::transport::command_order::CommandTurns;
 use crate::http::transport::disconnect::Client;
 use crate::http::transport::incoming_body::IncomingBody;
@@ -40,30 +40,30 @@ where
     F: Future<Output = Response<Body>> + Send + 'static,
 {
     /// Handles a request. Must be called in the order in which requests arrive.
-    pub fn answer(
+    pub fn respond(
         &self,
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response<Body>, Infallible>> + Send + 'static + use<S, F> {
         let mut in_flight = InFlight::new(self.activity);
-        let answer_to = AnswerTo::of(request.method(), request.uri().path());
+        let kind = ResponseKind::of(request.method(), request.uri().path());
         let is_http1 = request.version() <= Version::HTTP_11;
-        let (request, was_left) = self.equip(request, answer_to);
-        let answering = match self.check(&request) {
+        let (request, was_left) = self.equip(request, kind);
+        let responding = match self.check(&request) {
             // Boxed, because the future is kilobytes large and would be copied at each move.
             Ok(()) => Ok(Box::pin((self.service)(request))),
             Err(problem) => Err(problem.respond(&RequestId::of(request.headers()))),
         };
         let (stop, outgoing) = (self.stop.clone(), self.outgoing.clone());
         async move {
-            let mut response = match answering {
-                Ok(answering) => outgoing.count(answering.await, answer_to),
+            let mut response = match responding {
+                Ok(responding) => outgoing.count(responding.await, kind),
                 Err(refused) => refused,
             };
             // An unread remainder of the body would block the next request.
             if is_http1 && (stop.is_cancelled() || was_left.load(Ordering::Relaxed)) {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            if answer_to == AnswerTo::Read {
+            if kind == ResponseKind::Read {
                 in_flight.owes_no_more();
             }
             response.body_mut().hold(in_flight);
@@ -76,7 +76,7 @@ where
     fn equip(
         &self,
         request: Request<Incoming>,
-        answer_to: AnswerTo,
+        kind: ResponseKind,
     ) -> (Request<IncomingBody>, Arc<AtomicBool>) {
         let version = request.version();
         // A dry run of a deploy ends when its client leaves.
@@ -94,10 +94,10 @@ where
         if self.shown.is_node {
             request.extensions_mut().insert(ShownByNode);
         }
-        if answer_to == AnswerTo::Read {
+        if kind == ResponseKind::Read {
             request.extensions_mut().insert(self.outgoing.clone());
         }
-        if version <= Version::HTTP_11 && (answer_to == AnswerTo::Read || is_admin) {
+        if version <= Version::HTTP_11 && (kind == ResponseKind::Read || is_admin) {
             request.extensions_mut().insert(self.client.clone());
         }
         (request, was_left)

@@ -118,7 +118,7 @@ impl Socket {
         }
         let (activity, has_line) = (&self.activity, self.has_line);
         let problem = self.problem.get_or_insert_with(|| {
-            reason(activity, found.status, has_line).whole_answer(Some(&found.date)).into()
+            reason(activity, found.status, has_line).raw_response(Some(&found.date)).into()
         });
         while !problem.is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(cx, problem))? {
@@ -130,7 +130,7 @@ impl Socket {
     }
 
     /// Reads past the current request, to detect that the client has closed its end.
-    fn look_ahead(&mut self, cx: &mut Context<'_>) {
+    fn read_ahead(&mut self, cx: &mut Context<'_>) {
         while !self.is_at_end && self.ahead.len() < AHEAD_MAX {
             let mut scratch = [0; 1024];
             let mut buffer = ReadBuf::new(&mut scratch);
@@ -258,7 +258,7 @@ impl AsyncWrite for Socket {
     /// hyper flushes whenever its task runs, even while it handles a request and reads nothing.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.client.is_watched() {
-            self.look_ahead(cx);
+            self.read_ahead(cx);
         }
         Pin::new(&mut self.stream).poll_flush(cx)
     }
@@ -274,7 +274,7 @@ impl AsyncWrite for Socket {
 
 /// An error response that hyper generated.
 #[derive(Debug, PartialEq)]
-struct Found {
+struct ParsedHead {
     /// Its offset in the bytes.
     at: usize,
     status: StatusCode,
@@ -284,19 +284,19 @@ struct Found {
 /// Finds hyper's response to a malformed request. It is at the end of the bytes, because hyper then
 /// closes the connection. It has no body and only three headers, whereas this server's own
 /// responses have more.
-fn refusal_in(bytes: &[u8]) -> Option<Found> {
+fn refusal_in(bytes: &[u8]) -> Option<ParsedHead> {
     if !bytes.ends_with(b"\r\n\r\n") {
         return None;
     }
     let from = bytes.len().saturating_sub(REFUSAL_MAX);
     let at = from + memchr::memmem::rfind(&bytes[from..], b"HTTP/1.")?;
     let mut headers = [httparse::EMPTY_HEADER; 3];
-    let mut answer = httparse::Response::new(&mut headers);
-    let is_whole = answer.parse(&bytes[at..]) == Ok(httparse::Status::Complete(bytes.len() - at));
+    let mut response = httparse::Response::new(&mut headers);
+    let is_complete = response.parse(&bytes[at..]) == Ok(httparse::Status::Complete(bytes.len() - at));
     let status =
-        answer.code.and_then(|code| StatusCode::from_u16(code).ok()).filter(|_| is_whole)?;
+        response.code.and_then(|code| StatusCode::from_u16(code).ok()).filter(|_| is_complete)?;
     let value = |name: &str| {
-        answer
+        response
             .headers
             .iter()
             .find(|header| header.name.eq_ignore_ascii_case(name))
@@ -304,7 +304,7 @@ fn refusal_in(bytes: &[u8]) -> Option<Found> {
     };
     let is_bare = value("connection") == Some(b"close") && value("content-length") == Some(b"0");
     let date = String::from_utf8(value("date").filter(|_| is_bare)?.to_vec()).ok()?;
-    Some(Found { at, status, date })
+    Some(ParsedHead { at, status, date })
 }
 
 /// The problem that explains why the request head was not accepted.
@@ -344,7 +344,7 @@ mod tests {
         let date = "Wed, 09 Dec 2026 06:10:57 GMT".to_owned();
         assert_eq!(
             refusal_in(own.as_bytes()),
-            Some(Found {
+            Some(ParsedHead {
                 at: 0,
                 status: StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
                 date: date.clone()

@@ -21,7 +21,7 @@ pub fn options() -> Options {
         origins: Vec::new(),
         hosts: Vec::new(),
         has_console: false,
-        tells_causes: false,
+        shows_causes: false,
         body_max: 1000,
         bulk_line_max: 1000,
         bulk_spill_max: 1 << 20,
@@ -64,7 +64,7 @@ pub async fn start(options: Options) -> Running {
     let ended = tokio::spawn(async move {
         let (max, time) = (options.body_max, options.body_timeout);
         let service = move |request: Request<IncomingBody>| {
-            answer(request, service_permits.clone(), service_waiting.clone(), max, time)
+            respond(request, service_permits.clone(), service_waiting.clone(), max, time)
         };
         let shutdown = async move {
             let _ = ended.await;
@@ -74,7 +74,7 @@ pub async fn start(options: Options) -> Running {
     Running { address, shutdown, ended, permits, waiting, stop }
 }
 
-async fn answer(
+async fn respond(
     request: Request<IncomingBody>,
     permits: Arc<Semaphore>,
     waiting: Arc<Notify>,
@@ -148,9 +148,9 @@ async fn slow_heads_are_cut_and_others_are_served() {
     send(&mut healthy, GET).await;
     read_until(&mut healthy, "\r\n\r\n0").await;
     for (mut reader, writing) in slow {
-        let mut answer = [0; 13];
-        reader.read_exact(&mut answer).await.unwrap();
-        assert_eq!(&answer, b"HTTP/1.1 408 ");
+        let mut response = [0; 13];
+        reader.read_exact(&mut response).await.unwrap();
+        assert_eq!(&response, b"HTTP/1.1 408 ");
         drop(reader);
         writing.await.unwrap();
     }
@@ -196,10 +196,10 @@ async fn bodies_beyond_the_limit_are_refused_before_they_are_sent() {
     for request in [announced, &chunked] {
         let mut stream = server.connect().await;
         send(&mut stream, request).await;
-        let answer = read_until(&mut stream, "}").await;
+        let response = read_until(&mut stream, "}").await;
         assert!(
-            answer.starts_with("HTTP/1.1 413 ") && answer.contains("request-too-large"),
-            "{answer}"
+            response.starts_with("HTTP/1.1 413 ") && response.contains("request-too-large"),
+            "{response}"
         );
     }
 }
@@ -214,8 +214,8 @@ async fn a_client_that_sends_too_much_before_it_reads_still_gets_its_response() 
         &format!("POST / HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n{body}", body.len()),
     )
     .await;
-    let answer = read_to_end(&mut stream).await;
-    assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
+    let response = read_to_end(&mut stream).await;
+    assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
 }
 
 #[tokio::test]
@@ -246,11 +246,11 @@ async fn heads_beyond_the_limits_are_refused() {
             &format!("GET /{target} HTTP/1.1\r\nhost: x\r\n{headers}connection: close\r\n\r\n"),
         )
         .await;
-        let answer = read_to_end(&mut stream).await;
+        let response = read_to_end(&mut stream).await;
         assert!(
-            answer.starts_with(&format!("HTTP/1.1 {status} "))
-                && answer.contains("\r\ncontent-type: application/problem+json\r\n"),
-            "{answer}"
+            response.starts_with(&format!("HTTP/1.1 {status} "))
+                && response.contains("\r\ncontent-type: application/problem+json\r\n"),
+            "{response}"
         );
     }
     let fields: String = (0..100).map(|number| format!("x-{number}: 1\r\n")).collect();
@@ -261,30 +261,30 @@ async fn heads_beyond_the_limits_are_refused() {
     ] {
         let mut stream = server.connect().await;
         send(&mut stream, &request).await;
-        let answer = read_to_end(&mut stream).await;
+        let response = read_to_end(&mut stream).await;
         assert!(
-            answer.starts_with("HTTP/1.1 431 ")
-                && answer.contains("\"code\":\"headers-too-large\""),
-            "{answer}"
+            response.starts_with("HTTP/1.1 431 ")
+                && response.contains("\"code\":\"headers-too-large\""),
+            "{response}"
         );
     }
 }
 
 /// Checks that the response is exactly one complete problem.
-pub fn check_problem(answer: &str, status: u16, code: &str) {
+pub fn check_problem(response: &str, status: u16, code: &str) {
     let (head, content) =
-        answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {answer:?}"));
-    assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{answer}");
+        response.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {response:?}"));
+    assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{response}");
     for line in [
         "content-type: application/problem+json",
         "connection: close",
         &format!("content-length: {}", content.len()),
     ] {
-        assert!(head.lines().any(|found| found == line), "{line} is missing: {answer}");
+        assert!(head.lines().any(|found| found == line), "{line} is missing: {response}");
     }
-    assert!(head.lines().any(|line| line.starts_with("date: ")), "{answer}");
+    assert!(head.lines().any(|line| line.starts_with("date: ")), "{response}");
     let problem: serde_json::Value = serde_json::from_str(content).unwrap();
-    assert_eq!((&problem["code"], &problem["status"]), (&code.into(), &status.into()), "{answer}");
+    assert_eq!((&problem["code"], &problem["status"]), (&code.into(), &status.into()), "{response}");
 }
 
 #[tokio::test]
@@ -312,16 +312,16 @@ async fn malformed_requests_get_a_problem() {
         // After a valid request, both get a response.
         let mut stream = server.connect().await;
         send(&mut stream, &format!("{GET}{request}")).await;
-        let answers = read_to_end(&mut stream).await;
-        let second = answers.rfind("HTTP/1.1 ").unwrap();
-        assert!(second > 0, "{request}: {answers}");
+        let responses = read_to_end(&mut stream).await;
+        let second = responses.rfind("HTTP/1.1 ").unwrap();
+        assert!(second > 0, "{request}: {responses}");
         assert!(
-            answers[..second].starts_with("HTTP/1.1 200 ")
-                && answers[..second].ends_with("\r\n\r\n0"),
-            "{answers}"
+            responses[..second].starts_with("HTTP/1.1 200 ")
+                && responses[..second].ends_with("\r\n\r\n0"),
+            "{responses}"
         );
         let code = if request.starts_with("PRI") { "malformed-http" } else { code };
-        check_problem(&answers[second..], status, code);
+        check_problem(&responses[second..], status, code);
     }
 }
 
@@ -355,8 +355,8 @@ async fn a_truncated_or_stalled_head_gets_a_problem() {
         let mut stream = server.connect().await;
         send(&mut stream, request).await;
         stream.shutdown().await.unwrap();
-        let answer = read_to_end(&mut stream).await;
-        assert!(answer.is_empty() == request.is_empty() && !answer.contains(" 40"), "{answer}");
+        let response = read_to_end(&mut stream).await;
+        assert!(response.is_empty() == request.is_empty() && !response.contains(" 40"), "{response}");
     }
     let server = start(options()).await;
     let mut half = server.connect().await;
@@ -383,9 +383,9 @@ async fn pipelined_responses_are_in_order() {
         })
         .collect();
     send(&mut stream, &(requests + "GET / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")).await;
-    let answers = read_to_end(&mut stream).await;
-    let bodies: Vec<&str> = answers.split("\r\n\r\n").skip(1).map(|rest| &rest[..1]).collect();
-    assert_eq!(bodies, ["1", "2", "3", "0"], "{answers}");
+    let responses = read_to_end(&mut stream).await;
+    let bodies: Vec<&str> = responses.split("\r\n\r\n").skip(1).map(|rest| &rest[..1]).collect();
+    assert_eq!(bodies, ["1", "2", "3", "0"], "{responses}");
 }
 
 #[tokio::test]
@@ -410,10 +410,10 @@ async fn http2_works_with_prior_knowledge_and_times_out_when_idle() {
     let client = reqwest::Client::builder().http2_prior_knowledge().build().unwrap();
     let url = format!("http://{}/", server.address);
     let requests = (0..20).map(|length| client.post(&url).body("x".repeat(length)).send());
-    for (length, answer) in futures_util::future::join_all(requests).await.into_iter().enumerate() {
-        let answer = answer.unwrap();
-        assert_eq!(answer.version(), reqwest::Version::HTTP_2);
-        assert_eq!(answer.text().await.unwrap(), length.to_string());
+    for (length, response) in futures_util::future::join_all(requests).await.into_iter().enumerate() {
+        let response = response.unwrap();
+        assert_eq!(response.version(), reqwest::Version::HTTP_2);
+        assert_eq!(response.text().await.unwrap(), length.to_string());
     }
     let mut silent = server.connect().await;
     send(&mut silent, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await;
@@ -432,16 +432,16 @@ async fn a_connection_over_the_limit_gets_503() {
         read_until(stream, "\r\n\r\n0").await;
     }
     let mut refused = server.connect().await;
-    let answer = read_to_end(&mut refused).await;
+    let response = read_to_end(&mut refused).await;
     assert!(
-        answer.starts_with("HTTP/1.1 503 Service Unavailable\r\n")
-            && answer.contains("retry-after: 1"),
-        "{answer}"
+        response.starts_with("HTTP/1.1 503 Service Unavailable\r\n")
+            && response.contains("retry-after: 1"),
+        "{response}"
     );
-    let (head, content) = answer.split_once("\r\n\r\n").unwrap();
+    let (head, content) = response.split_once("\r\n\r\n").unwrap();
     let value: serde_json::Value = serde_json::from_str(content).unwrap();
     assert_eq!(value["code"], "overloaded");
-    assert!(head.contains(&format!("content-length: {}", content.len())), "{answer}");
+    assert!(head.contains(&format!("content-length: {}", content.len())), "{response}");
     drop(served);
     // A slot is free as soon as the server notices that the other connections are closed.
     loop {
@@ -461,20 +461,20 @@ async fn shutdown_drains_requests_and_closes_keep_alive_connections() {
         (server.connect().await, server.connect().await, server.connect().await);
     for stream in [&mut kept, &mut idle] {
         send(stream, GET).await;
-        let answer = read_until(stream, "\r\n\r\n0").await;
-        assert!(!answer.contains("connection: close"), "{answer}");
+        let response = read_until(stream, "\r\n\r\n0").await;
+        assert!(!response.contains("connection: close"), "{response}");
     }
     send(&mut busy, "GET /wait HTTP/1.1\r\nhost: x\r\n\r\n").await;
     server.waiting.notified().await;
     server.shutdown.send(()).unwrap();
     server.stop.cancelled().await;
     send(&mut kept, GET).await;
-    let answer = read_to_end(&mut kept).await;
-    assert!(answer.contains("connection: close") && answer.ends_with("\r\n\r\n0"), "{answer}");
+    let response = read_to_end(&mut kept).await;
+    assert!(response.contains("connection: close") && response.ends_with("\r\n\r\n0"), "{response}");
     assert_eq!(read_to_end(&mut idle).await, "");
     server.permits.add_permits(1);
-    let answer = read_to_end(&mut busy).await;
-    assert!(answer.contains("connection: close") && answer.ends_with("\r\n\r\n0"), "{answer}");
+    let response = read_to_end(&mut busy).await;
+    assert!(response.contains("connection: close") && response.ends_with("\r\n\r\n0"), "{response}");
     server.ended.await.unwrap();
     assert!(TcpStream::connect(server.address).await.is_err());
 }
@@ -491,8 +491,8 @@ async fn connections_in_the_backlog_at_shutdown_are_served() {
     let served = tokio::spawn(async move {
         serve(listener, &options(), service, CancellationToken::new(), async {}).await
     });
-    let answer = read_to_end(&mut stream).await;
-    assert!(answer.contains("connection: close") && answer.ends_with("\r\n\r\n0"), "{answer}");
+    let response = read_to_end(&mut stream).await;
+    assert!(response.contains("connection: close") && response.ends_with("\r\n\r\n0"), "{response}");
     served.await.unwrap();
 }
 
@@ -509,6 +509,6 @@ async fn connections_are_dropped_after_the_grace_period() {
 
 #[test]
 fn the_connection_limit_response_is_complete() {
-    let answer = problem::too_many_connections();
-    assert!(answer.starts_with("HTTP/1.1 503 ") && answer.ends_with('}'), "{answer}");
+    let response = problem::too_many_connections();
+    assert!(response.starts_with("HTTP/1.1 503 ") && response.ends_with('}'), "{response}");
 }

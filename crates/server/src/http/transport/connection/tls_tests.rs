@@ -14,9 +14,9 @@ struct Authority(tempfile::TempDir);
 
 impl Authority {
     fn new() -> Authority {
-        let folder = tempfile::tempdir().unwrap();
-        issue::authority(folder.path()).unwrap();
-        Authority(folder)
+        let directory = tempfile::tempdir().unwrap();
+        issue::authority(directory.path()).unwrap();
+        Authority(directory)
     }
 
     fn sign(&self, name: &str, holder: &Holder) -> Pair {
@@ -58,8 +58,8 @@ async fn requests_carry_the_names_in_the_certificate_of_their_client() {
         let mut stream = authority.connect(&server, own).await;
         for _ in 0..2 {
             send(&mut stream, "GET /names HTTP/1.1\r\nhost: x\r\n\r\n").await;
-            let answer = read_until(&mut stream, expected).await;
-            assert!(answer.ends_with(&format!("\r\n\r\n{expected}")), "{answer}");
+            let response = read_until(&mut stream, expected).await;
+            assert!(response.ends_with(&format!("\r\n\r\n{expected}")), "{response}");
         }
     }
 }
@@ -81,8 +81,8 @@ async fn connection_limits_also_apply_over_tls() {
     let request =
         format!("POST / HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     let (mut reader, mut writer) = tokio::io::split(&mut stream);
-    let (answer, _) = tokio::join!(read_to_end(&mut reader), writer.write_all(request.as_bytes()));
-    assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
+    let (response, _) = tokio::join!(read_to_end(&mut reader), writer.write_all(request.as_bytes()));
+    assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
     // A client that half-closes gets its response, with or without a TLS `close_notify`.
     for sends_close_notify in [true, false] {
         let mut stream = authority.connect(&server, None).await;
@@ -105,14 +105,14 @@ async fn clients_without_tls_are_not_served() {
     let server = authority.serve(short).await;
     let mut plain = TcpStream::connect(server.address).await.unwrap();
     send(&mut plain, GET).await;
-    let answer = read_to_end(&mut plain).await;
-    assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains("requires TLS"), "{answer}");
+    let response = read_to_end(&mut plain).await;
+    assert!(response.starts_with("HTTP/1.1 400 ") && response.contains("requires TLS"), "{response}");
     for beginning in ["", "\u{16}\u{3}\u{1}", "\u{16}\u{3}\u{1}\0\u{5}hello", "\0\0"] {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
         send(&mut stream, beginning).await;
-        let mut answer = Vec::new();
-        let _ = tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut answer).await;
-        assert!(!answer.starts_with(b"HTTP"), "{beginning:?}");
+        let mut response = Vec::new();
+        let _ = tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut response).await;
+        assert!(!response.starts_with(b"HTTP"), "{beginning:?}");
     }
 }
 

@@ -167,12 +167,12 @@ impl Rows {
 }
 
 /// Builds one INSERT for all appends. In autocommit mode, it holds no lock across a round trip.
-/// `edition` is `None` if an earlier INSERT in the same transaction has checked the fence.
+/// `fence` is `None` if an earlier INSERT in the same transaction has checked the fence.
 pub(in crate::store::mysql) fn insert(
     entity_type: &EntityType,
     appends: &[&Rows],
     time: &str,
-    edition: Option<FenceCheck>,
+    fence: Option<FenceCheck>,
 ) -> Statement {
     let mut statement = Statement(Vec::with_capacity(appends.iter().map(|rows| rows.len()).sum()));
     let optional = appends.iter().map(|rows| rows.optional).max().unwrap_or(0);
@@ -180,8 +180,8 @@ pub(in crate::store::mysql) fn insert(
     statement.sql(&OPTIONAL[..optional].concat()).sql(") VALUES ");
     for (number, rows) in appends.iter().enumerate() {
         statement.sql(if number > 0 { ",(" } else { "(" });
-        match edition.filter(|_| number == 0) {
-            Some(edition) => edition.write_time(&mut statement, rows, time),
+        match fence.filter(|_| number == 0) {
+            Some(fence) => fence.write_time(&mut statement, rows, time),
             None => statement.sql(time),
         };
         statement.sql(",").number(rows.partition.shard.0.into()).sql(",");

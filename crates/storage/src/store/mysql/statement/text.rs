@@ -96,8 +96,8 @@ impl Statement {
 pub(in crate::store::mysql) fn with_values(sql: &Sql) -> Result<Statement, StoreError> {
     let mut statement = Statement(Vec::with_capacity(sql.text.len()));
     let mut values = sql.values.iter();
-    for (place, part) in sql.text.split('?').enumerate() {
-        if place > 0 {
+    for (index, part) in sql.text.split('?').enumerate() {
+        if index > 0 {
             match bound(
                 values
                     .next()

@@ -7,7 +7,7 @@
 //! The auxiliary tables are in the first database shard. A write that spans several database shards
 //! (a bundle, or a command that changes a unique value) is one transaction with two-phase commit.
 
-mod editions;
+mod fence;
 mod open;
 mod shards;
 mod store;

@@ -2,7 +2,7 @@
 
 use super::shards::{self, Shards};
 use super::store::VitessStore;
-use super::{editions, vindexes};
+use super::{fence, vindexes};
 use crate::store::Options;
 use crate::store::error::{OpenError, StoreError};
 use crate::store::mysql::database_shard::DatabaseShard;
@@ -10,7 +10,7 @@ use crate::store::mysql::open::{self, Changes};
 use crate::store::mysql::pool::Pool;
 use futures_util::future::try_join_all;
 
-const EDITIONS: &str = include_str!("../../../../assets/schema/mysql/quokka_editions.sql");
+const FENCE_TABLE: &str = include_str!("../../../../assets/schema/mysql/quokka_editions.sql");
 
 /// A pool for the database shard that holds the auxiliary tables.
 pub(in crate::store::mysql) async fn first_shard(gateway: &Pool) -> Result<Pool, OpenError> {
@@ -37,7 +37,7 @@ pub(in crate::store::mysql) async fn open(
             open::check_server(&pool).await?;
             open::warn_of_risks(&pool);
             open::create_tables(&pool).await?;
-            open::create_table(&pool, EDITIONS, "quokka_editions").await.map_err(open::unavailable)
+            open::create_table(&pool, FENCE_TABLE, "quokka_editions").await.map_err(open::unavailable)
         };
         try_join_all(names.iter().map(|name| prepare(gateway.of_shard(name)))).await?;
     }
@@ -52,7 +52,7 @@ pub(in crate::store::mysql) async fn open(
     if changes == Changes::Allowed {
         let identified = try_join_all(layout.stores.iter().map(|store| store.pool.identify()));
         identified.await.map_err(open::unavailable)?;
-        editions::spread(&layout).await.map_err(open_error)?;
+        fence::spread(&layout).await.map_err(open_error)?;
         vindexes::keep(&shards.gateway, &first).await.map_err(open_error)?;
     }
     Ok(VitessStore::new(shards, changes == Changes::None))

@@ -22,7 +22,7 @@ pub(super) struct Layout {
     pub names: Vec<DatabaseShard>,
     pub stores: Vec<Arc<MysqlStore>>,
     /// For each of quokka's shards, the index of the database shard that holds it.
-    places: Vec<usize>,
+    store_indexes: Vec<usize>,
     pub count: ShardCount,
 }
 
@@ -33,36 +33,36 @@ impl Layout {
     }
 
     /// The index of the database shard that holds `shard`, or 0 if `shard` is out of range.
-    pub fn place_of(&self, shard: ShardId) -> usize {
-        self.places.get(usize::from(shard.0)).copied().unwrap_or(0)
+    pub fn index_of(&self, shard: ShardId) -> usize {
+        self.store_indexes.get(usize::from(shard.0)).copied().unwrap_or(0)
     }
 
-    pub fn place_of_entity(&self, id: &EntityId) -> usize {
-        self.place_of(self.count.shard_of(id))
+    pub fn index_of_entity(&self, id: &EntityId) -> usize {
+        self.index_of(self.count.shard_of(id))
     }
 
     pub fn of(&self, shard: ShardId) -> &MysqlStore {
-        &self.stores[self.place_of(shard)]
+        &self.stores[self.index_of(shard)]
     }
 
     pub fn of_entity(&self, id: &EntityId) -> &MysqlStore {
-        &self.stores[self.place_of_entity(id)]
+        &self.stores[self.index_of_entity(id)]
     }
 
     /// The quokka shards held by the database shard with this index.
-    pub fn held_by(&self, place: usize) -> impl Iterator<Item = ShardId> {
-        (0..self.count.get()).map(ShardId).filter(move |shard| self.place_of(*shard) == place)
+    pub fn held_by(&self, index: usize) -> impl Iterator<Item = ShardId> {
+        (0..self.count.get()).map(ShardId).filter(move |shard| self.index_of(*shard) == index)
     }
 }
 
 /// Groups the indexes of `items` by the index of their database shard.
 pub(super) fn grouped<T>(
     items: &[T],
-    place_of: impl Fn(&T) -> usize,
+    index_of: impl Fn(&T) -> usize,
 ) -> BTreeMap<usize, Vec<usize>> {
     let mut groups: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (at, item) in items.iter().enumerate() {
-        groups.entry(place_of(item)).or_default().push(at);
+        groups.entry(index_of(item)).or_default().push(at);
     }
     groups
 }
@@ -119,7 +119,7 @@ impl Shards {
         }
         tracing::info!(before = known.names.len(), now = names.len(), "the database was resharded");
         let open = |name: &DatabaseShard| match known.names.iter().position(|known| known == name) {
-            Some(place) => known.stores[place].clone(),
+            Some(index) => known.stores[index].clone(),
             None => {
                 let pool = self.gateway.of_shard(name);
                 Arc::new(MysqlStore::on(pool, self.identity.clone(), self.count))
@@ -168,9 +168,9 @@ fn layout(
     count: ShardCount,
     open: impl Fn(&DatabaseShard) -> Arc<MysqlStore>,
 ) -> Arc<Layout> {
-    let place = |shard| names.iter().position(|name| name.holds(ShardId(shard))).unwrap_or(0);
-    let places = (0..count.get()).map(place).collect();
-    Arc::new(Layout { stores: names.iter().map(open).collect(), names, places, count })
+    let index = |shard| names.iter().position(|name| name.holds(ShardId(shard))).unwrap_or(0);
+    let indexes = (0..count.get()).map(index).collect();
+    Arc::new(Layout { stores: names.iter().map(open).collect(), names, store_indexes: indexes, count })
 }
 
 /// The shards that serve the keyspace. There is at least one.

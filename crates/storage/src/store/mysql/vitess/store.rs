@@ -2,10 +2,10 @@
 //! results from several shards are merged.
 
 use super::shards::{Layout, Shards, grouped};
-use super::{editions, vindexes};
+use super::{fence, vindexes};
 use crate::store::error::{AppendError, StoreError};
 use crate::store::mysql::append_all::fence_of;
-use crate::store::mysql::over_shards;
+use crate::store::mysql::cross_shard;
 use crate::store::mysql::store::MysqlStore;
 use crate::store::{Content, End, EventStore, Heads, KeptState, Listing, LogNow};
 use async_trait::async_trait;
@@ -14,7 +14,7 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use quokka_core::tasks::Firing;
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
+    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, EventPosition, ShardCount, ShardId,
     StoredEvent, Version,
 };
 use quokka_platform::jobs::Job;
@@ -29,7 +29,7 @@ const AT_ONCE: usize = 8;
 pub(in crate::store::mysql) struct VitessStore {
     pub(super) shards: Arc<Shards>,
     /// A fence that every database shard is known to have reached.
-    pub(super) spread_edition: Mutex<Option<u64>>,
+    pub(super) copied_fence: Mutex<Option<u64>>,
     /// Whether the store was opened for reading only.
     pub(super) changes_nothing: bool,
     _watching: AbortOnDropHandle<()>,
@@ -42,7 +42,7 @@ impl VitessStore {
             Job::DatabaseShards.spawn(shards.clone(), |shards| async move { shards.watch().await });
         VitessStore {
             shards,
-            spread_edition: Mutex::default(),
+            copied_fence: Mutex::default(),
             changes_nothing,
             _watching: watching,
         }
@@ -55,55 +55,55 @@ impl VitessStore {
         items: &[I],
         id: fn(&I) -> &EntityId,
         (weight, bytes_max): (fn(&A) -> usize, usize),
-        ask: impl Fn(Arc<MysqlStore>, Vec<I>) -> F + Sync,
+        request: impl Fn(Arc<MysqlStore>, Vec<I>) -> F + Sync,
     ) -> Result<Vec<A>, StoreError>
     where
         I: Clone + Send + Sync,
         A: Send,
         F: Future<Output = Result<Vec<A>, StoreError>> + Send,
     {
-        let ask = &ask;
+        let request = &request;
         let gather = |layout: Arc<Layout>| async move {
-            let groups = grouped(items, |item| layout.place_of_entity(id(item)));
+            let groups = grouped(items, |item| layout.index_of_entity(id(item)));
             let are_several = groups.len() > 1;
-            let mut asked = Vec::with_capacity(groups.len());
-            for (place, members) in groups {
+            let mut requested = Vec::with_capacity(groups.len());
+            for (index, members) in groups {
                 let own = members.iter().map(|at| items[*at].clone()).collect();
-                let answers = ask(layout.stores[place].clone(), own);
-                asked
-                    .push(async move { answers.await.map(|found| members.into_iter().zip(found)) });
+                let responses = request(layout.stores[index].clone(), own);
+                requested
+                    .push(async move { responses.await.map(|found| members.into_iter().zip(found)) });
             }
-            let mut answered = stream::iter(asked).buffer_unordered(AT_ONCE);
-            let (mut answers, mut bytes) = (Vec::with_capacity(items.len()), 0);
-            while let Some(found) = answered.next().await {
-                answers.extend(found?.inspect(|(_, answer)| bytes += weight(answer)));
+            let mut results = stream::iter(requested).buffer_unordered(AT_ONCE);
+            let (mut responses, mut bytes) = (Vec::with_capacity(items.len()), 0);
+            while let Some(found) = results.next().await {
+                responses.extend(found?.inspect(|(_, response)| bytes += weight(response)));
                 if are_several && bytes > bytes_max {
                     return Err(StoreError::TooLarge);
                 }
             }
-            answers.sort_unstable_by_key(|(at, _)| *at);
-            Ok(answers.into_iter().map(|(_, answer)| answer).collect())
+            responses.sort_unstable_by_key(|(at, _)| *at);
+            Ok(responses.into_iter().map(|(_, response)| response).collect())
         };
         self.shards.repeating(gather).await
     }
 
-    /// Runs an append of `events` to the database shards at `places`, and interprets a fence
+    /// Runs an append of `events` to the database shards at `indexes`, and interprets a fence
     /// mismatch.
     async fn outcome(
         &self,
         layout: &Arc<Layout>,
-        (events, places): (&[Event], &[usize]),
+        (events, indexes): (&[Event], &[usize]),
         append: impl Future<Output = Result<(), AppendError>>,
     ) -> Result<(), AppendError> {
         let outcome = self.shards.on(layout, append).await;
         match outcome.unwrap_or_else(|| Err(AppendError::Unknown("the shards have changed".into())))
         {
             Err(AppendError::Outdated) => {
-                if !editions::current(layout).await.is_ok_and(|now| now == fence_of(events)) {
+                if !fence::current(layout).await.is_ok_and(|now| now == fence_of(events)) {
                     return Err(AppendError::Outdated);
                 }
                 // The writer's fence is current, so a copy is stale or a row that it needs is gone.
-                let _ = try_join_all(places.iter().map(|at| editions::follow(layout, *at))).await;
+                let _ = try_join_all(indexes.iter().map(|at| fence::follow(layout, *at))).await;
                 Err(AppendError::KeyTaken)
             }
             outcome => outcome,
@@ -145,7 +145,7 @@ impl EventStore for VitessStore {
     }
 
     fn server_of(&self, shard: ShardId) -> usize {
-        self.shards.now().place_of(shard)
+        self.shards.now().index_of(shard)
     }
 
     fn may_repeat_appends(&self) -> bool {
@@ -179,24 +179,24 @@ impl EventStore for VitessStore {
 
     async fn append(&self, partition: &Partition, events: &[Event]) -> Result<(), AppendError> {
         let layout = self.shards.now();
-        let place = layout.place_of(partition.shard);
+        let index = layout.index_of(partition.shard);
         let mut fired = events.iter().filter_map(|event| Firing::of(&event.command_id));
-        if fired.any(|firing| layout.place_of_entity(&firing.task.entity.entity_id) != place) {
+        if fired.any(|firing| layout.index_of_entity(&firing.task.entity.entity_id) != index) {
             return self.append_all(&[(partition.clone(), events.to_vec())]).await;
         }
-        let append = layout.stores[place].append(partition, events);
-        self.outcome(&layout, (events, &[place]), append).await
+        let append = layout.stores[index].append(partition, events);
+        self.outcome(&layout, (events, &[index]), append).await
     }
 
     async fn append_all(&self, appends: &[(Partition, Vec<Event>)]) -> Result<(), AppendError> {
         let Some((partition, events)) = appends.first() else { return Ok(()) };
         let layout = self.shards.now();
-        let groups = grouped(appends, |(partition, _)| layout.place_of(partition.shard));
-        let places: Vec<usize> = groups.into_keys().collect();
-        let steps = over_shards::steps(appends, &layout.names, layout.count, self.identity());
+        let groups = grouped(appends, |(partition, _)| layout.index_of(partition.shard));
+        let indexes: Vec<usize> = groups.into_keys().collect();
+        let steps = cross_shard::steps(appends, &layout.names, layout.count, self.identity());
         let store = layout.of(partition.shard);
-        let append = over_shards::send(&store.pool, &steps, store.statement_max());
-        self.outcome(&layout, (events, &places), append).await
+        let append = cross_shard::send(&store.pool, &steps, store.statement_max());
+        self.outcome(&layout, (events, &indexes), append).await
     }
 
     async fn are_pending(&self, firings: &[Firing]) -> Result<Vec<bool>, StoreError> {
@@ -219,7 +219,7 @@ impl EventStore for VitessStore {
         &self,
         entity_type: &EntityType,
         ids: &[EntityId],
-    ) -> Result<Vec<Option<Place>>, StoreError> {
+    ) -> Result<Vec<Option<EventPosition>>, StoreError> {
         let read = |store: Arc<MysqlStore>, ids: Vec<_>| async move {
             store.newest_places(entity_type, &ids).await
         };
@@ -242,7 +242,7 @@ impl EventStore for VitessStore {
         entity_type: &EntityType,
         id: &EntityId,
         versions: &[Version],
-    ) -> Result<Vec<Place>, StoreError> {
+    ) -> Result<Vec<EventPosition>, StoreError> {
         let read = |layout: Arc<Layout>| async move {
             layout.of_entity(id).places(entity_type, id, versions).await
         };
@@ -324,16 +324,16 @@ impl EventStore for VitessStore {
 
     async fn ends(&self, wanted: &[(Partition, u64)]) -> Result<(Vec<End>, LogNow), StoreError> {
         let read = |layout: Arc<Layout>| async move {
-            let mut groups = grouped(wanted, |(partition, _)| layout.place_of(partition.shard));
+            let mut groups = grouped(wanted, |(partition, _)| layout.index_of(partition.shard));
             // The first shard has the state of the log.
             groups.entry(0).or_default();
-            let mut asked = Vec::with_capacity(groups.len());
-            for (place, members) in &groups {
+            let mut requested = Vec::with_capacity(groups.len());
+            for (index, members) in &groups {
                 let own: Vec<_> = members.iter().map(|at| wanted[*at].clone()).collect();
-                let store = &layout.stores[*place];
-                asked.push(async move { store.ends(&own).await });
+                let store = &layout.stores[*index];
+                requested.push(async move { store.ends(&own).await });
             }
-            let found = try_join_all(asked).await?;
+            let found = try_join_all(requested).await?;
             let (log, mut ends) = (found[0].1, vec![End::default(); wanted.len()]);
             for (members, (own, _)) in groups.values().zip(found) {
                 members.iter().zip(own).for_each(|(at, end)| ends[*at] = end);
@@ -343,9 +343,9 @@ impl EventStore for VitessStore {
         self.shards.repeating(read).await
     }
 
-    async fn raise_restored(&self, seen: u64, next: u64) -> Result<u64, StoreError> {
+    async fn raise_restored(&self, expected: u64, next: u64) -> Result<u64, StoreError> {
         let raise =
-            |layout: Arc<Layout>| async move { layout.first().raise_restored(seen, next).await };
+            |layout: Arc<Layout>| async move { layout.first().raise_restored(expected, next).await };
         self.shards.repeating(raise).await
     }
 

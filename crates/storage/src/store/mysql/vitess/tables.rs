@@ -3,7 +3,7 @@
 
 use super::shards::Layout;
 use super::store::VitessStore;
-use super::{editions, vindexes};
+use super::{fence, vindexes};
 use crate::store::error::{OpenError, StoreError};
 use crate::store::mysql::open;
 use crate::store::{
@@ -24,10 +24,10 @@ fn with_limit(mut sql: Sql) -> Sql {
     sql
 }
 
-fn place_of(layout: &Layout, whereabouts: Whereabouts<'_>) -> usize {
+fn store_index(layout: &Layout, whereabouts: Whereabouts<'_>) -> usize {
     match whereabouts {
-        Whereabouts::Shard(shard) => layout.place_of(shard),
-        Whereabouts::Entity(id) => layout.place_of_entity(id),
+        Whereabouts::Shard(shard) => layout.index_of(shard),
+        Whereabouts::Entity(id) => layout.index_of_entity(id),
     }
 }
 
@@ -58,9 +58,9 @@ impl LeaseStore for VitessStore {
         self.shards.repeating(|layout| async move { layout.first().lease().await }).await
     }
 
-    async fn swap_lease(&self, seen: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {
+    async fn swap_lease(&self, expected: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {
         let layout = self.shards.now();
-        self.once(&layout, layout.first().swap_lease(seen, next)).await
+        self.once(&layout, layout.first().swap_lease(expected, next)).await
     }
 }
 
@@ -114,7 +114,7 @@ impl SqlStore for VitessStore {
     ) -> Result<u64, StoreError> {
         let (layout, statements) =
             (self.shards.now(), statements.into_iter().map(with_limit).collect());
-        self.once(&layout, layout.stores[place_of(&layout, whereabouts)].execute(statements)).await
+        self.once(&layout, layout.stores[store_index(&layout, whereabouts)].execute(statements)).await
     }
 
     async fn select_at(
@@ -125,7 +125,7 @@ impl SqlStore for VitessStore {
     ) -> Result<Vec<Cells>, StoreError> {
         let sql = &sql;
         let read = |layout: Arc<Layout>| async move {
-            layout.stores[place_of(&layout, whereabouts)].select(sql.clone(), bytes_max).await
+            layout.stores[store_index(&layout, whereabouts)].select(sql.clone(), bytes_max).await
         };
         self.shards.repeating(read).await
     }
@@ -144,7 +144,7 @@ impl SqlStore for VitessStore {
     }
 
     async fn change_edition(&self, statements: Vec<Sql>) -> Result<u64, StoreError> {
-        self.shards.repeating(|layout| async move { editions::probe(&layout).await }).await?;
+        self.shards.repeating(|layout| async move { fence::probe(&layout).await }).await?;
         let touched = self.execute(statements).await?;
         self.spread_edition().await?;
         Ok(touched)
@@ -152,10 +152,10 @@ impl SqlStore for VitessStore {
 
     async fn spread_edition(&self) -> Result<(), StoreError> {
         let spread = |layout: Arc<Layout>| async move {
-            let edition = editions::current(&layout).await?;
-            if *self.spread_edition.lock() != Some(edition) {
-                editions::spread(&layout).await?;
-                *self.spread_edition.lock() = Some(edition);
+            let fence = fence::current(&layout).await?;
+            if *self.copied_fence.lock() != Some(fence) {
+                fence::spread(&layout).await?;
+                *self.copied_fence.lock() = Some(fence);
             }
             Ok(())
         };

@@ -6,7 +6,7 @@ use crate::js::language::context::LoadContext;
 use crate::js::language::module::Module;
 use crate::js::language::sources::Sources;
 use crate::js::process::protocol::Load;
-use crate::js::process::watch::Shared;
+use crate::js::process::watchdog::Shared;
 use quokka_core::{CommandId, CommandName, EntityId, EntityType, LogIdentity};
 use rquickjs::{Array, Ctx, Value};
 use std::collections::BTreeMap;
@@ -352,9 +352,9 @@ fn responses(module: &Module, is_as_loaded: bool) -> [String; 2] {
             };
             module.host().begin(&EntityId::new("e-1", 20).unwrap(), &CommandId::new("c").unwrap());
             let state: Value<'_> = ctx.json_parse("{}").unwrap();
-            let answer = realm.invoke.call::<_, Array<'_>>((handle, this, state, 0, "e-1"));
-            let Ok(answer) = answer else { return format!("{:?}", ctx.catch()) };
-            ctx.json_stringify(answer).unwrap().unwrap().to_string().unwrap()
+            let response = realm.invoke.call::<_, Array<'_>>((handle, this, state, 0, "e-1"));
+            let Ok(response) = response else { return format!("{:?}", ctx.catch()) };
+            ctx.json_stringify(response).unwrap().unwrap().to_string().unwrap()
         })
     })
 }
@@ -421,8 +421,8 @@ fn a_stateless_module_has_no_scratch_global_and_no_unnamed_web_globals() {
     let (module, found) = load_source("const hit = () => btoa('self');");
     assert_eq!(found, None);
     let check = "[Object.isFrozen(self), typeof btoa, typeof URL, typeof crypto].join()";
-    let seen: String = module.context().with(|ctx| ctx.eval(check).unwrap());
-    assert_eq!(seen, "true,function,undefined,undefined");
+    let observed: String = module.context().with(|ctx| ctx.eval(check).unwrap());
+    assert_eq!(observed, "true,function,undefined,undefined");
 }
 
 #[test]
@@ -467,15 +467,15 @@ fn stateless_modules_are_recognized() {
 
 #[test]
 fn most_examples_are_stateless() {
-    for folder in ["bank", "chat", "red_packet", "shop", "tickets"] {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples").join(folder);
-        let sources = Sources::read(&folder.join("entities")).unwrap();
+    for directory in ["bank", "chat", "red_packet", "shop", "tickets"] {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples").join(directory);
+        let sources = Sources::read(&directory.join("entities")).unwrap();
         for entity_type in &sources.modules {
             let (_, found) = load(entity_type.as_str(), sources.files.clone());
             // Its commands are created by a function call.
             let reason = (entity_type.as_str() == "order")
                 .then(|| "order.js: its top level makes a call".to_owned());
-            assert_eq!(found, reason, "{}: {entity_type}", folder.display());
+            assert_eq!(found, reason, "{}: {entity_type}", directory.display());
         }
     }
 }

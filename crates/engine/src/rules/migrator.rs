@@ -1,0 +1,259 @@
+//! Migrates stored documents to the active schema version, on read and in the background.
+//!
+//! Each document gets a [`SystemCommand::Reshape`] through the normal write path. The command is
+//! idempotent, so any node may send it any number of times. One node scans a type in id order and
+//! records its progress, so that another node can resume.
+
+use super::stored::{Stored, run};
+use crate::cluster::{RequestSender, Cluster};
+use crate::partition::{Command, CommandError, Partitions, WhenFull};
+use quokka_core::{EntityId, EntityType, EventOutcome, Failure, Json, StoredEvent, SystemCommand};
+use quokka_storage::store::rules::{self, Progress, Rules};
+use quokka_storage::store::{ServerPin, Store, StoreError, unique};
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The polling interval while there is no work.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a read waits for its documents to be migrated.
+const READ_WAIT_MAX: Duration = Duration::from_secs(2);
+/// While other commands are running, the migration pauses for its working time divided by this.
+const REST_PART: u32 = 2;
+
+/// The migration progress of all types that have `reshape`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Status {
+    /// The types, sorted by name.
+    pub entity_types: Vec<TypeStatus>,
+}
+
+/// The migration progress of one type.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct TypeStatus {
+    /// The type.
+    pub name: EntityType,
+    /// The schema version, which is the number of `reshape` functions.
+    pub shape: u32,
+    /// Whether all documents have been processed.
+    pub done: bool,
+    /// The number of documents processed so far.
+    pub documents: u64,
+    /// How many of those failed to migrate and are unchanged.
+    pub misfits: u64,
+}
+
+/// Migrates documents.
+#[derive(Clone)]
+pub struct Migrator {
+    /// Stores the progress.
+    pub store: Arc<dyn Store>,
+    /// Routes the migration commands.
+    pub cluster: Cluster,
+}
+
+impl Migrator {
+    fn partitions(&self) -> &Partitions {
+        self.cluster.router().partitions()
+    }
+
+    /// Like [`quokka_storage::log::Log::entities`], but in the newest schema version. An outdated
+    /// document is migrated first, so that each version identifies one state. If that write fails,
+    /// the migration is applied only to the result. If a function throws, the stored state is
+    /// returned.
+    pub async fn read(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        let log = self.partitions().log();
+        let found = log.entities(entity_type, ids, bytes_max).await?;
+        let Some(handlers) = self.partitions().handlers().get(entity_type).cloned() else {
+            return Ok(found);
+        };
+        let shape = handlers.description().shape;
+        let is_behind =
+            |stored: &StoredEvent| stored.event.state.is_some() && stored.event.shape < shape;
+        let behind: Vec<EntityId> = found
+            .iter()
+            .flatten()
+            .filter(|stored| is_behind(stored))
+            .map(|stored| stored.event.entity_id.clone())
+            .collect();
+        if behind.is_empty() {
+            return Ok(found);
+        }
+        let ids = &ids[..found.len()];
+        drop(found);
+        let _ = timeout(READ_WAIT_MAX, self.migrate(entity_type, shape, &behind)).await;
+        let mut found = log.entities(entity_type, ids, bytes_max).await?;
+        let left: Vec<_> = found.iter_mut().flatten().filter(|stored| is_behind(stored)).collect();
+        let events: Vec<_> = left.iter().map(|stored| stored.event.clone()).collect();
+        for (stored, made) in
+            left.into_iter().zip(run(&*handlers, SystemCommand::Show, &events).await?)
+        {
+            if let Ok(made) = made {
+                (stored.event.state, stored.event.shape) = (Some(made.state), shape);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Migrates documents. Returns how many exist, and how many of those failed to migrate.
+    async fn migrate(
+        &self,
+        entity_type: &EntityType,
+        shape: u32,
+        ids: &[EntityId],
+    ) -> Result<(u64, u64), CommandError> {
+        let mut sent = Vec::with_capacity(ids.len());
+        for id in ids {
+            let command = Command {
+                entity_id: id.clone(),
+                command_id: SystemCommand::command_id(shape),
+                // The document's schema version already reveals an earlier attempt.
+                is_fresh_id: true,
+                name: SystemCommand::Reshape.name(),
+                request: Json::null(),
+                precondition: None,
+                caller: None,
+            };
+            let sender = RequestSender::Client { trace_id: None };
+            sent.push(
+                self.cluster.router().submit(entity_type, command, WhenFull::Wait, sender).await?,
+            );
+        }
+        let (mut fitting, mut misfits) = (0, 0);
+        for pending in sent {
+            match pending.answer().await.result {
+                Ok((response, _)) => fitting += u64::from(response.outcome == EventOutcome::Accepted),
+                Err(CommandError::Failed(Failure::HandlerFailed(_) | Failure::StateInvalid(_))) => {
+                    misfits += 1
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((fitting + misfits, misfits))
+    }
+
+    /// The rules of the types that this node has code for.
+    async fn rules(&self) -> Result<Vec<(EntityType, Rules)>, StoreError> {
+        let all = rules::read(&*self.store).await?;
+        let handlers = self.partitions().handlers();
+        Ok(all
+            .into_iter()
+            .filter(|(name, _)| handlers.get(name).is_some_and(|found| !found.is_retired()))
+            .collect())
+    }
+
+    /// The migration progress, regardless of which node does the work.
+    pub async fn status(&self) -> Result<Status, StoreError> {
+        let types = self.rules().await?.into_iter().filter(|(_, rules)| rules.shape > 0);
+        let types = types.map(|(name, Rules { shape, progress, .. })| TypeStatus {
+            name,
+            shape,
+            done: progress.reshaped_to.is_none(),
+            documents: progress.looked_at,
+            misfits: progress.misfits,
+        });
+        Ok(Status { entity_types: types.collect() })
+    }
+
+    /// Restarts the completed migrations in which some documents failed.
+    pub async fn try_again(&self) -> Result<(), StoreError> {
+        for (entity_type, rules) in self.rules().await? {
+            if rules.progress.misfits > 0 && rules.progress.reshaped_to.is_none() {
+                rules::note(&*self.store, &entity_type, &rules, &Progress::beginning()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Migrates the types whose names hash to this node's shards. Never returns.
+    pub async fn follow(&self) {
+        let mut cleared = HashMap::new();
+        loop {
+            let began = Instant::now();
+            let step = ServerPin::now().scope(self.step(&mut cleared));
+            let has_worked = step.await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot migrate documents; will retry");
+                false
+            });
+            let partitions = self.partitions();
+            if !has_worked {
+                sleep(POLL_INTERVAL).await;
+            } else if partitions.queue_depth() > 0 || !partitions.oldest_append().is_zero() {
+                sleep(began.elapsed() / REST_PART).await;
+            }
+        }
+    }
+
+    /// Migrates one page of each unfinished type. For finished types, removes the indexes of
+    /// earlier rules.
+    async fn step(&self, cleared: &mut HashMap<EntityType, Rules>) -> Result<bool, CommandError> {
+        let (store, log) = (&*self.store, self.partitions().log());
+        let is_own = |name: &EntityType| self.cluster.owns(name.as_str());
+        if !log.catalog().rules.keys().any(is_own) {
+            return Ok(false);
+        }
+        let mut has_worked = false;
+        for (entity_type, rules) in self.rules().await? {
+            if !is_own(&entity_type) {
+                continue;
+            } else if let Some(after) = &rules.progress.reshaped_to {
+                let stored = Stored { store, log, entity_type: &entity_type };
+                self.migrate_page(stored, &rules, &EntityId::trusted(after)).await?;
+                has_worked = true;
+            } else if cleared.get(&entity_type) != Some(&rules) {
+                for index in unique::indexes(store, &entity_type).await? {
+                    if index.generation < unique::first_generation(rules.revision)
+                        && Some(&index) != rules.index.as_ref()
+                    {
+                        unique::remove(store, &index).await?;
+                    }
+                }
+                cleared.insert(entity_type, rules);
+            }
+        }
+        Ok(has_worked)
+    }
+
+    async fn migrate_page(
+        &self,
+        stored: Stored<'_>,
+        rules: &Rules,
+        after: &EntityId,
+    ) -> Result<(), CommandError> {
+        let (Stored { store, log, entity_type }, shape) = (stored, rules.shape);
+        let read_start = log.read_start();
+        let (ids, next) = stored.ids_after(after).await?;
+        let Progress { looked_at: mut documents, mut misfits, .. } = rules.progress;
+        for ids in ids.chunks(self.partitions().spare_places()) {
+            let (all, unfit) = self.migrate(entity_type, shape, ids).await?;
+            (documents, misfits) = (documents + all, misfits + unfit);
+        }
+        if log.read_start() != read_start {
+            return Ok(());
+        }
+
+        let progress =
+            Progress { reshaped_to: next.map(|id| id.to_string()), looked_at: documents, misfits };
+        rules::note(store, entity_type, rules, &progress).await?;
+        match (progress.reshaped_to, misfits) {
+            (Some(_), _) => {}
+            (None, 0) => {
+                tracing::info!(%entity_type, shape, documents, "all documents are migrated")
+            }
+            (None, _) => {
+                tracing::warn!(
+                    %entity_type, shape, misfits,
+                    "some documents failed to migrate; run `quokka check --documents` to list them"
+                )
+            }
+        }
+        Ok(())
+    }
+}

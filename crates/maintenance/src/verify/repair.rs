@@ -1,0 +1,73 @@
+//! Fills holes in the log according to a plan. If it is interrupted, the next plan covers the rest.
+
+use super::plan::Plan;
+use super::run::{Options, VerifyError, open, plan};
+use super::source::Source;
+use quokka_storage::store::scan::Table;
+use quokka_storage::store::{self, Dialect, ServerPin, Sql, Store, StoreError, restore};
+use quokka_views::catalog::{Catalog, Generation, GenerationStatus};
+use std::sync::Arc;
+
+/// Migrates the tables to the current format, and writes the rows of the plans.
+pub async fn repair(options: &Options, plans: &[Plan]) -> Result<(), VerifyError> {
+    let source = Source { store: store::open(&options.store).await?, ..open(options).await? };
+    ServerPin::now().scope(close_holes(&source, plans)).await
+}
+
+async fn close_holes(source: &Source, plans: &[Plan]) -> Result<(), VerifyError> {
+    let plans: Vec<&Plan> = plans.iter().filter(|plan| plan.rows() > 0).collect();
+    // Start the rebuilds first: if this run is interrupted after the last row, the next one finds
+    // nothing to repair. New generations wait at the holes until they are filled.
+    rebuild_views(&source.store, &plans).await?;
+    signal_rollback(&*source.store).await?;
+    let mut written = Ok(());
+    for agreed in plans {
+        written = written.and(write(source, agreed).await);
+    }
+    signal_rollback(&*source.store).await?;
+    written
+}
+
+async fn write(source: &Source, agreed: &Plan) -> Result<(), VerifyError> {
+    let (store, Plan { partition, events, states, .. }) = (&*source.store, agreed);
+    store.create_type(&partition.entity_type).await?;
+    // Rows may have been restored or erased while the confirmation prompt was open.
+    let table = Table::of(store, &partition.entity_type).await?;
+    let now = plan(source, source.walk(&table, partition, None).await?).await?;
+    if (&now.events, &now.states) != (events, states) {
+        return Err(VerifyError::Changed(partition.clone()));
+    }
+    restore::insert(store, partition, events).await?;
+    for (event_id, state) in states {
+        restore::store_full_state(store, partition, *event_id, state).await?;
+    }
+    Ok(())
+}
+
+/// Announces a rollback of the log, because servers and consumers may have seen the lost events.
+async fn signal_rollback(store: &dyn Store) -> Result<u64, StoreError> {
+    let expected = store.ends(&[]).await?.1.restored;
+    store.raise_restored(expected, expected + quokka_storage::store::tasks::RAISED_BY_ITSELF).await
+}
+
+/// Rebuilds views, because one that has applied a lost version would skip its replacement.
+async fn rebuild_views(store: &Arc<dyn Store>, plans: &[&Plan]) -> Result<(), StoreError> {
+    let has_views = match store.dialect() {
+        Dialect::Sqlite => "SELECT 1 FROM sqlite_master WHERE name = 'quokka_views'",
+        Dialect::MySql | Dialect::MariaDb => "SHOW TABLES LIKE 'quokka_views'",
+    };
+    if store.select(Sql::plain(has_views), 1).await?.is_empty() {
+        return Ok(());
+    }
+    let catalog = Catalog::new(store.clone());
+    for (view, generations) in catalog.generations().await? {
+        let Some(newest) = generations.into_iter().next() else { continue };
+        if plans.iter().any(|plan| newest.definition.is_from(&plan.partition.entity_type)) {
+            let code = catalog.code(&view, newest.number).await?;
+            let (number, status) = (newest.number + 1, GenerationStatus::Building);
+            let next = Generation { number, status, reason: None, ..newest };
+            catalog.insert_generation(&view, &next, code.as_ref()).await?;
+        }
+    }
+    Ok(())
+}

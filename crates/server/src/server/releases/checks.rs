@@ -1,0 +1,80 @@
+//! The checks of a deploy that compare new code with the served code and the stored data. They
+//! change nothing.
+
+use super::error::CodeError;
+use super::findings::{self, Finding};
+use super::loader::Code;
+use super::switch::Serving;
+use crate::http::releases::{Override, ReleaseRequest};
+use crate::server::code::refuse_imports;
+use quokka_core::EntityType;
+use quokka_engine::rules::{Checked, RulesError, trial};
+use quokka_engine::tasks::{Unrunnable, unrunnable};
+use quokka_storage::store::OpenError;
+use quokka_views::documents;
+
+/// The directory of the entity types, as messages name it.
+pub const DIRECTORY: &str = "entities/";
+
+impl Serving {
+    /// Runs all checks. The result has the warnings.
+    pub(super) async fn check(
+        &self,
+        code: &Code,
+        request: &ReleaseRequest,
+    ) -> Result<Checked, CodeError> {
+        let (store, handlers) = (&*self.parts.loader.store, &code.handlers);
+        self.parts.loader.rows(code)?;
+        refuse_imports(store, &mut handlers.clone()).await.map_err(|error| match error {
+            OpenError::Unsuitable(reason) => CodeError::refused([reason]),
+            error => error.into(),
+        })?;
+        let tables = store.tables().await?;
+        let checked = self.parts.activator.check(handlers, &tables).await;
+        let mut checked = checked.map_err(|error| CodeError::of_rules(error, handlers, DIRECTORY))?;
+        if request.documents {
+            self.check_documents(code, &tables).await?;
+        }
+        let mut found = self.findings(code);
+        let served = self.partitions().handlers();
+        let Unrunnable { reasons, unchecked } = unrunnable(store, handlers, Some(&served)).await?;
+        let of_task = |message| Finding { check: Some(Override::Tasks), message };
+        found.extend(reasons.into_iter().map(of_task).chain(unchecked.map(Finding::warning)));
+        let is_rollback = request.rollback.is_some();
+        let warnings =
+            findings::judge(found, &request.allow, is_rollback).map_err(|mut refusals| {
+                let is_written = |name: &EntityType| documents::type_of(name.as_str()).is_none();
+                let has_views = self.parts.views.versions().keys().any(is_written);
+                if has_views && !is_rollback && request.views.is_empty() {
+                    refusals
+                        .push("no views were uploaded: pass --views DIR, or set views.path".into());
+                }
+                CodeError::refused(refusals)
+            })?;
+        checked.warnings.extend(warnings.into_iter().chain(findings::lints(code)));
+        Ok(checked)
+    }
+
+    /// Checks that this node could serve its own files again. Returns them, and warnings.
+    pub(super) async fn check_files(&self) -> Result<(Code, Vec<String>), CodeError> {
+        let (code, tables) = (self.load_files().await?, self.parts.loader.store.tables().await?);
+        let checked = self.parts.activator.check(&code.handlers, &tables).await;
+        let checked = checked.map_err(|error| CodeError::of_rules(error, &code.handlers, ""))?;
+        Ok((code, checked.warnings))
+    }
+
+    async fn check_documents(&self, code: &Code, tables: &[EntityType]) -> Result<(), CodeError> {
+        let (store, log) = (&*self.parts.loader.store, self.partitions().log());
+        for (name, handlers) in code.handlers.iter().filter(|(name, _)| tables.contains(name)) {
+            let trial::Report { documents, misfits, named, .. } =
+                trial::on_all(store, log, &**handlers).await?;
+            if misfits > 0 {
+                let named = named.iter().map(|(id, reason)| format!("{name}/{id}: {reason}"));
+                let total = format!("{misfits} of {documents} documents are invalid");
+                let refused = RulesError::Refused(name.clone(), named.chain([total]).collect());
+                return Err(CodeError::of_rules(refused, &code.handlers, DIRECTORY));
+            }
+        }
+        Ok(())
+    }
+}

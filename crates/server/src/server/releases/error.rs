@@ -1,0 +1,95 @@
+//! Why code is not served, and how startup and requests report that.
+
+use crate::http::{HandlerError, ReloadError};
+use crate::server::code::in_directory;
+use crate::server::error::ServeError;
+use quokka_engine::rules::RulesError;
+use quokka_handler::HandlerSet;
+use quokka_handler::js::{self, LoadError};
+use quokka_storage::store::{OpenError, StoreError};
+use std::path::PathBuf;
+
+/// Why code cannot be loaded or activated.
+#[derive(Debug, thiserror::Error)]
+pub enum CodeError {
+    /// The modules do not load. Startup puts the directory before their file names.
+    #[error("{1}")]
+    Load(Option<PathBuf>, LoadError),
+    /// An import has not finished, or that cannot be checked.
+    #[error(transparent)]
+    Import(#[from] OpenError),
+    /// A check failed.
+    #[error("{}", Vec::from_iter(.0.iter().map(with_file)).join("; "))]
+    Refused(Vec<HandlerError>),
+    /// Another node changed the code first, or the database may have lost some of the work.
+    #[error("the active code or the database changed during activation; try again")]
+    Overtaken,
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+fn with_file(HandlerError { file, message, .. }: &HandlerError) -> String {
+    file.as_ref().map_or_else(|| message.clone(), |file| format!("{file}: {message}"))
+}
+
+impl CodeError {
+    pub fn refused(messages: impl IntoIterator<Item = String>) -> CodeError {
+        let error = |message| HandlerError { file: None, line: None, message };
+        CodeError::Refused(messages.into_iter().map(error).collect())
+    }
+
+    /// Names the file of the type that was refused. `directory` is empty or ends with a slash.
+    pub fn of_rules(error: RulesError, handlers: &HandlerSet, directory: &str) -> CodeError {
+        match error {
+            RulesError::Refused(entity_type, reasons) => {
+                let source = handlers.get(&entity_type).and_then(|code| code.module_source());
+                let file = source.map(|(file, _)| format!("{directory}{file}"));
+                let named = |message| HandlerError { file: file.clone(), line: None, message };
+                CodeError::Refused(reasons.into_iter().map(named).collect())
+            }
+            RulesError::Overtaken => CodeError::Overtaken,
+            RulesError::Store(error) => CodeError::Store(error),
+        }
+    }
+
+    /// Whether the database was unavailable.
+    pub fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            CodeError::Store(StoreError::Unavailable(_))
+                | CodeError::Import(OpenError::Unavailable(_))
+        )
+    }
+}
+
+impl From<CodeError> for ReloadError {
+    fn from(error: CodeError) -> ReloadError {
+        let located = |problem: js::Problem| HandlerError {
+            file: Some(problem.file).filter(|file| !file.is_empty()),
+            line: problem.place.map(|(line, _)| line),
+            message: problem.message,
+        };
+        match error {
+            CodeError::Load(_, LoadError::Sources(problems)) => {
+                ReloadError::Invalid(problems.into_iter().map(located).collect())
+            }
+            CodeError::Refused(errors) => ReloadError::Invalid(errors),
+            CodeError::Load(_, LoadError::Process(_))
+            | CodeError::Import(_)
+            | CodeError::Overtaken
+            | CodeError::Store(_) => ReloadError::Unavailable(error.to_string()),
+        }
+    }
+}
+
+impl From<CodeError> for ServeError {
+    fn from(error: CodeError) -> ServeError {
+        match error {
+            CodeError::Load(directory, error) => in_directory(directory.as_deref(), error).into(),
+            CodeError::Import(error) => error.into(),
+            CodeError::Refused(_) => OpenError::Unsuitable(error.to_string()).into(),
+            CodeError::Overtaken => RulesError::Overtaken.into(),
+            CodeError::Store(error) => ServeError::Tables(error),
+        }
+    }
+}

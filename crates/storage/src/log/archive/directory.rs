@@ -1,0 +1,302 @@
+//! Storage for archive files: a local directory or an S3-compatible bucket.
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::path::Path;
+use object_store::{GetOptions, GetRange, ObjectStore, PutPayload};
+use std::fs::{DirBuilder, Permissions};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use url::Url;
+
+/// Timeouts for writing a whole file and for reading part of one.
+const WRITE_MAX: Duration = Duration::from_secs(120);
+const READ_MAX: Duration = Duration::from_secs(10);
+/// An unfinished local file is considered abandoned after this time.
+const FINISHED_WITHIN: Duration = Duration::from_secs(2);
+
+/// An error while reading or writing a file.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DirectoryError {
+    /// The file does not exist.
+    #[error("{0} is missing")]
+    Missing(String),
+    /// A retry may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<object_store::Error> for DirectoryError {
+    fn from(error: object_store::Error) -> DirectoryError {
+        match error {
+            object_store::Error::NotFound { path, .. } => DirectoryError::Missing(path),
+            error => DirectoryError::Unavailable(error.to_string()),
+        }
+    }
+}
+
+/// A directory of write-once files.
+pub struct Directory {
+    store: Box<dyn ObjectStore>,
+    root: Path,
+    /// The path of a local directory, needed for `fsync`.
+    local: Option<PathBuf>,
+}
+
+impl Directory {
+    /// Opens `file:///directory` or `s3://bucket/prefix`. The credentials and endpoint of an object
+    /// store come from the standard environment variables (`AWS_ACCESS_KEY_ID` and so on).
+    pub fn new(url: &str) -> Result<Directory, String> {
+        let opened = Directory::as_it_is(url)?;
+        if let Some(directory) = &opened.local {
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(directory)
+                .map_err(|error| format!("{}: {error}", directory.display()))?;
+        }
+        Ok(opened)
+    }
+
+    /// Like [`Directory::new`], but does not create a missing directory. For read-only use.
+    pub fn as_it_is(url: &str) -> Result<Directory, String> {
+        let texts = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        Directory::in_environment(url, texts)
+    }
+
+    fn in_environment(
+        url: &str,
+        environment: impl Iterator<Item = (String, String)>,
+    ) -> Result<Directory, String> {
+        let url = Url::parse(url).map_err(|error| error.to_string())?;
+        let local = if url.scheme() == "file" {
+            Some(url.to_file_path().map_err(|()| "not a valid directory path".to_owned())?)
+        } else {
+            None
+        };
+        // By default, `object_store` times out every request after 30 seconds.
+        let mut options = vec![("timeout".to_owned(), format!("{}s", WRITE_MAX.as_secs()))];
+        // `object_store` expects lower-case option names.
+        let of_aws = environment.filter(|(name, _)| name.starts_with("AWS_"));
+        options.extend(of_aws.map(|(name, value)| (name.to_ascii_lowercase(), value)));
+        options.extend(without_proxy(&options));
+        let (store, root) =
+            object_store::parse_url_opts(&url, options).map_err(|error| error.to_string())?;
+        Ok(Directory { store, root, local })
+    }
+
+    fn path(&self, name: &str) -> Path {
+        name.split('/').fold(self.root.clone(), |path, part| path.child(part))
+    }
+
+    async fn within<T>(
+        limit: Duration,
+        request: impl Future<Output = Result<T, object_store::Error>>,
+    ) -> Result<T, DirectoryError> {
+        timeout(limit, request)
+            .await
+            .map_err(|_| DirectoryError::Unavailable("the request timed out".into()))?
+            .map_err(DirectoryError::from)
+    }
+
+    /// Writes a file. It is durable when this returns.
+    pub async fn write(&self, name: &str, bytes: Bytes) -> Result<(), DirectoryError> {
+        Directory::within(WRITE_MAX, self.store.put(&self.path(name), PutPayload::from_bytes(bytes)))
+            .await?;
+        self.sync(name).await
+    }
+
+    async fn sync(&self, name: &str) -> Result<(), DirectoryError> {
+        let Some(local) = &self.local else { return Ok(()) };
+        let (local, name) = (local.clone(), name.to_owned());
+        on_disk(move || sync(&local, &name)).await
+    }
+
+    /// Reads a byte range of a file.
+    pub async fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, DirectoryError> {
+        Directory::within(READ_MAX, self.store.get_range(&self.path(name), range)).await
+    }
+
+    /// Reads at most the last `length` bytes of a file.
+    pub async fn read_end(&self, name: &str, length: u64) -> Result<Bytes, DirectoryError> {
+        let options = GetOptions { range: Some(GetRange::Suffix(length)), ..GetOptions::default() };
+        let path = self.path(name);
+        Directory::within(READ_MAX, async { self.store.get_opts(&path, options).await?.bytes().await })
+            .await
+    }
+
+    /// Reads a whole file.
+    pub async fn read_all(&self, name: &str) -> Result<Bytes, DirectoryError> {
+        let path = self.path(name);
+        Directory::within(WRITE_MAX, async { self.store.get(&path).await?.bytes().await }).await
+    }
+
+    /// Renames a file, replacing any file at the destination. An object store may report success
+    /// and still leave the old file.
+    pub async fn rename(&self, from: &str, to: &str) -> Result<(), DirectoryError> {
+        Directory::within(WRITE_MAX, self.store.rename(&self.path(from), &self.path(to))).await?;
+        self.sync(to).await
+    }
+
+    /// Removes a file. A missing file is not an error.
+    pub async fn remove(&self, name: &str) -> Result<(), DirectoryError> {
+        match Directory::within(READ_MAX, self.store.delete(&self.path(name))).await {
+            Err(DirectoryError::Missing(_)) => Ok(()),
+            removed => removed,
+        }
+    }
+
+    /// Removes partial files that killed writers left in a subdirectory. On a local disk, a file is
+    /// named `NAME#1` until it is complete, and listings omit it. A writer that was only slow
+    /// fails.
+    pub async fn remove_unfinished(&self, below: &str) -> Result<(), DirectoryError> {
+        let Some(local) = &self.local else { return Ok(()) };
+        let directory = local.join(below);
+        let found = on_disk(move || or_missing(unfinished(&directory))).await?;
+        if !found.is_empty() {
+            sleep(FINISHED_WITHIN).await;
+        }
+        on_disk(move || found.iter().try_for_each(|file| or_missing(std::fs::remove_file(file))))
+            .await
+    }
+
+    /// Lists the names of all files in a subdirectory.
+    pub async fn list(&self, below: &str) -> Result<Vec<String>, DirectoryError> {
+        let found: Vec<_> =
+            Directory::within(WRITE_MAX, self.store.list(Some(&self.path(below))).try_collect())
+                .await?;
+        let name = |path: &Path| {
+            path.prefix_match(&self.root).map(|parts| {
+                parts.map(|part| part.as_ref().to_owned()).collect::<Vec<_>>().join("/")
+            })
+        };
+        Ok(found.iter().filter_map(|meta| name(&meta.location)).collect())
+    }
+}
+
+/// Returns options that bypass the environment's proxy for an object store on loopback.
+/// `object_store` has no switch for this, but it ignores the environment when given an explicit
+/// proxy, so this sets one that excludes every host.
+fn without_proxy(options: &[(String, String)]) -> Vec<(String, String)> {
+    let is_here =
+        |url: &str| Url::parse(url).is_ok_and(|url| quokka_platform::proxy::is_loopback(&url));
+    let is_endpoint = |name: &str| matches!(name, "aws_endpoint" | "aws_endpoint_url");
+    let endpoint = options.iter().find(|(name, url)| is_endpoint(name) && is_here(url));
+    let Some((_, url)) = endpoint else { return Vec::new() };
+    vec![("proxy_url".into(), url.clone()), ("proxy_excludes".into(), "*,0.0.0.0/0,::/0".into())]
+}
+
+async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, DirectoryError> {
+    let done = tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(error.into()));
+    done.map_err(|error| DirectoryError::Unavailable(error.to_string()))
+}
+
+fn or_missing<T: Default>(done: io::Result<T>) -> io::Result<T> {
+    match done {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+        done => done,
+    }
+}
+
+fn unfinished(directory: &std::path::Path) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(directory)? {
+        let name = entry?.file_name();
+        let parts = name.to_str().and_then(|name| name.split_once('#'));
+        if parts.is_some_and(|(_, number)| number.parse::<u64>().is_ok()) {
+            found.push(directory.join(name));
+        }
+    }
+    Ok(found)
+}
+
+/// Syncs a file and its parent directories to disk, and makes it readable only by its owner.
+fn sync(root: &std::path::Path, name: &str) -> io::Result<()> {
+    let file = root.join(name);
+    // Some file systems do not support permissions.
+    let _ = std::fs::set_permissions(&file, Permissions::from_mode(0o600));
+    for path in file.ancestors().take_while(|path| path.starts_with(root)) {
+        std::fs::File::open(path)?.sync_all()?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_object_store_may_take_a_minute_for_a_file() {
+        let slowly = async || {
+            tokio::time::pause();
+            tokio::time::advance(Duration::from_secs(60)).await;
+            tokio::time::resume();
+            sleep(Duration::from_millis(50)).await;
+            [("etag", "1")]
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(slowly)).into_future());
+        let environment = [
+            ("AWS_ACCESS_KEY_ID", "test"),
+            ("AWS_SECRET_ACCESS_KEY", "secret"),
+            ("AWS_ENDPOINT", &endpoint),
+            ("AWS_ALLOW_HTTP", "true"),
+        ];
+        let environment = environment.into_iter().map(|(name, value)| (name.into(), value.into()));
+        let directory = Directory::in_environment("s3://bucket/events", environment).unwrap();
+        assert_eq!(directory.write("file", Bytes::from_static(b"events")).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn files_are_written_read_listed_and_removed() {
+        let temporary = tempfile::tempdir().unwrap();
+        let directory = Directory::new(&format!("file://{}/archive", temporary.path().display())).unwrap();
+        directory
+            .write("entity_type=a/shard=1/x.jsonl.zst", Bytes::from_static(b"0123456789"))
+            .await
+            .unwrap();
+        assert_eq!(directory.read("entity_type=a/shard=1/x.jsonl.zst", 2..5).await.unwrap(), "234");
+        assert_eq!(directory.read_end("entity_type=a/shard=1/x.jsonl.zst", 3).await.unwrap(), "789");
+        assert_eq!(
+            directory.read_end("entity_type=a/shard=1/x.jsonl.zst", 30).await.unwrap(),
+            "0123456789"
+        );
+        assert_eq!(
+            directory.read_all("entity_type=a/shard=1/x.jsonl.zst").await.unwrap(),
+            "0123456789"
+        );
+        let mode = |path: &str| {
+            std::fs::metadata(temporary.path().join(path)).unwrap().permissions().mode() & 0o777
+        };
+        assert_eq!(
+            (mode("archive"), mode("archive/entity_type=a/shard=1/x.jsonl.zst")),
+            (0o700, 0o600)
+        );
+        assert_eq!(
+            directory.list("entity_type=a/shard=1").await.unwrap(),
+            ["entity_type=a/shard=1/x.jsonl.zst"]
+        );
+        assert!(directory.list("entity_type=a/shard=10").await.unwrap().is_empty());
+        directory.write("entity_type=a/shard=1/y", Bytes::from_static(b"new")).await.unwrap();
+        directory
+            .rename("entity_type=a/shard=1/y", "entity_type=a/shard=1/x.jsonl.zst")
+            .await
+            .unwrap();
+        assert_eq!(directory.read_all("entity_type=a/shard=1/x.jsonl.zst").await.unwrap(), "new");
+        directory.remove("entity_type=a/shard=1/x.jsonl.zst").await.unwrap();
+        directory.remove("entity_type=a/shard=1/x.jsonl.zst").await.unwrap();
+        assert!(matches!(
+            directory.read("entity_type=a/shard=1/x.jsonl.zst", 2..5).await,
+            Err(DirectoryError::Missing(_))
+        ));
+        assert!(Directory::new("nothing").is_err() && Directory::new("ftp://x/y").is_err());
+    }
+}

@@ -1,0 +1,359 @@
+//! Group commit: concurrent appends to several partitions share one INSERT statement.
+//!
+//! A statement costs the server about as much as several rows, and a commit costs more. So appends
+//! take turns. At most [`TURNS`] statements are in flight, and the append that gets the next turn
+//! includes all queued appends to the same table. An append never waits for others to arrive.
+//!
+//! The outcome of an append must not depend on the others in its statement. If a shared statement
+//! definitely failed, each append is retried separately and reports that outcome. A row lock that
+//! another client holds in one partition delays every append in the statement. A shared statement
+//! therefore uses a short lock wait, and the locked partition is written separately for a while,
+//! without a turn. Statements are never killed, because they may be committing.
+
+use super::append_all::{self, fence_of};
+use super::failures::append_error;
+use super::pool::{LockWait, Pool};
+use super::statement::{self, FenceCheck, Rows};
+use super::{guards, cross_shard, tasks};
+use crate::store::error::AppendError;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use quokka_core::tasks::Effects;
+use quokka_core::{EntityType, Event, Guards, LogIdentity, Partition};
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, oneshot};
+
+/// The number of append statements in flight. While one waits for the disk, the server executes the
+/// next.
+const TURNS: usize = 2;
+/// The row limit of a shared statement.
+const ROWS_MAX: usize = 1000;
+/// The size limit of a shared statement. Small statements delay each other less.
+const BYTES_MAX: usize = 1 << 20;
+/// An append that takes longer than both this time and this multiple of a typical commit is assumed
+/// to wait for a lock, and gives up its turn.
+const SLOW_AFTER_MIN: Duration = Duration::from_millis(100);
+const SLOW_AFTER_COMMITS: u32 = 4;
+/// How long a partition that delayed a shared statement is written separately.
+const ISOLATED_FOR: Duration = Duration::from_secs(2);
+
+type Outcome = Result<(), AppendError>;
+
+/// Combines appends into shared statements.
+pub(super) struct Combiner(Arc<Inner>);
+
+struct Inner {
+    pool: Pool,
+    identity: LogIdentity,
+    /// See [`append_all`].
+    is_procedure_checked: OnceCell<()>,
+    turns: Arc<Semaphore>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    queues: HashMap<EntityType, VecDeque<QueuedAppend>>,
+    /// The partitions that are written separately, and until when.
+    isolated: HashMap<Partition, Instant>,
+    /// The moving average of the commit latency.
+    usual: Duration,
+    /// The sequence number of the last queued append.
+    last_number: u64,
+}
+
+struct QueuedAppend {
+    number: u64,
+    append: Append,
+    reply: oneshot::Sender<Outcome>,
+}
+
+struct Append {
+    rows: Rows,
+    count: usize,
+    /// The fence that the writer knows.
+    archive: u64,
+    guards: Option<Arc<Guards>>,
+    effects: Effects,
+    statement_max: usize,
+}
+
+impl Combiner {
+    pub(super) fn new(pool: Pool, identity: LogIdentity) -> Combiner {
+        Combiner(Arc::new(Inner {
+            pool,
+            identity,
+            is_procedure_checked: OnceCell::new(),
+            turns: Arc::new(Semaphore::new(TURNS)),
+            state: Mutex::default(),
+        }))
+    }
+
+    /// Writes the events of several partitions atomically, without sharing a statement.
+    pub(super) async fn append_all(
+        &self,
+        appends: &[(Partition, Vec<Event>)],
+        statement_max: usize,
+    ) -> Outcome {
+        let Inner { pool, identity, is_procedure_checked, .. } = &*self.0;
+        append_all::append_all(pool, is_procedure_checked, appends, identity, statement_max).await
+    }
+
+    /// Writes one append, possibly in a shared statement. `statement_max` is the size limit of a
+    /// statement, in bytes.
+    pub(super) async fn append(
+        &self,
+        partition: &Partition,
+        events: &[Event],
+        statement_max: usize,
+    ) -> Outcome {
+        let rows = Rows::new(partition, events, statement::NOW);
+        if rows.len() > statement_max {
+            return Err(AppendError::TooLarge);
+        }
+        let (archive, guards) = (fence_of(events), Guards::of(events).cloned());
+        let effects = Effects::of(partition, events).in_database(&self.0.identity);
+        let append = Append { rows, count: events.len(), archive, guards, effects, statement_max };
+        if self.0.is_isolated(partition) {
+            return self.0.insert(&append).await;
+        }
+        let (reply, mut outcome) = oneshot::channel();
+        let slot = self.0.enqueue(&partition.entity_type, append, reply);
+        let mut is_taken = false;
+        while !is_taken {
+            let turn = tokio::select! {
+                biased;
+                outcome = &mut outcome => return outcome_of(outcome),
+                turn = self.0.turns.clone().acquire_owned() => turn,
+            };
+            let Ok(turn) = turn else { break };
+            let appends = self.0.dequeue(&partition.entity_type, BYTES_MAX.min(statement_max));
+            // If earlier appends filled the statement, this one needs another turn, because no
+            // later append may arrive to include it.
+            is_taken = !slot.is_queued();
+            // Spawned so that the other appends continue if this caller is dropped.
+            let combiner = self.0.clone();
+            tokio::spawn(async move { combiner.run(appends, turn).await });
+        }
+        outcome_of(outcome.await)
+    }
+}
+
+/// An append's entry in the queue of its table. Dropping it removes the append, so that the rows of
+/// a cancelled caller are not written much later.
+struct QueueSlot<'c> {
+    combiner: &'c Inner,
+    entity_type: &'c EntityType,
+    number: u64,
+}
+
+impl QueueSlot<'_> {
+    /// Whether the append is still in the queue.
+    fn is_queued(&self) -> bool {
+        self.combiner
+            .state
+            .lock()
+            .queues
+            .get(self.entity_type)
+            .is_some_and(|queue| queue.iter().any(|queued| queued.number == self.number))
+    }
+}
+
+impl Drop for QueueSlot<'_> {
+    fn drop(&mut self) {
+        if let Some(queue) = self.combiner.state.lock().queues.get_mut(self.entity_type) {
+            queue.retain(|queued| queued.number != self.number);
+        }
+    }
+}
+
+/// The outcome for the caller. It is unknown if the task that sent the rows panicked.
+fn outcome_of(outcome: Result<Outcome, oneshot::error::RecvError>) -> Outcome {
+    outcome.unwrap_or_else(|_| Err(AppendError::Unknown("the statement was dropped".into())))
+}
+
+/// Adjusts the outcome of a retry whose rows an earlier statement may have written. An attempt that
+/// failed before reaching the unique keys does not prove that the rows are absent.
+fn after_doubt(outcome: Outcome) -> Outcome {
+    match outcome {
+        Err(AppendError::Unavailable(reason) | AppendError::Interrupted(reason)) => {
+            Err(AppendError::Unknown(reason))
+        }
+        decided => decided,
+    }
+}
+
+impl Inner {
+    fn enqueue<'c>(
+        &'c self,
+        entity_type: &'c EntityType,
+        append: Append,
+        reply: oneshot::Sender<Outcome>,
+    ) -> QueueSlot<'c> {
+        let mut state = self.state.lock();
+        state.last_number += 1;
+        let number = state.last_number;
+        let queued = QueuedAppend { number, append, reply };
+        state.queues.entry(entity_type.clone()).or_default().push_back(queued);
+        QueueSlot { combiner: self, entity_type, number }
+    }
+
+    fn is_isolated(&self, partition: &Partition) -> bool {
+        let mut state = self.state.lock();
+        if state.isolated.is_empty() {
+            return false;
+        }
+        let now = Instant::now();
+        state.isolated.retain(|_, until| *until > now);
+        state.isolated.contains_key(partition)
+    }
+
+    /// Takes the oldest appends from a queue, as many as a shared statement may hold.
+    fn dequeue(&self, entity_type: &EntityType, bytes_max: usize) -> Vec<QueuedAppend> {
+        let mut state = self.state.lock();
+        let Some(queue) = state.queues.get_mut(entity_type) else { return Vec::new() };
+        let (mut bytes, mut count) = (0, 0);
+        let archive = queue.front().map(|first| first.append.archive);
+        // A statement checks all fired tasks before it changes any, so two appends in one statement
+        // could both consume the same task.
+        let mut tasks = HashSet::new();
+        let fits = queue
+            .iter()
+            .map(|queued| &queued.append)
+            .take_while(|next| Some(next.archive) == archive)
+            .take_while(|next| {
+                let fired = next.effects.fired.iter().map(|firing| &firing.task);
+                let own: HashSet<_> = fired.chain(next.effects.changes.keys()).collect();
+                own.into_iter().all(|task| tasks.insert(task))
+            })
+            .take_while(|next| {
+                bytes += next.rows.len();
+                count += next.count;
+                bytes <= bytes_max && count <= ROWS_MAX
+            });
+        let fits = fits.count().max(1).min(queue.len());
+        queue.drain(..fits).collect()
+    }
+
+    async fn run(&self, mut appends: Vec<QueuedAppend>, turn: OwnedSemaphorePermit) {
+        if appends.len() < 2 {
+            let Some(append) = appends.pop() else { return };
+            return self.send_single(append, Some(turn), false).await;
+        }
+        // Use the same order on all nodes, so that statements on the same partitions do not
+        // deadlock.
+        appends.sort_unstable_by_key(|queued| queued.append.rows.partition().shard);
+        let shared: Vec<&Append> = appends.iter().map(|queued| &queued.append).collect();
+        let outcome = self.send(&shared, LockWait::Short).await;
+        drop(turn);
+        // vtgate or a proxy may have sent the statement twice, so it may conflict with itself.
+        let may_have_landed =
+            matches!(outcome, Err(AppendError::PositionTaken | AppendError::KeyTaken));
+        match outcome {
+            Err(
+                AppendError::PositionTaken
+                | AppendError::KeyTaken
+                | AppendError::Interrupted(_)
+                | AppendError::TooLarge
+                | AppendError::Refused(_),
+            ) => {
+                let alone = |append| self.send_single(append, None, may_have_landed);
+                join_all(appends.into_iter().map(alone)).await;
+            }
+            outcome => {
+                for append in appends {
+                    let _ = append.reply.send(outcome.clone());
+                }
+            }
+        }
+    }
+
+    /// Writes one append in its own statement. If that is slow, releases the turn.
+    async fn send_single(
+        &self,
+        append: QueuedAppend,
+        turn: Option<OwnedSemaphorePermit>,
+        may_have_landed: bool,
+    ) {
+        let QueuedAppend { append, reply, .. } = append;
+        let slow_after = SLOW_AFTER_MIN.max(self.state.lock().usual * SLOW_AFTER_COMMITS);
+        let is_slow = async {
+            tokio::time::sleep(slow_after).await;
+            self.isolate(append.rows.partition());
+            drop(turn);
+            std::future::pending().await
+        };
+        let outcome = tokio::select! {
+            outcome = self.insert(&append) => outcome,
+            never = is_slow => never,
+        };
+        if !matches!(outcome, Ok(()) | Err(AppendError::Outdated)) {
+            // It would make the next shared statement fail as well.
+            self.isolate(append.rows.partition());
+        }
+        let _ = reply.send(if may_have_landed { after_doubt(outcome) } else { outcome });
+    }
+
+    fn isolate(&self, partition: &Partition) {
+        self.state.lock().isolated.insert(partition.clone(), Instant::now() + ISOLATED_FOR);
+    }
+
+    async fn insert(&self, append: &Append) -> Outcome {
+        self.send(&[append], LockWait::Long).await
+    }
+
+    async fn send(&self, appends: &[&Append], lock_wait: LockWait) -> Outcome {
+        let rows: Vec<&Rows> = appends.iter().map(|append| &append.rows).collect();
+        let (entity_type, first) = (&rows[0].partition().entity_type, appends[0]);
+        let fence = FenceCheck::at(self.pool.shard(), first.archive);
+        let insert = statement::insert(entity_type, &rows, statement::NOW, Some(fence));
+        let guards: Vec<&Guards> =
+            appends.iter().filter_map(|append| append.guards.as_deref()).collect();
+        let effects: Vec<&Effects> =
+            appends.iter().map(|append| &append.effects).filter(|one| !one.is_empty()).collect();
+        let tasks = tasks::statements(&effects, |_| true);
+        let sent = Instant::now();
+        let outcome = if let Some(shard) = self.pool.shard() {
+            cross_shard::send_one(&self.pool, shard, (insert, tasks), &guards, first.statement_max)
+                .await
+        } else if guards.is_empty() && tasks.is_empty() {
+            self.pool.append(insert.as_bytes(), lock_wait).await.map_err(append_error)
+        } else {
+            let mut statements = vec![insert];
+            statements.extend(guards::statements(&guards));
+            statements.extend(tasks);
+            append_all::send(
+                &self.pool,
+                &self.is_procedure_checked,
+                &statements,
+                first.statement_max,
+                lock_wait,
+            )
+            .await
+        };
+        if outcome.is_ok() {
+            let mut state = self.state.lock();
+            // Cap the sample, because an append that waited for a lock is not representative.
+            let took = sent.elapsed().min(SLOW_AFTER_MIN.max(state.usual * SLOW_AFTER_COMMITS));
+            state.usual = if state.usual.is_zero() { took } else { (state.usual * 7 + took) / 8 };
+        }
+        outcome
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_keys_decide_about_rows_that_may_have_committed() {
+        for not_reached in [AppendError::Unavailable, AppendError::Interrupted] {
+            let outcome = after_doubt(Err(not_reached("away".into())));
+            assert!(matches!(outcome, Err(AppendError::Unknown(_))), "{outcome:?}");
+        }
+        assert!(after_doubt(Ok(())).is_ok());
+        assert!(matches!(after_doubt(Err(AppendError::KeyTaken)), Err(AppendError::KeyTaken)));
+    }
+}

@@ -1,0 +1,78 @@
+//! Limits concurrent queries. Queries that may read many rows get at most half of the slots, so
+//! that they cannot starve the others.
+
+use std::time::Duration;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
+
+/// The most queries that run concurrently. Others wait.
+const QUERIES_MAX: usize = 4;
+const LARGE_MAX: usize = QUERIES_MAX / 2;
+/// How long a query waits for a slot.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// How much a query may read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Reads {
+    /// One page of an index.
+    Page,
+    /// All candidate rows: for aggregates, searches and scans.
+    Many,
+}
+
+/// The query slots of a node.
+pub struct QuerySlots {
+    all: Semaphore,
+    large: Semaphore,
+}
+
+/// A query slot, held until it is dropped.
+pub struct QuerySlot<'p> {
+    _permit: SemaphorePermit<'p>,
+    _among_large: Option<SemaphorePermit<'p>>,
+}
+
+impl Default for QuerySlots {
+    fn default() -> QuerySlots {
+        QuerySlots { all: Semaphore::new(QUERIES_MAX), large: Semaphore::new(LARGE_MAX) }
+    }
+}
+
+impl QuerySlots {
+    /// Waits for a slot. Returns `None` on timeout.
+    pub async fn take(&self, reads: Reads) -> Option<QuerySlot<'_>> {
+        let take = async {
+            let among_large = match reads {
+                Reads::Page => None,
+                Reads::Many => Some(self.large.acquire().await.ok()?),
+            };
+            Some(QuerySlot { _permit: self.all.acquire().await.ok()?, _among_large: among_large })
+        };
+        timeout(WAIT_MAX, take).await.ok()?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn large_queries_leave_half_of_the_slots_to_others() {
+        let slots = QuerySlots::default();
+        let mut taken = Vec::new();
+        for (reads, has_slot) in [
+            (Reads::Many, true),
+            (Reads::Many, true),
+            (Reads::Many, false),
+            (Reads::Page, true),
+            (Reads::Page, true),
+            (Reads::Page, false),
+        ] {
+            let slot = slots.take(reads).await;
+            assert_eq!(slot.is_some(), has_slot, "{reads:?} with {} taken", taken.len());
+            taken.extend(slot);
+        }
+        taken.remove(0);
+        assert!(slots.take(Reads::Many).await.is_some());
+    }
+}

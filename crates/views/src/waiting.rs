@@ -1,0 +1,372 @@
+//! The positions of views in the log, and waiting until a view reaches a position.
+
+use super::catalog::{Generation, GenerationStatus};
+use super::owners::ProgressRequest;
+use super::update_task::{Progress, UpdateTask};
+use super::sink::{Sink, SinkError};
+use super::updater::types_of;
+use super::views::{LiveView, Views};
+use futures_util::future::join_all;
+use quokka_core::{EntityType, Event, Partition, Position, ShardId};
+use quokka_storage::store::StoreError;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// How often a waiter polls the offsets of a view that another node updates.
+const READ_EVERY: Duration = Duration::from_millis(200);
+/// How often a waiter checks whether the current generation has been replaced.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// After a sync view has timed out, commands do not wait for it for this long.
+const SLOW_FOR: Duration = Duration::from_secs(5);
+/// How long a command waits for sync views.
+const SYNC_MAX: Duration = Duration::from_secs(1);
+/// The longest that a request from another node is kept waiting.
+const PEER_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Commands do not wait for a sync view that lags by more events.
+const SYNC_EVENTS_MAX: u64 = 10_000;
+
+/// A view has not applied the requested events yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Behind {
+    /// How many events are missing.
+    pub events: u64,
+}
+
+/// How many events are missing up to these positions. An empty partition has no offset.
+fn missing_events<'w>(
+    wanted: impl IntoIterator<Item = &'w (Partition, u64)>,
+    reached: &HashMap<Partition, u64>,
+) -> u64 {
+    let missing = |(partition, event_id): &(Partition, u64)| {
+        event_id.saturating_sub(reached.get(partition).copied().unwrap_or(0))
+    };
+    wanted.into_iter().map(missing).sum()
+}
+
+impl Views {
+    /// The offsets of a generation, if this node updates it and knows them.
+    fn reached_here(
+        &self,
+        view: &EntityType,
+        generation: u32,
+    ) -> Option<Arc<HashMap<Partition, u64>>> {
+        self.update_tasks().get(&(view.clone(), generation))?.progress().borrow().reached.clone()
+    }
+
+    /// The last applied event of each partition: from the updater if it runs on this node, and
+    /// otherwise from the stored offsets.
+    pub(super) async fn reached(
+        &self,
+        view: &EntityType,
+        generation: u32,
+        sink: &dyn Sink,
+    ) -> Result<HashMap<Partition, u64>, SinkError> {
+        if let Some(reached) = self.reached_here(view, generation) {
+            return Ok(HashMap::clone(&reached));
+        }
+        let offsets = sink.offsets().await?.into_iter();
+        Ok(offsets.map(|(partition, offset)| (partition, offset.event_id)).collect())
+    }
+
+    /// For each partition of a type, the last event that all views of that type have consumed.
+    /// Returns `None` if there is no such view. An error names a view whose position is unknown.
+    pub async fn consumed_up_to(
+        &self,
+        entity_type: &EntityType,
+    ) -> Result<Option<HashMap<Partition, u64>>, String> {
+        let unknown = |view: &EntityType, reason: &dyn std::fmt::Display| {
+            format!("the position of the view {view} is unknown: {reason}")
+        };
+        if let Some((view, reason)) = self.0.unavailable.load().iter().next() {
+            return Err(unknown(view, reason));
+        }
+        let mut least: Option<HashMap<Partition, u64>> = None;
+        for view in self.live().values() {
+            let building =
+                view.building.as_ref().map(|next| (next.number, next.definition.clone()));
+            for (number, definition) in
+                std::iter::once((view.generation, view.definition.clone())).chain(building)
+            {
+                if !definition.is_from(entity_type) {
+                    continue;
+                }
+                let generation = Generation {
+                    number,
+                    version: String::new(),
+                    status: GenerationStatus::Current,
+                    definition,
+                    reason: None,
+                };
+                let sink = self
+                    .sink(&view.name, &generation)
+                    .map_err(|error| unknown(&view.name, &error))?;
+                let reached = self
+                    .reached(&view.name, number, &*sink)
+                    .await
+                    .map_err(|error| unknown(&view.name, &error))?;
+                least = Some(match least {
+                    None => reached,
+                    Some(least) => least
+                        .into_iter()
+                        .filter_map(|(partition, event_id)| {
+                            Some((partition.clone(), event_id.min(*reached.get(&partition)?)))
+                        })
+                        .collect(),
+                });
+            }
+        }
+        Ok(least)
+    }
+
+    /// The last applied event of each partition.
+    pub async fn position(&self, view: &LiveView) -> Result<Vec<Position>, SinkError> {
+        let reached = self.reached(&view.name, view.generation, &*view.sink).await?;
+        Ok(reached
+            .into_iter()
+            .map(|(partition, event_id)| Position { partition, event_id })
+            .collect())
+    }
+
+    /// Waits until a view has applied the log up to these positions. Returns the view as of then.
+    pub async fn wait(
+        &self,
+        view: &EntityType,
+        wanted: &[(Partition, u64)],
+        until: Instant,
+    ) -> Result<Option<Arc<LiveView>>, Behind> {
+        let mut behind = Behind { events: 0 };
+        loop {
+            let Some(shown) = self.live().get(view).cloned() else { return Ok(None) };
+            let missing = |reached: &HashMap<Partition, u64>| {
+                let of_view = wanted
+                    .iter()
+                    .filter(|(partition, _)| shown.definition.is_from(&partition.entity_type));
+                missing_events(of_view, reached)
+            };
+            if missing(&HashMap::new()) == 0 {
+                return Ok(Some(shown));
+            }
+            let progress = self
+                .update_tasks()
+                .get(&(view.clone(), shown.generation))
+                .map(UpdateTask::progress);
+            let waited = match progress {
+                Some(mut progress) => {
+                    self.refresh_log(wanted, until).await;
+                    let is_there = |progress: &Progress| {
+                        progress.reached.as_ref().is_some_and(|reached| missing(reached) == 0)
+                    };
+                    let next_check = until.min(Instant::now() + CHECK_EVERY);
+                    let is_there = timeout_at(next_check, progress.wait_for(is_there))
+                        .await
+                        .is_ok_and(|waited| waited.is_ok());
+                    behind.events = progress
+                        .borrow()
+                        .reached
+                        .as_ref()
+                        .map_or_else(|| missing(&HashMap::new()), |reached| missing(reached));
+                    is_there
+                }
+                None => {
+                    let is_there =
+                        timeout_at(until, self.0.parts.owners.ask(&shown.progress_request(wanted, until)))
+                            .await
+                            .ok()
+                            .flatten();
+                    if is_there != Some(true) {
+                        let reached =
+                            timeout_at(until, self.reached(view, shown.generation, &*shown.sink))
+                                .await;
+                        behind.events =
+                            missing(&reached.ok().and_then(Result::ok).unwrap_or_default());
+                        if behind.events > 0 {
+                            sleep(READ_EVERY).await;
+                        }
+                    }
+                    is_there == Some(true) || behind.events == 0
+                }
+            };
+            if waited {
+                return Ok(Some(shown));
+            }
+            if Instant::now() >= until {
+                return Err(behind);
+            }
+        }
+    }
+
+    /// Waits until a generated view has copied the existing documents. Its first generation is live
+    /// before that, but its results would be arbitrarily incomplete. Returns false on timeout.
+    pub async fn wait_until_filled(
+        &self,
+        view: &LiveView,
+        until: Instant,
+    ) -> Result<bool, SinkError> {
+        let sink = Arc::downgrade(&view.sink);
+        if self.0.filled.lock().get(&view.name).is_some_and(|known| known.ptr_eq(&sink)) {
+            return Ok(true);
+        }
+        let types = types_of(&view.definition);
+        loop {
+            let reached = self.reached(&view.name, view.generation, &*view.sink).await?;
+            if reached.values().any(|event_id| *event_id > 0)
+                || self.0.parts.tail.log().heads_seen(&types).await?.is_empty()
+            {
+                self.0.filled.lock().insert(view.name.clone(), sink);
+                return Ok(true);
+            }
+            if Instant::now() >= until {
+                return Ok(false);
+            }
+            sleep(READ_EVERY / 4).await;
+        }
+    }
+
+    /// Responds to another node's [`ProgressRequest`] about a view that this node updates.
+    pub async fn confirm_progress(&self, request: &ProgressRequest) -> bool {
+        let key = (request.view.clone(), request.generation);
+        let Some(mut progress) = self.update_tasks().get(&key).map(UpdateTask::progress) else {
+            return false;
+        };
+        let partition = |entity_type: &EntityType, shard| Partition {
+            entity_type: entity_type.clone(),
+            shard: ShardId(shard),
+        };
+        let positions: Vec<(Partition, u64)> = request
+            .places
+            .iter()
+            .map(|(entity_type, shard, event_id)| (partition(entity_type, *shard), *event_id))
+            .collect();
+        let until = Instant::now() + Duration::from_millis(request.wait_ms).min(PEER_WAIT_MAX);
+        self.refresh_log(&positions, until).await;
+        let is_there = |progress: &Progress| {
+            progress.reached.as_ref().is_some_and(|reached| missing_events(&positions, reached) == 0)
+        };
+        timeout_at(until, progress.wait_for(is_there)).await.is_ok_and(|waited| waited.is_ok())
+    }
+
+    /// Polls the log immediately if another node may have committed the events, instead of waiting
+    /// for the next regular poll.
+    async fn refresh_log(&self, positions: &[(Partition, u64)], until: Instant) {
+        let tail = &self.0.parts.tail;
+        // This node's own commits reach the tail without polling.
+        let is_known = positions.iter().all(|(partition, event_id)| {
+            tail.recent().head(partition) >= *event_id
+                || tail.log().published().is_durable(partition, *event_id)
+        });
+        if !is_known {
+            let _ = timeout_at(until, tail.refresh()).await;
+        }
+    }
+
+    /// Positions that include the events of a view's types that were committed together with the
+    /// event of a token. The stored event decides, because the code may have changed since.
+    pub async fn committed_with(
+        &self,
+        view: &LiveView,
+        event: &Position,
+        until: Instant,
+    ) -> Result<Vec<Position>, StoreError> {
+        let read = timeout_at(until.max(Instant::now() + SYNC_MAX), self.is_alone(event)).await;
+        if matches!(read, Ok(Ok(true))) {
+            return Ok(Vec::new());
+        }
+        self.current_heads(&types_of(&view.definition), until).await
+    }
+
+    /// Whether an event is known to be the only one of its command.
+    async fn is_alone(&self, position: &Position) -> Result<bool, StoreError> {
+        let (tail, Position { partition, event_id }) = (&self.0.parts.tail, position);
+        let Some(after) = event_id.checked_sub(1) else { return Ok(true) };
+        let is_alone = |event: &Event| {
+            !event.is_erased() && event.bundle.as_ref().is_none_or(|part| part.size == 1)
+        };
+        let cached = tail.recent().after(partition, after, 1);
+        if let Some(entry) = cached.unwrap_or_default().first() {
+            return Ok(is_alone(entry.event()));
+        }
+        let stored = tail.log().rows_seen(partition, after, 1, 1).await?;
+        Ok(stored.first().is_some_and(|stored| is_alone(&stored.event)))
+    }
+
+    /// The current end of each partition of these types. The response to a transaction names only
+    /// the event of its root, but the others cannot be after these positions.
+    pub async fn current_heads(
+        &self,
+        types: &[EntityType],
+        until: Instant,
+    ) -> Result<Vec<Position>, StoreError> {
+        if types.is_empty() {
+            return Ok(Vec::new());
+        }
+        let tail = &self.0.parts.tail;
+        let _followed = tail.follow_types(types);
+        let silent = |_| Err(StoreError::Unavailable("the database does not respond".into()));
+        timeout_at(until.max(Instant::now() + SYNC_MAX), tail.refresh())
+            .await
+            .unwrap_or_else(silent)?;
+        let (recent, mut heads) = (tail.recent(), Vec::new());
+        for entity_type in types {
+            for shard in (0..tail.log().shards().get()).map(ShardId) {
+                let partition = Partition { entity_type: entity_type.clone(), shard };
+                heads.push(Position { event_id: recent.head(&partition), partition });
+            }
+        }
+        // Nodes before 0.14.0 would wait for the offset of an empty partition.
+        heads.retain(|head| head.event_id > 0);
+        Ok(heads)
+    }
+
+    /// Like [`Views::wait_for_sync_views`], for a transaction that may have changed these types.
+    pub async fn wait_for_sync_views_of(&self, root: &Position, types: &[EntityType]) {
+        let shown = self.live();
+        let is_synced = |name: &&EntityType| {
+            shown.values().any(|view| view.definition.sync && view.definition.is_from(name))
+        };
+        let types: Vec<EntityType> = types.iter().filter(is_synced).cloned().collect();
+        let mut positions = self.current_heads(&types, Instant::now()).await.unwrap_or_default();
+        positions.push(root.clone());
+        self.wait_for_sync_views(&positions).await;
+    }
+
+    /// Waits until the sync views have applied these events. The wait is short and never fails,
+    /// because the commands are already committed.
+    pub async fn wait_for_sync_views(&self, positions: &[Position]) {
+        let shown = self.0.live.load();
+        let are_only_read = positions.iter().all(|position| position.event_id == 0);
+        if are_only_read || shown.values().all(|view| !view.definition.sync) {
+            return;
+        }
+        let wanted: Vec<(Partition, u64)> = positions
+            .iter()
+            .map(|position| (position.partition.clone(), position.event_id))
+            .collect();
+        let until = Instant::now() + SYNC_MAX;
+        let is_near = |view: &Arc<LiveView>| {
+            let Some(reached) = self.reached_here(&view.name, view.generation) else {
+                return true;
+            };
+            let mut of_view = wanted
+                .iter()
+                .filter(|(partition, _)| view.definition.is_from(&partition.entity_type));
+            of_view.all(|(partition, event_id)| {
+                event_id.saturating_sub(reached.get(partition).copied().unwrap_or(0))
+                    < SYNC_EVENTS_MAX
+            })
+        };
+        let is_slow = |view: &Arc<LiveView>| {
+            self.0.slow.lock().get(&view.name).is_some_and(|until| Instant::now() < *until)
+        };
+        let waited_for = shown.values().filter(|view| {
+            view.definition.sync && view.reason.is_none() && is_near(view) && !is_slow(view)
+        });
+        let waits = waited_for.map(|view| async {
+            if self.wait(&view.name, &wanted, until).await.is_err() {
+                self.0.slow.lock().insert(view.name.clone(), Instant::now() + SLOW_FOR);
+            }
+        });
+        join_all(waits).await;
+    }
+}
