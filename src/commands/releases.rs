@@ -13,7 +13,7 @@ use quokka_handler::js::{LoadError, Problem, Sources};
 use quokka_server::config::Overrides;
 use quokka_server::http::releases::{Deployed, Override, ReleaseRequest, Releases};
 use quokka_server::server::code::in_directory;
-use quokka_views::module::read_with_imports;
+use quokka_views::code::module::read_with_imports;
 use serde_json::Value;
 use std::fmt::Display;
 use std::path::Path;

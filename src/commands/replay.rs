@@ -61,14 +61,14 @@ pub async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
     say(format!("replaying {} against {}", config.storage.url, code.display()));
     let (mut commands, mut differing) = (0, 0);
     for name in tables.iter().filter(is_wanted) {
-        let Some((handlers, patient)) = handlers.get(name).zip(all.get(name)) else {
+        let Some((handlers, with_more_time)) = handlers.get(name).zip(all.get(name)) else {
             say(format!("{name}: skipped, because it has no local module"));
             continue;
         };
-        let (handlers, patient, large) = (&**handlers, &**patient, options.resident_min);
+        let (handlers, with_more_time, large) = (&**handlers, &**with_more_time, options.resident_min);
         let (last, show) = (args.last, args.show);
         let found =
-            Replay { log: &log, handlers, with_more_time: patient, large, all: &all, tables: &tables, last, show }
+            Replay { log: &log, handlers, with_more_time, large, all: &all, tables: &tables, last, show }
                 .run()
                 .await?;
         say(format!("{name}: {found}"));

@@ -1,12 +1,18 @@
 //! Conversions between a frozen type and its internal counterpart.
 
 /// Implements `From` for each pair of structs, by converting the listed fields. The target's other
-/// fields follow a semicolon, with their values.
+/// fields follow a semicolon, as a closure on the source for each.
 macro_rules! convert {
-    ($($source:ty => $target:ty { $($field:ident),+ $(; $($other:ident: $value:expr),+)? })+) => {
+    ($($source:ty => $target:ty {
+        $($field:ident),+ $(; $($other:ident: |$from:pat_param| $value:expr),+)?
+    })+) => {
         $(impl From<$source> for $target {
             fn from(source: $source) -> Self {
-                Self { $($field: source.$field.into(),)+ $($($other: $value),+)? }
+                $($(let $other = {
+                    let $from = &source;
+                    $value
+                };)+)?
+                Self { $($field: source.$field.into(),)+ $($($other),+)? }
             }
         })+
     };

@@ -1,6 +1,6 @@
 //! Every module that this crate exports, with an explicit list of its items.
 //!
-//! If you rename or move one of these items, keep its exported name here. `tests/tidy` compares the
+//! If you rename or move one of these items, keep its exported name here. `tests/checks` compares the
 //! lists with `tests/compat/paths.rs`, so that nothing is exported by accident.
 
 pub mod access {
@@ -658,7 +658,7 @@ pub mod view {
     #[doc(hidden)]
     pub mod change {
         pub use crate::compat::view::read;
-        pub use quokka_views::change::{Change, INDEXED_MAX, KEY_MAX, check_key};
+        pub use quokka_views::rows::change::{Change, INDEXED_MAX, KEY_MAX, check_key};
     }
 
     #[doc(hidden)]
@@ -671,22 +671,19 @@ pub mod view {
 
     #[doc(hidden)]
     pub mod document {
-        pub use quokka_views::document::{CROWDED, Document, Origin, Sourced};
+        pub use quokka_views::rows::document::{CROWDED, Document, Origin, Sourced};
     }
 
     #[doc(hidden)]
     pub mod module {
         pub use crate::compat::view::{Map, Module, load, load_beside, load_sources};
-        pub use quokka_views::module::Mapped;
+        pub use quokka_views::code::module::Mapped;
     }
 
     #[doc(hidden)]
     pub mod query {
         pub use crate::compat::view::{plan, words};
-        pub use quokka_views::query::{
-            Field, Aggregate as Figure, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Ordering,
-            Plan, Query, Test, after_prefix,
-        };
+        pub use quokka_views::sink::query::{Field, Aggregate as Figure, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Ordering, Plan, Query, Test, after_prefix};
     }
 
     #[doc(hidden)]
@@ -741,6 +738,6 @@ pub mod view {
 
     #[doc(hidden)]
     pub mod value {
-        pub use quokka_views::value::{Kind, Value};
+        pub use quokka_views::definition::value::{Kind, Value};
     }
 }

@@ -47,9 +47,10 @@ pub struct Options {
 
 convert! {
     Options => internal::Options {
-        node, origins, hosts, has_console, tells_causes, body_max, bulk_line_max, bulk_spill_max,
+        node, origins, hosts, has_console, body_max, bulk_line_max, bulk_spill_max,
         bulk_window, bundle_max, unread_max, header_timeout, header_bytes_max, body_timeout,
-        caller_rate, connections_max, files_reserved, idle_timeout, grace, tls
+        caller_rate, connections_max, files_reserved, idle_timeout, grace, tls;
+        shows_causes: |options| options.tells_causes
     }
 }
 

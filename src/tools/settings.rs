@@ -97,7 +97,7 @@ pub fn start_quiet_log(config: &Settings, more: &str) -> anyhow::Result<()> {
     let mut level = config.log.level.clone();
     if level == Settings::default().log.level {
         // Modules are loaded several times, and their warnings are shown once.
-        let loaders = "quokka::handler::js::load=off,quokka::view::module=off";
+        let loaders = "quokka::handler::js::load=off,quokka::view::code::module=off";
         level = format!("warn,quokka::handler::console=debug,{loaders}{more}");
     }
     Ok(logging::init(&logging::Options { format: config.log.format, level })?)

@@ -17,12 +17,12 @@ calls.copy.url = "http://127.0.0.1:$(tests/tools/free-port)"
 deliveries.copy = { types = ["account"], to = "copy" }
 END
   start_with_views "sqlite:$place/quokka.sqlite" --config "$place/quokka.toml"
-  tests/deploy "$BASE"
-  tests/manifests $binary
-  tests/openapi "$BASE"
+  tests/checks/monitoring "$BASE"
+  tests/checks/manifests $binary
+  tests/system/openapi "$BASE"
   stop_quokka
   start_quokka "sqlite:$place/catalog.sqlite" --entities examples/catalog/entities
-  tests/openapi "$BASE"
+  tests/system/openapi "$BASE"
 }
 
 # run_example SCRIPT [ARGUMENT...]
@@ -83,7 +83,7 @@ stage_examples() {
 
 stage_tutorial() {
   start_database mysql9 "${TEST_MYSQL_URL:-}"
-  tests/tutorial $binary "$url"
+  tests/system/tutorial $binary "$url"
 }
 
 stage_clusters() {
@@ -101,14 +101,14 @@ stage_docs() {
   pages=$(grep -rlx --include='*.md' --exclude=tutorial.md '```sh' README.md docs examples) ||
     fail "found no page with commands"
   for page in $pages; do
-    tests/readme "$page"
+    tests/system/readme "$page"
   done
-  tests/types
+  tests/system/types
 }
 
-stage_console() { tests/console/run $binary; }
+stage_console() { tests/system/console/run $binary; }
 
-stage_providers() { tests/providers/run $binary; }
+stage_providers() { tests/system/providers/run $binary; }
 
 stage_clients() {
   if python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))'; then
@@ -124,11 +124,11 @@ stage_faults() {
     tests/tools/mysql8 install 8.4.2
     PATH=$PATH:${MYSQL8_HOME:-$HOME/.cache/mysql8}/8.4.2/bin
   fi
-  tests/faults/run --binary $binary ${TEST_LONG:+--long}
+  tests/system/faults/run --binary $binary ${TEST_LONG:+--long}
 }
 
 stage_torture() {
-  local torture=(tests/torture/run --binary $binary --patience 20)
+  local torture=(tests/system/torture/run --binary $binary --patience 20)
   "${torture[@]}" --engines mariadb --seeds 1 --seed 8 --seconds 10
   "${torture[@]}" --serializable --engines mariadb --seeds 1 --seed 1 --seconds 10
   [ -n "${TEST_LONG:-}" ] || return 0

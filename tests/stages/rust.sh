@@ -14,7 +14,7 @@ stage_lint() {
   ! grep -q '^etcd-client ' "$place/dependencies" ||
     fail "etcd-client needs protoc, so only the feature etcd may depend on it"
   python3 -m pip --version >/dev/null 2>&1 || tests/tools/packages pip3:python3-pip
-  tests/lint-python
+  tests/checks/lint-python
   if has cargo-deny; then
     cargo deny check bans licenses sources
   else
@@ -24,12 +24,12 @@ stage_lint() {
 
 stage_build() {
   local targets=()
-  [ "$(selected ${phases[*]})" != "unit " ] || targets=(--lib --bins --test tidy)
+  [ "$(selected ${phases[*]})" != "unit " ] || targets=(--lib --bins --test checks)
   cargo_test --no-run "${targets[@]}"
 }
 
 stage_unit() {
-  cargo_test --lib --bins --test tidy
+  cargo_test --lib --bins --test checks
   [ -n "$quick" ] || cargo_test --doc
 }
 
@@ -45,7 +45,7 @@ invariant_modules() {
     sed 's/`//g; s/^tests\//^/; s/\.rs$//; s/\//::/g; s/$/::/' | paste -sd '|'
 }
 
-# Filters the names of the tests in tests/main.rs. A scenario that exists for several engines runs
+# Filters the names of the tests in tests/scenarios/main.rs. A scenario that exists for several engines runs
 # on SQLite and MySQL. It also runs on MariaDB and Vitess with --long, or if it is named after an
 # invariant (except `bounded`, which does not depend on the engine).
 choose_scenarios() {
@@ -67,9 +67,9 @@ choose_scenarios() {
 # run_scenarios FILTER...: runs those of the chosen scenarios that `grep FILTER...` selects.
 run_scenarios() {
   local names
-  names=$(cargo_test --quiet --test main -- --list --format terse | choose_scenarios | grep "$@") ||
+  names=$(cargo_test --quiet --test scenarios -- --list --format terse | choose_scenarios | grep "$@") ||
     fail "found no scenarios"
-  cargo_test --test main -- --color never --exact $names 2>&1 | tee "$place/output" || retry
+  cargo_test --test scenarios -- --color never --exact $names 2>&1 | tee "$place/output" || retry
 }
 
 stage_scenarios() {
@@ -89,7 +89,7 @@ retry() {
   grep -qE "^test result: FAILED.* [12] failed" "$place/output" && [ -n "$failed" ] || return 1
   ! grep -qE "$(invariant_names)|$(invariant_modules)" <<<"$failed" || return 1
   for name in $failed; do
-    cargo_test --test main -- --exact "$name" </dev/null || return 1
+    cargo_test --test scenarios -- --exact "$name" </dev/null || return 1
     echo "flaky, passed only at the second attempt: $name" >>"$scratch/flaky"
   done
 }
@@ -102,7 +102,7 @@ stage_mysql8() {
   fi
   for version in 8.0.33 8.4.2; do
     tests/tools/mysql8 install "$version" || fail "MySQL $version cannot be installed"
-    tests/tools/mysql8 run "$version" cargo test --workspace "${features[@]}" --test main -- \
+    tests/tools/mysql8 run "$version" cargo test --workspace "${features[@]}" --test scenarios -- \
       store::mysql store::servers::mysql:: view::mysql::
   done
 }

@@ -1,6 +1,6 @@
 //! Several quokka processes on one database. Each keeps its port across restarts.
 
-use super::place::TestDb;
+use super::test_db::TestDb;
 use super::port;
 use super::quokka::{Server, Setup, get};
 use super::wire::Wire;

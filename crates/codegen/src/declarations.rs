@@ -6,7 +6,7 @@ use super::Declared;
 use super::model::{Api, Command, Entity, Record, Type};
 use super::queryable::{Columns, Fields};
 use super::typescript::{key, record, type_of};
-use quokka_views::documents;
+use quokka_views::collection::documents;
 
 const FOR_MODULES: &str = include_str!("declarations/modules.d.ts");
 /// Declares `quokka:documents`, and ends inside the module `quokka:test`, which the generated text

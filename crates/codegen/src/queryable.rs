@@ -6,7 +6,7 @@
 use super::Declared;
 use super::convert::standalone;
 use super::model::{Member, Record, Type};
-use quokka_views::documents::{self, COMMITTED_AT, ID, IN_STATE, VERSION};
+use quokka_views::collection::documents::{self, COMMITTED_AT, ID, IN_STATE, VERSION};
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 

@@ -5,7 +5,7 @@ mod schema;
 use quokka_core::Creates;
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_handler::HandlerSet;
-use quokka_platform::calls::{Hook, Scheme};
+use quokka_platform::hooks::{Hook, Scheme};
 
 /// Why deliveries would fail under this code, if any would.
 pub fn fault(hook: &Hook, handlers: &HandlerSet) -> Option<String> {

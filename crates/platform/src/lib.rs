@@ -10,6 +10,7 @@
 //! - [`clock`], [`program`], [`proxy`], [`text_file`]: the time, the version of this build, proxy
 //!   settings, and decoding of text files.
 
+pub mod hooks;
 pub mod access;
 pub mod backoff;
 pub mod calls;

@@ -29,7 +29,7 @@ pub use units::{Secret, Size, StorageUrl};
 
 use quokka_platform::access::settings::Auth;
 use quokka_platform::logging;
-use quokka_views::scan::ROWS_DEFAULT_MAX;
+use quokka_views::query::scan::ROWS_DEFAULT_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

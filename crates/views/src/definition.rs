@@ -1,15 +1,19 @@
 //! What a view module declares: its source types, columns and indexes. The column types are in
-//! [`super::value`].
+//! [`super::definition::value`].
 
-use super::search::Matching;
-use super::value::Kind;
+pub mod value;
+pub(crate) mod totals;
+pub(crate) mod search;
+
+use super::definition::search::Matching;
+use super::definition::value::Kind;
 use quokka_core::EntityType;
 use quokka_core::spelling;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The longest name of a column.
-pub(super) const COLUMN_MAX: usize = 48;
+pub(crate) const COLUMN_MAX: usize = 48;
 /// The most columns.
 const COLUMNS_MAX: usize = 100;
 /// The most indexes.
@@ -122,7 +126,7 @@ impl Definition {
     }
 
     /// The form in which the catalog stores it.
-    pub(super) fn encode(&self) -> serde_json::Result<String> {
+    pub(crate) fn encode(&self) -> serde_json::Result<String> {
         if self.totals.is_empty() {
             return serde_json::to_string(self);
         }
@@ -134,7 +138,7 @@ impl Definition {
 
     /// The text that is hashed into the version of a view without source files. If it changes for
     /// an existing definition, that view is rebuilt.
-    pub(super) fn fingerprint(&self) -> String {
+    pub(crate) fn fingerprint(&self) -> String {
         // Serializing these cannot fail.
         let text = serde_json::to_string(self).unwrap_or_default();
         if self.totals.is_empty() && !self.retain {
@@ -145,7 +149,7 @@ impl Definition {
     }
 
     /// Whether both store their rows in the same way, whatever their totals.
-    pub(super) fn has_same_rows(&self, other: &Definition) -> bool {
+    pub(crate) fn has_same_rows(&self, other: &Definition) -> bool {
         let rows = |it: &Definition| Definition { totals: Vec::new(), retain: false, ..it.clone() };
         rows(self) == rows(other)
     }
@@ -159,7 +163,7 @@ impl Definition {
     }
 
     /// Validates the number of columns, the indexes and the search.
-    pub(super) fn layout_faults(&self) -> Vec<Fault<'_>> {
+    pub(crate) fn layout_faults(&self) -> Vec<Fault<'_>> {
         let mut faults = Vec::new();
         if self.columns.len() > COLUMNS_MAX || self.indexes.len() > INDEXES_MAX {
             faults.push((
@@ -261,7 +265,7 @@ impl Definition {
     }
 
     /// How `q` matches words.
-    pub(super) fn matching(&self) -> Matching {
+    pub(crate) fn matching(&self) -> Matching {
         if self.loose { Matching::Beginnings } else { Matching::Words }
     }
 

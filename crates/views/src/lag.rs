@@ -73,7 +73,7 @@ impl Views {
 
     /// The number of events that a generation has not applied, and the age of the oldest in
     /// seconds.
-    pub(super) async fn lag(
+    pub(crate) async fn lag(
         &self,
         view: &EntityType,
         generation: u32,

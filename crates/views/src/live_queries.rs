@@ -1,12 +1,12 @@
 //! Notifies the live queries whose results may have changed, whichever node updates their view.
 //!
 //! One task for each view waits until the view has applied new events, and then fetches the changed
-//! rows from the updater's [journal](super::journal). Without them, it notifies every query.
+//! rows from the updater's [journal](super::rows::journal). Without them, it notifies every query.
 
-use super::journal::{Changes, ChangesRequest, Row};
-use super::query::{Field, Test};
-use super::relevance::{ChangedRows, Relevance};
-use super::updater::types_of;
+use super::rows::journal::{Changes, ChangesRequest, Row};
+use super::sink::query::{Field, Test};
+use super::query::relevance::{ChangedRows, Relevance};
+use super::updating::updater::types_of;
 use super::views::{LiveView, Views};
 use quokka_core::{EntityType, Partition, ShardId};
 use quokka_platform::jobs::Job;

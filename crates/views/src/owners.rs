@@ -1,6 +1,6 @@
 //! Which node updates a view. As with shards, ownership is only a hint.
 
-use super::journal::{Changes, ChangesRequest};
+use super::rows::journal::{Changes, ChangesRequest};
 use async_trait::async_trait;
 use quokka_core::EntityType;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! Handles to the tasks that update generations, for observing their progress and pausing them.
 
 use super::catalog::GenerationStatus;
-use super::journal::Journal;
+use super::rows::journal::Journal;
 use quokka_core::Partition;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,23 +14,23 @@ pub struct Progress {
     /// The last applied event of each partition, or `None` until that is known.
     pub reached: Option<Arc<HashMap<Partition, u64>>>,
     /// Whether it is paused at those offsets.
-    pub(super) is_paused: bool,
+    pub(crate) is_paused: bool,
 }
 
 /// A handle to the task of a generation. When it is dropped, the task saves its offsets and ends.
 pub struct UpdateTask {
-    pub(super) status: watch::Sender<GenerationStatus>,
+    pub(crate) status: watch::Sender<GenerationStatus>,
     /// The reason in the catalog, sent each time it is read.
-    pub(super) reason: watch::Sender<Option<String>>,
-    pub(super) progress: watch::Receiver<Progress>,
+    pub(crate) reason: watch::Sender<Option<String>>,
+    pub(crate) progress: watch::Receiver<Progress>,
     /// Whether another generation wants it to pause.
-    pub(super) pause: Arc<watch::Sender<bool>>,
-    pub(super) journal: Arc<Journal>,
-    pub(super) _stop: DropGuard,
+    pub(crate) pause: Arc<watch::Sender<bool>>,
+    pub(crate) journal: Arc<Journal>,
+    pub(crate) _stop: DropGuard,
 }
 
 /// Keeps a generation paused until this is dropped.
-pub(super) struct PauseGuard(pub(super) Arc<watch::Sender<bool>>);
+pub(crate) struct PauseGuard(pub(super) Arc<watch::Sender<bool>>);
 
 impl Drop for PauseGuard {
     fn drop(&mut self) {

@@ -2,13 +2,13 @@
 
 use super::catalog::{Catalog, Generation};
 use super::definition::{DATABASE, Definition};
-use super::migrations::Migrations;
-use super::module::Module;
+use super::code::migrations::Migrations;
+use super::code::module::Module;
 use super::owners::{Owners, ProgressRequest};
-use super::slots::{QuerySlot, QuerySlots, Reads};
+use super::query::slots::{QuerySlot, QuerySlots, Reads};
 use super::update_task::UpdateTask;
-use super::relevance::Watcher;
-use super::scan::Budget;
+use super::query::relevance::Watcher;
+use super::query::scan::Budget;
 use super::sink::database::Database;
 use super::sink::{Sink, SinkError, SinkFactory};
 use arc_swap::ArcSwap;
@@ -55,7 +55,7 @@ pub struct Parts {
 #[derive(Clone)]
 pub struct Views(pub(super) Arc<Inner>);
 
-pub(super) struct Inner {
+pub(crate) struct Inner {
     pub parts: Parts,
     pub catalog: Catalog,
     pub migrations: Arc<Migrations>,
@@ -95,7 +95,7 @@ pub(super) struct Inner {
 
 /// The code that a node has for its views.
 #[derive(Default)]
-pub(super) struct Modules {
+pub(crate) struct Modules {
     pub by_name: BTreeMap<EntityType, Arc<Module>>,
     /// The release that it belongs to.
     pub release: Option<ReleaseId>,
@@ -129,12 +129,12 @@ impl LiveView {
     }
 
     /// Why this generation, or its replacement, has stopped.
-    pub(super) fn stopped_reason(&self) -> Option<&str> {
+    pub(crate) fn stopped_reason(&self) -> Option<&str> {
         self.reason.as_deref().or_else(|| self.building.as_ref()?.reason.as_deref())
     }
 
     /// Builds the request that asks the owner whether it applies these events before the deadline.
-    pub(super) fn progress_request(&self, wanted: &[(Partition, u64)], until: Instant) -> ProgressRequest {
+    pub(crate) fn progress_request(&self, wanted: &[(Partition, u64)], until: Instant) -> ProgressRequest {
         let of_view =
             wanted.iter().filter(|(partition, _)| self.definition.is_from(&partition.entity_type));
         let places = of_view
@@ -148,7 +148,7 @@ impl LiveView {
 }
 
 impl Views {
-    pub(super) fn sink(
+    pub(crate) fn sink(
         &self,
         view: &EntityType,
         generation: &Generation,
@@ -167,7 +167,7 @@ impl Views {
         }
     }
 
-    pub(super) fn update_tasks(&self) -> MutexGuard<'_, HashMap<(EntityType, u32), UpdateTask>> {
+    pub(crate) fn update_tasks(&self) -> MutexGuard<'_, HashMap<(EntityType, u32), UpdateTask>> {
         self.0.update_tasks.lock()
     }
 

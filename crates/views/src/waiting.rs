@@ -4,7 +4,7 @@ use super::catalog::{Generation, GenerationStatus};
 use super::owners::ProgressRequest;
 use super::update_task::{Progress, UpdateTask};
 use super::sink::{Sink, SinkError};
-use super::updater::types_of;
+use super::updating::updater::types_of;
 use super::views::{LiveView, Views};
 use futures_util::future::join_all;
 use quokka_core::{EntityType, Event, Partition, Position, ShardId};
@@ -57,7 +57,7 @@ impl Views {
 
     /// The last applied event of each partition: from the updater if it runs on this node, and
     /// otherwise from the stored offsets.
-    pub(super) async fn reached(
+    pub(crate) async fn reached(
         &self,
         view: &EntityType,
         generation: u32,

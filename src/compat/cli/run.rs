@@ -17,11 +17,17 @@ convert! {
     Database => tools::database::Database { config, storage }
     Trust => tools::client::Trust { token, ca }
     NewArgs => commands::new::NewArgs { name, template }
-    DevArgs => commands::dev::DevArgs { folders, listen, fresh, timeout }
-    TestArgs => commands::test::TestArgs { filters, folders, watch, junit, timeout, seed, program }
-    TypesArgs => commands::types::TypesArgs { folders, check }
+    DevArgs => commands::dev::DevArgs {
+        listen, fresh, timeout; project: |args| args.folders.clone().into()
+    }
+    TestArgs => commands::test::TestArgs {
+        filters, watch, junit, timeout, seed, program; project: |args| args.folders.clone().into()
+    }
+    TypesArgs => commands::types::TypesArgs { check; project: |args| args.folders.clone().into() }
     ClientArgs => commands::client::ClientArgs { language, to, types }
-    ReplayArgs => commands::replay::ReplayArgs { types, folders, storage, last, show }
+    ReplayArgs => commands::replay::ReplayArgs {
+        types, storage, last, show; project: |args| args.folders.clone().into()
+    }
     ExportArgs => commands::export::ExportArgs { what, to, database }
     ImportArgs => commands::import::ImportArgs { file, database }
     BenchArgs => commands::bench::BenchArgs {

@@ -2,10 +2,10 @@
 
 use crate::compat::convert::convert;
 use quokka_core::EntityType;
-use quokka_views::change::{self, Change};
+use quokka_views::rows::change::{self, Change};
 use quokka_views::definition::{self as internal, DATABASE, Fault, KnownNames};
-use quokka_views::query::{self, Filter, Ordering, Plan};
-use quokka_views::value::Kind;
+use quokka_views::sink::query::{self, Filter, Ordering, Plan};
+use quokka_views::definition::value::Kind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -43,7 +43,7 @@ convert! {
     }
     Definition => internal::Definition {
         from, sink, columns, indexes, search, loose, ttl, sync, scans;
-        totals: Vec::new(), retain: false
+        totals: |_| Vec::new(), retain: |_| false
     }
 }
 

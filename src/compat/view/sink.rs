@@ -78,35 +78,38 @@ pub mod cases {
     use std::sync::Arc;
 
     macro_rules! cases {
-        ($($case:ident)+) => {
+        ($($case:ident $(= $current:ident)?,)+) => {
             $(pub async fn $case(make: Make) {
                 let make: conformance::Make = Arc::new(move |it| make(Definition::of(&it)));
-                conformance::$case(make).await
+                cases!(@call $($current)? $case, make).await
             })+
+        };
+        (@call $current:ident $($_case:ident)?, $make:ident) => {
+            conformance::$current($make)
         };
     }
 
     cases! {
-        a_document_that_grows_stops_nothing
-        a_forgotten_document_is_as_if_it_never_was
-        a_removed_generation_leaves_nothing
-        documents_are_found_by_the_beginnings_of_words
-        documents_are_found_by_their_words
-        documents_are_found_by_what_they_hold
-        documents_are_read_back
-        documents_have_room_for_many_entities_only
-        groups_are_ordered_by_their_figures
-        groups_have_figures
-        long_texts_are_compared
-        no_key_takes_the_place_of_another
-        offsets_are_kept
-        only_the_revision_that_was_read_is_changed
-        pages_hold_each_document_once
-        pages_of_large_documents_are_shorter
-        racing_appliers_come_to_the_same_end
-        sums_are_exact_or_refused
-        sums_do_not_overflow
-        the_smallest_number_is_not_nothing
+        a_document_that_grows_stops_nothing,
+        a_forgotten_document_is_as_if_it_never_was,
+        a_removed_generation_leaves_nothing,
+        documents_are_found_by_the_beginnings_of_words,
+        documents_are_found_by_their_words,
+        documents_are_found_by_what_they_hold,
+        documents_are_read_back,
+        documents_have_room_for_many_entities_only,
+        groups_are_ordered_by_their_figures,
+        groups_have_figures = groups_have_aggregates,
+        long_texts_are_compared,
+        no_key_takes_the_place_of_another,
+        offsets_are_kept,
+        only_the_revision_that_was_read_is_changed,
+        pages_hold_each_document_once,
+        pages_of_large_documents_are_shorter,
+        racing_appliers_come_to_the_same_end,
+        sums_are_exact_or_refused,
+        sums_do_not_overflow,
+        the_smallest_number_is_not_nothing,
     }
 }
 

@@ -10,7 +10,7 @@ use quokka_engine::partition::Partitions;
 use quokka_handler::js;
 use quokka_storage::log::Tail;
 use quokka_storage::store::{Store, StoreError};
-use quokka_views::scan::ROWS_DEFAULT_MAX;
+use quokka_views::query::scan::ROWS_DEFAULT_MAX;
 use quokka_views::sink::{Sink, SinkError};
 use quokka_views::status::ViewStatus;
 use quokka_views::{self as internal, Arrival, Behind, DeadLetter, Owners, ProgressRequest, Settle};
@@ -92,11 +92,11 @@ impl Views {
         replace_newer(entity_type: &EntityType, known: &Generations) -> Result<(), StoreError>;
         status() -> Result<Vec<ViewStatus>, StoreError>;
         consumed_up_to(entity_type: &EntityType) -> Result<Option<HashMap<Partition, u64>>, String>;
-        answer(question: &ProgressRequest) -> bool;
+        answer = confirm_progress(question: &ProgressRequest) -> bool;
         wait_for_sync_views(positions: &[Position]) -> ();
         wait_until_ready(wait_max: Duration) -> ();
         wait_for_view(view: &str, wait_max: Duration) -> ();
-        query_place(reads: Reads) -> Option<QuerySlot<'_>>;
+        query_place = query_slot(reads: Reads) -> Option<QuerySlot<'_>>;
         stop() -> ();
     }
 

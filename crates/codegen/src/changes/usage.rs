@@ -6,7 +6,7 @@ use crate::declared::Declared;
 use quokka_core::EntityType;
 use quokka_handler::HandlerSet;
 use quokka_views::Definition;
-use quokka_views::documents::type_of;
+use quokka_views::collection::documents::type_of;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

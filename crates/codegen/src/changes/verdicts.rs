@@ -4,7 +4,7 @@ use super::keywords::Effect;
 use super::schemas::{Difference, differences};
 use crate::declared::{Declared, DeclaredCommand, DeclaredEntity};
 use crate::queryable::Columns;
-use quokka_views::documents::type_of;
+use quokka_views::collection::documents::type_of;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

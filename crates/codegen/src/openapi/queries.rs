@@ -3,7 +3,7 @@
 use super::operation::Operation;
 use crate::model::Type;
 use crate::queryable::{Columns, Fields, PARAMETERS, unambiguous};
-use quokka_views::documents::COMMITTED_AT;
+use quokka_views::collection::documents::COMMITTED_AT;
 use serde_json::{Value, json};
 
 /// The kind of a field whose values may have several types.

@@ -220,7 +220,7 @@ fn cron(pattern: &str, zone: &str) -> String {
     format!(r#"{{"cron":"{pattern}","zone":"{zone}"}}"#)
 }
 
-/// `tests/tasks/cron.rs` compares whole years with Python's `zoneinfo`.
+/// `tests/scenarios/tasks/cron.rs` compares whole years with Python's `zoneinfo`.
 #[test]
 fn a_cron_timer_follows_the_calendar_and_the_wall_clock() {
     let berlin = "Europe/Berlin";

@@ -121,7 +121,7 @@ impl Worker {
     async fn settle(&mut self, mut prepared: Prepared) -> Prepared {
         prepared.finish_running().await;
         let mut turn = self.turn.clone().lock_owned().await;
-        let Prepared { mut batch, lookups: look_ups, mut run, .. } = prepared;
+        let Prepared { mut batch, lookups, mut run, .. } = prepared;
         self.head = turn.head.take();
         if turn.bundle_appends != self.bundle_appends {
             // Bundles have appended since, possibly to entities that this batch ran ahead on.
@@ -145,7 +145,7 @@ impl Worker {
             // The commands left over from this batch come before those that were gathered since.
             self.requeue(&mut next).await;
         }
-        self.decided = Some((batch, look_ups));
+        self.decided = Some((batch, lookups));
         if next.is_running() {
             self.respond_to_callers();
             next.finish_running().await;

@@ -11,7 +11,9 @@ use quokka_views::catalog::{Catalog, Generation, GenerationStatus};
 use quokka_views::definition::DATABASE;
 use quokka_views::sink::Sink;
 use quokka_views::sink::database::Database;
-use quokka_views::{Module, Sinks, Stopped, documents, generated, module};
+use quokka_views::{Module, Sinks, Stopped};
+use quokka_views::collection::documents;
+use quokka_views::code::{generated, module};
 use std::sync::Arc;
 
 /// What is needed to check a generation.
@@ -40,7 +42,7 @@ pub async fn check(
         };
         let shapes_before = shapes(context, current).await?;
         let loaded = load(context, sinks, &view, current).await?;
-        let Loaded { module, sink, migrators: reshapers } = match loaded {
+        let Loaded { module, sink, migrators } = match loaded {
             Ok(loaded) => loaded,
             Err(why) => {
                 findings.notes.push(skipped(&why));
@@ -48,7 +50,7 @@ pub async fn check(
             }
         };
         let (store, log, generation) = (&*context.store, &context.log, current.number);
-        let audit = Audit { store, log, module: &module, generation, sink: &*sink, migrators: reshapers };
+        let audit = Audit { store, log, module: &module, generation, sink: &*sink, migrators };
         let outcome = audit.run().await;
         if catalog.status(&view, generation).await? != Some(GenerationStatus::Current)
             || shapes(context, current).await? != shapes_before
@@ -99,7 +101,7 @@ async fn load(
         None => return Ok(Err(format!("the configuration has no sink {:?}", definition.sink))),
     };
     let (readable, rules) = (context.readable_types().await?, rules::read(&**store).await?);
-    let mut reshapers = HandlerSet::new();
+    let mut migrators = HandlerSet::new();
     for name in store.tables().await?.into_iter().filter(|name| definition.is_from(name)) {
         if !readable.contains(&name) {
             return Ok(Err(format!("the table {name} has an earlier format")));
@@ -108,12 +110,12 @@ async fn load(
             let Some(handlers) = active::code(&**store, &name, rules, js).await? else {
                 return Ok(Err(format!("the `reshape` code of {name} is in Rust, or not stored")));
             };
-            reshapers.insert(name, handlers);
+            migrators.insert(name, handlers);
         }
     }
     if let Some(entity_type) = documents::type_of(view.as_str()) {
         let module = generated::module(entity_type, definition.clone());
-        return Ok(Ok(Loaded { module, sink, migrators: reshapers }));
+        return Ok(Ok(Loaded { module, sink, migrators }));
     }
     let Some(files) = Catalog::new(store.clone()).code(view, *number).await? else {
         return Ok(Err("its code is in Rust".into()));
@@ -121,7 +123,7 @@ async fn load(
     let sources = Sources { files, modules: vec![view.clone()] };
     Ok(match module::load(&sources, &format!("view {view}"), None, js).await {
         Ok(mut modules) => {
-            let loaded = modules.pop().map(|module| Loaded { module, sink, migrators: reshapers });
+            let loaded = modules.pop().map(|module| Loaded { module, sink, migrators });
             loaded.ok_or_else(|| "its stored code has no module".into())
         }
         Err(error) => Err(format!("its stored code does not load: {error}")),

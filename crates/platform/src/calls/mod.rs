@@ -7,16 +7,12 @@
 //! stay below the configured one, and their `url` may reach only public addresses.
 //!
 //! Redirects are not followed, and a failure reason never quotes a body, a secret or a path.
-//!
-//! A [`Hook`] is the other direction, one `[hooks.NAME]` section. It verifies an incoming webhook,
-//! and turns it into a command.
 
 mod any_host;
 mod decode;
 mod destination;
 mod encode;
 mod exposed;
-mod hook;
 mod public;
 mod reply;
 mod request;
@@ -24,14 +20,11 @@ mod signature;
 mod target;
 #[cfg(test)]
 mod tests;
-mod verify;
 
 pub use decode::Body;
 pub use decode::{BODY_BYTES_MAX, decode};
 pub use destination::{Call, Destination, Failure, Options, reserved_header};
 pub use exposed::exposed;
-pub use hook::{Delivery, Hook, Hooks};
 pub use reply::{Reply, retry_after};
 pub use request::Request;
 pub use signature::Keys;
-pub use verify::{Claim, Scheme, Unverified, Verifier};

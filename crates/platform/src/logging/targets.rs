@@ -13,6 +13,7 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("erasure", "quokka_maintenance::erasure"),
     ("feed", "quokka_engine::feed"),
     ("handler", "quokka_handler"),
+    ("hooks", "quokka_platform::hooks"),
     ("http", "quokka_server::http"),
     ("jobs", "quokka_platform::jobs"),
     ("log", "quokka_storage::log"),
@@ -54,7 +55,7 @@ mod tests {
             ("quokka=debug,hyper=off", ""),
             ("warn,quokka::audit=info", ""),
             ("info,quokka::store=debug", ",quokka_storage::store=debug"),
-            ("quokka::view::module=off", ",quokka_views::module=off"),
+            ("quokka::view::module=off", ",quokka_views::code::module=off"),
             ("quokka::log", ",quokka_storage::log"),
             ("quokka::http[request]=trace", ",quokka_server::http[request]=trace"),
         ] {

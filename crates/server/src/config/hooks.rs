@@ -2,7 +2,7 @@
 
 use super::units::Secret;
 use quokka_core::{CommandName, EntityType};
-use quokka_platform::calls::{self, Scheme, Verifier};
+use quokka_platform::hooks::{self, Scheme, Verifier};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -66,7 +66,7 @@ pub(super) fn target(run: &str) -> Option<(EntityType, CommandName)> {
 
 impl Hook {
     /// Validates the section. An error has the key and what is wrong, but never a secret.
-    pub fn build(&self, name: &str) -> Result<calls::Hook, (&'static str, String)> {
+    pub fn build(&self, name: &str) -> Result<hooks::Hook, (&'static str, String)> {
         let wrong = |key, message: &str| Err((key, message.to_owned()));
         let scheme = match (self.verify, &self.header) {
             (None, _) => return wrong("verify", "is missing; set it to standard, stripe or hmac"),
@@ -93,6 +93,6 @@ impl Hook {
         let Some(verifier) = Verifier::new(scheme, secret.expose(), self.tolerance) else {
             return wrong(key, &format!("has an invalid secret; expected {expected}"));
         };
-        Ok(calls::Hook { name: name.to_owned(), verifier, entity_type, command, expose })
+        Ok(hooks::Hook { name: name.to_owned(), verifier, entity_type, command, expose })
     }
 }

@@ -23,7 +23,7 @@ use quokka_storage::log::Log;
 use quokka_storage::store::format::{self, OLDEST_PROGRAM, OLDEST_SCHEMA};
 use quokka_storage::store::scan::Table;
 use quokka_storage::store::{self, Inspection, OpenError, Store, StoreError};
-use quokka_views::generated;
+use quokka_views::code::generated;
 use std::sync::Arc;
 
 /// Loads and validates everything that [`serve`] would, inspects the database without changing it,

@@ -4,7 +4,7 @@ use super::error::ServeError;
 use crate::config::Settings;
 use quokka_engine::hooks::warnings;
 use quokka_handler::HandlerSet;
-use quokka_platform::calls::{Hook, Hooks};
+use quokka_platform::hooks::{Hook, Hooks};
 use quokka_platform::metrics::HookOutcome;
 
 /// An application may have built its settings without `load`.

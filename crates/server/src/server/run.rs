@@ -31,7 +31,7 @@ use quokka_handler::{HandlerSet, RandomKey};
 use quokka_maintenance::archive::{self, Archiver};
 use quokka_maintenance::erasure::{CallerEraser, Eraser};
 use quokka_platform::access::Callers;
-use quokka_platform::calls::Hooks;
+use quokka_platform::hooks::Hooks;
 use quokka_platform::jobs::{self, Job};
 use quokka_platform::metrics;
 use quokka_platform::program::{self, Program};
@@ -42,7 +42,8 @@ use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::directory::Directory;
 use quokka_storage::store::releases::Pointer;
 use quokka_storage::store::{self, Store};
-use quokka_views::{Arrival, View, Views, generated};
+use quokka_views::{Arrival, View, Views};
+use quokka_views::code::generated;
 use sd_notify::NotifyState;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -250,7 +251,7 @@ async fn run(
         Arc::new(Deliveries::new(store.clone(), feed.clone(), cluster.clone(), tasks.clone()));
     deliveries.configure(super::deliveries::build(&config)?);
     deliveries.prepare().await;
-    let reshaper = Migrator { store: store.clone(), cluster: cluster.clone() };
+    let migrator = Migrator { store: store.clone(), cluster: cluster.clone() };
     let parts = releases::Parts {
         loader,
         activator: activator.clone(),
@@ -265,7 +266,7 @@ async fn run(
     let mut jobs = vec![
         Job::Upkeep.spawn(tasks.clone(), Tasks::keep_gauges),
         Job::Deliveries.spawn(deliveries.clone(), |it| async move { it.run().await }),
-        Job::Migrations.spawn(reshaper.clone(), |it| async move { it.follow().await }),
+        Job::Migrations.spawn(migrator.clone(), |it| async move { it.follow().await }),
     ];
     let archiver = archive.folder.as_ref().map(|_| {
         let options = archive::Options { after: config.archive.after, every: config.archive.every };
@@ -312,7 +313,7 @@ async fn run(
         archive,
         archiver,
         eraser,
-        migrator: reshaper,
+        migrator,
         tasks: tasks.clone(),
         options: http_options(&config, &certificates),
         health: Health::new(store.clone()),

@@ -13,7 +13,7 @@ use quokka_engine::delivery::Deliveries;
 use quokka_engine::partition::Partitions;
 use quokka_engine::tasks::Tasks;
 use quokka_platform::access::Callers;
-use quokka_platform::calls::Hooks;
+use quokka_platform::hooks::Hooks;
 use quokka_platform::tls::Certificates;
 use quokka_storage::store::Store;
 use quokka_views::Views;

@@ -8,7 +8,7 @@ use quokka_platform::access::rule::Rule;
 use quokka_platform::access::settings::Auth;
 use quokka_views::Module;
 use quokka_views::definition::KEY;
-use quokka_views::value::Kind;
+use quokka_views::definition::value::Kind;
 
 /// Returns one line per such rule. `tables` lists the entity types that are readable without code.
 pub(super) fn useless_rules(

@@ -222,8 +222,8 @@ impl Log {
     /// Whether cached data is known not to be rolled back, except by a server switch within the
     /// last two seconds. If not, requests another check.
     pub fn is_sure(&self) -> bool {
-        let Memory { observed_at: seen_at, checked, .. } = &self.0.memory;
-        let is_sure = seen_at.load(Ordering::Acquire) == self.store().table().connections_lost()
+        let Memory { observed_at, checked, .. } = &self.0.memory;
+        let is_sure = observed_at.load(Ordering::Acquire) == self.store().table().connections_lost()
             && checked.elapsed() < CHECK_VALID_FOR;
         if !is_sure {
             self.0.memory.check_requested.notify_one();
@@ -232,8 +232,8 @@ impl Log {
     }
 
     fn is_check_due(&self) -> bool {
-        let Memory { observed_at: seen_at, checked, observed, .. } = &self.0.memory;
-        seen_at.load(Ordering::Acquire) != self.store().table().connections_lost()
+        let Memory { observed_at, checked, observed, .. } = &self.0.memory;
+        observed_at.load(Ordering::Acquire) != self.store().table().connections_lost()
             || self.published().is_growing()
             || observed.elapsed() > CHECK_INTERVAL / 2
             || checked.elapsed() > IDLE_CHECK_INTERVAL

@@ -2,12 +2,12 @@
 
 use super::progress::Progress;
 use super::replay::{Expected, Replay, Stored, contributors};
-use crate::document::Document;
-use crate::error::Stopped;
-use crate::module::Module;
-use crate::query::{Field, Filter, Index, Ordering, Plan, Query};
+use crate::rows::document::Document;
+use crate::updating::error::Stopped;
+use crate::code::module::Module;
+use crate::sink::query::{Field, Filter, Index, Ordering, Plan, Query};
 use crate::sink::{Read, Sink};
-use crate::value::Value;
+use crate::definition::value::Value;
 use quokka_core::{Partition, ShardId};
 use quokka_handler::HandlerSet;
 use quokka_storage::log::Log;

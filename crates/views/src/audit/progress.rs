@@ -1,6 +1,6 @@
 //! Which events a generation must contain.
 
-use crate::error::Stopped;
+use crate::updating::error::Stopped;
 use crate::sink::{Offset, Sink};
 use quokka_core::{EntityType, Partition, Version};
 use quokka_storage::log::Entry;

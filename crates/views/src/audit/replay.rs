@@ -1,12 +1,12 @@
 //! Computes the rows of a view in memory, from the log.
 
 use super::progress::Progress;
-use crate::change::Change;
-use crate::document::{Document, Sourced};
-use crate::error::Stopped;
-use crate::mapper::sourced;
-use crate::module::Mapped;
-use crate::module::Module;
+use crate::rows::change::Change;
+use crate::rows::document::{Document, Sourced};
+use crate::updating::error::Stopped;
+use crate::code::mapper::sourced;
+use crate::code::module::Mapped;
+use crate::code::module::Module;
 use quokka_core::{Event, Partition, SystemCommand, Version};
 use quokka_handler::{HandlerSet, system_commands};
 use quokka_storage::log::{Entry, Log, Sequence};

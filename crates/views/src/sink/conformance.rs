@@ -27,11 +27,11 @@ pub use sources::the_source_index_finds_the_rows_of_an_entity;
 use super::database::Database;
 use super::{Documents, Offset, Sink, SinkFactory, apply};
 use crate::catalog::Catalog;
-use crate::change::Change;
+use crate::rows::change::Change;
 use crate::definition::Definition;
-use crate::document::{Document, Sourced};
-use crate::query::{Field, Filter, Ordering, Query, Test, plan, words};
-use crate::value::Value;
+use crate::rows::document::{Document, Sourced};
+use crate::sink::query::{Field, Filter, Ordering, Query, Test, plan, words};
+use crate::definition::value::Value;
 use futures_util::future::BoxFuture;
 use quokka_core::{EntityType, Partition, ShardId};
 use quokka_storage::store::Store;
@@ -77,7 +77,7 @@ macro_rules! sink_conformance {
             pages_hold_each_document_once
             documents_are_found_by_their_words
             documents_are_found_by_the_beginnings_of_words
-            groups_have_figures
+            groups_have_aggregates
             a_restriction_hides_other_documents
             sums_are_exact_or_refused
             long_texts_are_compared

@@ -1,8 +1,8 @@
 //! The `Sink` trait and its contract.
 
 use crate::definition::Definition;
-use crate::document::Document;
-use crate::query::{Field, Group, GroupQuery, Query, Test};
+use crate::rows::document::Document;
+use crate::sink::query::{Field, Group, GroupQuery, Query, Test};
 use async_trait::async_trait;
 use quokka_core::{EntityType, Partition, ShardId};
 use std::collections::{BTreeMap, HashMap};

@@ -17,8 +17,8 @@ use super::{
     Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, SourceIndex, Written,
 };
 use crate::definition::Definition;
-use crate::document::Document;
-use crate::query::{Field, GroupQuery, Ordering, Query, Test};
+use crate::rows::document::Document;
+use crate::sink::query::{Field, GroupQuery, Ordering, Query, Test};
 use async_trait::async_trait;
 use documents::Hit;
 use parking_lot::Mutex;

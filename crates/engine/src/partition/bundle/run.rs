@@ -310,11 +310,11 @@ impl BundleRun {
     }
 
     fn finish(mut self, plan: &Plan, bundles: &[Bundle]) -> GroupRun {
-        let (mut is_seen, mut writes) = (vec![false; self.entities.len()], Vec::new());
+        let (mut is_read, mut writes) = (vec![false; self.entities.len()], Vec::new());
         for (number, outcome) in self.outcomes.into_iter().enumerate() {
             let Some(outcome) = outcome else { continue };
             let Part { bundle, index, entity, reads } = plan.commands[number];
-            is_seen[entity] = true;
+            is_read[entity] = true;
             if !reads {
                 let command = bundles[bundle].commands[index].command.clone();
                 let request = self.filled.remove(&number).unwrap_or(command.request);
@@ -332,6 +332,6 @@ impl BundleRun {
             (bundle, Unrecorded { result, entities })
         });
         let BundleRun { entities, claims, left_out, .. } = self;
-        GroupRun { entities, is_read: is_seen, writes, claims, unrecorded: unrecorded.collect(), left_out }
+        GroupRun { entities, is_read, writes, claims, unrecorded: unrecorded.collect(), left_out }
     }
 }

@@ -478,9 +478,9 @@ impl<'g> Rounds<'g> {
             }
             guarded.extend(entities);
         }
-        let (mut entities, mut addresses, mut is_seen) =
+        let (mut entities, mut addresses, mut is_read) =
             (Vec::new(), Vec::new(), vec![false; kept.len()]);
-        guarded.into_iter().for_each(|at| is_seen[at] = true);
+        guarded.into_iter().for_each(|at| is_read[at] = true);
         for old in kept {
             let entity = &mut self.entities[old];
             addresses.push(Address {
@@ -494,7 +494,7 @@ impl<'g> Rounds<'g> {
             });
         }
         Ok((
-            GroupRun { entities, is_read: is_seen, writes, claims, unrecorded, left_out: self.left_out },
+            GroupRun { entities, is_read, writes, claims, unrecorded, left_out: self.left_out },
             addresses,
         ))
     }

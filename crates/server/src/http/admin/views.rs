@@ -7,7 +7,7 @@ use crate::http::routes::VIEW_PATH;
 use crate::http::state::App;
 use quokka_core::{EntityId, EntityType, Member, Version};
 use quokka_platform::access::{Access, Area, Right};
-use quokka_views::documents::type_of;
+use quokka_views::collection::documents::type_of;
 use quokka_views::status::ViewsStatus;
 use quokka_views::{DropError, ProgressRequest, Settle};
 use serde::Serialize;

@@ -191,10 +191,10 @@ impl Window {
         let bytes = u32::try_from(bytes.min(WINDOW_BYTES)).map_err(|_| Gone)?;
         // Neither semaphore is ever closed. The wait ends when earlier lines complete, or when the
         // whole task is dropped.
-        let _place = self.permits.clone().acquire_owned().await.map_err(|_| Gone)?;
+        let _permit = self.permits.clone().acquire_owned().await.map_err(|_| Gone)?;
         let _bytes = self.bytes.clone().acquire_many_owned(bytes).await.map_err(|_| Gone)?;
         let _throttle = self.throttle.acquire(singles).await;
-        Ok(Share { _permit: _place, _bytes, _throttle })
+        Ok(Share { _permit, _bytes, _throttle })
     }
 
     /// Waits until only the line that holds the newest share is in flight.

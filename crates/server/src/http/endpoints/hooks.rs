@@ -16,7 +16,7 @@ use quokka_engine::cluster::RequestSender;
 use quokka_engine::hooks;
 use quokka_engine::partition::{Command, CommandError, WhenFull};
 use quokka_platform::access::Access;
-use quokka_platform::calls::{Delivery, Hook, Unverified};
+use quokka_platform::hooks::{Delivery, Hook, Unverified};
 use quokka_platform::metrics::HookOutcome;
 use quokka_views::offload::offload;
 use std::time::SystemTime;

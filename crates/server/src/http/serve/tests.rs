@@ -109,7 +109,7 @@ pub async fn start_for(auth: &Auth) -> Server {
     );
     let js = js::Options::new(RandomKey::of(&LogIdentity::new([7; 32])));
     let views = quokka_views::Parts {
-        scan_max: quokka_views::scan::ROWS_DEFAULT_MAX,
+        scan_max: quokka_views::query::scan::ROWS_DEFAULT_MAX,
         poll: Duration::MAX,
         store: store.clone(),
         tail: feed.tail().clone(),

@@ -28,7 +28,7 @@ use quokka_maintenance::archive::status::Job;
 use quokka_maintenance::archive::{Archiver, Stopped};
 use quokka_maintenance::erasure::Eraser;
 use quokka_platform::access::{Access, Callers};
-use quokka_platform::calls::Hooks;
+use quokka_platform::hooks::Hooks;
 use quokka_platform::metrics::RequestMetrics;
 use quokka_storage::log::archive::Archive;
 use quokka_views::Views;

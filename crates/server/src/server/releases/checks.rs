@@ -11,7 +11,7 @@ use quokka_core::EntityType;
 use quokka_engine::rules::{Checked, RulesError, trial};
 use quokka_engine::tasks::{Unrunnable, unrunnable};
 use quokka_storage::store::OpenError;
-use quokka_views::documents;
+use quokka_views::collection::documents;
 
 /// The directory of the entity types, as messages name it.
 pub const DIRECTORY: &str = "entities/";

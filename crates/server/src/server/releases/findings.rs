@@ -10,8 +10,9 @@ use quokka_codegen::changes::{Change, Described, Verdict};
 use quokka_core::EntityType;
 use quokka_engine::hooks;
 use quokka_handler::HandlerSet;
-use quokka_platform::calls::Hooks;
-use quokka_views::{Definition, Module, generated};
+use quokka_platform::hooks::Hooks;
+use quokka_views::{Definition, Module};
+use quokka_views::code::generated;
 
 /// Something that an operator should know about new code.
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use quokka_engine::rules::{RuleActivator, Occasion};
 use quokka_engine::tasks::{Tasks, check_pending};
 use quokka_handler::js::LoadError;
 use quokka_platform::backoff::Backoff;
-use quokka_platform::calls::Hooks;
+use quokka_platform::hooks::Hooks;
 use quokka_storage::store::releases::{Pointer, ReleaseId};
 use quokka_views::{Arrival, Views};
 use std::sync::Arc;
@@ -147,7 +147,7 @@ impl Serving {
     /// Serves what the pointer names, as this node last read it.
     pub(super) async fn catch_up(&self) -> Result<Pointer, CodeError> {
         let _following = self.following.lock().await;
-        let (pointer, Parts { activator: keeper, views, tasks, .. }) = (self.known_pointer(), &self.parts);
+        let (pointer, Parts { activator, views, tasks, .. }) = (self.known_pointer(), &self.parts);
         self.before_releases.fetch_and(pointer.revision == 0, Ordering::Relaxed);
         let is_served = self.partitions().release() == pointer.id && views.release() == pointer.id;
         if !is_served {
@@ -158,7 +158,7 @@ impl Serving {
                     None => self.load_release(id, false).await?,
                 };
                 let found = self.findings(&code);
-                keeper.serve_release(code.handlers.clone(), id).await;
+                activator.serve_release(code.handlers.clone(), id).await;
                 views.serve(code.views, &code.handlers, Arrival::Release(id));
                 findings::report(found);
             } else if *self.requested_off.lock() == Some(pointer) {
@@ -227,7 +227,7 @@ impl Serving {
         occasion: Occasion,
         arrival: Arrival,
     ) -> Result<Vec<String>, CodeError> {
-        let Parts { loader, activator: keeper, views, .. } = &self.parts;
+        let Parts { loader, activator, views, .. } = &self.parts;
         let code = loader.with_tables(self.load_files().await?).await?;
         // In `quokka dev`, most saves change what callers see, and lints are shown with the tests.
         let (found, lints) = match loader.options.dev {
@@ -235,7 +235,7 @@ impl Serving {
             false => (self.findings(&code), findings::lints(&code).collect()),
         };
         // Boxed, or the futures that contain it would exceed the compiler's recursion limit.
-        let served = Box::pin(keeper.serve(&code.handlers, &occasion)).await;
+        let served = Box::pin(activator.serve(&code.handlers, &occasion)).await;
         let mut warnings =
             served.map_err(|error| CodeError::of_rules(error, &code.handlers, ""))?;
         *self.files.lock() = Some(code.manifest().digest());

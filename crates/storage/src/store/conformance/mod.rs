@@ -67,7 +67,7 @@ macro_rules! store_conformance {
             keys::ids_that_nearly_agree_are_different
             reads::newest_events_come_in_the_order_asked
             reads::commands_are_found_without_states
-            reads::places_are_exact
+            reads::positions_are_exact
             reads::what_takes_too_much_is_refused
             reads::versions_are_read_in_order
             reads::listings_hold_existing_entities_only

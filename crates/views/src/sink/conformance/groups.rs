@@ -1,10 +1,10 @@
 //! Conformance tests for groups and aggregates.
 
 use super::{Make, applied, definition, filter, keys, query_of, set, text, things};
-use crate::document::Sourced;
-use crate::query::{Aggregate, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Test};
+use crate::rows::document::Sourced;
+use crate::sink::query::{Aggregate, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Test};
 use crate::sink::Groups;
-use crate::value::Value;
+use crate::definition::value::Value;
 
 /// Sums of integers have arbitrary precision. Not every sink supports this.
 pub async fn sums_do_not_overflow(make: Make) {

@@ -3,9 +3,9 @@
 use super::pagination::{self, CursorKey, beyond};
 use super::totals::{COUNT, TotalTable, sum_column, values_column};
 use super::{Database, read_cell};
-use crate::query::{Field, Aggregate, Group, GroupField, GroupOrdering, GroupQuery};
+use crate::sink::query::{Field, Aggregate, Group, GroupField, GroupOrdering, GroupQuery};
 use crate::sink::{Groups, SinkError};
-use crate::value::{Kind, Value};
+use crate::definition::value::{Kind, Value};
 use quokka_storage::store::table::name;
 use quokka_storage::store::{Cells, Dialect};
 use sea_query::{Expr, Order, Query as Statement, SelectStatement};

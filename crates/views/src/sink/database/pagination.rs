@@ -1,7 +1,7 @@
 //! Keyset pagination: the SQL condition for the rows after a cursor.
 
 use super::sql;
-use crate::value::Value;
+use crate::definition::value::Value;
 use sea_query::{Condition, Expr, ExprTrait};
 
 /// One sort key, with its value in the last row of the previous page.

@@ -7,7 +7,7 @@
 use super::{DELETED, Database};
 use crate::definition::KEY;
 use crate::definition::{Definition, Total};
-use crate::query::{Field, Aggregate, GroupQuery};
+use crate::sink::query::{Field, Aggregate, GroupQuery};
 use quokka_core::EntityType;
 use quokka_storage::store::table::name;
 use quokka_storage::store::{Dialect, Sql, StoreError};

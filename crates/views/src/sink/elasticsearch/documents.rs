@@ -3,10 +3,10 @@
 use super::long_texts::{self, COMPARED_MAX};
 use super::{DELETED, EXACT, OFFSETS, ORIGIN, SearchSink, WORDS};
 use crate::definition::KEY;
-use crate::document::{Document, Origin};
-use crate::search;
+use crate::rows::document::{Document, Origin};
+use crate::definition::search;
 use crate::sink::{Contribution, SinkError};
-use crate::value::{Kind, Value};
+use crate::definition::value::{Kind, Value};
 use quokka_core::json::write_string;
 use serde::Deserialize;
 use serde_json::value::RawValue;

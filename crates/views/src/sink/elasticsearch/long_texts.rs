@@ -4,8 +4,8 @@
 //! string, and a hash of the whole string. The markers of a column sort by prefix, so every
 //! comparison on the column has an equivalent on the markers.
 
-use crate::query::Test;
-use crate::value::Value;
+use crate::sink::query::Test;
+use crate::definition::value::Value;
 use sha2::{Digest, Sha256};
 
 /// The longest string that the server indexes.

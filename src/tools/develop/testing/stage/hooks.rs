@@ -6,7 +6,7 @@ use hyper::header::{HeaderMap, HeaderName};
 use quokka_core::Invocation;
 use quokka_engine::hooks;
 use quokka_handler::js::test_file::Reply;
-use quokka_platform::calls::{Delivery, Scheme};
+use quokka_platform::hooks::{Delivery, Scheme};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};

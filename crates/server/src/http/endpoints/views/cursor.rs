@@ -8,9 +8,9 @@
 use crate::http::protocol::Problem;
 use quokka_core::LogIdentity;
 use quokka_core::token::{open_cursor, seal_cursor};
-use quokka_views::fields::Fields;
-use quokka_views::query::{Field, GroupField, GroupQuery, Ordering};
-use quokka_views::value::{Kind, Value};
+use quokka_views::query::fields::Fields;
+use quokka_views::sink::query::{Field, GroupField, GroupQuery, Ordering};
+use quokka_views::definition::value::{Kind, Value};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
@@ -135,7 +135,7 @@ pub(super) fn read_cursor(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quokka_views::query::{Aggregate, Filter, GroupOrdering};
+    use quokka_views::sink::query::{Aggregate, Filter, GroupOrdering};
 
     fn view(columns: &str) -> Fields {
         let definition = format!(r#"{{"from":["a"],"columns":{{{columns}}}}}"#);

@@ -15,11 +15,11 @@ use quokka_core::EntityKey;
 use quokka_engine::feed::EntityChanges;
 use quokka_platform::access::Access;
 use quokka_platform::metrics::count_live_query_run;
-use quokka_views::documents::type_of;
+use quokka_views::collection::documents::type_of;
 use quokka_views::offload::offload;
-use quokka_views::query::{Field, Test};
+use quokka_views::sink::query::{Field, Test};
 use quokka_views::sink::SinkError;
-use quokka_views::value::Value;
+use quokka_views::definition::value::Value;
 use quokka_views::{LiveView, Reads};
 use sha2::{Digest, Sha256};
 use std::fmt::{self, Debug, Write};
@@ -243,7 +243,7 @@ impl LiveQuery {
     pub async fn rerun(mut self, responses: watch::Sender<Option<QueryResult>>, joined: Arc<Notify>) {
         let (turns, mut notifications, mut failing_since) = (self.turn.clone(), None, None);
         let mut current = None;
-        let (asked_at, problem) = loop {
+        let (queried_at, problem) = loop {
             let waits_since = Instant::now();
             let mut turn = tokio::select! {
                 biased;
@@ -255,21 +255,21 @@ impl LiveQuery {
                 let cause = SinkError::new("another live query timed out on the same sink");
                 break (Instant::now(), Problem::sink(cause));
             }
-            let asked_at = Instant::now();
+            let queried_at = Instant::now();
             let queried = async {
                 self.renew(&mut notifications).await?;
                 self.run(Purpose::Update).await
             };
             let queried = queried.await;
             let is_unavailable = |problem: &Problem| problem.code() == Code::StorageUnavailable;
-            if queried.as_ref().is_err_and(is_unavailable) && asked_at.elapsed() >= FAILING_MAX {
+            if queried.as_ref().is_err_and(is_unavailable) && queried_at.elapsed() >= FAILING_MAX {
                 *turn = Some(Instant::now());
             }
             drop(turn);
             let (event, charge) = match queried {
                 Ok(result) => result,
-                Err(problem) if failing_since.get_or_insert(asked_at).elapsed() >= FAILING_MAX => {
-                    break (asked_at, problem);
+                Err(problem) if failing_since.get_or_insert(queried_at).elapsed() >= FAILING_MAX => {
+                    break (queried_at, problem);
                 }
                 Err(_) => {
                     sleep(RETRY_EVERY).await;
@@ -278,8 +278,8 @@ impl LiveQuery {
             };
             failing_since = None;
             current.replace(charge);
-            responses.send_replace(Some(QueryResult { queried_at: asked_at, event: Ok(event) }));
-            sleep(PAUSE_MIN.max(asked_at.elapsed() * REST_FACTOR)).await;
+            responses.send_replace(Some(QueryResult { queried_at, event: Ok(event) }));
+            sleep(PAUSE_MIN.max(queried_at.elapsed() * REST_FACTOR)).await;
             let changed = async {
                 match &mut notifications {
                     Some(Notifications::Rows(rows)) => drop(rows.changed().await),
@@ -295,6 +295,6 @@ impl LiveQuery {
             }
         };
         let event = Err(Arc::new(for_all_subscribers(problem)));
-        responses.send_replace(Some(QueryResult { queried_at: asked_at, event }));
+        responses.send_replace(Some(QueryResult { queried_at, event }));
     }
 }

@@ -9,14 +9,15 @@ use crate::http::protocol::{Code, Problem, request};
 use crate::http::state::App;
 use quokka_core::{EntityType, Json, LogIdentity};
 use quokka_platform::access::{Access, Right};
-use quokka_views::document::Document;
-use quokka_views::fields::Fields;
+use quokka_views::rows::document::Document;
+use quokka_views::query::fields::Fields;
 use quokka_views::offload::offload;
-use quokka_views::query::Group;
-use quokka_views::scan::{self, Budget, ScanPage};
-use quokka_views::index_or_scan::Select;
-use quokka_views::value::Value;
-use quokka_views::{LiveView, documents};
+use quokka_views::sink::query::Group;
+use quokka_views::query::scan::{self, Budget, ScanPage};
+use quokka_views::query::index_or_scan::Select;
+use quokka_views::definition::value::Value;
+use quokka_views::LiveView;
+use quokka_views::collection::documents;
 use std::sync::Arc;
 
 /// Runs a query without a server. `schema` is the state schema, if the view is that of a type.

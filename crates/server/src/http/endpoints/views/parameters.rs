@@ -3,13 +3,11 @@
 use crate::http::protocol::{Problem, request};
 use quokka_codegen::FOREIGN;
 use quokka_views::definition::Definition;
-use quokka_views::documents;
-use quokka_views::fields::{FieldError, Fields};
-use quokka_views::query::{
-    self, Field, Aggregate, Filter, GroupField, GroupOrdering, GroupQuery, Ordering, Test,
-};
-use quokka_views::index_or_scan::Selection;
-use quokka_views::value::{Kind, Value};
+use quokka_views::collection::documents;
+use quokka_views::query::fields::{FieldError, Fields};
+use quokka_views::sink::query::{self, Field, Aggregate, Filter, GroupField, GroupOrdering, GroupQuery, Ordering, Test};
+use quokka_views::query::index_or_scan::Selection;
+use quokka_views::definition::value::{Kind, Value};
 use std::borrow::Cow;
 
 /// The prefix of log tokens.

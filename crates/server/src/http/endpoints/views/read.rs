@@ -11,7 +11,7 @@ use crate::http::transport::Outgoing;
 use hyper::Method;
 use hyper::http::request::Parts;
 use quokka_platform::access::{Access, Right};
-use quokka_views::documents::{type_of, view_of};
+use quokka_views::collection::documents::{type_of, view_of};
 use std::sync::Arc;
 
 /// `GET /v1/views/{view}` and `GET /v1/views/{view}/{key}`.

@@ -6,7 +6,7 @@ use crate::http::state::App;
 use humantime_serde::re::humantime::parse_duration;
 use quokka_core::feed_token::Cut;
 use quokka_platform::access::{Access, Reach, Right};
-use quokka_views::documents::type_of;
+use quokka_views::collection::documents::type_of;
 use quokka_views::sink::SinkError;
 use quokka_views::{Behind, LiveView};
 use std::sync::Arc;

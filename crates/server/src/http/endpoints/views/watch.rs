@@ -19,7 +19,7 @@ use hyper::Method;
 use hyper::http::request::Parts;
 use quokka_core::Json;
 use quokka_platform::access::{Access, Right};
-use quokka_views::documents::type_of;
+use quokka_views::collection::documents::type_of;
 use quokka_views::offload::offload;
 use serde::Deserialize;
 use std::sync::Arc;

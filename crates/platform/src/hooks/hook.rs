@@ -1,0 +1,122 @@
+//! Turns an incoming webhook into a command. Each delivery has an entity of its own, so the unique
+//! keys of the log detect repeated deliveries.
+
+use crate::calls::exposed;
+use super::verify::{Scheme, Verifier};
+use arc_swap::ArcSwap;
+use data_encoding::HEXLOWER;
+use hyper::header::{CONTENT_TYPE, HeaderMap};
+use quokka_core::ids::ENTITY_ID_LIMIT;
+use quokka_core::tasks::is_form;
+use quokka_core::{CommandId, CommandName, EntityId, EntityType, Json};
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// One `[hooks.NAME]` section.
+#[derive(Clone)]
+pub struct Hook {
+    /// The last part of its path.
+    pub name: String,
+    /// Checks signatures.
+    pub verifier: Verifier,
+    /// The type of the entities of deliveries.
+    pub entity_type: EntityType,
+    /// The command that receives a delivery.
+    pub command: CommandName,
+    /// The lower-case names of the headers that the command receives.
+    pub expose: Vec<String>,
+}
+
+/// The command for one delivery.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Delivery {
+    /// The sender's id of the delivery, or its SHA-256 if it is not a valid entity id.
+    pub entity_id: EntityId,
+    /// An id that no client can send.
+    pub command_id: CommandId,
+    /// `{ body, headers }`.
+    pub request: Json,
+}
+
+impl Hook {
+    /// How its sender signs.
+    pub fn scheme(&self) -> &Scheme {
+        &self.verifier.scheme
+    }
+
+    /// The command for a verified request, or `None` if the request has no delivery id.
+    ///
+    /// The ids are stored, and must never change. They do not depend on the handlers, so a retry
+    /// after a deploy reaches the same entity.
+    pub fn delivery(&self, headers: &HeaderMap, body: &[u8]) -> Option<Delivery> {
+        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+        let id = self.scheme().delivery_id(headers, body)?;
+        let entity_id = EntityId::new(&id, ENTITY_ID_LIMIT)
+            .unwrap_or_else(|_| EntityId::trusted(&HEXLOWER.encode(&Sha256::digest(&id))));
+        let command_id = CommandId::of_hook(&self.name, &entity_id);
+        Some(Delivery { entity_id, command_id, request: self.request(headers, body) })
+    }
+
+    fn request(&self, headers: &HeaderMap, body: &[u8]) -> Json {
+        let shown = exposed(headers, &self.expose);
+        let Ok(text) = str::from_utf8(body) else {
+            return of_text(&String::from_utf8_lossy(body), &shown, true);
+        };
+        // Checked first, because text that is not one value could close the object below.
+        if serde_json::from_str::<IgnoredAny>(text).is_ok() {
+            let full = format!(r#"{{"body":{text},"headers":{}}}"#, shown.as_str());
+            return Json::canonical(full.as_bytes())
+                .unwrap_or_else(|_| of_text(text, &shown, true));
+        }
+        let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        match content_type.filter(|it| is_form(it)).map(|_| Json::from_serialize(&fields(body))) {
+            Some(Ok(form)) => Json::object([("body", form.as_str()), ("headers", shown.as_str())]),
+            Some(Err(_)) | None => of_text(text, &shown, false),
+        }
+    }
+}
+
+fn of_text(text: &str, headers: &Json, is_undecodable: bool) -> Json {
+    let mut body = String::new();
+    quokka_core::json::write_string(&mut body, text);
+    let flag = is_undecodable.then_some(("undecodable", "true"));
+    Json::object([("body", body.as_str()), ("headers", headers.as_str())].into_iter().chain(flag))
+}
+
+/// The fields of a form. A name that occurs more than once gets an array.
+fn fields(form: &[u8]) -> Map<String, Value> {
+    let mut all: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+    for (name, value) in url::form_urlencoded::parse(form) {
+        all.entry(name.into_owned()).or_default().push(value.into());
+    }
+    let one_or_all = |mut values: Vec<Value>| match values.len() {
+        1 => values.remove(0),
+        _ => values.into(),
+    };
+    all.into_iter().map(|(name, values)| (name, one_or_all(values))).collect()
+}
+
+/// The active hooks of a server.
+#[derive(Default)]
+pub struct Hooks(ArcSwap<BTreeMap<String, Arc<Hook>>>);
+
+impl Hooks {
+    /// Activates these hooks instead of the previous ones.
+    pub fn replace(&self, hooks: Vec<Hook>) {
+        let by_name = hooks.into_iter().map(|hook| (hook.name.clone(), Arc::new(hook)));
+        self.0.store(Arc::new(by_name.collect()));
+    }
+
+    /// Finds a hook by its name.
+    pub fn get(&self, name: &str) -> Option<Arc<Hook>> {
+        self.0.load().get(name).cloned()
+    }
+
+    /// All hooks.
+    pub fn all(&self) -> Vec<Arc<Hook>> {
+        self.0.load().values().cloned().collect()
+    }
+}

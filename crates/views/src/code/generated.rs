@@ -1,0 +1,257 @@
+//! Generates the view of a queryable type from its `query` export.
+//!
+//! The view has one row for each document, which is replaced whole by each event. Its mapper
+//! accepts every state: a value that does not fit its column is `null` there, and intact in the
+//! state.
+
+use crate::rows::change::{Change, INDEXED_MAX};
+use crate::definition::Total;
+use crate::definition::{COLUMN_MAX, DATABASE, Definition, KEY};
+use crate::collection::documents::{self, COMMITTED_AT, ID, METADATA, SHAPE, STATE, VERSION};
+use super::module::{Map, Mapped, Module};
+use crate::offload::offload;
+use crate::collection::paths::Paths;
+use crate::collection::state_schema::{Allowed, StateSchema};
+use crate::definition::value::{Kind, Value};
+use async_trait::async_trait;
+use quokka_core::ids::NAME_MAX;
+use quokka_core::{EntityType, Json, StoredEvent};
+use quokka_handler::js::{self, Problem};
+use quokka_handler::{HandlerSet, Handlers, HandlersUnavailable};
+use quokka_platform::metrics::count_unfit_values;
+use quokka_storage::log::Entry;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Part of the version of every generated view. Change it to rebuild them all.
+const MAPPER_VERSION: &str = "1";
+
+const EXAMPLE: &str = r#"{ columns: { price: "number" }, indexes: [["price"]] }"#;
+
+/// The `query` export.
+#[derive(Deserialize, Default)]
+#[serde(default, deny_unknown_fields)]
+struct Declaration {
+    indexes: Vec<Vec<String>>,
+    columns: BTreeMap<String, Kind>,
+    search: Vec<String>,
+    loose: bool,
+    sync: bool,
+    totals: Vec<Total>,
+}
+
+/// The views of all queryable types, or all errors in their `query` exports. The file of a Rust
+/// type's error is its name.
+pub fn modules(handlers: &HandlerSet) -> Result<Vec<Module>, Vec<Problem>> {
+    let (mut modules, mut problems) = (Vec::new(), Vec::new());
+    for (name, code) in handlers {
+        match code.query().map(|query| define(&**code, query)) {
+            None => {}
+            Some(Ok(definition)) => modules.push(module(name.as_str(), Arc::new(definition))),
+            Some(Err(errors)) => problems.extend(errors.into_iter().map(|it| problem(&**code, it))),
+        }
+    }
+    if problems.is_empty() { Ok(modules) } else { Err(problems) }
+}
+
+/// The generated view of a type, with this definition.
+pub fn module(entity_type: &str, definition: Arc<Definition>) -> Module {
+    let name = documents::view_of(entity_type);
+    let fields =
+        definition.columns.keys().filter(|name| !METADATA.iter().any(|(known, _)| known == name));
+    let paths = Paths::new(fields.map(|name| documents::steps(name)));
+    let map = Arc::new(Extractor { view: name.clone(), definition: definition.clone(), paths });
+    Module::compiled(name, MAPPER_VERSION, definition, map)
+}
+
+/// A warning for each column whose values, according to the state schema, may not fit.
+pub fn warnings(code: &dyn Handlers) -> Vec<String> {
+    let Some(Ok(definition)) = code.query().map(|query| define(code, query)) else {
+        return Vec::new();
+    };
+    let schema = StateSchema::new(code.description().schemas.state.as_ref());
+    let warning = |(name, column): (&String, &Kind)| {
+        let Allowed::Only { kind, may_not_fit } = schema.field(name) else { return None };
+        let values = match (*column, kind) {
+            _ if documents::is_metadata(name) => return None,
+            (Kind::String, Kind::String) if may_not_fit && definition.is_indexed(name) => {
+                format!("strings over {INDEXED_MAX} characters (set maxLength)")
+            }
+            (Kind::Integer, Kind::Integer) if may_not_fit => {
+                "integers beyond 64 bits (set minimum and maximum)".into()
+            }
+            (Kind::Time, Kind::Time) if may_not_fit => {
+                "strings that are not times (format is not enforced, so set pattern)".into()
+            }
+            (Kind::Number | Kind::Time, Kind::Integer)
+            | (Kind::Time, Kind::String)
+            | (Kind::String, Kind::Time) => return None,
+            _ if *column == kind => return None,
+            _ => format!("values that are not {}", column.expected()),
+        };
+        Some(format!(
+            "{}: the schema allows {values} in {name}, which queries treat as null",
+            code.entity_type()
+        ))
+    };
+    definition.columns.iter().filter_map(warning).collect()
+}
+
+fn problem(code: &dyn Handlers, message: String) -> Problem {
+    let (name, message) = (code.entity_type().as_str(), format!("query: {message}"));
+    let Some((file, source)) = code.module_source() else {
+        return Problem { file: name.to_owned(), place: None, message };
+    };
+    Problem { file: file.to_owned(), place: js::locate(source, &["const query"]), message }
+}
+
+fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> {
+    let mut reader = serde_json::Deserializer::from_str(query.as_str());
+    let declared: Declaration = serde_path_to_error::deserialize(&mut reader).map_err(|error| {
+        let text = error.to_string();
+        let reason = text.split(" at line ").next().unwrap_or_default();
+        vec![format!("{reason}; an example is {EXAMPLE}")]
+    })?;
+    let canonical = |names: &Vec<String>| -> Vec<String> {
+        names.iter().map(|name| documents::canonical(name).to_owned()).collect()
+    };
+    let total = |it: &Total| Total { by: canonical(&it.by), sum: canonical(&it.sum) };
+    let mut definition = Definition {
+        from: vec![code.entity_type().to_string()],
+        sink: DATABASE.into(),
+        columns: METADATA.map(|(name, kind)| (name.to_owned(), kind)).into(),
+        indexes: declared.indexes.iter().map(canonical).collect(),
+        search: canonical(&declared.search),
+        loose: declared.loose,
+        ttl: None,
+        sync: declared.sync,
+        scans: false,
+        totals: declared.totals.iter().map(total).collect(),
+        retain: false,
+    };
+    let schema = StateSchema::new(code.description().schemas.state.as_ref());
+    let typed =
+        declared.columns.iter().map(|(name, kind)| (documents::canonical(name), Some(*kind)));
+    let mut named: BTreeMap<&str, Option<Kind>> = typed.collect();
+    let of_totals = definition.totals.iter().flat_map(|total| total.by.iter().chain(&total.sum));
+    for name in definition.indexes.iter().flatten().chain(&definition.search).chain(of_totals) {
+        named.entry(name).or_default();
+    }
+    let mut errors = Vec::new();
+    for (name, kind) in named {
+        match kind_of(name, kind, &schema, &definition) {
+            Ok(kind) => _ = definition.columns.insert(name.to_owned(), kind),
+            Err(error) => errors.push(error),
+        }
+    }
+    if errors.is_empty() {
+        definition.index_totals();
+        let faults = [definition.layout_faults(), definition.total_faults()].concat();
+        errors.extend(faults.into_iter().map(|(_, message)| message));
+        errors.extend(name_errors(&definition));
+    }
+    if code.entity_type().as_str().len() >= NAME_MAX {
+        let max = NAME_MAX - 1;
+        errors.push(format!("the name of a queryable type can have at most {max} characters"));
+    }
+    if errors.is_empty() { Ok(definition) } else { Err(errors) }
+}
+
+/// The type of a column: as declared, or else from the schema.
+fn kind_of(
+    name: &str,
+    declared: Option<Kind>,
+    schema: &StateSchema,
+    definition: &Definition,
+) -> Result<Kind, String> {
+    if documents::is_metadata(name) {
+        let is_ambiguous = declared.is_some() || schema.declares(name);
+        return definition.columns.get(name).copied().filter(|_| !is_ambiguous).ok_or_else(|| {
+            let ends = if name == KEY || name == ID { ", which ends every index" } else { "" };
+            format!(
+                "{name} is the name of metadata{ends}; for a field of the state, write $.{name}"
+            )
+        });
+    }
+    documents::check_path(name)?;
+    match (declared, schema.field(name)) {
+        _ if name.starts_with('-') => {
+            Err(format!("remove the minus sign from {name}: an index serves both directions"))
+        }
+        (_, Allowed::Composite) => {
+            Err(format!("{name} is an array or object, which cannot be indexed or compared"))
+        }
+        (_, Allowed::Nothing(_)) => Err(format!("the state schema has no field {name}")),
+        (Some(Kind::Json), _) => {
+            Err(format!("{name} cannot be a json column: read it from {STATE}"))
+        }
+        (Some(kind), _) | (None, Allowed::Only { kind, .. }) => Ok(kind),
+        (None, _) if definition.search.iter().any(|searched| searched == name) => Ok(Kind::String),
+        (None, _) => Err(format!(
+            "the type of {name} is unknown: give it one in the state schema, or add columns: \
+             {{ {name:?}: TYPE }} with \"string\", \"number\", \"integer\", \"boolean\" or \
+             \"time\". Queries treat values of any other type as null"
+        )),
+    }
+}
+
+fn name_errors(definition: &Definition) -> Vec<String> {
+    let (mut taken, mut errors) = (BTreeMap::from([(KEY.to_owned(), KEY)]), Vec::new());
+    for column in definition.columns.keys() {
+        let name = documents::sql_name(column);
+        if !(1..=COLUMN_MAX).contains(&name.chars().count()) {
+            errors.push(format!("the SQL name of {column} must have 1 to {COLUMN_MAX} characters"));
+        } else if let Some(other) = taken.insert(name.clone(), column) {
+            errors.push(format!("{other} and {column} would both be named {name} in SQL"));
+        }
+    }
+    errors
+}
+
+/// Computes rows from states.
+struct Extractor {
+    view: EntityType,
+    definition: Arc<Definition>,
+    /// The columns that are not metadata.
+    paths: Paths,
+}
+
+impl Extractor {
+    fn change(&self, StoredEvent { event, committed_at }: &StoredEvent) -> Change {
+        let set = event.state.as_ref().map(|state| {
+            let mut fields = self.paths.extract(state.as_str()).into_iter();
+            let value = |(name, kind): (&String, &Kind)| match name.as_str() {
+                VERSION => Value::Integer(event.version as i64),
+                COMMITTED_AT => Value::Time(*committed_at),
+                STATE => Value::Json(state.as_str().to_owned()),
+                SHAPE => Value::Integer(event.shape.into()),
+                _ => self.fitting(name, *kind, fields.next().unwrap_or("null")),
+            };
+            self.definition.columns.iter().map(value).enumerate().collect()
+        });
+        Change { key: event.entity_id.to_string(), set }
+    }
+
+    fn fitting(&self, name: &str, kind: Kind, json: &str) -> Value {
+        let fits = |value: &Value| match value {
+            Value::Text(text) if text.len() > INDEXED_MAX && self.definition.is_indexed(name) => {
+                text.chars().count() <= INDEXED_MAX
+            }
+            _ => true,
+        };
+        documents::typed(kind, json).filter(fits).unwrap_or_else(|| {
+            count_unfit_values(&self.view);
+            Value::Null
+        })
+    }
+}
+
+#[async_trait]
+impl Map for Extractor {
+    async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable> {
+        let bytes = entries.iter().map(|entry| entry.event().weight()).sum();
+        let changes = entries.iter().map(|entry| Ok(vec![self.change(&entry.stored)]));
+        Ok(offload(bytes, || changes.collect()).await)
+    }
+}

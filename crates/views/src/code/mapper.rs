@@ -1,0 +1,251 @@
+//! Maps events to row changes. The view's function sees every state in the newest schema version of
+//! its type. A hand-written one sees a deletion only with `retain`. Otherwise that removes all
+//! contributions of the entity.
+
+use crate::rows::change::Change;
+use crate::rows::document::{Document, Sourced};
+use super::migrations::Migrations;
+use super::module::{Mapped, Module};
+use quokka_core::{EntityId, EntityKey, EntityType, Event, EventOutcome, SystemCommand, Version};
+use quokka_engine::partition::Partitions;
+use quokka_handler::{HandlersUnavailable, system_commands};
+use quokka_storage::log::{Entry, Sequence};
+use quokka_storage::store::{Content, StoreError};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+
+/// The initial and maximum number of events in a page of history, and its maximum size in bytes.
+const EVENTS_MIN: usize = 8;
+const EVENTS_MAX: usize = 500;
+const BYTES_MAX: usize = 8 << 20;
+
+/// Maps events for a view.
+#[derive(Clone, Copy)]
+pub(crate) struct Mapper<'m> {
+    pub module: &'m Module,
+    pub partitions: &'m Partitions,
+    pub migrations: &'m Migrations,
+    /// Events to omit from histories.
+    pub skipped: Option<&'m HashSet<(EntityKey, Version)>>,
+}
+
+/// How far back to read the history of an entity.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Since {
+    Ever,
+    LastDeletion,
+}
+
+/// Pages through the accepted events of an entity, newest first.
+struct History<'h> {
+    mapper: Mapper<'h>,
+    entity: &'h EntityKey,
+    since: Since,
+    next: Version,
+    limit: usize,
+}
+
+impl History<'_> {
+    async fn page(&mut self) -> Result<Option<Vec<Arc<Entry>>>, StoreError> {
+        if self.next == 0 {
+            return Ok(None);
+        }
+        let (log, sequence) =
+            (self.mapper.partitions.log(), Sequence::Entity(self.entity, Content::Whole));
+        let mut entries =
+            log.entries_down_from(&sequence, self.next, self.limit, BYTES_MAX).await?;
+        self.next = entries.last().map_or(0, |entry| entry.event().version - 1);
+        self.limit = EVENTS_MAX.min(self.limit * 4);
+        entries.retain(|entry| {
+            let position = (self.entity.clone(), entry.event().version);
+            entry.event().outcome == EventOutcome::Accepted
+                && self.mapper.skipped.is_none_or(|skipped| !skipped.contains(&position))
+        });
+        if self.since == Since::LastDeletion
+            && let Some(at) =
+                entries.iter().position(|it| self.mapper.module.is_undone_by(it.event()))
+        {
+            entries.truncate(at);
+            self.next = 0;
+        }
+        Ok(Some(entries))
+    }
+}
+
+fn unavailable(error: HandlersUnavailable) -> StoreError {
+    StoreError::Unavailable(error.to_string())
+}
+
+impl Mapper<'_> {
+    /// Maps a prefix of these accepted events: at least one, and all of them unless their changes
+    /// use too much memory.
+    pub async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, StoreError> {
+        self.map_up_to(entries, u32::MAX).await
+    }
+
+    /// Like `map`, but migrates states only up to this schema version.
+    async fn map_up_to(
+        &self,
+        entries: &[Arc<Entry>],
+        shape_max: u32,
+    ) -> Result<Mapped, StoreError> {
+        let shaped = self.in_shape(entries, shape_max).await?;
+        let is_mapped = |entry: &&Arc<Entry>| {
+            self.module.is_generated() || !self.module.is_undone_by(entry.event())
+        };
+        let given: Vec<Arc<Entry>> = shaped.iter().flatten().filter(is_mapped).cloned().collect();
+        let mut mapped = self.module.map.map_prefix(&given).await.map_err(unavailable)?.into_iter();
+        let changes = shaped.into_iter().map_while(|entry| match entry {
+            Ok(entry) if is_mapped(&&entry) => mapped.next(),
+            other => Some(other.map(|_| Vec::new())),
+        });
+        Ok(changes.collect())
+    }
+
+    async fn in_shape(
+        &self,
+        entries: &[Arc<Entry>],
+        shape_max: u32,
+    ) -> Result<Vec<Result<Arc<Entry>, String>>, StoreError> {
+        let mut shaped: Vec<_> = entries.iter().cloned().map(Ok).collect();
+        let known = self.partitions.log().catalog();
+        for (entity_type, rules) in &known.rules {
+            let is_behind = |entry: &Entry| {
+                entry.partition.entity_type == *entity_type
+                    && entry.event().shape < rules.shape.min(shape_max)
+                    && entry.event().state.is_some()
+            };
+            let behind: Vec<usize> =
+                (0..entries.len()).filter(|at| is_behind(&entries[*at])).collect();
+            if behind.is_empty() {
+                continue;
+            }
+            let Some(handlers) = self.migrations.of(entity_type).await? else {
+                continue;
+            };
+            let events: Vec<&Event> = behind.iter().map(|at| entries[*at].event()).collect();
+            let shape = handlers.description().shape.min(shape_max);
+            let made = system_commands::run(&*handlers, SystemCommand::Show, shape, &events)
+                .await
+                .map_err(unavailable)?;
+            for (at, made) in behind.into_iter().zip(made) {
+                shaped[at] = self.module.migrated(&entries[at], made.map(|it| it.state), shape);
+            }
+        }
+        Ok(shaped)
+    }
+
+    fn history<'h>(&'h self, entity: &'h EntityKey, since: Since, last: Version) -> History<'h> {
+        History { mapper: *self, entity, since, next: last, limit: EVENTS_MIN }
+    }
+
+    /// For a sink without a source index: the keys of the rows that an entity may have changed, up
+    /// to a version. It is unknown in which schema version the view saw an event, so the event is
+    /// mapped in each one since its own.
+    pub async fn keys(
+        &self,
+        entity: &EntityKey,
+        since: Since,
+        last: Version,
+    ) -> Result<BTreeSet<String>, StoreError> {
+        if self.module.is_generated() {
+            return Ok([entity.entity_id.to_string()].into());
+        }
+        let newest = self.partitions.log().rules(&entity.entity_type).shape;
+        let (mut history, mut keys) = (self.history(entity, since, last), BTreeSet::new());
+        while let Some(mut entries) = history.page().await? {
+            for shape in (0..=newest).rev() {
+                let mut rest = entries.as_slice();
+                while !rest.is_empty() {
+                    let mapped = self.map_up_to(rest, shape).await?;
+                    rest = &rest[mapped.len()..];
+                    keys.extend(mapped.into_iter().flatten().flatten().map(|change| change.key));
+                }
+                entries.retain(|entry| entry.event().shape < shape);
+            }
+        }
+        Ok(keys)
+    }
+
+    /// The next revision of a row, with only these sources, each up to its version. Whatever was
+    /// changed up to the time `removed_until` is rebuilt from their events. If `map` no longer
+    /// returns a change, the row can lose it, but never keeps one of another source.
+    pub async fn rebuild(
+        &self,
+        before: &Document,
+        sources: BTreeMap<String, (Version, i64)>,
+        removed_until: i64,
+    ) -> Result<Document, StoreError> {
+        let mut rebuilt = before.clone();
+        if before.origin.may_show(removed_until) {
+            rebuilt = Document::new(&before.key, self.module.definition.columns.len());
+            // A source with time 0 has contributed nothing.
+            for (source, (version, _)) in sources.iter().filter(|(_, (_, time))| *time > 0) {
+                let changes = self.changes_of(source, *version, &before.key).await?;
+                rebuilt.apply(&changes.iter().collect::<Vec<_>>());
+            }
+            rebuilt.keep_changes_after(removed_until, before);
+        }
+        let remapped = std::mem::replace(&mut rebuilt.origin.sources, sources);
+        for (source, (_, time)) in rebuilt.origin.sources.iter_mut().filter(|(_, it)| it.1 > 0) {
+            *time = remapped.get(source).map_or(0, |(_, time)| *time).max(*time);
+        }
+        rebuilt.revision = before.revision + 1;
+        Ok(rebuilt)
+    }
+
+    /// The changes that a source has made to a row since it was last deleted, oldest first.
+    async fn changes_of(
+        &self,
+        source: &str,
+        last: Version,
+        key: &str,
+    ) -> Result<Vec<Sourced>, StoreError> {
+        let Some(entity) = entity_of_source(source) else { return Ok(Vec::new()) };
+        let mut history = self.history(&entity, Since::LastDeletion, last);
+        let (mut changes, mut failures) = (Vec::new(), 0);
+        while let Some(entries) = history.page().await? {
+            let mut rest = entries.iter();
+            while rest.len() > 0 {
+                for (made, entry) in self.map(rest.as_slice()).await?.into_iter().zip(&mut rest) {
+                    failures += usize::from(made.is_err());
+                    let own = made.into_iter().flatten().filter(|made| made.key == key);
+                    changes.extend(own.map(|change| sourced(source, entry, change)));
+                }
+            }
+        }
+        if failures > 0 {
+            tracing::warn!(
+                view = %self.module.name,
+                %entity,
+                events = failures,
+                "a shared row was rebuilt without events on which map fails; fix the view"
+            );
+        }
+        changes.sort_by_key(|change| change.version);
+        Ok(changes)
+    }
+}
+
+/// Parses the name of a source.
+pub(crate) fn entity_of_source(source: &str) -> Option<EntityKey> {
+    let (entity_type, id) = source.split_once('/')?;
+    Some(EntityKey {
+        entity_type: EntityType::trusted(entity_type),
+        entity_id: EntityId::trusted(id),
+    })
+}
+
+/// Attaches the source event to a change.
+pub(crate) fn sourced(source: &str, entry: &Entry, change: Change) -> Sourced {
+    let event = entry.event();
+    // The events of a bundle share a commit time, and are ordered by their index.
+    let position = event.bundle.as_ref().map_or(0, |part| i64::from(part.index).min(999));
+    Sourced {
+        source: source.to_owned(),
+        version: event.version,
+        time: entry.stored.committed_at.saturating_mul(1000).saturating_add(position),
+        is_reshaping: SystemCommand::of(&event.command_id, &event.command).is_some(),
+        change,
+    }
+}

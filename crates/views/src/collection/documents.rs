@@ -1,0 +1,160 @@
+//! How the documents of a queryable type are named and addressed in their generated view.
+//!
+//! The view of the type `account` is `_account`, which no user can choose. Its columns are the
+//! metadata below, and fields of the state under their paths, such as `address.city`. The
+//! definition alone therefore says how to compute a row.
+
+use crate::definition::{Definition, KEY};
+use crate::rows::document::Document;
+use super::paths::Paths;
+use crate::definition::value::{Kind, Value};
+use quokka_core::EntityType;
+
+/// Another name for the key in queries.
+pub const ID: &str = "entity_id";
+/// The column of the entity's version.
+pub const VERSION: &str = "entity_version";
+/// The column of the commit time of that version.
+pub const COMMITTED_AT: &str = "committed_at";
+/// The column of the whole state.
+pub const STATE: &str = "entity_state";
+/// The column of the state's schema version.
+pub const SHAPE: &str = "entity_shape";
+/// The columns that every generated view has.
+pub const METADATA: [(&str, Kind); 4] = [
+    (VERSION, Kind::Integer),
+    (COMMITTED_AT, Kind::Time),
+    (STATE, Kind::Json),
+    (SHAPE, Kind::Integer),
+];
+/// Marks a name as a path in the state, even if it is also the name of metadata or a parameter.
+pub const IN_STATE: &str = "$.";
+
+/// The name of a type's generated view.
+pub fn view_of(entity_type: &str) -> EntityType {
+    EntityType::trusted(&format!("_{entity_type}"))
+}
+
+/// The type whose documents a view holds, or `None` if the view is hand-written.
+pub fn type_of(view: &str) -> Option<&str> {
+    view.strip_prefix('_')
+}
+
+/// Whether a name refers to metadata, unless it has the prefix [`IN_STATE`].
+pub fn is_metadata(name: &str) -> bool {
+    name == KEY || name == ID || METADATA.iter().any(|(known, _)| *known == name)
+}
+
+/// Returns a function that takes the version, commit time, state and schema version from a row of a
+/// generated view.
+pub fn metadata(definition: &Definition) -> impl Fn(&Document) -> [&Value; 4] + use<> {
+    let columns = [VERSION, COMMITTED_AT, STATE, SHAPE].map(|name| definition.column(name));
+    move |row| columns.map(|column| column.map_or(&Value::Null, |(at, _)| &row.values[at]))
+}
+
+/// The one spelling of a field's name: with [`IN_STATE`] only if it needs that.
+pub fn canonical(name: &str) -> &str {
+    name.strip_prefix(IN_STATE).filter(|path| !is_metadata(path)).unwrap_or(name)
+}
+
+/// The keys that lead to a field of the state.
+pub fn steps(name: &str) -> impl Iterator<Item = &str> {
+    name.strip_prefix(IN_STATE).unwrap_or(name).split('.')
+}
+
+/// Fails unless the name is a path of non-empty keys.
+pub fn check_path(name: &str) -> Result<(), String> {
+    if steps(name).any(str::is_empty) {
+        return Err(format!("{name:?} is not the path of a field, such as address.city"));
+    }
+    Ok(())
+}
+
+/// The JSON of a field in a canonical state. A missing field is `null`.
+pub fn extract<'s>(state: &'s str, name: &str) -> &'s str {
+    Paths::new([steps(name)]).extract(state)[0]
+}
+
+/// Converts JSON to a value of whatever type it has. Objects, arrays and integers above `i64::MAX`
+/// remain JSON.
+pub fn untyped(json: &str) -> Value {
+    let kind = match json.as_bytes().first() {
+        Some(b'"') => Kind::String,
+        Some(b't' | b'f') => Kind::Boolean,
+        Some(b'-' | b'0'..=b'9') if json.contains(['.', 'e', 'E']) => Kind::Number,
+        Some(b'-' | b'0'..=b'9') => Kind::Integer,
+        _ => Kind::Json,
+    };
+    kind.from_json(json).unwrap_or_else(|_| Value::Json(json.to_owned()))
+}
+
+/// Converts JSON to a column's type, or returns `None` if it does not fit. This accepts more than
+/// [`Kind::from_json`] does, because JSON Schema does.
+pub fn typed(kind: Kind, json: &str) -> Option<Value> {
+    kind.from_json(json).ok().or_else(|| match kind {
+        // 5.0 and 1e16 are integers.
+        Kind::Integer if json.contains(['.', 'e', 'E']) => {
+            let is_integer = |it: &f64| it.fract() == 0.0 && it.abs() < i64::MAX as f64;
+            json.parse().ok().filter(is_integer).map(|number| Value::Integer(number as i64))
+        }
+        // The years 1 and 9999 often stand for "always" and "never", so they must keep their order.
+        Kind::Time if json.starts_with("\"9999-12-3") => kind.from_text("9999-12-30T22:00:00Z"),
+        Kind::Time if json.starts_with("\"0") => {
+            kind.from_json(&json.replacen('0', "2", 1)).ok().map(|_| kind.least())
+        }
+        _ => None,
+    })
+}
+
+/// The SQL name of a column: `address.zipCode` becomes `address_zip_code`. Tables are created with
+/// these names, so the rule must not change.
+pub fn sql_name(column: &str) -> String {
+    let path = column.strip_prefix(IN_STATE).map(|path| format!("state.{path}"));
+    let (mut name, mut before) = (String::new(), '_');
+    for letter in path.as_deref().unwrap_or(column).chars() {
+        // MySQL allows no names with characters beyond the Basic Multilingual Plane.
+        let is_kept = letter.is_alphanumeric() && letter <= '\u{ffff}';
+        if !is_kept || (letter.is_uppercase() && (before.is_lowercase() || before.is_numeric())) {
+            name.push('_');
+        }
+        name.extend(letter.to_lowercase().filter(|_| is_kept));
+        before = letter;
+    }
+    name.split('_').filter(|word| !word.is_empty()).collect::<Vec<_>>().join("_")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_that_a_schema_accepts_fit_if_possible() {
+        for (kind, json, expected) in [
+            (Kind::Integer, "5.0", Some("5")),
+            (Kind::Integer, "1e16", Some("10000000000000000")),
+            (Kind::Integer, "5.5", None),
+            (Kind::Integer, "1e19", None),
+            (Kind::Integer, "9223372036854775808", None),
+            (Kind::Time, r#""9999-12-31T23:59:59Z""#, Some("9999-12-30T22:00:00.000000Z")),
+            (Kind::Time, r#""0001-01-01T00:00:00Z""#, Some("1000-01-01T00:00:00.000000Z")),
+            (Kind::Time, r#""0 days""#, None),
+        ] {
+            assert_eq!(typed(kind, json).and_then(|it| it.text()).as_deref(), expected, "{json}");
+        }
+    }
+
+    #[test]
+    fn sql_names_are_snake_case() {
+        for (column, expected) in [
+            ("address.zipCode", "address_zip_code"),
+            ("_id", "id"),
+            ("$.key", "state_key"),
+            ("URL", "url"),
+            ("a`b\"?c", "a_b_c"),
+            ("Größe", "größe"),
+            ("entity_state", "entity_state"),
+        ] {
+            assert_eq!(sql_name(column), expected);
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The `totals` of a view definition: aggregates that are stored with the rows.
+
+use super::{DATABASE, Definition, Fault, INDEX_COLUMNS_MAX, Total};
+use super::value::Kind;
+use std::collections::BTreeSet;
+
+/// The most totals of a view, and the most sums of a total.
+const TOTALS_MAX: usize = 4;
+const SUMS_MAX: usize = 8;
+
+impl Definition {
+    /// Indexes the strings that totals group by, because only indexed strings have a length limit.
+    pub(crate) fn index_totals(&mut self) {
+        for name in self.totals.iter().flat_map(|total| &total.by) {
+            if self.columns.get(name) == Some(&Kind::String) && !self.is_indexed(name) {
+                self.indexes.push(vec![name.clone()]);
+            }
+        }
+    }
+
+    /// Validates the totals, and returns all errors.
+    pub(crate) fn total_faults(&self) -> Vec<Fault<'_>> {
+        let mut faults = Vec::new();
+        let mut fail =
+            |message: String| faults.push((vec!["totals"], format!("totals: {message}")));
+        if self.totals.len() > TOTALS_MAX {
+            fail(format!("a view can have at most {TOTALS_MAX}"));
+        }
+        if !self.totals.is_empty() && self.sink != DATABASE {
+            fail(format!("only views in the sink {DATABASE:?} can have them"));
+        }
+        let groupable = [Kind::String, Kind::Integer, Kind::Boolean, Kind::Time];
+        for Total { by, sum } in &self.totals {
+            for (option, names, max, kinds, expected) in [
+                ("by", by, INDEX_COLUMNS_MAX, &groupable[..], "a string, integer, boolean or time"),
+                ("sum", sum, SUMS_MAX, &[Kind::Integer], "an integer, so that the sum is exact"),
+            ] {
+                if names.len() > max || BTreeSet::from_iter(names).len() < names.len() {
+                    fail(format!("{option} can name at most {max} columns, each once"));
+                }
+                for name in names {
+                    match self.columns.get(name) {
+                        None => fail(self.no_column(name)),
+                        Some(kind) if kinds.contains(kind) => {}
+                        Some(_) => {
+                            fail(format!("the column {name:?} in {option} must be {expected}"))
+                        }
+                    }
+                }
+            }
+        }
+        faults
+    }
+}

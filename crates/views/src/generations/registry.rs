@@ -1,0 +1,301 @@
+//! Tracks the generations of views: which exist, which are current, and which this node updates.
+
+use super::build;
+use crate::catalog::{Catalog, Generation, GenerationStatus};
+use crate::code::migrations::Migrations;
+use crate::code::module::Module;
+use crate::query::slots::QuerySlots;
+use crate::sink::SinkError;
+use super::versions::Arrival;
+use crate::views::{Inner, LiveView, Modules, Parts, Views};
+use arc_swap::ArcSwap;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use quokka_core::EntityType;
+use quokka_handler::HandlerSet;
+use quokka_platform::jobs::Job;
+use quokka_storage::store::{ServerPin, StoreError};
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// How often a node reloads the generations from the catalog.
+const REFRESH_EVERY: Duration = Duration::from_secs(1);
+/// How long the owner of a view has to confirm that it updates the view, and after how many
+/// consecutive failures other nodes take over.
+const REQUEST_MAX: Duration = Duration::from_millis(500);
+const UNCONFIRMED_MIN: u32 = 3;
+
+impl Views {
+    /// Starts updating the views that this node owns. For the arguments, see [`Views::serve`].
+    pub fn start(
+        parts: Parts,
+        modules: Vec<Module>,
+        handlers: &HandlerSet,
+        arrival: Arrival,
+    ) -> Views {
+        let inner = Inner {
+            catalog: Catalog::new(parts.store.clone()),
+            migrations: Arc::new(Migrations::new(
+                parts.store.clone(),
+                parts.partitions.clone(),
+                parts.js.clone(),
+            )),
+            parts,
+            modules: ArcSwap::default(),
+            requested: Mutex::default(),
+            superseded: Mutex::default(),
+            live: ArcSwap::default(),
+            unavailable: ArcSwap::default(),
+            update_tasks: Mutex::default(),
+            without_updater: Mutex::default(),
+            slow: Mutex::default(),
+            queries: QuerySlots::default(),
+            filled: Mutex::default(),
+            own_generations: Mutex::default(),
+            watchers: Mutex::default(),
+            restarts: AtomicBool::new(false),
+            refresh_now: Notify::new(),
+            refreshes: watch::Sender::new(0),
+            stop: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+        };
+        let views = Views(Arc::new(inner));
+        views.serve(modules, handlers, arrival);
+        let running = views.clone();
+        views.0.tasks.spawn(Job::Views.run(move || running.clone().run()));
+        views
+    }
+
+    /// Restarts the updaters of this node. They recreate their SQL views, which belong to the
+    /// database user who created them.
+    pub fn restart(&self) {
+        self.0.restarts.store(true, Ordering::Release);
+        self.0.refresh_now.notify_one();
+    }
+
+    /// Waits until the views were refreshed with the newest code, but at most for `wait_max`: the
+    /// database may hang, and commands do not depend on views.
+    pub async fn wait_until_ready(&self, wait_max: Duration) {
+        let mut refreshes = self.0.refreshes.subscribe();
+        let is_ready = |_: &u64| self.0.modules.load().is_refreshed.load(Ordering::Acquire);
+        let _ = timeout(wait_max, refreshes.wait_for(is_ready)).await;
+    }
+
+    /// Whether this node has code for a view, even if the view is not live yet.
+    pub fn has_code(&self, view: &str) -> bool {
+        self.0.modules.load().by_name.contains_key(view)
+    }
+
+    /// Waits until a newly loaded view is live, but at most for `wait_max`.
+    pub async fn wait_for_view(&self, view: &str, wait_max: Duration) {
+        let mut refreshes = self.0.refreshes.subscribe();
+        let shown =
+            async { while !self.live().contains_key(view) && refreshes.changed().await.is_ok() {} };
+        let _ = timeout(wait_max, shown).await;
+    }
+
+    /// Stops all updaters, which save their offsets.
+    pub async fn stop(&self) {
+        self.0.stop.cancel();
+        self.0.tasks.close();
+        self.0.tasks.wait().await;
+    }
+
+    /// Refreshes the generations periodically.
+    async fn run(self) {
+        let inner = &self.0;
+        let (mut is_prepared, mut is_failing, mut inserted) = (false, false, Arc::default());
+        let mut pin = ServerPin::now();
+        while !inner.stop.is_cancelled() {
+            let restarts = inner.restarts.swap(false, Ordering::AcqRel);
+            if restarts || inner.parts.store.has_server_changed(pin) {
+                // Rows, offsets, generations and even tables may be lost.
+                (pin, is_prepared) = (ServerPin::now(), false);
+                self.update_tasks().clear();
+                inner.filled.lock().clear();
+            }
+            let modules = inner.modules.load_full();
+            if !modules.by_name.is_empty() || !inner.live.load().is_empty() {
+                // The feed and the views share one poller of the log.
+                inner.parts.tail.poll_within(inner.parts.poll);
+                let refreshed = async {
+                    if !std::mem::replace(&mut is_prepared, true) {
+                        inner.catalog.prepare().await.inspect_err(|_| is_prepared = false)?;
+                    }
+                    let is_inserted = if Arc::ptr_eq(&inserted, &modules) {
+                        Ok(true)
+                    } else {
+                        self.insert_changed(&modules).await
+                    };
+                    if matches!(is_inserted, Ok(true)) {
+                        inserted = modules.clone();
+                    }
+                    self.refresh(&modules).await.and(is_inserted.map(drop))
+                };
+                match pin.scope(refreshed).await {
+                    Ok(()) => is_failing = false,
+                    Err(error) if !std::mem::replace(&mut is_failing, true) => {
+                        tracing::warn!(%error, "cannot load the views; retrying")
+                    }
+                    Err(_) => {}
+                }
+            }
+            modules.is_refreshed.store(true, Ordering::Release);
+            inner.refreshes.send_modify(|count| *count += 1);
+            tokio::select! {
+                () = inner.refresh_now.notified() => {}
+                () = sleep(REFRESH_EVERY) => {}
+                () = inner.stop.cancelled() => {}
+            }
+        }
+    }
+
+    /// Reloads the generations, publishes the current ones to readers, and runs tasks for those
+    /// that this node should update.
+    async fn refresh(&self, modules: &Modules) -> Result<(), StoreError> {
+        let mut generations = self.0.catalog.generations().await?;
+        for (view, module) in &modules.by_name {
+            let newest = generations.get(view).and_then(|generations| generations.first());
+            if self.is_missing(modules, module, newest) {
+                self.insert_own(modules, module, newest).await?;
+            }
+        }
+        generations.retain(|view, _| modules.by_name.contains_key(view));
+        let before = self.0.live.load_full();
+        let without_updater = self.without_updater(before.values()).await;
+        let (mut live, mut unavailable) = (BTreeMap::new(), BTreeMap::new());
+        let mut to_update = Vec::new();
+        for (view, generations) in generations {
+            let newest_with = |status| {
+                generations.iter().find(|generation: &&Generation| generation.status == status)
+            };
+            let Some(current) = newest_with(GenerationStatus::Current) else {
+                // A failover may also have lost which generation is current.
+                if let Some(newest) = generations.first() {
+                    self.0.catalog.make_current(&view, newest.number).await?;
+                }
+                continue;
+            };
+            let building = newest_with(GenerationStatus::Building);
+            if self.0.parts.owners.is_own(&view) || without_updater.contains(&view) {
+                // If several are being built, only the newest will ever become current.
+                let is_wanted = |generation: &&Generation| {
+                    generation.status != GenerationStatus::Building
+                        || building.is_some_and(|newest| newest.number == generation.number)
+                };
+                let wanted = generations.iter().filter(is_wanted).cloned();
+                to_update.extend(wanted.map(|generation| (view.clone(), generation)));
+            }
+            match self.live_view(&view, current, building, before.get(&view)).await {
+                Ok(shown) => _ = live.insert(view, Arc::new(shown)),
+                Err(error) => _ = unavailable.insert(view, error.to_string()),
+            }
+        }
+        self.0.live.store(Arc::new(live));
+        self.0.unavailable.store(Arc::new(unavailable));
+        self.run_update_tasks(to_update);
+        Ok(())
+    }
+
+    /// Builds the readers' handle to a view. `before` is the previous handle.
+    async fn live_view(
+        &self,
+        view: &EntityType,
+        current: &Generation,
+        building: Option<&Generation>,
+        before: Option<&Arc<LiveView>>,
+    ) -> Result<LiveView, SinkError> {
+        let is_same = |before: &&Arc<LiveView>| {
+            before.generation == current.number && before.definition == current.definition
+        };
+        let sink = match before.filter(is_same) {
+            Some(before) => before.sink.clone(),
+            None => {
+                let sink = self.sink(view, current)?;
+                // The updater also prepares the sink, and reports any error. The timeout keeps a
+                // hanging sink from blocking other views.
+                let prepared = sink.clone();
+                let preparing = tokio::spawn(async move { prepared.prepare().await });
+                let _ = timeout(REQUEST_MAX, preparing).await;
+                sink
+            }
+        };
+        Ok(LiveView {
+            name: view.clone(),
+            generation: current.number,
+            definition: current.definition.clone(),
+            sink,
+            reason: current.reason.clone(),
+            building: building.cloned(),
+        })
+    }
+
+    /// Starts and stops tasks so that this node updates exactly these generations.
+    fn run_update_tasks(&self, to_update: Vec<(EntityType, Generation)>) {
+        let mut tasks = self.update_tasks();
+        tasks.retain(|(view, number), task| {
+            let generation = to_update
+                .iter()
+                .find(|(name, generation)| name == view && generation.number == *number);
+            let is_kept = generation.is_some() && !task.has_ended();
+            if let Some((_, generation)) = generation {
+                task.set_status(generation.status);
+                task.reason.send_replace(generation.reason.clone());
+            }
+            is_kept
+        });
+        for (view, generation) in to_update {
+            tasks
+                .entry((view.clone(), generation.number))
+                .or_insert_with(|| build::start(self.clone(), view, generation));
+        }
+    }
+
+    /// The views that their owners do not update, because the owner is down or lacks the code. This
+    /// node has the code, so it takes over.
+    async fn without_updater(
+        &self,
+        views: impl Iterator<Item = &Arc<LiveView>>,
+    ) -> HashSet<EntityType> {
+        let others = views.filter(|view| !self.0.parts.owners.is_own(&view.name));
+        let requests = others.map(|view| async {
+            let request = view.progress_request(&[], Instant::now());
+            let is_updated = timeout(REQUEST_MAX, self.0.parts.owners.ask(&request)).await;
+            (view.name.clone(), is_updated.ok().flatten() == Some(true))
+        });
+        let responses = join_all(requests).await;
+        let mut without_updater = self.0.without_updater.lock();
+        *without_updater = responses
+            .into_iter()
+            .map(|(view, is_updated)| {
+                let times = if is_updated {
+                    0
+                } else {
+                    without_updater.get(&view).copied().unwrap_or(0) + 1
+                };
+                (view, times)
+            })
+            .collect();
+        without_updater
+            .iter()
+            .filter(|(_, times)| **times >= UNCONFIRMED_MIN)
+            .map(|(view, _)| view.clone())
+            .collect()
+    }
+
+    /// Rebuilds a view alongside its current generation, and returns the number of the new one. A
+    /// build in progress is reused, unless it has stopped.
+    pub async fn rebuild(&self, view: &LiveView) -> Result<u32, StoreError> {
+        match &view.building {
+            Some(building) if building.reason.is_none() => Ok(building.number),
+            Some(stopped) => self.replace_generation(&view.name, stopped.number).await,
+            None => self.replace_generation(&view.name, view.generation).await,
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Runs a query: resolves its fields, and uses an index of the sink or a bounded scan.
+//!
+//! The queries that a sink runs, and the choice of their index, are in [`crate::sink::query`].
+
+pub(crate) mod slots;
+pub mod scan;
+pub(crate) mod relevance;
+pub mod index_or_scan;
+pub mod fields;

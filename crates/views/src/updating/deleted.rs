@@ -1,0 +1,129 @@
+//! Removes the contributions of deleted entities from a view.
+//!
+//! Each row that such an entity has changed is rebuilt from its other sources, and from the
+//! entity's events since it was recreated. This is idempotent, and may run after later events.
+
+use crate::rows::document::Document;
+use crate::rows::journal::Recording;
+use crate::code::mapper::{Mapper, Since};
+use crate::sink::{Read, Sink};
+use futures_util::future::try_join_all;
+use quokka_core::{EntityKey, Version};
+use quokka_storage::store::StoreError;
+use std::collections::{BTreeMap, HashMap};
+
+/// The most histories and rows that are read at once.
+const HISTORIES_MAX: usize = 8;
+const DOCUMENTS_MAX: usize = 500;
+/// The most attempts after write conflicts.
+const ATTEMPTS_MAX: usize = 100;
+
+/// An entity, and the version that deleted it.
+pub(crate) type Deletion = (EntityKey, Version);
+
+fn failed(error: &dyn std::fmt::Display) -> StoreError {
+    StoreError::Unavailable(error.to_string())
+}
+
+/// Applies deletions. Returns those for which the sink rejects a row, with the reasons.
+pub(crate) async fn take_out(
+    mapper: Mapper<'_>,
+    sink: &dyn Sink,
+    deletions: &[Deletion],
+    mut recording: Recording<'_>,
+) -> Result<HashMap<Deletion, String>, StoreError> {
+    if deletions.is_empty() {
+        return Ok(HashMap::new());
+    }
+    // Another updater may have used a later schema version.
+    mapper.partitions.log().refresh_catalog().await?;
+    let by_key = rows_of(mapper, sink, deletions).await?;
+    let keys: Vec<&str> = by_key.keys().map(String::as_str).collect();
+    let (mut keys, mut refused, mut attempts) = (keys.as_slice(), HashMap::new(), 0);
+    while !keys.is_empty() {
+        let page = &keys[..keys.len().min(DOCUMENTS_MAX)];
+        let Read { documents, asked } = sink.read(page).await.map_err(|error| failed(&error))?;
+        let mut changed = Vec::new();
+        for document in &documents {
+            let deletions = by_key.get(&document.key).map_or(&[][..], Vec::as_slice);
+            let applied = |of: &EntityKey| document.origin.version_of(&of.to_string());
+            if deletions.iter().any(|(entity, version)| *version <= applied(entity)) {
+                recording.add_gap();
+            }
+            let Some(rebuilt) = without(mapper, document, deletions).await? else { continue };
+            recording.add(document);
+            recording.add(&rebuilt);
+            changed.push(rebuilt);
+        }
+        changed.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+        if !changed.is_empty() {
+            let written = sink.write(&changed).await.map_err(|error| failed(&error))?;
+            for (key, reason) in written.refused {
+                let deletions = by_key.get(&key).into_iter().flatten();
+                refused.extend(deletions.map(|deletion| ((*deletion).clone(), reason.clone())));
+            }
+            attempts = if written.has_conflicts { attempts + 1 } else { 0 };
+            match attempts {
+                0 => {}
+                ATTEMPTS_MAX => {
+                    return Err(failed(&"too many write conflicts on rows of a view"));
+                }
+                _ => continue,
+            }
+        }
+        keys = &keys[asked.clamp(1, page.len())..];
+    }
+    Ok(refused)
+}
+
+/// The keys of the rows that the deleted entities may have changed, each with their deletions.
+async fn rows_of<'d>(
+    mapper: Mapper<'_>,
+    sink: &dyn Sink,
+    deletions: &'d [Deletion],
+) -> Result<BTreeMap<String, Vec<&'d Deletion>>, StoreError> {
+    let mut by_key: BTreeMap<String, Vec<&Deletion>> = BTreeMap::new();
+    if let Some(index) = sink.source_index() {
+        let mut by_source: HashMap<String, Vec<&Deletion>> = HashMap::new();
+        for deletion in deletions {
+            by_source.entry(deletion.0.to_string()).or_default().push(deletion);
+        }
+        let sources = Vec::from_iter(by_source.keys().cloned());
+        for row in index.rows_of(&sources).await.map_err(|error| failed(&error))? {
+            by_key
+                .entry(row.key)
+                .or_default()
+                .extend(by_source.get(&row.source).into_iter().flatten());
+        }
+        return Ok(by_key);
+    }
+    for deletions in deletions.chunks(HISTORIES_MAX) {
+        let keys = deletions
+            .iter()
+            .map(|(entity, version)| mapper.keys(entity, Since::LastDeletion, version - 1));
+        for (deletion, keys) in deletions.iter().zip(try_join_all(keys).await?) {
+            keys.into_iter().for_each(|key| by_key.entry(key).or_default().push(deletion));
+        }
+    }
+    Ok(by_key)
+}
+
+/// The next revision of a row, or `None` if the deleted entities contribute nothing to it.
+async fn without(
+    mapper: Mapper<'_>,
+    before: &Document,
+    deletions: &[&Deletion],
+) -> Result<Option<Document>, StoreError> {
+    let (mut sources, mut removed_until) = (before.origin.sources.clone(), 0);
+    for (entity, deleted) in deletions {
+        let Some((version, time)) = sources.get_mut(&entity.to_string()) else { continue };
+        removed_until = removed_until.max(*time);
+        if *version <= *deleted {
+            (*version, *time) = (*deleted, 0);
+        }
+    }
+    if removed_until == 0 {
+        return Ok(None);
+    }
+    mapper.rebuild(before, sources, removed_until).await.map(Some)
+}

@@ -1,0 +1,47 @@
+//! The error of updating, auditing or erasing from a view.
+
+use crate::sink::SinkError;
+use quokka_handler::HandlersUnavailable;
+use quokka_storage::store::StoreError;
+
+/// The most entities that may have dead letters. Beyond that, the view is considered broken and
+/// stops.
+pub(crate) const STUCK_MAX: usize = 10_000;
+
+/// Why the updates of a view have stopped.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum Stopped {
+    /// The database, the sink or the handler process is unavailable. The view recovers
+    /// automatically.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The log is not the one that the view was built from, because a backup was restored.
+    #[error(
+        "the log at {0} differs from the one that the view was built from: the database was \
+         restored, and the view is being rebuilt"
+    )]
+    OtherLog(String),
+    /// Too many entities have dead letters. Erasures match the stored text, so it must not change.
+    #[error(
+        "events of more than {STUCK_MAX} entities could not be taken; fix the view, or skip them"
+    )]
+    TooManyDeadLetters,
+}
+
+impl From<StoreError> for Stopped {
+    fn from(error: StoreError) -> Stopped {
+        Stopped::Unavailable(error.to_string())
+    }
+}
+
+impl From<SinkError> for Stopped {
+    fn from(error: SinkError) -> Stopped {
+        Stopped::Unavailable(error.to_string())
+    }
+}
+
+impl From<HandlersUnavailable> for Stopped {
+    fn from(error: HandlersUnavailable) -> Stopped {
+        Stopped::Unavailable(error.to_string())
+    }
+}

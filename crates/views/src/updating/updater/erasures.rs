@@ -1,0 +1,68 @@
+//! How an updater respects erasures: see [`crate::sink::fence`].
+
+use super::{Parts, Stopped, Updater};
+use crate::rows::document::Sourced;
+use crate::sink::fence::{self, Fence};
+use crate::code::mapper::entity_of_source;
+use crate::updating::remove_source::{remove_entries, remove_source, sources_of};
+use quokka_core::{EntityId, EntityKey, Partition};
+use quokka_storage::store::prune;
+use std::collections::{BTreeSet, HashMap};
+
+/// How many entities are looked up at once.
+const ENTITIES_MAX: usize = 200;
+
+impl Updater {
+    /// Reloads the fence. Returns whether an erasure has raised it.
+    pub(super) async fn reload_fence(&mut self) -> Result<bool, Stopped> {
+        let Parts { store, sink, tail, .. } = &self.parts;
+        let fence = Fence::load(&**store).await?;
+        if fence.number == self.fence.number {
+            return Ok(false);
+        }
+        // An erasure may have begun and ended since the last load, and this node may not know yet.
+        tail.log().refresh_catalog().await?;
+        tail.recent().forget();
+        let own = |partition| self.offsets.get(partition).map_or(0, |offset| offset.event_id);
+        let stored = sink.offsets().await?;
+        if stored.iter().any(|(partition, stored)| stored.event_id > own(partition)) {
+            return Err(Stopped::Unavailable("another node updated the view concurrently".into()));
+        }
+        self.fenced = sink.fenced(fence.number);
+        self.fence = fence;
+        Ok(true)
+    }
+
+    /// Runs after a write to a sink without a fence. If an erasure has raised the fence, removes
+    /// closed entities from the written rows, and fails as a fenced write would have.
+    pub(super) async fn check_fence(&self, changes: &[Sourced]) -> Result<(), Stopped> {
+        let Parts { store, sink, tail, .. } = &self.parts;
+        if self.fenced.is_some()
+            || changes.is_empty()
+            || fence::number(&**store).await? == self.fence.number
+        {
+            return Ok(());
+        }
+        let keys = changes.iter().map(|sourced| sourced.change.key.clone()).collect();
+        let mut written: HashMap<Partition, HashMap<EntityKey, BTreeSet<String>>> = HashMap::new();
+        for (key, sources) in sources_of(&**sink, &keys).await? {
+            for entity in sources.iter().filter_map(|source| entity_of_source(source)) {
+                let of_partition = written.entry(tail.log().partition_of(&entity)).or_default();
+                of_partition.entry(entity).or_default().insert(key.clone());
+            }
+        }
+        for (partition, keys) in written {
+            let ids: Vec<EntityId> = keys.keys().map(|entity| entity.entity_id.clone()).collect();
+            for ids in ids.chunks(ENTITIES_MAX) {
+                let newest = prune::needed(&**store, &partition.entity_type, ids).await?;
+                for (entity, keys) in &keys {
+                    if newest.get(&entity.entity_id).is_some_and(|(_, is_closed)| *is_closed) {
+                        remove_source(&**store, self.mapper(), &**sink, keys, entity).await?;
+                        remove_entries(&**sink, keys, entity).await?;
+                    }
+                }
+            }
+        }
+        Err(Stopped::Unavailable("an entity was erased during a write to the view".into()))
+    }
+}

@@ -1,0 +1,198 @@
+//! Fills a new generation of a generated view from the newest states, instead of replaying the log.
+//!
+//! The updater notes the heads of the log, copies the newest event of every entity, and then saves
+//! those heads as its offsets. Each row is then at least as new as the offsets, and applying a
+//! later event again changes nothing. An interrupted copy starts again from the first id.
+//!
+//! A newest state may be stored as many patches. After a change of the definition, the rows of the
+//! previous generation therefore serve as a cache. A plain rebuild trusts only the log.
+
+use super::{BYTES_MAX, EVENTS_MAX, Parts, Stopped, Updater, fingerprint, types_of};
+use crate::rows::document::Document;
+use crate::collection::documents;
+use crate::sink::{Offset, Read};
+use crate::definition::value::Value;
+use quokka_core::{
+    CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json,
+    Partition, EventPosition, ShardId, StoredEvent,
+};
+use quokka_storage::log::Entry;
+use quokka_storage::store::scan;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+/// The progress of the copy.
+pub(super) struct Seed {
+    entity_type: EntityType,
+    /// The end of the log before the first entity was read.
+    heads: HashMap<Partition, Offset>,
+    /// The entities up to this id have been copied.
+    after: EntityId,
+    /// The next page, if it was read while the previous one was written.
+    ahead: Option<Page>,
+}
+
+/// The newest events of consecutive entities.
+struct Page {
+    entries: Vec<Arc<Entry>>,
+    /// The last id that it covers, or `None` if no entities were left.
+    last: Option<EntityId>,
+    /// The fence under which it was read.
+    fence: u64,
+}
+
+impl Seed {
+    /// Starts the copy if the view is generated and has no offsets yet.
+    ///
+    /// Without offsets, nothing would reveal that the log has lost copied events. So the copy first
+    /// saves the offset 0 with the number of losses so far. This removes it from `offsets`.
+    pub async fn begin(
+        parts: &Parts,
+        offsets: &mut HashMap<Partition, Offset>,
+        restored: u64,
+    ) -> Result<Option<Seed>, Stopped> {
+        let entity_type = types_of(&parts.module.definition).pop();
+        let Some(entity_type) = entity_type.filter(|_| parts.module.is_generated()) else {
+            return Ok(None);
+        };
+        let partition = |shard| Partition { entity_type: entity_type.clone(), shard };
+        let (first, start) =
+            (partition(ShardId(0)), Offset { event_id: 0, fingerprint: restored.to_string() });
+        if offsets.get(&first).is_some_and(|stored| stored.event_id == 0)
+            && offsets.remove(&first).is_some_and(|stored| stored != start)
+        {
+            return Err(Stopped::OtherLog(first.to_string()));
+        }
+        if !offsets.is_empty() {
+            return Ok(None);
+        }
+        let mut heads = HashMap::new();
+        for partition in (0..parts.store.shards().get()).map(ShardId).map(partition) {
+            let event_id = parts.tail.recent().head(&partition);
+            if event_id > 0
+                && let Some(last) =
+                    parts.tail.read(&partition, (event_id - 1, event_id), 1, 1).await?.first()
+            {
+                let fingerprint = fingerprint(&last.stored, restored);
+                heads.insert(partition, Offset { event_id, fingerprint });
+            }
+        }
+        if heads.is_empty() {
+            return Ok(None);
+        }
+        parts.sink.save(&[(first, start)]).await?;
+        Ok(Some(Seed { entity_type, heads, after: EntityId::trusted(""), ahead: None }))
+    }
+}
+
+impl Updater {
+    /// Copies the next page, or ends the copy. Returns a positive number, as work remains.
+    pub(super) async fn seed_next(&mut self) -> Result<usize, Stopped> {
+        let Some(seed) = &mut self.seed else { return Ok(1) };
+        let (entity_type, after) = (seed.entity_type.clone(), seed.after.clone());
+        let page = match seed.ahead.take().filter(|page| page.fence == self.fence.number) {
+            Some(page) => page,
+            None => self.newest_after(&entity_type, &after).await?,
+        };
+        let Some(last) = page.last else {
+            self.offsets = self.seed.take().map(|seed| seed.heads).unwrap_or_default();
+            self.unsaved = self.offsets.keys().cloned().collect();
+            return self.save().await.map(|()| 1);
+        };
+        let (letters, ahead) =
+            tokio::join!(self.apply(page.entries), self.newest_after(&entity_type, &last));
+        self.add_dead_letters(&letters?).await?;
+        if let Some(seed) = &mut self.seed {
+            (seed.after, seed.ahead) = (last, Some(ahead?));
+        }
+        Ok(1)
+    }
+
+    async fn newest_after(
+        &self,
+        entity_type: &EntityType,
+        after: &EntityId,
+    ) -> Result<Page, Stopped> {
+        let (store, log) = (&*self.parts.store, self.parts.tail.log());
+        let mut ids = scan::ids_after(store, entity_type, after, EVENTS_MAX).await?;
+        let mut found = self.cached(entity_type, &mut ids).await?;
+        let known: HashSet<&EntityId> = found.iter().map(|it| &it.event.entity_id).collect();
+        let missing: Vec<EntityId> = ids.iter().filter(|id| !known.contains(id)).cloned().collect();
+        let mut last = ids.pop();
+        if !missing.is_empty() {
+            let read = log.entities(entity_type, &missing, BYTES_MAX).await?;
+            if read.len() < missing.len() {
+                last = missing[..read.len()].last().cloned();
+            }
+            found.extend(read.into_iter().flatten());
+        }
+        // A deleted entity gets a deleted row, because an earlier or concurrent copy may have seen
+        // it alive.
+        let may_have_row = |StoredEvent { event, .. }: &StoredEvent| {
+            !event.is_erased() && (event.state.is_some() || event.version > 1)
+        };
+        let entry = |stored: StoredEvent| {
+            let shard = log.shards().shard_of(&stored.event.entity_id);
+            Arc::new(Entry::new(Partition { entity_type: entity_type.clone(), shard }, stored))
+        };
+        let entries = found.into_iter().filter(may_have_row).map(entry).collect();
+        Ok(Page { entries, last, fence: self.fence.number })
+    }
+
+    /// The newest events of those entities whose rows in the previous generation are up to date.
+    /// Shortens `ids` if their rows are too large to read at once.
+    async fn cached(
+        &self,
+        entity_type: &EntityType,
+        ids: &mut Vec<EntityId>,
+    ) -> Result<Vec<StoredEvent>, Stopped> {
+        let Some(previous) = self.parts.previous.as_ref().filter(|_| !ids.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let keys: Vec<&str> = ids.iter().map(EntityId::as_str).collect();
+        let Read { documents: rows, asked } = previous.sink.read(&keys).await?;
+        ids.truncate(asked);
+        let stored: Vec<EntityId> = rows.iter().map(|row| EntityId::trusted(&row.key)).collect();
+        let positions = self.parts.tail.log().newest_places_seen(entity_type, &stored).await?;
+        let metadata = documents::metadata(&previous.definition);
+        let event = |((row, id), position): ((&Document, EntityId), Option<EventPosition>)| match metadata(row)
+        {
+            [
+                Value::Integer(version),
+                Value::Time(time),
+                Value::Json(state),
+                Value::Integer(shape),
+            ] => {
+                let position =
+                    position.filter(|it| (it.version as i64, it.committed_at) == (*version, *time))?;
+                Some(with_state(id, position, Json::trusted(state.clone()), *shape as u32))
+            }
+            _ => None,
+        };
+        Ok(rows.iter().zip(stored).zip(positions).filter_map(event).collect())
+    }
+}
+
+/// An event with only what a generated view reads.
+fn with_state(entity_id: EntityId, position: EventPosition, state: Json, shape: u32) -> StoredEvent {
+    let event = Event {
+        event_id: position.event_id,
+        entity_id,
+        version: position.version,
+        command_id: CommandId::trusted(""),
+        command: CommandName::trusted(""),
+        outcome: EventOutcome::Accepted,
+        handler_version: HandlerVersion(Default::default()),
+        request: Json::null(),
+        response: Json::null(),
+        state: Some(state),
+        patch: None,
+        handled_at: 0,
+        bundle: None,
+        caller: None,
+        shape,
+        tasks: None,
+        needs: Default::default(),
+    };
+    StoredEvent { event, committed_at: position.committed_at }
+}

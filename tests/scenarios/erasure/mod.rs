@@ -1,0 +1,5 @@
+//! Erasure of entities and callers.
+
+mod person;
+pub mod entities;
+mod view_rows;

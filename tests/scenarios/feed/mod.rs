@@ -1,0 +1,4 @@
+//! The change feed.
+
+mod faults;
+mod reading;

@@ -1,0 +1,102 @@
+//! Real npm packages, bundled as the manual describes.
+
+use crate::develop::project::Project;
+use crate::support::test_db::TestDb;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+const PACKAGES: [&str; 5] =
+    ["esbuild@0.28.2", "zod@4.6.7", "lodash-es@4.18.1", "@date-fns/tz@1.5.0", "uuid@14.0.3"];
+
+/// A package, what is imported from it, an expression, and its result.
+const CASES: [(&str, &str, &str, &str); 5] = [
+    (
+        "zod",
+        "z",
+        "[z.config().note ?? null, z.config({ note: 1 }).note, z.url().safeParse('a b').success,
+          z.object({ site: z.url(), key: z.base64() })
+            .parse({ site: 'https://a.example', key: 'YQ==' }),
+          z.object({ n: z.int() }).safeParse({ n: 0.5 }).error.issues[0].path]",
+        r#"[null,1,false,{"key":"YQ==","site":"https://a.example"},["n"]]"#,
+    ),
+    (
+        "zod/mini",
+        "object, string",
+        "['a', 1].map((name) => object({ name: string() }).safeParse({ name }).success)",
+        "[true,false]",
+    ),
+    (
+        "lodash-es",
+        "cloneDeep, groupBy, isEqual, uniqueId",
+        "[groupBy([1, 2, 3], (n) => n % 2),
+          isEqual(cloneDeep(new Set([{}])), new Set([{}])), uniqueId()]",
+        r#"[{"0":[2],"1":[1,3]},true,"1"]"#,
+    ),
+    (
+        "@date-fns/tz",
+        "TZDate",
+        "[new TZDate(Date.now(), '+05:30').getHours(),
+          new TZDate(2027, 0, 31, '-03:00').toISOString()]",
+        r#"[3,"2027-01-31T00:00:00.000-03:00"]"#,
+    ),
+    ("uuid", "v4, v7, version", "[v4(), v7()].map(version)", "[4,7]"),
+];
+
+/// Installs the packages, unless an earlier run has. Returns `None` if there is no npm.
+fn installed() -> Option<PathBuf> {
+    Command::new("npm").arg("--version").output().ok()?;
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("npm");
+    let note = directory.join("installed");
+    if std::fs::read_to_string(&note).ok() != Some(PACKAGES.join(" ")) {
+        let flags = "--no-package-lock --no-audit --no-fund --ignore-scripts --loglevel error";
+        let mut npm = Command::new("npm");
+        npm.args(["install", "--prefix"]).arg(&directory).args(flags.split(' ')).args(PACKAGES);
+        let output = npm.output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        std::fs::write(note, PACKAGES.join(" ")).unwrap();
+    }
+    Some(directory)
+}
+
+fn bundle(directory: &Path, entry: &str) -> String {
+    let mut esbuild = Command::new(directory.join("node_modules/.bin/esbuild"));
+    esbuild.args(["--bundle", "--format=esm"]).current_dir(directory);
+    let mut child = esbuild.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(entry.as_bytes()).unwrap();
+    let output = child.wait_with_output().unwrap();
+    assert!(output.status.success(), "{entry}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[tokio::test]
+async fn bundled_packages_run_without_a_new_realm_for_each_command() {
+    let Some(packages) = installed() else {
+        return eprintln!("skipped: bundled npm packages, which need Node and npm");
+    };
+    let project = Project::with(&[]);
+    let mut tests = String::from("import { at, entity, equal, test } from 'quokka:test';");
+    for (at, (package, names, code, expected)) in CASES.into_iter().enumerate() {
+        let library = bundle(&packages, &format!("export {{ {names} }} from '{package}'"));
+        project.write(&format!("entities/lib/{at}.mjs"), &library);
+        let module = format!(
+            "import {{ {names} }} from './lib/{at}.mjs';
+            export const commands = {{ run: {{ creates: 'if-missing', handle: () => {code} }} }};"
+        );
+        project.write(&format!("entities/thing{at}.js"), &module);
+        tests += &format!(
+            "test('{package}', () => at('2023-11-14T22:13:20Z', () => {{
+                for (const _ of [1, 2]) equal(entity('thing{at}', 'a').run(), {expected});
+            }}));"
+        );
+    }
+    project.write("entities/tests/all.js", &tests);
+    assert!(project.run(&["test"], 0).contains("5 tests passed"));
+    // The last module shows that the warning would be logged.
+    let slow = "await 0; export const commands = { run: { handle() {} } };";
+    project.write("entities/zzz.js", slow);
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().entities(&project.path().join("entities")).start();
+    server.has_logged("zzz.js").await;
+    assert_eq!(server.log().matches("new JavaScript engine").count(), 1, "{}", server.log());
+}

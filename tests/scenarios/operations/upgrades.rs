@@ -1,0 +1,199 @@
+//! Upgrades: a new binary with the tables and nodes of other versions.
+
+use super::{deposit, notes, read, assert_output};
+use crate::archive::execute;
+use crate::store::{on_both_servers, until};
+use crate::support::front::Front;
+use crate::support::test_db::TestDb;
+use crate::support::port;
+use crate::support::quokka::{Server, Setup, client, post};
+use crate::support::server::Database;
+use axum::http::StatusCode;
+use mysql_async::prelude::Queryable;
+use quokka_engine::cluster::link;
+use quokka_platform::program::Program;
+use serde_json::json;
+
+on_both_servers! { database:
+    an_upgrade_waits_for_a_dump_without_blocking_writes
+}
+
+#[tokio::test]
+async fn the_previous_format_opens_intact_and_keeps_its_hashes() {
+    let db = TestDb::sqlite().unwrap();
+    let file = rusqlite::Connection::open(&db.url()["sqlite:".len()..]).unwrap();
+    file.execute_batch(include_str!("../../samples/schema-5.sql")).unwrap();
+    let (setup, against) = (notes(&db), ["verify", "--against", "tests/samples/schema-5.txt"]);
+    assert_output(setup.run(&against), true, &["read 6 events", "is a prefix"]);
+    assert_output(setup.run(&["check"]), true, &["to schema 6: note", "downgrading remains possible"]);
+
+    let server = setup.start();
+    server.has_logged("the table was migrated").await;
+    let state = read(&server, "/v1/entities/note/a").await.json();
+    assert_eq!(state["state"]["lines"], json!(["one", "zwei ü", "three", "four"]));
+    let again = post(&client(), &server.base, "note/a/add", "c1", "\"one\"").await.unwrap();
+    assert_eq!(again.header("idempotency-replayed"), Some("true"));
+    post(&client(), &server.base, "note/a/add", "new", "5").await.unwrap();
+    assert_output(setup.run(&against), true, &["read 7 events", "is a prefix"]);
+    let noted = "SELECT schema_version || ' ' || format || ' ' || oldest_program FROM quokka_meta, quokka_formats";
+    let noted: String = file.query_row(noted, [], |row| row.get(0)).unwrap();
+    assert_eq!(noted, "5 6 0.1.0 (commit caa1b03, schema 5)");
+
+    // A later format that allows a downgrade, and one that does not.
+    execute(&db, "INSERT INTO quokka_formats VALUES (8, 'later', 'this')").await;
+    for (oldest, opens) in [(6, true), (8, false)] {
+        execute(&db, &format!("UPDATE quokka_meta SET schema_version = {oldest}")).await;
+        assert_eq!(setup.try_start().is_ok(), opens);
+    }
+}
+
+#[tokio::test]
+async fn format_6_accepts_a_release_and_keeps_its_hashes() {
+    let db = TestDb::sqlite().unwrap();
+    let file = rusqlite::Connection::open(&db.url()["sqlite:".len()..]).unwrap();
+    file.execute_batch(include_str!("../../samples/schema-6.sql")).unwrap();
+    let setup = notes(&db).set("handlers.deploy", "true");
+    let server = setup.start();
+    assert_output(setup.run(&["deploy", "--url", &server.base]), true, &["release 1 is active"]);
+    let again = post(&client(), &server.base, "note/a/add", "c1", "\"one\"").await.unwrap();
+    assert_eq!(again.header("idempotency-replayed"), Some("true"));
+    let added = post(&client(), &server.base, "note/a/add", "new", "5").await.unwrap();
+    assert_eq!(added.json()["response"], 5);
+    let against = ["verify", "--against", "tests/samples/schema-6.txt"];
+    assert_output(setup.run(&against), true, &["read 7 events", "is a prefix"]);
+}
+
+async fn an_upgrade_waits_for_a_dump_without_blocking_writes(database: Database) {
+    let setup = Setup::on(database.url()).set("storage.retry_for", "0s");
+    deposit(&setup.start(), "1").await;
+    let (mut dump, mut running) = (database.admin().await, database.admin().await);
+    dump.query_drop("ALTER TABLE account DROP COLUMN tasks").await.unwrap();
+    dump.query_drop("START TRANSACTION; SELECT * FROM account").await.unwrap();
+    assert_output(setup.run(&["verify"]), true, &["read 1 events"]);
+    let starting = tokio::task::spawn_blocking(move || setup.start());
+    let state = "Waiting for table metadata lock";
+    let waits = [("db", database.name()), ("Info", "ALTER"), ("State", state)];
+    for _ in 0..2 {
+        until("ALTER waits", async || {
+            !crate::support::server::sessions(&mut running, &waits).await.is_empty()
+        })
+        .await;
+        running.query_drop("UPDATE account SET handled_at = handled_at + 1").await.unwrap();
+    }
+    assert!(!starting.is_finished());
+    dump.query_drop("COMMIT").await.unwrap();
+    let server = starting.await.unwrap();
+    server.has_logged("a backup or a long transaction is locking the table").await;
+    deposit(&server, "2").await;
+}
+
+/// Starts a leader whose heartbeat responses are replaced with `response`, and a second node.
+async fn behind_leader(db: &TestDb, response: (u16, &'static str)) -> (Front, Server, Server) {
+    let listen = format!("127.0.0.1:{}", port::free());
+    let front = Front::before(format!("http://{listen}"), move |_, body| {
+        body.starts_with(br#"{"heartbeat""#).then(|| (response.0, response.1.to_owned()))
+    })
+    .await;
+    let node = |name| {
+        db
+            .setup()
+            .set("cluster.topology", "elected")
+            .set("cluster.node", name)
+            .set("cluster.heartbeat", "2s")
+    };
+    let leader = Setup { listen, ..node("a").set("cluster.advertise", &front.url) }.start();
+    leader.has_logged("this node is now the cluster leader").await;
+    (front, leader, node("b").start())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_support_schema_2_heartbeats_and_report_their_versions() {
+    let db = TestDb::sqlite().unwrap();
+    let refusal = r#"{"detail":"this is no heartbeat: missing field `node` at line 1"}"#;
+    let (_front, leader, other) = behind_leader(&db, (400, refusal)).await;
+    let shares = async || read(&other, "/v1/cluster").await.json()["nodes"][1]["shards"] == 32;
+    until("both own shards", shares).await;
+    // The builder records the commit of this build.
+    let _ = quokka::Quokka::builder();
+    let program = Program::this();
+    let table = assert_output(db.setup().run(&["cluster", "--url", &leader.base]), true, &[]);
+    assert!(table.contains(&format!("{program}: a, b")), "{table}");
+    assert_output(db.setup().run(&["--version"]), true, &[&program.to_string()]);
+    assert_eq!(serde_json::from_value(read(&other, "/").await.json()).ok(), Some(program));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_rejected_by_a_newer_leader_reports_it() {
+    let db = TestDb::sqlite().unwrap();
+    let (_front, _leader, other) = behind_leader(&db, (200, r#"{"Err":"TooOld"}"#)).await;
+    other.has_logged("TooOld").await;
+    until("it warns", async || {
+        read(&other, "/health/ready").await.json()["warnings"][0]["code"] == "no-shards"
+    })
+    .await;
+    until("its map ages", async || {
+        !read(&other, "/metrics").await.body.contains("quokka_map_age_seconds 0\n")
+    })
+    .await;
+    deposit(&other, "1").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_link_is_opened_with_a_schema_2_binary() {
+    let db = TestDb::sqlite().unwrap();
+    let (summary, mut proofs) = tokio::sync::mpsc::unbounded_channel();
+    let response = move |request: axum::extract::Request| async move {
+        let _ = summary.send(request.headers()["quokka-cluster"].clone());
+        match request.uri().path() {
+            "/older/v1/cluster/heartbeat" => (StatusCode::BAD_REQUEST, "this is no heartbeat"),
+            _ => (StatusCode::OK, "{}"),
+        }
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (others, listen) = (listener.local_addr().unwrap(), format!("127.0.0.1:{}", port::free()));
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(response)).into_future());
+    let nodes = format!(
+        r#"[{{ id = "new", url = "http://{listen}" }}, {{ id = "old", url = "http://{others}/old" }},
+            {{ id = "older", url = "http://{others}/older" }}]"#
+    );
+    let setup = Setup { listen, ..db.setup() }
+        .set("cluster.topology", "static")
+        .set("cluster.node", "new");
+    let server = setup.set("cluster.nodes", &nodes).set("cluster.forward_timeout", "10s").start();
+    server.has_logged("the node runs a schema 2 binary").await;
+    let proof = proofs.recv().await.unwrap();
+    for (name, status) in [("older", 415), ("old", 200)] {
+        let link = client()
+            .post(format!("{}{}", server.base, link::PATH))
+            .header("content-type", link::MEDIA_TYPE);
+        let link = link.header("quokka-cluster", &proof).header("quokka-forwarded", name);
+        assert_eq!(link.send().await.unwrap().status(), status);
+    }
+}
+
+#[test]
+fn check_warns_of_broken_handlers_and_accepts_schema_annotations() {
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    std::fs::create_dir(directory.path().join("lib")).unwrap();
+    std::fs::write(
+        directory.path().join("lib/add.js"),
+        "\nexport function add(s, r) { return r.a + 1 }",
+    )
+    .unwrap();
+    let module = r#"import { add } from "./lib/add.js";
+const a = { format: "int64", example: 5, examples: { five: 5 }, deprecated: "use b" };
+const request = { properties: { a, title: a }, externalDocs: { url: "x" } };
+export const commands = {
+  five: { request, handle(state, request) { return request.title === 5 } },
+  add: { request, handle: add },
+  wait: { async handle() {} },
+};"#;
+    std::fs::write(directory.path().join("thing.js"), module).unwrap();
+    let expected = [
+        "thing.js:5:52: five: `request.title === 5`",
+        "lib/add.js:2:36: add: `r.a + 1`",
+        "thing.js:7:11: wait: `async`",
+    ];
+    assert_output(db.setup().entities(directory.path()).run(&["check"]), true, &expected);
+    assert!(!assert_output(db.setup().run(&["check"]), true, &[]).contains("warning"));
+}

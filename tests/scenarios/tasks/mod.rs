@@ -1,0 +1,15 @@
+//! Timers and calls, on real servers.
+
+mod lifecycle;
+mod appends;
+mod calls;
+mod changes;
+mod cron;
+mod faults;
+mod internal;
+mod operating;
+mod order;
+pub mod provider;
+mod requests;
+pub mod timed;
+mod timers;
