@@ -14,16 +14,16 @@ const RUNS: usize = 9;
 const COMMANDS: usize = 50_000;
 
 fn main() -> anyhow::Result<()> {
-    let db = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     for (template, module) in
         [("bank", "account.js"), ("stock", "item.ts"), ("tickets", "order.js")]
     {
-        run(db.path(), &["new", template, "--template", template])?;
-        let directory = db.path().join(template);
+        run(directory.path(), &["new", template, "--template", template])?;
+        let directory = directory.path().join(template);
         let times = saves(&directory, &directory.join("entities").join(module))?;
         println!("{template}: from save to activation, ms: {}", summary(times));
     }
-    let bank = db.path().join("bank");
+    let bank = directory.path().join("bank");
     let test = format!(
         "import {{ entity, test }} from 'quokka:test';
         test('many', () => {{

@@ -82,7 +82,10 @@ async fn measure(store: &Arc<dyn Store>, shard: u16, versions: u64) -> [Duration
         median(async || drop(log.entity(&entity, When::Time(early.committed_at)).await.unwrap()))
             .await,
         median(async || {
-            _ = log.last_version(&entity, |db| db.event_id <= early.event_id).await.unwrap()
+            _ = log
+                .last_version(&entity, |position| position.event_id <= early.event_id)
+                .await
+                .unwrap()
         })
         .await,
         median(async || {

@@ -30,8 +30,8 @@ secure() {
   secure_place=$(mktemp -d)
   quokka=${QUOKKA:-quokka} place=$secure_place example=$(dirname "$0")
   trap stop_server EXIT
-  "$quokka" cert ca --folder "$place" >/dev/null
-  "$quokka" cert node server --host 127.0.0.1 --folder "$place" >/dev/null
+  "$quokka" cert ca --dir "$place" >/dev/null
+  "$quokka" cert node server --host 127.0.0.1 --dir "$place" >/dev/null
   "$quokka" token new try --role service >"$place/quokka.toml" 2>"$place/token"
   printf '[tls]\ncertificate = "%s/server.pem"\nkey = "%s/server-key.pem"\n' "$place" "$place" >>"$place/quokka.toml"
   TOKEN=$(grep -o 'qk_[A-Za-z0-9_-]*' "$place/token") CA=$place/ca.pem

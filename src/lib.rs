@@ -47,6 +47,7 @@
 //! |---|---|
 //! | start a server | [`Quokka`], [`server::Builder`], [`server::ServeError`], [`server::Reread`], [`server::RereadExtended`] |
 //! | load settings | [`Config`], [`config::load`], [`config::Overrides`], [`config::ConfigError`], [`config::Extended`], [`config::load_extended`] |
+//! | set hooks and deliveries | [`config::Hook`], [`config::Verify`], [`config::Delivery`], [`config::Start`] |
 //! | write logs | [`logging::init`], [`logging::Options`], [`logging::Format`], [`logging::LoggingError`] |
 //! | write handlers | [`Entity`], [`Context`], [`Rejection`] |
 //! | schedule commands and outgoing HTTP calls | [`Timer`], [`Call`], [`Fired`] |

@@ -7,13 +7,13 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
 /// A command for the binary in `BINARY`, or else for the one that Cargo has built.
-pub fn quokka() -> Command {
+pub(crate) fn quokka() -> Command {
     let binary = std::env::var_os("BINARY").unwrap_or(env!("CARGO_BIN_EXE_quokka").into());
     Command::new(std::path::absolute(binary).unwrap())
 }
 
 /// A running server; it is killed when this is dropped.
-pub struct Server {
+pub(crate) struct Server {
     child: Child,
     /// Its address and port.
     pub address: String,
@@ -21,7 +21,7 @@ pub struct Server {
 
 impl Server {
     /// Starts a server on a database with additional arguments, and waits until it listens.
-    pub fn start(storage: &str, arguments: &[&str]) -> Server {
+    pub(crate) fn start(storage: &str, arguments: &[&str]) -> Server {
         let mut command = quokka();
         command.args(["serve", "--listen", "127.0.0.1:0", "--storage", storage]).args(arguments);
         let mut child = command
@@ -37,12 +37,12 @@ impl Server {
     }
 
     /// Returns its base URL.
-    pub fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
     /// Returns the process id.
-    pub fn process(&self) -> u32 {
+    pub(crate) fn process(&self) -> u32 {
         self.child.id()
     }
 }

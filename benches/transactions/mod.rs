@@ -43,7 +43,7 @@ const CASES: &[Case] = &[
 ];
 
 /// Measures all cases, and prints a table.
-pub fn compare(bench: &Bench, rounds: usize) {
+pub(crate) fn compare(bench: &Bench, rounds: usize) {
     let entities = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/transactions");
     let one = [Server::start(&with_suffix(&bench.url, "_one"), &["--entities", entities])];
     let two = ["a", "b"].map(|node| {

@@ -25,7 +25,7 @@ Examples:
 
 /// The arguments of `quokka archive`.
 #[derive(Debug, Clone, Args)]
-pub struct ArchiveArgs {
+pub(crate) struct ArchiveArgs {
     /// The action
     #[command(subcommand)]
     pub action: ArchiveAction,
@@ -42,7 +42,7 @@ pub struct ArchiveArgs {
 
 /// The actions of `quokka archive`.
 #[derive(Debug, Clone, Copy, Subcommand)]
-pub enum ArchiveAction {
+pub(crate) enum ArchiveAction {
     /// Archive all events that are old enough
     Run,
     /// Read all archive files and verify their contents

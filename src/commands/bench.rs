@@ -24,7 +24,7 @@ Examples:
 
 /// The arguments of `quokka bench`.
 #[derive(Debug, Clone, Args)]
-pub struct BenchArgs {
+pub(crate) struct BenchArgs {
     /// Server URL
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865")]
     pub url: String,
@@ -65,7 +65,7 @@ pub struct BenchArgs {
 
 impl BenchArgs {
     /// The options of the load generator.
-    pub fn options(&self) -> bench::Options {
+    pub(crate) fn options(&self) -> bench::Options {
         let args = self.clone();
         bench::Options {
             url: args.url,

@@ -21,7 +21,7 @@ Examples:
 
 /// The arguments of `quokka cert`.
 #[derive(Debug, Clone, Args)]
-pub struct CertArgs {
+pub(crate) struct CertArgs {
     /// The kind of certificate
     #[command(subcommand)]
     pub holder: CertHolder,
@@ -32,7 +32,7 @@ pub struct CertArgs {
 
 /// The kinds of certificates.
 #[derive(Debug, Clone, Subcommand)]
-pub enum CertHolder {
+pub(crate) enum CertHolder {
     /// Create the certificate authority (ca.pem) that signs all other certificates
     Ca,
     /// Issue a certificate for a server or a cluster node

@@ -31,7 +31,7 @@ Examples:
 
 /// The arguments of `quokka check`.
 #[derive(Debug, Clone, Args)]
-pub struct CheckArgs {
+pub(crate) struct CheckArgs {
     /// The configuration
     #[command(flatten)]
     pub settings: ServerFlags,

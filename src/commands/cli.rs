@@ -21,7 +21,7 @@ pub(crate) static VERSION: LazyLock<String> = LazyLock::new(|| {
 #[derive(Debug, Parser)]
 #[command(name = "quokka", version = VERSION.as_str())]
 #[command(after_help = EXAMPLES, arg_required_else_help = true)]
-pub struct Cli {
+pub(crate) struct Cli {
     /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
@@ -44,7 +44,7 @@ Examples:
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Run the server until SIGTERM or Ctrl-C
     #[command(after_help = serve::EXAMPLES)]
     Serve(ServerFlags),

@@ -20,7 +20,7 @@ Examples:
 
 /// The arguments of `quokka client`.
 #[derive(Debug, Clone, Args)]
-pub struct ClientArgs {
+pub(crate) struct ClientArgs {
     /// Language of the client
     pub language: Language,
     /// Output directory
@@ -34,7 +34,7 @@ pub struct ClientArgs {
 /// The languages that have a client.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 #[allow(missing_docs, reason = "the names say it all, and the help stays short")]
-pub enum Language {
+pub(crate) enum Language {
     Typescript,
     Python,
     Go,
@@ -42,7 +42,7 @@ pub enum Language {
 }
 
 /// Writes or checks the client.
-pub async fn run(args: &ClientArgs) -> anyhow::Result<()> {
+pub(crate) async fn run(args: &ClientArgs) -> anyhow::Result<()> {
     let config = settings::find(&args.types.project, Overrides::default())?;
     if config.entities.path.is_none() {
         say("no ./entities and no --entities: this client is for the built-in example types");

@@ -22,7 +22,7 @@ Examples:
 
 /// The arguments of `quokka cluster`, and of other subcommands that call one node.
 #[derive(Debug, Clone, Args)]
-pub struct ClusterArgs {
+pub(crate) struct ClusterArgs {
     /// URL of any node
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865")]
     pub url: String,

@@ -20,7 +20,7 @@ Examples:
 
 /// The actions of `quokka delivery`.
 #[derive(Debug, Subcommand)]
-pub enum DeliveryAction {
+pub(crate) enum DeliveryAction {
     /// List all deliveries and their status
     List(ClusterArgs),
     /// Make a delivery continue at another position

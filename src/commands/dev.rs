@@ -33,7 +33,7 @@ Examples:
 
 /// The arguments of `quokka dev`.
 #[derive(Debug, Clone, Args)]
-pub struct DevArgs {
+pub(crate) struct DevArgs {
     /// The modules
     #[command(flatten)]
     pub project: ProjectFlags,
@@ -49,7 +49,7 @@ pub struct DevArgs {
 }
 
 /// Serves until the process gets a signal to stop.
-pub async fn run(args: &DevArgs) -> anyhow::Result<()> {
+pub(crate) async fn run(args: &DevArgs) -> anyhow::Result<()> {
     let overrides = Overrides { listen: args.listen.clone(), ..Overrides::default() };
     let mut config = settings::find(&args.project, overrides)?;
     // The configured address may be meant for production.
@@ -145,7 +145,9 @@ impl Dev<'_> {
             if saved.remove(&self.settings) {
                 say(format!("{} takes effect at the next start", self.settings.display()));
             }
-            is_seeded &= !saved.remove(Path::new(seeds::FILE));
+            if saved.remove(Path::new(seeds::FILE)) {
+                is_seeded = false;
+            }
             if saved.is_empty() {
                 is_seeded = is_seeded || seed(server).await;
                 continue;

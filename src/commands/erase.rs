@@ -20,7 +20,7 @@ Examples:
 
 /// The arguments of `quokka erase`.
 #[derive(Debug, Args)]
-pub struct EraseArgs {
+pub(crate) struct EraseArgs {
     /// Entities to erase, each as type/id
     #[arg(value_name = "ENTITY", required_unless_present = "caller", value_parser = entity)]
     entities: Vec<(String, String)>,

@@ -24,7 +24,7 @@ Examples:
 
 /// The arguments of `quokka export`.
 #[derive(Debug, Clone, Args)]
-pub struct ExportArgs {
+pub(crate) struct ExportArgs {
     /// Entity types or individual entities to export [default: everything]
     #[arg(value_name = "TYPE[/ID]")]
     pub what: Vec<String>,
@@ -38,7 +38,7 @@ pub struct ExportArgs {
 }
 
 /// Writes the export, and a summary to standard error.
-pub async fn run(args: &ExportArgs) -> anyhow::Result<()> {
+pub(crate) async fn run(args: &ExportArgs) -> anyhow::Result<()> {
     let began = Instant::now();
     let (types, entities) = wanted(&args.what)?;
     let mut config = database::find(&args.database, database::the_one_here)?;

@@ -20,7 +20,7 @@ Examples:
 
 /// The arguments of `quokka import`.
 #[derive(Debug, Clone, Args)]
-pub struct ImportArgs {
+pub(crate) struct ImportArgs {
     /// File written by `quokka export`, or - for standard input
     pub file: PathBuf,
     /// The destination
@@ -29,7 +29,7 @@ pub struct ImportArgs {
 }
 
 /// Imports the file, and writes a summary to standard error.
-pub async fn run(args: &ImportArgs) -> anyhow::Result<()> {
+pub(crate) async fn run(args: &ImportArgs) -> anyhow::Result<()> {
     let began = Instant::now();
     let config =
         database::find(&args.database, |_| bail!("specify the new database with --storage"))?;

@@ -1,4 +1,4 @@
-//! `quokka reshape`: waits until a server has migrated all documents, and retries failed ones.
+//! `quokka migrate`: waits until a server has migrated all documents, and retries failed ones.
 
 use super::cluster::ClusterArgs;
 use crate::tools::terminal::{PROGRESS_EVERY, print_response, progress_bar};
@@ -14,9 +14,9 @@ and continue if you interrupt this command. Exits with 1 if some documents canno
 
 Examples:
   # Wait for the migrations of the local server
-  quokka reshape
+  quokka migrate
   # Wait on another server, and print the result as JSON
-  quokka reshape --url http://10.0.0.2:9865 --json";
+  quokka migrate --url http://10.0.0.2:9865 --json";
 
 pub(super) async fn run(args: &ClusterArgs) -> anyhow::Result<()> {
     let client = args.trust.client(&args.url)?;

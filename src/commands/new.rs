@@ -25,7 +25,7 @@ Examples:
 
 /// The arguments of `quokka new`.
 #[derive(Debug, Clone, Args)]
-pub struct NewArgs {
+pub(crate) struct NewArgs {
     /// Directory to create
     pub name: PathBuf,
     /// Example to start from
@@ -34,7 +34,7 @@ pub struct NewArgs {
 }
 
 /// Creates the project. Writes nothing if any of its files exists.
-pub async fn run(NewArgs { name: directory, template }: &NewArgs) -> anyhow::Result<()> {
+pub(crate) async fn run(NewArgs { name: directory, template }: &NewArgs) -> anyhow::Result<()> {
     let found = TEMPLATES.iter().find(|(name, _)| name == template);
     let mut files = found.context("unknown template")?.1.to_vec();
     let has_views = files.iter().any(|(path, _)| path.starts_with("views/"));
@@ -46,7 +46,9 @@ pub async fn run(NewArgs { name: directory, template }: &NewArgs) -> anyhow::Res
     let of_views = "{ \"extends\": \"../entities/tsconfig.json\" }\n";
     files.extend(has_views.then_some(("views/tsconfig.json", of_views)));
     let ignored = format!("/{DATA}\n/quokka-data\n");
-    files.extend((!directory.join(".gitignore").exists()).then_some((".gitignore", ignored.as_str())));
+    files.extend(
+        (!directory.join(".gitignore").exists()).then_some((".gitignore", ignored.as_str())),
+    );
     for (path, _) in &files {
         let top = directory.join(path.split('/').next().unwrap_or(path));
         ensure!(!top.exists(), "{} already exists; nothing was written", top.display());
@@ -56,7 +58,8 @@ pub async fn run(NewArgs { name: directory, template }: &NewArgs) -> anyhow::Res
         generate::write_file(&path, text)?;
         say(path.display());
     }
-    let (entities, views) = (directory.join("entities"), has_views.then(|| directory.join("views")));
+    let (entities, views) =
+        (directory.join("entities"), has_views.then(|| directory.join("views")));
     let project = Overrides { entities: Some(entities.clone()), views, ..Overrides::default() };
     let code = Code::load(&config::load(None, &project)?).await?;
     for (path, _) in generate::write(&entities, generate::declarations(&code.declared()))? {

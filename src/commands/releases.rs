@@ -52,7 +52,7 @@ Examples:
 
 /// The subcommands for releases.
 #[derive(Debug, Subcommand)]
-pub enum ReleaseCommand {
+pub(crate) enum ReleaseCommand {
     /// Upload the modules, and activate them on all nodes as a new release
     #[command(after_help = DEPLOY_EXAMPLES)]
     Deploy {
@@ -87,13 +87,13 @@ pub enum ReleaseCommand {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub enum Action {
+pub(crate) enum Action {
     Off,
 }
 
 /// The flags of a deploy and of a rollback.
 #[derive(Debug, Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// One line to store with the release, such as a commit id
     #[arg(long, value_name = "TEXT")]
     note: Option<String>,
@@ -117,7 +117,9 @@ fn check() -> impl TypedValueParser<Value = Override> {
 
 pub(super) async fn run(command: ReleaseCommand) -> anyhow::Result<()> {
     match command {
-        ReleaseCommand::Deploy { project: overrides, options } => deploy(read(&overrides)?, options).await,
+        ReleaseCommand::Deploy { project: overrides, options } => {
+            deploy(read(&overrides)?, options).await
+        }
         ReleaseCommand::Rollback { release, options } => {
             deploy(ReleaseRequest { rollback: Some(release), ..Default::default() }, options).await
         }
@@ -178,7 +180,8 @@ fn with_errors(error: RequestError) -> anyhow::Error {
     let mut text = error.to_string();
     for one in problem["errors"].as_array().into_iter().flatten() {
         let line = one["line"].as_u64().map(|line| format!(":{line}")).unwrap_or_default();
-        let location = one["file"].as_str().map(|file| format!("{file}{line}: ")).unwrap_or_default();
+        let location =
+            one["file"].as_str().map(|file| format!("{file}{line}: ")).unwrap_or_default();
         text += &format!("\n  {location}{}", one["message"].as_str().unwrap_or_default());
     }
     anyhow!(text)

@@ -24,7 +24,7 @@ Examples:
 
 /// The arguments of `quokka replay`.
 #[derive(Debug, Clone, Args)]
-pub struct ReplayArgs {
+pub(crate) struct ReplayArgs {
     /// Entity types to replay [default: all]
     #[arg(value_name = "TYPE")]
     pub types: Vec<String>,
@@ -43,7 +43,7 @@ pub struct ReplayArgs {
 }
 
 /// Lists the commands whose response, state or tasks would differ, and fails if there are any.
-pub async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
+pub(crate) async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
     let mut config = database::find_in(&args.project, args.storage.clone())?;
     let store = database::open(&mut config).await?;
     let options =
@@ -65,12 +65,21 @@ pub async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
             say(format!("{name}: skipped, because it has no local module"));
             continue;
         };
-        let (handlers, with_more_time, large) = (&**handlers, &**with_more_time, options.resident_min);
+        let (handlers, with_more_time, large) =
+            (&**handlers, &**with_more_time, options.resident_min);
         let (last, show) = (args.last, args.show);
-        let found =
-            Replay { log: &log, handlers, with_more_time, large, all: &all, tables: &tables, last, show }
-                .run()
-                .await?;
+        let found = Replay {
+            log: &log,
+            handlers,
+            with_more_time,
+            large,
+            all: &all,
+            tables: &tables,
+            last,
+            show,
+        }
+        .run()
+        .await?;
         say(format!("{name}: {found}"));
         (commands, differing) = (commands + found.commands, differing + found.differing());
     }

@@ -23,7 +23,7 @@ Examples:
 
 /// The arguments of `quokka send`.
 #[derive(Debug, Clone, Args)]
-pub struct SendArgs {
+pub(crate) struct SendArgs {
     /// CSV file with a header row, or JSON Lines file with one object per line
     pub file: PathBuf,
     /// Command to run, with each line as its request [default: each line is a complete command]
@@ -69,7 +69,7 @@ impl SendArgs {
 }
 
 /// Sends the file and prints a summary. Fails unless every line was accepted.
-pub async fn run(args: &SendArgs) -> anyhow::Result<()> {
+pub(crate) async fn run(args: &SendArgs) -> anyhow::Result<()> {
     let link = Link::new(&args.url, args.trust.token.as_deref(), args.trust.ca.as_deref())?;
     send::send_file(&args.input(), link, args.deadline).await
 }

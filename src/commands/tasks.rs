@@ -31,7 +31,7 @@ Examples:
 
 /// The arguments of `quokka tasks`.
 #[derive(Debug, Clone, Args)]
-pub struct TasksArgs {
+pub(crate) struct TasksArgs {
     /// The action
     #[command(subcommand)]
     pub action: TasksAction,
@@ -48,7 +48,7 @@ pub struct TasksArgs {
 
 /// The actions of `quokka tasks`.
 #[derive(Debug, Clone, Subcommand)]
-pub enum TasksAction {
+pub(crate) enum TasksAction {
     /// List pending tasks
     List(TaskFilter),
     /// Run a task now, even if it is stuck
@@ -61,7 +61,7 @@ pub enum TasksAction {
 
 /// Which tasks to show.
 #[derive(Debug, Clone, Args)]
-pub struct TaskFilter {
+pub(crate) struct TaskFilter {
     /// Filter by state
     #[arg(long, value_parser = ["stuck", "overdue", "waiting"])]
     pub state: Option<String>,
@@ -81,7 +81,7 @@ pub struct TaskFilter {
 
 /// One task.
 #[derive(Debug, Clone, Args)]
-pub struct NamedTask {
+pub(crate) struct NamedTask {
     /// Entity that scheduled the task, as type/id
     pub entity: String,
     /// Name of the task

@@ -36,7 +36,7 @@ Examples:
 
 /// The arguments of `quokka test`.
 #[derive(Debug, Clone, Args)]
-pub struct TestArgs {
+pub(crate) struct TestArgs {
     /// Run only tests whose name or file name contains one of these strings
     #[arg(value_name = "FILTER")]
     pub filters: Vec<String>,
@@ -61,7 +61,7 @@ pub struct TestArgs {
 }
 
 /// Runs the tests, or the program.
-pub async fn run(args: &TestArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: &TestArgs) -> anyhow::Result<ExitCode> {
     let overrides = Overrides { listen: Some("127.0.0.1:0".into()), ..Overrides::default() };
     let config = settings::find(&args.project, overrides)?;
     settings::start_quiet_log(&config, "")?;

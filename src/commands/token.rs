@@ -16,7 +16,7 @@ Examples:
 
 /// The arguments of `quokka token`.
 #[derive(Debug, Clone, Args)]
-pub struct TokenArgs {
+pub(crate) struct TokenArgs {
     /// The action
     #[command(subcommand)]
     pub action: TokenAction,
@@ -24,7 +24,7 @@ pub struct TokenArgs {
 
 /// The actions of `quokka token`.
 #[derive(Debug, Clone, Subcommand)]
-pub enum TokenAction {
+pub(crate) enum TokenAction {
     /// Create a token and print the configuration section that authorizes it
     New {
         /// Name of the caller

@@ -17,7 +17,7 @@ Examples:
 
 /// The arguments of `quokka types`.
 #[derive(Debug, Clone, Args)]
-pub struct TypesArgs {
+pub(crate) struct TypesArgs {
     /// The modules
     #[command(flatten)]
     pub project: ProjectFlags,
@@ -27,7 +27,7 @@ pub struct TypesArgs {
 }
 
 /// Writes or checks the declarations.
-pub async fn run(args: &TypesArgs) -> anyhow::Result<()> {
+pub(crate) async fn run(args: &TypesArgs) -> anyhow::Result<()> {
     let config = settings::find(&args.project, Overrides::default())?;
     let directory = project::entities(&config)?;
     let files = generate::declarations(&Code::load(&config).await?.declared());

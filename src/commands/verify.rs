@@ -16,7 +16,7 @@ use std::time::Instant;
 
 pub(super) const EXAMPLES: &str = "\
 Checks the log, unique values and pending tasks. Reads the database and the archive directly, while
-servers run or from a backup. Exits with 1 if it finds a fault. Changes nothing without --mend.
+servers run or from a backup. Exits with 1 if it finds a fault. Changes nothing without --repair.
 
 Examples:
   # Check the log, unique values and pending tasks
@@ -28,11 +28,11 @@ Examples:
   # Prove that the log has only been appended to since then, and save new hashes
   quokka verify --against monday.txt --save tuesday.txt
   # Repair the damage
-  quokka verify --mend";
+  quokka verify --repair";
 
 /// The arguments of `quokka verify`.
 #[derive(Debug, Clone, Args)]
-pub struct VerifyArgs {
+pub(crate) struct VerifyArgs {
     /// Configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,

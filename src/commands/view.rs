@@ -27,7 +27,7 @@ Examples:
 
 /// The arguments of `quokka view`.
 #[derive(Debug, Clone, Args)]
-pub struct ViewArgs {
+pub(crate) struct ViewArgs {
     /// The action
     #[command(subcommand)]
     pub action: ViewAction,
@@ -44,7 +44,7 @@ pub struct ViewArgs {
 
 /// The actions of `quokka view`.
 #[derive(Debug, Clone, Subcommand)]
-pub enum ViewAction {
+pub(crate) enum ViewAction {
     /// List all views and their status
     List,
     /// Rebuild a view, and wait until readers see the new generation

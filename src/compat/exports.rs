@@ -1,14 +1,14 @@
 //! Every module that this crate exports, with an explicit list of its items.
 //!
-//! If you rename or move one of these items, keep its exported name here. `tests/checks` compares the
-//! lists with `tests/compat/paths.rs`, so that nothing is exported by accident.
+//! If you rename or move one of these items, keep its exported name here. `tests/checks` compares
+//! the lists with `tests/compat/paths.rs`, so that nothing is exported by accident.
 
 pub mod access {
     pub use crate::compat::access::{Area, Right};
     pub use quokka_platform::access::{Access, Caller, Callers, Credentials, Reach};
 
     pub mod bound {
-        pub use quokka_platform::access::bound::{Bound, Template};
+        pub use quokka_platform::access::entity_patterns::{Bound, Template};
     }
 
     pub mod caller {
@@ -130,8 +130,9 @@ pub mod cli {
 
 pub mod cluster {
     pub use quokka_engine::cluster::{
-        RequestSender as Asker, Cluster, FAREWELL, HEARTBEATS_MISSED_MAX, Heartbeat, Identity, JoinError, NodeEntry,
-        NodeStatus, Options, Pending, HeartbeatRequest as Question, Refusal, Reply, Router, Status, Topology,
+        Cluster, FAREWELL, HEARTBEATS_MISSED_MAX, Heartbeat, HeartbeatRequest as Question,
+        Identity, JoinError, NodeEntry, NodeStatus, Options, Pending, Refusal, Reply,
+        RequestSender as Asker, Router, Status, Topology,
     };
 
     pub mod election {
@@ -142,7 +143,7 @@ pub mod cluster {
 
     pub mod heartbeat {
         pub use quokka_engine::cluster::heartbeat::{
-            Heartbeat, NodeStatus, PATH, HeartbeatRequest as Question, Refusal, Reply,
+            Heartbeat, HeartbeatRequest as Question, NodeStatus, PATH, Refusal, Reply,
         };
     }
 
@@ -187,13 +188,13 @@ pub mod cluster {
     }
 
     pub mod reach {
-        pub use quokka_engine::cluster::reach::{
+        pub use quokka_engine::cluster::probe::{
             Identity, JoinError, ProbeResult as Found, ProbeResult, probe as find, probe,
         };
     }
 
     pub mod router {
-        pub use quokka_engine::cluster::router::{RequestSender as Asker, Pending, Router};
+        pub use quokka_engine::cluster::router::{Pending, RequestSender as Asker, Router};
     }
 }
 
@@ -207,22 +208,22 @@ pub mod config {
     #[doc(inline)]
     pub use crate::compat::config::{Extended, load, load_extended};
     #[doc(inline)]
-    pub use quokka_server::config::{ConfigError, Overrides};
+    pub use quokka_server::config::{ConfigError, Delivery, Hook, Overrides, Start, Verify};
     #[doc(hidden)]
     pub use quokka_server::config::{
-        Delivery, Election, Hook, Node, Problem, Reuse, Sandbox, Secret, SinkKind, Size, Start,
-        StorageUrl, Topology, Verify,
+        Election, Node, Problem, Reuse, Sandbox, Secret, SinkKind, Size, StorageUrl, Topology,
     };
 }
 
 pub mod core {
     pub use quokka_core::{
-        AfterRefusal, CommandResponse as Answer, BundleId, BundlePart, Change, CommandId, CommandName, Creates,
-        EntityId, EntityKey, EntityType, Epoch, Event, EventOutcome, Failure, Guards, HandlerFault,
-        HandlerVersion, Head, IdError, Invocation as Task, Json, JsonError, LoadedEntity,
-        LogIdentity, Member, Needs, NodeId, Outcome, Partition, EventPosition as Place, Position, Precondition,
-        Replay, ShardCount, ShardId, ShardMap, State, StatePatch, StateRows, StoredEvent,
-        SystemCommand as Chore, Term, Unchanged, Version, Work, erased_id,
+        AfterRefusal, BundleId, BundlePart, Change, CommandId, CommandName,
+        CommandResponse as Answer, Creates, EntityId, EntityKey, EntityType, Epoch, Event,
+        EventOutcome, EventPosition as Place, Failure, Guards, HandlerFault, HandlerVersion, Head,
+        IdError, Invocation as Task, Json, JsonError, LoadedEntity, LogIdentity, Member, Needs,
+        NodeId, Outcome, Partition, Position, Precondition, Replay, ShardCount, ShardId, ShardMap,
+        State, StatePatch, StateRows, StoredEvent, SystemCommand as Chore, Term, Unchanged,
+        Version, Work, erased_id,
     };
 
     pub mod answer {
@@ -230,7 +231,7 @@ pub mod core {
     }
 
     pub mod batch {
-        pub use quokka_core::batch::{
+        pub use quokka_core::execute::{
             AfterRefusal, Call, Change, Creates, Decision, Execute, Failure, HandlerFault,
             HandlerFaultKind, Invocation as Task, Outcome, Precondition, SchemaError, Trace, Work,
         };
@@ -246,9 +247,9 @@ pub mod core {
 
     pub mod event {
         pub use quokka_core::event::{
-            BundleId, BundlePart, BundlePartError, ERASED, Event, EventOutcome, Guards,
-            HandlerVersion, Head, LoadedEntity, Needs, EventPosition as Place, ROW_OVERHEAD, State, StatePatch,
-            StateRows, StoredEvent, Unchanged, erased_id,
+            BundleId, BundlePart, BundlePartError, ERASED, Event, EventOutcome,
+            EventPosition as Place, Guards, HandlerVersion, Head, LoadedEntity, Needs,
+            ROW_OVERHEAD, State, StatePatch, StateRows, StoredEvent, Unchanged, erased_id,
         };
     }
 
@@ -304,7 +305,9 @@ pub mod core {
     }
 
     pub mod token {
-        pub use quokka_core::token::{LogIdentity, Position, TokenError, open_cursor as open_place, seal_cursor as seal_place};
+        pub use quokka_core::token::{
+            LogIdentity, Position, TokenError, open_cursor as open_place, seal_cursor as seal_place,
+        };
     }
 
     pub mod unique {
@@ -346,8 +349,8 @@ pub mod handler {
 
     pub mod js {
         pub use quokka_handler::js::{
-            LoadError, Options, Problem, SUBCOMMAND, Sources, sibling as beside, child_main, load,
-            load_sources, locate, module_file,
+            LoadError, Options, Problem, SUBCOMMAND, Sources, child_main, load, load_sources,
+            locate, module_file, sibling as beside,
         };
     }
 
@@ -369,16 +372,16 @@ pub mod handler {
 pub mod http {
     pub use crate::compat::http::{App, Options, serve};
     pub use quokka_server::http::{
-        ARCHIVE_PATH as ARCHIVE_QUESTION, HandlerError, Health, Reload, ReloadError, VIEW_PATH as VIEW_QUESTION, explain,
-        raise_open_files,
+        ARCHIVE_PATH as ARCHIVE_QUESTION, HandlerError, Health, Reload, ReloadError,
+        VIEW_PATH as VIEW_QUESTION, explain, raise_open_files,
     };
 }
 
 pub mod log {
     pub use quokka_storage::log::{
-        Entry, VersionLookup as Found, History, Interest, Log, Newest, Order, Published, ReadStart as Mark,
-        ReadStart, Recent, Replica, ReplicaError, Sequence, Source, Tail, TailOptions, When,
-        fitting, open_replica, refuse_vitess,
+        Entry, History, Interest, Log, Newest, Order, Published, ReadStart as Mark, ReadStart,
+        Recent, Replica, ReplicaError, Sequence, Source, Tail, TailOptions, VersionLookup as Found,
+        When, fitting, open_replica, refuse_vitess,
     };
 
     pub mod archive {
@@ -393,7 +396,9 @@ pub mod log {
         }
 
         pub mod folder {
-            pub use quokka_storage::log::archive::directory::{Directory as Folder, DirectoryError as FolderError};
+            pub use quokka_storage::log::archive::directory::{
+                Directory as Folder, DirectoryError as FolderError,
+            };
         }
 
         pub mod list {
@@ -424,17 +429,18 @@ pub mod logging {
 
 pub mod metrics {
     pub use quokka_platform::metrics::{
-        ReadCounters as Answered, ArchiveMetrics, BatchMetrics, ClusterMetrics, CommandCounters, CommandOutcome,
-        Conflict, Fallback, FeedMetrics, ForwardMetrics, ReplicaMetrics, RequestMetrics,
-        TailMetrics, TaskGauges as TaskFigures, TaskOutcome, ViewMetrics, connections, count_call,
-        count_failed_task_command, expect_calls, install, log_rollbacks as log_went_back, oldest_append,
-        queue_depth, render, upkeep,
+        ArchiveMetrics, BatchMetrics, ClusterMetrics, CommandCounters, CommandOutcome, Conflict,
+        Fallback, FeedMetrics, ForwardMetrics, ReadCounters as Answered, ReplicaMetrics,
+        RequestMetrics, TailMetrics, TaskGauges as TaskFigures, TaskOutcome, ViewMetrics,
+        connections, count_call, count_failed_task_command, expect_calls, install,
+        log_rollbacks as log_went_back, oldest_append, queue_depth, render, upkeep,
     };
 
     pub mod node {
         pub use quokka_platform::metrics::node::{
-            CLOCK_OFFSET, CONNECTIONS_MAX, FOLLOWERS_MAX, NodeGauge as Figure, QUEUE_LONGEST, QUEUE_MAX,
-            STORAGE_CONNECTIONS, STORAGE_CONNECTIONS_MAX, STORAGE_UP, build, measure_process,
+            CLOCK_OFFSET, CONNECTIONS_MAX, FOLLOWERS_MAX, NodeGauge as Figure, QUEUE_LONGEST,
+            QUEUE_MAX, STORAGE_CONNECTIONS, STORAGE_CONNECTIONS_MAX, STORAGE_UP, build,
+            measure_process,
         };
     }
 }
@@ -442,8 +448,8 @@ pub mod metrics {
 pub mod partition {
     pub use quokka_engine::partition::{
         Alarms, BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, Command, CommandError,
-        CommandResult, HeldUntilResponse as HeldUntilAnswered, Options, Partitions, Pending, Reference, Refusal,
-        TASK_IS_GONE, WhenFull, fill, keeps,
+        CommandResult, HeldUntilResponse as HeldUntilAnswered, Options, Partitions, Pending,
+        Reference, Refusal, TASK_IS_GONE, WhenFull, fill, keeps,
     };
 }
 
@@ -452,14 +458,16 @@ pub mod program {
 }
 
 pub mod rules {
-    pub use quokka_engine::rules::{RuleActivator as Keeper, Occasion, Migrator as Reshaper, RulesError, Status, TypeStatus};
+    pub use quokka_engine::rules::{
+        Migrator as Reshaper, Occasion, RuleActivator as Keeper, RulesError, Status, TypeStatus,
+    };
 
     pub mod in_force {
         pub use quokka_engine::rules::active::{code, compare};
     }
 
     pub mod trial {
-        pub use quokka_engine::rules::trial::{Report, on_all, on_newest};
+        pub use quokka_engine::rules::dry_run::{Report, on_all, on_newest};
     }
 }
 
@@ -479,132 +487,7 @@ pub mod server {
     };
 }
 
-pub mod store {
-    pub use quokka_storage::store::{
-        AppendError, Cells, Content, Dialect, End, EventStore, Findings, Heads, Inspection,
-        KeptState, Lease, LeaseStore, Listing, LogNow, OpenError, Options, Sql, SqlStore, Store,
-        StoreError, Whereabouts, check_url, inspect, open, open_as_it_is,
-    };
-
-    pub mod conformance {
-        pub use quokka_storage::store::conformance::{
-            account, append_at_head, command, event, id, newest, options, partition, store,
-            versions,
-        };
-
-        pub mod keys {
-            pub use quokka_storage::store::conformance::keys::{
-                a_command_id_belongs_to_one_entity, appends_are_atomic,
-                every_version_that_was_read_must_be_there, ids_that_nearly_agree_are_different,
-                one_of_two_equal_appends_wins, racing_writers_make_a_dense_log,
-                taken_keys_are_told_apart, what_an_event_is_built_on_must_be_there,
-            };
-        }
-
-        pub mod lease {
-            pub use quokka_storage::store::conformance::lease::{
-                a_lease_changes_hands_only_as_it_was_seen, of_many_who_take_a_lease_one_gets_it,
-            };
-        }
-
-        pub mod log {
-            pub use quokka_storage::store::conformance::log::{
-                all_hear_that_the_log_went_back, ends_are_told_with_what_is_remembered,
-                heads_are_those_of_all_partitions, pages_are_bounded_in_bytes,
-                partitions_are_read_in_order_from_any_place, rows_are_read_as_they_are_kept,
-            };
-        }
-
-        pub mod opening {
-            pub use quokka_storage::store::conformance::opening::{
-                opening_twice_at_once_gives_one_log, stores_are_ready_and_pass_the_barrier,
-                the_number_of_shards_is_fixed,
-            };
-        }
-
-        pub mod pruning {
-            pub use quokka_storage::store::conformance::pruning::{
-                erased_versions_keep_their_places, rows_leave_and_come_back,
-            };
-        }
-
-        pub mod reads {
-            pub use quokka_storage::store::conformance::reads::{
-                commands_are_found_without_states, listings_hold_existing_entities_only,
-                listings_pass_what_does_not_exist, newest_events_come_in_the_order_asked,
-                positions_are_exact as places_are_exact, versions_are_read_in_order, what_takes_too_much_is_refused,
-            };
-        }
-
-        pub mod together {
-            pub use quokka_storage::store::conformance::together::{
-                appends_happen_together_or_not_at_all,
-                racing_writers_of_several_tables_leave_dense_logs,
-                what_was_only_read_has_to_be_unchanged,
-            };
-        }
-
-        pub mod writes {
-            pub use quokka_storage::store::conformance::writes::{
-                dropped_appends_leave_nothing_in_the_way, every_field_is_read_back,
-                large_states_are_read_back, more_than_one_statement_may_hold_is_refused,
-                odd_texts_are_read_back, partitions_have_heads_of_their_own,
-                reserved_words_are_fine_as_names, what_was_appended_is_seen_by_others,
-            };
-        }
-    }
-
-    pub mod format {
-        pub use quokka_storage::store::format::{
-            OLDEST_PROGRAM, OLDEST_SCHEMA, oldest_allowed, record,
-        };
-    }
-
-    pub mod mysql {
-        pub use quokka_storage::store::mysql::{MysqlStore, check_url};
-    }
-
-    pub mod prune {
-        pub use quokka_storage::store::prune::{Versions, delete, erase, needed};
-    }
-
-    pub mod rules {
-        pub use quokka_storage::store::rules::{Progress, Rules, note, prepare, read, swap};
-    }
-
-    pub mod sources {
-        pub use quokka_storage::store::sources::{Files, files, keep, revision};
-    }
-
-    pub mod sql {
-        pub use quokka_storage::store::sql::{Cells, Dialect, Sql};
-    }
-
-    pub mod sqlite {
-        pub use quokka_storage::store::sqlite::SqliteStore;
-    }
-
-    pub mod table {
-        pub use quokka_storage::store::table::{
-            IfExists, IfExists as Known, create, exists, insert, name, number, of_events, text,
-        };
-    }
-
-    pub mod tasks {
-        pub use quokka_storage::store::tasks::{
-            Due, Filter, Page, TaskPosition as Place, RAISED_BY_ITSELF, Retry, Row, State, TIMERS, addresses,
-            all_addresses, are_calls_held, are_pending, count_stuck, create, due, erase, exists,
-            first_due, hold, list, move_on, of_entity, release, remove, retry, retry_stuck,
-            retry_stuck_for, take,
-        };
-    }
-
-    pub mod unique {
-        pub use quokka_storage::store::unique::{
-            begin, change, erase, first_generation, holders, indexes, remove,
-        };
-    }
-}
+pub mod store;
 
 pub mod tasks {
     pub use quokka_engine::tasks::{Options, Tasks};
@@ -630,114 +513,9 @@ pub mod transfer {
 }
 
 pub mod verify {
-    pub use quokka_maintenance::verify::{Options, Plan, Report, Saved, VerifyError, repair as mend, verify};
+    pub use quokka_maintenance::verify::{
+        Options, Plan, Report, Saved, VerifyError, repair as mend, verify,
+    };
 }
 
-/// Views (projections) that are written in Rust.
-pub mod view {
-    #[doc(inline)]
-    pub use crate::compat::view::View;
-    #[doc(hidden)]
-    pub use crate::compat::view::{
-        Definition, LiveView, LiveView as Shown, Module, Parts, Sinks, Views,
-    };
-    #[doc(hidden)]
-    pub use quokka_views::{
-        Behind, DeadLetter, DeadLetter as Letter, Owners, QuerySlot as QueryPlace, ProgressRequest as Question, Reads, Settle,
-        Stopped,
-    };
-    #[doc(inline)]
-    pub use quokka_views::{RecordedEvent, ViewError};
-
-    #[doc(hidden)]
-    pub mod catalog {
-        pub use crate::compat::view::{Catalog, Generation};
-        pub use quokka_views::catalog::{Code, DeadLetter, GenerationStatus, Settle};
-    }
-
-    #[doc(hidden)]
-    pub mod change {
-        pub use crate::compat::view::read;
-        pub use quokka_views::rows::change::{Change, INDEXED_MAX, KEY_MAX, check_key};
-    }
-
-    #[doc(hidden)]
-    pub mod definition {
-        pub use crate::compat::view::Definition;
-        pub use quokka_views::definition::{
-            DATABASE, Fault, INDEX_COLUMNS_MAX, INDEXES_MAX, KEY, KnownNames as Known, KnownNames,
-        };
-    }
-
-    #[doc(hidden)]
-    pub mod document {
-        pub use quokka_views::rows::document::{CROWDED, Document, Origin, Sourced};
-    }
-
-    #[doc(hidden)]
-    pub mod module {
-        pub use crate::compat::view::{Map, Module, load, load_beside, load_sources};
-        pub use quokka_views::code::module::Mapped;
-    }
-
-    #[doc(hidden)]
-    pub mod query {
-        pub use crate::compat::view::{plan, words};
-        pub use quokka_views::sink::query::{Field, Aggregate as Figure, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Ordering, Plan, Query, Test, after_prefix};
-    }
-
-    #[doc(hidden)]
-    pub mod records {
-        pub use crate::compat::view::{Catalog as Records, Generation};
-        pub use quokka_views::catalog::{
-            Code, DeadLetter as Letter, GenerationStatus as Status, Settle,
-        };
-    }
-
-    #[doc(hidden)]
-    pub mod sink {
-        pub use crate::compat::view::{SinkFactory as Place, SinkFactory};
-        pub use quokka_views::sink::{
-            Documents, Documents as Found, Groups, Offset, PREFIX, Read, Refused, Sink, SinkError,
-            Written, apply,
-        };
-
-        pub mod conformance {
-            pub use crate::compat::view::cases::{
-                a_document_that_grows_stops_nothing, a_forgotten_document_is_as_if_it_never_was,
-                a_removed_generation_leaves_nothing,
-                documents_are_found_by_the_beginnings_of_words, documents_are_found_by_their_words,
-                documents_are_found_by_what_they_hold, documents_are_read_back,
-                documents_have_room_for_many_entities_only, groups_are_ordered_by_their_figures,
-                groups_have_figures, long_texts_are_compared, no_key_takes_the_place_of_another,
-                offsets_are_kept, only_the_revision_that_was_read_is_changed,
-                pages_hold_each_document_once, pages_of_large_documents_are_shorter,
-                racing_appliers_come_to_the_same_end, sums_are_exact_or_refused,
-                sums_do_not_overflow, the_smallest_number_is_not_nothing,
-            };
-            pub use crate::compat::view::{Make, at, in_database};
-        }
-
-        pub mod database {
-            pub use quokka_views::sink::database::Database;
-        }
-
-        pub mod elasticsearch {
-            pub use quokka_views::sink::elasticsearch::Elasticsearch;
-        }
-
-        pub mod redis {
-            pub use quokka_views::sink::redis::Redis;
-        }
-    }
-
-    #[doc(hidden)]
-    pub mod status {
-        pub use quokka_views::status::{ViewStatus, ViewsStatus as Status, ViewsStatus};
-    }
-
-    #[doc(hidden)]
-    pub mod value {
-        pub use quokka_views::definition::value::{Kind, Value};
-    }
-}
+pub mod view;

@@ -9,5 +9,6 @@ mod views;
 pub use catalog::{Catalog, Generation};
 pub use definition::{Definition, plan, read, words};
 pub use module::{Map, Module, View, load, load_beside, load_sources};
-pub use sink::{Make, SinkFactory, Sinks, at, cases, in_database};
+pub(crate) use sink::cases;
+pub use sink::{Make, SinkFactory, Sinks, at, in_database};
 pub use views::{LiveView, Parts, Views};

@@ -18,11 +18,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The timeout of requests that a server handles from memory.
-pub const QUICK_RESPONSE_WITHIN: Duration = Duration::from_secs(5);
+pub(crate) const QUICK_RESPONSE_WITHIN: Duration = Duration::from_secs(5);
 
 /// The flags with which the client and the server authenticate each other.
 #[derive(Debug, Clone, Default, Args)]
-pub struct Trust {
+pub(crate) struct Trust {
     /// Access token. Prefer QUOKKA_TOKEN, because all users of the machine can see flags
     #[arg(long, value_name = "TOKEN", env = "QUOKKA_TOKEN", hide_env_values = true, global = true)]
     pub token: Option<String>,
@@ -42,7 +42,7 @@ pub struct Client {
 
 /// A request that failed, or whose response was not 200.
 #[derive(Debug)]
-pub struct RequestError {
+pub(crate) struct RequestError {
     url: String,
     pub cause: PeerError,
 }

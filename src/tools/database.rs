@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// The flags that select a database.
 #[derive(Debug, Clone, Args)]
-pub struct Database {
+pub(crate) struct Database {
     /// Configuration file (TOML) [default: ./quokka.toml, if it exists]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -41,14 +41,14 @@ fn of_dev(mut config: Settings) -> Settings {
 }
 
 /// Loads the configuration. If it names no database, that of `quokka dev` is used if it exists.
-pub fn find_in(project: &ProjectFlags, storage: Option<String>) -> anyhow::Result<Settings> {
+pub(crate) fn find_in(project: &ProjectFlags, storage: Option<String>) -> anyhow::Result<Settings> {
     let (config, is_named) = load(project, storage)?;
     Ok(if !is_named && Path::new(DATA).exists() { of_dev(config) } else { config })
 }
 
 /// Loads the configuration for a subcommand that runs no modules, and starts logging. `--config`
 /// selects the same database as for a server. If no database is named, `guess` decides.
-pub fn find(
+pub(crate) fn find(
     Database { config: file, storage }: &Database,
     guess: fn(Settings) -> anyhow::Result<Settings>,
 ) -> anyhow::Result<Settings> {
@@ -59,7 +59,7 @@ pub fn find(
 }
 
 /// Selects the database of `quokka dev` or of `quokka serve`. Fails if this directory has both.
-pub fn the_one_here(config: Settings) -> anyhow::Result<Settings> {
+pub(crate) fn the_one_here(config: Settings) -> anyhow::Result<Settings> {
     if !Path::new(DATA).exists() {
         return Ok(config);
     }
@@ -73,7 +73,7 @@ pub fn the_one_here(config: Settings) -> anyhow::Result<Settings> {
 }
 
 /// Opens the database for reading, with its own number of shards instead of the configured one.
-pub async fn open(config: &mut Settings) -> anyhow::Result<Arc<dyn Store>> {
+pub(crate) async fn open(config: &mut Settings) -> anyhow::Result<Arc<dyn Store>> {
     match store::open_as_it_is(&store_options(config)?).await {
         Err(OpenError::Shards { stored, .. }) => config.storage.shards = stored,
         opened => return Ok(opened?),
@@ -82,7 +82,7 @@ pub async fn open(config: &mut Settings) -> anyhow::Result<Arc<dyn Store>> {
 }
 
 /// Opens the log and its archive for reading these types.
-pub async fn log(
+pub(crate) async fn log(
     store: &Arc<dyn Store>,
     config: &Settings,
     types: &[EntityType],
@@ -95,7 +95,8 @@ pub async fn log(
         );
     }
     let directory = config.archive.url.as_deref().map(Directory::as_it_is).transpose();
-    let archive = Archive::new(store.clone(), directory.map_err(|why| anyhow!("archive.url: {why}"))?);
+    let archive =
+        Archive::new(store.clone(), directory.map_err(|why| anyhow!("archive.url: {why}"))?);
     archive.refresh_all().await?;
     Ok(Log::with_archive(store.clone(), Arc::new(archive)))
 }

@@ -5,11 +5,11 @@
 //! - [`terminal`]: human-readable output.
 //! - [`bench`], [`develop`], [`send`], [`transfer`]: the work of the larger subcommands.
 
-pub mod bench;
-pub mod client;
-pub mod database;
-pub mod develop;
-pub mod send;
-pub mod settings;
-pub mod terminal;
-pub mod transfer;
+pub(crate) mod bench;
+pub(crate) mod client;
+pub(crate) mod database;
+pub(crate) mod develop;
+pub(crate) mod send;
+pub(crate) mod settings;
+pub(crate) mod terminal;
+pub(crate) mod transfer;

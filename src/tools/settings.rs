@@ -1,7 +1,7 @@
 //! How subcommands find their configuration and start logging.
 //!
-//! [`ServerFlags`] reads only what its flags name, as a server must. [`ProjectFlags`] also looks in the
-//! current directory, which is convenient during development.
+//! [`ServerFlags`] reads only what its flags name, as a server must. [`ProjectFlags`] also looks in
+//! the current directory, which is convenient during development.
 
 use clap::Args;
 use quokka_platform::logging;
@@ -9,11 +9,11 @@ use quokka_server::config::{self, ConfigError, Overrides, Settings};
 use std::path::{Path, PathBuf};
 
 /// The directory in which `quokka dev` keeps its data.
-pub const DATA: &str = ".quokka";
+pub(crate) const DATA: &str = ".quokka";
 
 /// The flags that configure a server.
 #[derive(Debug, Clone, Default, Args)]
-pub struct ServerFlags {
+pub(crate) struct ServerFlags {
     /// Configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -34,7 +34,7 @@ pub struct ServerFlags {
 
 impl ServerFlags {
     /// The settings that the flags override.
-    pub fn overrides(&self) -> Overrides {
+    pub(crate) fn overrides(&self) -> Overrides {
         Overrides {
             listen: self.listen.clone(),
             storage: self.storage.clone(),
@@ -50,7 +50,7 @@ impl ServerFlags {
 
 /// The flags that locate the modules of a project.
 #[derive(Debug, Clone, Default, Args)]
-pub struct ProjectFlags {
+pub(crate) struct ProjectFlags {
     /// Configuration file (TOML) [default: ./quokka.toml, if it exists]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -63,7 +63,7 @@ pub struct ProjectFlags {
 }
 
 /// Loads the configuration. Paths that are not specified default to the current directory.
-pub fn find(project: &ProjectFlags, overrides: Overrides) -> anyhow::Result<Settings> {
+pub(crate) fn find(project: &ProjectFlags, overrides: Overrides) -> anyhow::Result<Settings> {
     let ProjectFlags { config, entities, views } = project.clone();
     let here = |name: &str| Some(PathBuf::from(name)).filter(|path| path.exists());
     let file = config.or_else(|| here("quokka.toml"));
@@ -79,21 +79,21 @@ pub fn find(project: &ProjectFlags, overrides: Overrides) -> anyhow::Result<Sett
 }
 
 /// A warning if there is an `./entities` directory that the configuration does not use.
-pub fn ignored_entities_warning(config: &Settings) -> Option<&'static str> {
+pub(crate) fn ignored_entities_warning(config: &Settings) -> Option<&'static str> {
     let warning = "using the built-in entity types: ./entities is ignored unless \
                    --config quokka.toml or --entities selects it";
     (config.entities.path.is_none() && Path::new("entities").is_dir()).then_some(warning)
 }
 
 /// Starts logging as configured.
-pub fn start_log(config: &Settings) -> anyhow::Result<()> {
+pub(crate) fn start_log(config: &Settings) -> anyhow::Result<()> {
     let (format, level) = (config.log.format, config.log.level.clone());
     Ok(logging::init(&logging::Options { format, level })?)
 }
 
 /// Logs only warnings, the output of handlers and what the filter `more` selects, unless the
 /// configuration sets a level.
-pub fn start_quiet_log(config: &Settings, more: &str) -> anyhow::Result<()> {
+pub(crate) fn start_quiet_log(config: &Settings, more: &str) -> anyhow::Result<()> {
     let mut level = config.log.level.clone();
     if level == Settings::default().log.level {
         // Modules are loaded several times, and their warnings are shown once.

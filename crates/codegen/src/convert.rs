@@ -36,7 +36,7 @@ impl Api {
 }
 
 /// The type of one schema, with its records.
-pub fn standalone(schema: Option<&Value>) -> (Type, Vec<Record>) {
+pub(crate) fn standalone(schema: Option<&Value>) -> (Type, Vec<Record>) {
     let mut all = Records { names: Scope::default(), list: Vec::new() };
     (all.schema(schema, "Value"), all.list)
 }
@@ -266,9 +266,11 @@ impl<'s> Converter<'s, '_> {
         if !rest.contains(&&Value::Bool(false)) {
             alternatives.push(rest);
         }
-        Type::List(Box::new(Type::choice(alternatives.into_iter().enumerate().map(|(index, parts)| {
-            self.value(parts, &[], node.map(|node| node.element(index)).as_ref(), name)
-        }))))
+        Type::List(Box::new(Type::choice(alternatives.into_iter().enumerate().map(
+            |(index, parts)| {
+                self.value(parts, &[], node.map(|node| node.element(index)).as_ref(), name)
+            },
+        ))))
     }
 
     /// The type of the fields that `properties` does not name, if the schema specifies it.

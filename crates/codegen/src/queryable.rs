@@ -15,13 +15,13 @@ const FIELDS_MAX: usize = 200;
 const OBJECTS_MAX: usize = 1000;
 
 /// The parameters of queries, which do not filter by the column of the same name.
-pub const PARAMETERS: [&str; 11] =
+pub(crate) const PARAMETERS: [&str; 11] =
     ["limit", "cursor", "wait", "q", "min", "count", "order", "by", "sum", "avg", "max"];
 /// Parameters of the listing and of other databases, which a query of a type rejects with advice.
 pub const FOREIGN: [&str; 5] = ["after", "include", "sort", "skip", "offset"];
 
 /// The kinds of a view's columns, by name.
-pub type Columns = BTreeMap<String, String>;
+pub(crate) type Columns = BTreeMap<String, String>;
 
 impl Declared {
     /// The views that are served under `/v1/views`.
@@ -43,7 +43,7 @@ impl Declared {
 
 /// The known fields of a type.
 #[derive(Debug)]
-pub struct Fields {
+pub(crate) struct Fields {
     /// By the name that groups use, such as `maker.city` or `$.key`. Each type is [`Type::Any`], or
     /// consists of scalars other than `null`.
     pub types: BTreeMap<String, Type>,
@@ -53,7 +53,7 @@ pub struct Fields {
 
 impl Fields {
     /// The metadata, the scalar fields of the state, and the columns.
-    pub fn new(state: Option<&Value>, columns: &Columns) -> Fields {
+    pub(crate) fn new(state: Option<&Value>, columns: &Columns) -> Fields {
         let (state, records) = standalone(state);
         let is_open = !state.options().iter().any(|option| matches!(option, Type::Record(_)));
         let mut types = scalars(&state, &records);
@@ -72,7 +72,7 @@ impl Fields {
     }
 
     /// The fields as a flat record of nullable values, like the row of a view.
-    pub fn record(&self, name: String, others: Option<Type>) -> Record {
+    pub(crate) fn record(&self, name: String, others: Option<Type>) -> Record {
         let member = |(name, holds): (&String, &Type)| Member {
             name: name.clone(),
             description: None,
@@ -86,7 +86,7 @@ impl Fields {
 }
 
 /// A spelling of a field's name that no parameter or value of a request is mistaken for.
-pub fn unambiguous(name: &str) -> String {
+pub(crate) fn unambiguous(name: &str) -> String {
     let is_reserved = PARAMETERS.contains(&name)
         || FOREIGN.contains(&name)
         || name == "any"

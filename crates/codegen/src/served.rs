@@ -3,7 +3,7 @@
 use super::declared::{Declared, DeclaredCommand, DeclaredEntity};
 use quokka_core::transaction::{TargetRejection, Uses};
 use quokka_core::{CommandName, Creates, EntityType, Json};
-use quokka_handler::{Description, HandlerSet, uses};
+use quokka_handler::{Description, HandlerSet, uses_graph};
 use quokka_views::Definition;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ impl Declared {
             for command in code.commands().keys().filter(|command| code.uses(command).is_some()) {
                 let entity = declared.entities.get_mut(name.as_str());
                 if let Some(root) = entity.and_then(|it| it.commands.get_mut(command.as_str())) {
-                    let reach = uses::reach(handlers, name, command);
+                    let reach = uses_graph::reach(handlers, name, command);
                     root.rejects =
                         root.rejects.take().and_then(|it| with_callees(it, &reach, &own));
                 }

@@ -392,8 +392,10 @@ impl LoadedEntity {
 
     /// Whether the entity is up to date, given the current position of its newest event.
     pub fn is_still(&self, newest: Option<EventPosition>) -> bool {
-        let is_same = |committed_at| newest.is_some_and(|position| position.committed_at == committed_at);
-        newest.map_or(0, |position| position.version) == self.version && self.seen.is_none_or(is_same)
+        let is_same =
+            |committed_at| newest.is_some_and(|position| position.committed_at == committed_at);
+        newest.map_or(0, |position| position.version) == self.version
+            && self.seen.is_none_or(is_same)
     }
 }
 

@@ -3,13 +3,12 @@
 //! This crate owns ids, canonical JSON, events, shards, tokens and the logic that turns a command
 //! into an event. The server and its handler processes both use it, so they cannot disagree.
 
-pub mod response;
-pub mod batch;
 pub mod calendar;
 pub mod caller;
 pub mod difference;
 pub mod event;
 pub mod event_json;
+pub mod execute;
 pub mod feed_token;
 pub mod ids;
 pub mod json;
@@ -17,6 +16,7 @@ pub mod json_text;
 pub mod origin;
 pub mod patch;
 pub mod pointer;
+pub mod response;
 pub mod shard;
 pub mod shard_map;
 pub mod spelling;
@@ -26,17 +26,17 @@ pub mod token;
 pub mod transaction;
 pub mod unique;
 
-pub use response::{CommandResponse, Replay};
-pub use batch::{
-    AfterRefusal, Change, Creates, Failure, HandlerFault, Invocation, Outcome, Precondition, Work,
-};
 pub use event::{
-    BundleId, BundlePart, Event, EventOutcome, Guards, HandlerVersion, Head, LoadedEntity, Needs,
-    EventPosition, State, StatePatch, StateRows, StoredEvent, Unchanged, erased_id,
+    BundleId, BundlePart, Event, EventOutcome, EventPosition, Guards, HandlerVersion, Head,
+    LoadedEntity, Needs, State, StatePatch, StateRows, StoredEvent, Unchanged, erased_id,
+};
+pub use execute::{
+    AfterRefusal, Change, Creates, Failure, HandlerFault, Invocation, Outcome, Precondition, Work,
 };
 pub use ids::{CommandId, CommandName, EntityId, EntityKey, EntityType, IdError, NodeId, Version};
 pub use json::{Json, JsonError};
 pub use origin::Origin;
+pub use response::{CommandResponse, Replay};
 pub use shard::{Partition, ShardCount, ShardId};
 pub use shard_map::{Epoch, Member, ShardMap, Term};
 pub use system_command::SystemCommand;

@@ -357,7 +357,7 @@ pub(super) mod tests {
         }
     }
 
-    pub fn documents() -> impl Strategy<Value = Value> {
+    pub(crate) fn documents() -> impl Strategy<Value = Value> {
         let number = prop_oneof![
             any::<i64>().prop_map(Value::from),
             any::<u64>().prop_map(Value::from),

@@ -1,7 +1,7 @@
 //! The interface that handlers implement, whatever their language.
 
 use async_trait::async_trait;
-use quokka_core::batch::Execute;
+use quokka_core::execute::Execute;
 use quokka_core::transaction::{Entry, Progress, Uses};
 use quokka_core::{
     CommandName, Creates, EntityId, EntityType, HandlerVersion, Json, Outcome, State, Work,

@@ -2,8 +2,8 @@
 //! them as `BigInt`, regardless of their value.
 //!
 //! Several subschemas can apply to one location in a document (`$ref`, `allOf`, `anyOf` and so on).
-//! A [`SchemaNode`] is the set of those subschemas from which such a format is still reachable. It is
-//! empty for most fields, so their contents need no inspection.
+//! A [`SchemaNode`] is the set of those subschemas from which such a format is still reachable. It
+//! is empty for most fields, so their contents need no inspection.
 
 use super::path::Step;
 use jsonschema::{Keyword, ValidationError};

@@ -1,7 +1,7 @@
 //! Finds unknown JSON Schema keywords. A typo such as `maximun` would otherwise be ignored
 //! silently.
 
-use quokka_core::batch::SchemaError;
+use quokka_core::execute::SchemaError;
 use serde_json::{Map, Value};
 
 /// Keywords whose value is a schema.

@@ -17,7 +17,7 @@ mod sequence;
 pub mod system_commands;
 mod targets;
 pub mod transactions;
-pub mod uses;
+pub mod uses_graph;
 
 pub use contract::{
     CommandSchemas, Description, Functions, HandlerSet, Handlers, HandlersUnavailable, Ran,

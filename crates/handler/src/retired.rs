@@ -3,7 +3,7 @@
 
 use super::{Description, Handlers, HandlersUnavailable, Ran};
 use async_trait::async_trait;
-use quokka_core::batch::{Call, Decision, Execute};
+use quokka_core::execute::{Call, Decision, Execute};
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::{CommandName, Creates, EntityType, Failure, HandlerVersion, Work};
 use std::collections::BTreeMap;

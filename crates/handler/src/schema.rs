@@ -11,14 +11,14 @@ use super::{keywords, schema_errors};
 use jsonschema::{Draft, PatternOptions, Validator};
 use parking_lot::Mutex;
 use quokka_core::Json;
-use quokka_core::batch::SchemaError;
+use quokka_core::execute::SchemaError;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 /// A compiled schema.
 #[derive(Debug)]
-pub struct Schema {
+pub(crate) struct Schema {
     root: Validator,
     text: Json,
     /// The parsed text. Only schemas of resident states need it.
@@ -33,7 +33,7 @@ pub struct Schema {
 
 /// A change to one field or element of a container.
 #[derive(Debug, Clone, Copy)]
-pub enum Edit<'a> {
+pub(crate) enum Edit<'a> {
     /// It was set to this JSON value.
     Put(&'a Step, &'a str),
     /// It was removed. Later array elements have shifted down.
@@ -42,7 +42,7 @@ pub enum Edit<'a> {
 
 impl Schema {
     /// Compiles a schema. An error points to the invalid part of the schema.
-    pub fn compile(schema: &Json) -> Result<Schema, SchemaError> {
+    pub(crate) fn compile(schema: &Json) -> Result<Schema, SchemaError> {
         let value = parse(schema)?;
         if let Some(draft) = value
             .get("$schema")
@@ -83,17 +83,17 @@ impl Schema {
     }
 
     /// The `BigInt` fields, or `None` if the schema declares none.
-    pub fn integers(&self) -> Option<&Integers> {
+    pub(crate) fn integers(&self) -> Option<&Integers> {
         self.integers.as_ref()
     }
 
     /// The schema as written.
-    pub fn text(&self) -> Json {
+    pub(crate) fn text(&self) -> Json {
         self.text.clone()
     }
 
     /// Validates a document. On failure, returns the first errors, each with a JSON pointer.
-    pub fn check(&self, document: &Json) -> Result<(), Vec<SchemaError>> {
+    pub(crate) fn check(&self, document: &Json) -> Result<(), Vec<SchemaError>> {
         let value: serde_json::Value = document.parse().map_err(|error| {
             vec![SchemaError { pointer: String::new(), message: error.to_string() }]
         })?;
@@ -110,7 +110,7 @@ impl Schema {
     ///
     /// This validates only the new value. It is conclusive only if the schema constrains each child
     /// of every container on the path independently.
-    pub fn stays_valid(&self, path: &[Step], edit: Edit<'_>) -> bool {
+    pub(crate) fn stays_valid(&self, path: &[Step], edit: Edit<'_>) -> bool {
         if !self.is_local {
             return false;
         }

@@ -5,7 +5,7 @@
 
 use jsonschema::{ValidationError, Validator};
 use quokka_core::Json;
-use quokka_core::batch::SchemaError;
+use quokka_core::execute::SchemaError;
 use serde_json::Value;
 
 /// The maximum number of errors reported for one document.

@@ -1,7 +1,7 @@
 //! Runs system commands on stored states as a dry run, without recording anything.
 
 use super::contract::{Handlers, HandlersUnavailable};
-use quokka_core::batch::SchemaError;
+use quokka_core::execute::SchemaError;
 use quokka_core::unique::UniqueValue;
 use quokka_core::{
     AfterRefusal, Change, Event, Failure, Invocation, Json, LoadedEntity, Outcome, State,

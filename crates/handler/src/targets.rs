@@ -3,7 +3,7 @@
 
 use super::contract::{HandlerSet, Handlers};
 use super::schema::Schema;
-use quokka_core::batch::HandlerFaultKind;
+use quokka_core::execute::HandlerFaultKind;
 use quokka_core::tasks::{OutsideCall, Timer, Wanted, changes};
 use quokka_core::{CommandName, EntityType, Failure, HandlerFault, Json, Outcome};
 use std::collections::BTreeMap;

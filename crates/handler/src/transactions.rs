@@ -11,7 +11,7 @@ use crate::js::JsHandlers;
 use crate::native::{Code, NativeHandlers};
 use crate::sequence::TIME_SLICE;
 use crate::{HandlerSet, HandlersUnavailable};
-use quokka_core::batch::HandlerFaultKind;
+use quokka_core::execute::HandlerFaultKind;
 use quokka_core::transaction::{Transaction, World};
 use quokka_core::{EntityType, Failure, HandlerFault};
 use std::any::Any;

@@ -10,11 +10,11 @@
 //! - [`clock`], [`program`], [`proxy`], [`text_file`]: the time, the version of this build, proxy
 //!   settings, and decoding of text files.
 
-pub mod hooks;
 pub mod access;
 pub mod backoff;
 pub mod calls;
 pub mod clock;
+pub mod hooks;
 pub mod http_client;
 pub mod jobs;
 pub mod logging;

@@ -1,5 +1,5 @@
 //! Configuration: every setting and its default. The allowed ranges and their descriptions are in
-//! `load/rules.rs`.
+//! `load/ranges.rs`.
 //!
 //! Settings are layered: defaults, then a TOML file, then `QUOKKA_SECTION__KEY` environment
 //! variables, then flags. A later layer overrides an earlier one key by key. [`load`] returns

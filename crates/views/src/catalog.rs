@@ -2,7 +2,7 @@
 //! to apply).
 
 use super::definition::Definition;
-use super::rows::document::CROWDED;
+use super::rows::merge::CROWDED;
 use super::sink::fence;
 use quokka_core::{EntityId, EntityKey, EntityType, Version};
 use quokka_storage::store::table::{IfExists, create, insert, name, number, text};

@@ -1,9 +1,9 @@
 //! What a view module declares: its source types, columns and indexes. The column types are in
 //! [`super::definition::value`].
 
-pub mod value;
-pub(crate) mod totals;
 pub(crate) mod search;
+pub(crate) mod totals;
+pub mod value;
 
 use super::definition::search::Matching;
 use super::definition::value::Kind;

@@ -9,36 +9,36 @@
 //! Ownership is only a hint: two updaters cost work, never correctness. `updater.rs` explains why
 //! no event is lost, and [`document`] why none is applied twice.
 
-mod generations;
-mod updating;
-pub mod code;
-pub mod query;
-pub mod collection;
-pub mod rows;
 pub mod audit;
 pub mod catalog;
+pub mod code;
+pub mod collection;
 pub mod definition;
+mod generations;
 mod lag;
 mod live_queries;
 #[doc(hidden)]
 pub mod offload;
 mod owners;
-mod waiting;
-mod update_task;
+pub mod query;
+pub mod rows;
 pub mod sink;
 pub mod status;
+mod update_task;
+mod updating;
 mod views;
+mod waiting;
 
 pub use catalog::{DeadLetter, Settle};
-pub use definition::Definition;
-pub use updating::erase::Generations;
-pub use updating::error::Stopped;
-pub use rows::journal::{Changes, ChangesRequest};
 pub use code::module::Module;
 pub use code::native::{RecordedEvent, View, ViewError};
-pub use owners::{Owners, ProgressRequest};
-pub use query::slots::{QuerySlot, Reads};
-pub use waiting::Behind;
+pub use definition::Definition;
 pub use generations::removal::DropError;
 pub use generations::versions::Arrival;
+pub use owners::{Owners, ProgressRequest};
+pub use query::slots::{QuerySlot, Reads};
+pub use rows::journal::{Changes, ChangesRequest};
+pub use updating::erase::Generations;
+pub use updating::error::Stopped;
 pub use views::{LiveView, Parts, Sinks, Views};
+pub use waiting::Behind;

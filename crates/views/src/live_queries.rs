@@ -3,9 +3,9 @@
 //! One task for each view waits until the view has applied new events, and then fetches the changed
 //! rows from the updater's [journal](super::rows::journal). Without them, it notifies every query.
 
+use super::query::relevance::{ChangedRows, Relevance};
 use super::rows::journal::{Changes, ChangesRequest, Row};
 use super::sink::query::{Field, Test};
-use super::query::relevance::{ChangedRows, Relevance};
 use super::updating::updater::types_of;
 use super::views::{LiveView, Views};
 use quokka_core::{EntityType, Partition, ShardId};
@@ -60,11 +60,15 @@ impl Views {
 
     /// Drops the watchers that have left, and returns whether any remain. If not, the caller must
     /// end, because the next watcher starts a new task.
-    fn is_watched(&self, name: &EntityType) -> bool {
+    fn prune_watchers(&self, name: &EntityType) -> bool {
         let mut all = self.0.watchers.lock();
         let Some(watchers) = all.get_mut(name) else { return false };
         watchers.retain(|(_, sender)| !sender.is_closed());
-        !watchers.is_empty() || all.remove(name).is_none()
+        let any_remain = !watchers.is_empty();
+        if !any_remain {
+            all.remove(name);
+        }
+        any_remain
     }
 
     /// Without rows, notifies all watchers.
@@ -84,7 +88,7 @@ impl Views {
                 None => {
                     self.notify(&name, None);
                     sleep(CHECK_EVERY).await;
-                    self.is_watched(&name)
+                    self.prune_watchers(&name)
                 }
             };
             if !is_watched {
@@ -102,7 +106,7 @@ impl Views {
             ChangesRequest { view: name.clone(), generation: *generation, since: None };
         let (mut notified, mut notified_at) = (None, Instant::now());
         while self.live().get(name).is_some_and(|live| live.is_same_generation(view)) {
-            if !self.is_watched(name) {
+            if !self.prune_watchers(name) {
                 return false;
             }
             // Any node may erase, so that is not in the journal.
@@ -119,10 +123,9 @@ impl Views {
             let has_all = self.wait(name, &heads, Instant::now() + CHECK_EVERY).await.is_ok();
             notified_at = Instant::now();
             let changes = match self.changes(&request) {
-                None => timeout(CHECK_EVERY, self.0.parts.owners.changes(&request))
-                    .await
-                    .ok()
-                    .flatten(),
+                None => {
+                    timeout(CHECK_EVERY, self.0.parts.owners.changes(&request)).await.ok().flatten()
+                }
                 own => own,
             };
             let finds_all = sink.refresh().await.is_ok();

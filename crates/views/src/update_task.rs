@@ -10,7 +10,7 @@ use tokio_util::sync::DropGuard;
 
 /// The progress of a generation.
 #[derive(Debug, Clone, Default)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// The last applied event of each partition, or `None` until that is known.
     pub reached: Option<Arc<HashMap<Partition, u64>>>,
     /// Whether it is paused at those offsets.
@@ -18,7 +18,7 @@ pub struct Progress {
 }
 
 /// A handle to the task of a generation. When it is dropped, the task saves its offsets and ends.
-pub struct UpdateTask {
+pub(crate) struct UpdateTask {
     pub(crate) status: watch::Sender<GenerationStatus>,
     /// The reason in the catalog, sent each time it is read.
     pub(crate) reason: watch::Sender<Option<String>>,
@@ -40,17 +40,17 @@ impl Drop for PauseGuard {
 
 impl UpdateTask {
     /// Passes the generation's status to the task.
-    pub fn set_status(&self, status: GenerationStatus) {
+    pub(crate) fn set_status(&self, status: GenerationStatus) {
         self.status.send_if_modified(|known| std::mem::replace(known, status) != status);
     }
 
     /// Subscribes to its progress.
-    pub fn progress(&self) -> watch::Receiver<Progress> {
+    pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.clone()
     }
 
     /// Whether the task has nothing left to do.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.progress.has_changed().is_err()
     }
 }

@@ -1,16 +1,16 @@
 //! The views of a node: their dependencies, their shared state, and their current generations.
 
 use super::catalog::{Catalog, Generation};
-use super::definition::{DATABASE, Definition};
 use super::code::migrations::Migrations;
 use super::code::module::Module;
+use super::definition::{DATABASE, Definition};
 use super::owners::{Owners, ProgressRequest};
-use super::query::slots::{QuerySlot, QuerySlots, Reads};
-use super::update_task::UpdateTask;
 use super::query::relevance::Watcher;
 use super::query::scan::Budget;
+use super::query::slots::{QuerySlot, QuerySlots, Reads};
 use super::sink::database::Database;
 use super::sink::{Sink, SinkError, SinkFactory};
+use super::update_task::UpdateTask;
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
 use quokka_core::{EntityType, HandlerVersion, Partition};
@@ -134,7 +134,11 @@ impl LiveView {
     }
 
     /// Builds the request that asks the owner whether it applies these events before the deadline.
-    pub(crate) fn progress_request(&self, wanted: &[(Partition, u64)], until: Instant) -> ProgressRequest {
+    pub(crate) fn progress_request(
+        &self,
+        wanted: &[(Partition, u64)],
+        until: Instant,
+    ) -> ProgressRequest {
         let of_view =
             wanted.iter().filter(|(partition, _)| self.definition.is_from(&partition.entity_type));
         let places = of_view

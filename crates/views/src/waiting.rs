@@ -2,8 +2,8 @@
 
 use super::catalog::{Generation, GenerationStatus};
 use super::owners::ProgressRequest;
-use super::update_task::{Progress, UpdateTask};
 use super::sink::{Sink, SinkError};
+use super::update_task::{Progress, UpdateTask};
 use super::updating::updater::types_of;
 use super::views::{LiveView, Views};
 use futures_util::future::join_all;
@@ -170,11 +170,13 @@ impl Views {
                     is_there
                 }
                 None => {
-                    let is_there =
-                        timeout_at(until, self.0.parts.owners.ask(&shown.progress_request(wanted, until)))
-                            .await
-                            .ok()
-                            .flatten();
+                    let is_there = timeout_at(
+                        until,
+                        self.0.parts.owners.ask(&shown.progress_request(wanted, until)),
+                    )
+                    .await
+                    .ok()
+                    .flatten();
                     if is_there != Some(true) {
                         let reached =
                             timeout_at(until, self.reached(view, shown.generation, &*shown.sink))
@@ -242,7 +244,10 @@ impl Views {
         let until = Instant::now() + Duration::from_millis(request.wait_ms).min(PEER_WAIT_MAX);
         self.refresh_log(&positions, until).await;
         let is_there = |progress: &Progress| {
-            progress.reached.as_ref().is_some_and(|reached| missing_events(&positions, reached) == 0)
+            progress
+                .reached
+                .as_ref()
+                .is_some_and(|reached| missing_events(&positions, reached) == 0)
         };
         timeout_at(until, progress.wait_for(is_there)).await.is_ok_and(|waited| waited.is_ok())
     }

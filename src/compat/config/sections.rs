@@ -1,4 +1,4 @@
-//! The structs of the settings as they were released. Programs construct them, so they never change.
+//! The sections of the settings as they were released. Programs construct these structs.
 
 use super::mirror::{Mirror, mirror};
 use quokka_platform::access::settings::Auth;
@@ -98,8 +98,8 @@ mirror! {
     /// `[storage]`: the database that holds the events.
     #[serde(deny_unknown_fields)]
     pub struct Storage of internal::Storage {
-        /// `mysql://user:password@host:port/database` or `sqlite:PATH`. Read from `url_file` if that is
-        /// set.
+        /// `mysql://user:password@host:port/database` or `sqlite:PATH`. Read from `url_file` if
+        /// that is set.
         pub url: StorageUrl,
         /// A file that holds the URL, for secrets that are mounted as files.
         pub url_file: Option<PathBuf>,
@@ -110,8 +110,8 @@ mirror! {
         /// The maximum replication lag at which the replica is still read.
         #[serde(with = "humantime_serde")]
         pub replica_lag_max: Duration,
-        /// Number of shards. The whole cluster must agree on it, and it is fixed when the database is
-        /// first used.
+        /// Number of shards. The whole cluster must agree on it, and it is fixed when the database
+        /// is first used.
         pub shards: u16,
         /// The maximum number of database connections.
         pub pool: usize,
@@ -181,7 +181,8 @@ mirror! {
         pub secret: Option<Secret>,
         /// A file that holds it.
         pub secret_file: Option<PathBuf>,
-        /// Headers for each call, as `name=value,name=value`. Read from `headers_file` if that is set.
+        /// Headers for each call, as `name=value,name=value`. Read from `headers_file` if that is
+        /// set.
         #[serde(skip_serializing)]
         pub headers: Option<Secret>,
         /// A file that holds them.
@@ -240,8 +241,8 @@ mirror! {
         pub processes: usize,
         /// Whether handlers may run if the operating system cannot sandbox them.
         pub sandbox: Sandbox,
-        /// Development mode: 500 responses include the exception, and a rejection that is created but
-        /// not thrown fails the command.
+        /// Development mode: 500 responses include the exception, and a rejection that is created
+        /// but not thrown fails the command.
         pub dev: bool,
     }
 
@@ -254,7 +255,8 @@ mirror! {
         pub document_max: Size,
         /// The maximum total size of bulk responses buffered in temporary files.
         pub bulk_spill_max: Size,
-        /// How many commands of a bulk request are in flight while other clients send single commands.
+        /// How many commands of a bulk request are in flight while other clients send single
+        /// commands.
         pub bulk_window: usize,
         /// The maximum total size of large read responses that clients have not yet received.
         pub unread_max: Size,
@@ -309,7 +311,8 @@ mirror! {
         pub etcd_password_file: Option<PathBuf>,
         /// All nodes, if the topology is [`Topology::Static`].
         pub nodes: Vec<Node>,
-        /// The cluster's certificate authority. If set, every node needs a certificate signed by it.
+        /// The cluster's certificate authority. If set, every node needs a certificate signed by
+        /// it.
         pub ca: Option<PathBuf>,
         /// The certificate that this node presents to other nodes; by default `tls.certificate`.
         pub certificate: Option<PathBuf>,
@@ -318,8 +321,8 @@ mirror! {
         /// The interval of heartbeats to the leader. It should be the same on all nodes.
         #[serde(with = "humantime_serde")]
         pub heartbeat: Duration,
-        /// How long the owner of a shard may send nothing before this node handles the shard's commands
-        /// itself.
+        /// How long the owner of a shard may send nothing before this node handles the shard's
+        /// commands itself.
         #[serde(with = "humantime_serde")]
         pub forward_timeout: Duration,
     }
@@ -349,8 +352,8 @@ mirror! {
     pub struct Traces of internal::Traces {
         /// The collector's URL. If unset, tracing is off.
         pub url: Option<StorageUrl>,
-        /// Headers for the collector, as `name=value,name=value`. Read from `headers_file` if that is
-        /// set.
+        /// Headers for the collector, as `name=value,name=value`. Read from `headers_file` if that
+        /// is set.
         pub headers: Option<Secret>,
         /// A file that holds them.
         pub headers_file: Option<PathBuf>,

@@ -2,10 +2,10 @@
 
 use crate::compat::convert::convert;
 use quokka_core::EntityType;
-use quokka_views::rows::change::{self, Change};
-use quokka_views::definition::{self as internal, DATABASE, Fault, KnownNames};
-use quokka_views::sink::query::{self, Filter, Ordering, Plan};
 use quokka_views::definition::value::Kind;
+use quokka_views::definition::{self as internal, DATABASE, Fault, KnownNames};
+use quokka_views::rows::change::{self, Change};
+use quokka_views::sink::query::{self, Filter, Ordering, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Deref;

@@ -73,7 +73,7 @@ pub fn in_database(store: Arc<dyn Store>) -> Make {
 }
 
 /// The cases of the suite.
-pub mod cases {
+pub(crate) mod cases {
     use super::{Definition, Make, conformance};
     use std::sync::Arc;
 

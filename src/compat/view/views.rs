@@ -13,7 +13,9 @@ use quokka_storage::store::{Store, StoreError};
 use quokka_views::query::scan::ROWS_DEFAULT_MAX;
 use quokka_views::sink::{Sink, SinkError};
 use quokka_views::status::ViewStatus;
-use quokka_views::{self as internal, Arrival, Behind, DeadLetter, Owners, ProgressRequest, Settle};
+use quokka_views::{
+    self as internal, Arrival, Behind, DeadLetter, Owners, ProgressRequest, Settle,
+};
 use quokka_views::{Generations, QuerySlot, Reads, Stopped};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

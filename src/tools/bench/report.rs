@@ -52,18 +52,18 @@ impl Default for Tally {
 }
 
 impl Tally {
-    pub fn record(&mut self, latency: Duration) {
+    pub(super) fn record(&mut self, latency: Duration) {
         // Fails only for values too large for the histogram (centuries).
         let _ = self.latency.record(latency.as_micros().max(1) as u64);
         self.ended = Instant::now();
     }
 
-    pub fn fail(&mut self, kind: String) {
+    pub(super) fn fail(&mut self, kind: String) {
         *self.errors.entry(kind).or_default() += 1;
         self.ended = Instant::now();
     }
 
-    pub fn add(mut self, other: Tally) -> Tally {
+    pub(super) fn add(mut self, other: Tally) -> Tally {
         let _ = self.latency.add(&other.latency);
         for (kind, count) in other.errors {
             *self.errors.entry(kind).or_default() += count;
@@ -73,13 +73,13 @@ impl Tally {
     }
 
     /// Errors by kind, the most frequent first.
-    pub fn errors(&self) -> Vec<(String, u64)> {
+    pub(super) fn errors(&self) -> Vec<(String, u64)> {
         let mut errors: Vec<_> = self.errors.clone().into_iter().collect();
         errors.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         errors
     }
 
-    pub fn report(
+    pub(super) fn report(
         &self,
         started: Instant,
         options: &Options,

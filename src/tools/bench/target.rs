@@ -27,7 +27,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub fn new(options: &Options) -> Result<Target, BenchError> {
+    pub(super) fn new(options: &Options) -> Result<Target, BenchError> {
         let argument =
             |name: &str, problem: String| BenchError::Argument(format!("{name} {problem}"));
         let within = |name: &str, value: usize, max: usize| {
@@ -88,7 +88,7 @@ impl Target {
     }
 
     /// A request for one command, in which only the two ids change.
-    pub fn template(&self) -> Template {
+    pub(super) fn template(&self) -> Template {
         let Target { entity_type, command, request, .. } = self;
         if self.in_bundles {
             // The second entity is new, and uses the command id as its id.
@@ -114,7 +114,7 @@ impl Target {
     }
 
     /// A line for one command of a bulk request.
-    pub fn line_template(&self) -> Template {
+    pub(super) fn line_template(&self) -> Template {
         Template::new(&(self.json(ENTITY) + "\n"))
     }
 
@@ -162,7 +162,7 @@ impl Template {
     }
 
     /// Fills in the ids and returns the bytes.
-    pub fn fill(&mut self, entity: &[u8; ID_LENGTH], command: &[u8; ID_LENGTH]) -> &[u8] {
+    pub(super) fn fill(&mut self, entity: &[u8; ID_LENGTH], command: &[u8; ID_LENGTH]) -> &[u8] {
         for (offsets, id) in [(&self.entity, entity), (&self.command, command)] {
             for offset in offsets {
                 self.bytes[*offset..offset + ID_LENGTH].copy_from_slice(id);
@@ -172,7 +172,7 @@ impl Template {
     }
 
     /// The length in bytes.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.bytes.len()
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn timed_out() -> Error {
 }
 
 impl Wire {
-    pub async fn connect(target: &Target) -> Result<Wire, Error> {
+    pub(super) async fn connect(target: &Target) -> Result<Wire, Error> {
         let connected =
             tokio::time::timeout(CONNECT_WITHIN, target.connector.connect(&target.address)).await;
         let stream = connected.map_err(|_| {
@@ -67,7 +67,7 @@ impl Wire {
     }
 
     /// Sends a request and reads the head of its response.
-    pub async fn request(&mut self, request: &[u8]) -> Result<Head, Error> {
+    pub(super) async fn request(&mut self, request: &[u8]) -> Result<Head, Error> {
         let exchange = async {
             self.stream.write_all(request).await?;
             self.stream.flush().await?;
@@ -82,7 +82,7 @@ impl Wire {
     }
 
     /// Discards the body of a response.
-    pub async fn skip(&mut self, head: &mut Head) -> Result<(), Error> {
+    pub(super) async fn skip(&mut self, head: &mut Head) -> Result<(), Error> {
         // Most responses arrive in one piece, and need neither a copy nor a timer.
         if let Body::Length(left) = &mut head.body
             && self.input.len() >= *left
@@ -95,7 +95,7 @@ impl Wire {
     }
 
     /// Reads the body of a response.
-    pub async fn body(&mut self, head: &mut Head) -> Result<BytesMut, Error> {
+    pub(super) async fn body(&mut self, head: &mut Head) -> Result<BytesMut, Error> {
         let mut content = BytesMut::new();
         let full = async {
             while !head.body.take(&mut self.input, &mut content)? {
@@ -117,7 +117,7 @@ impl Wire {
 
 impl Head {
     /// Consumes a head from the input. Returns `None` if it is incomplete.
-    pub fn take(input: &mut BytesMut) -> Result<Option<Head>, Error> {
+    pub(super) fn take(input: &mut BytesMut) -> Result<Option<Head>, Error> {
         loop {
             let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
             let mut response = httparse::Response::new(&mut headers);
@@ -170,7 +170,11 @@ impl Head {
 
 impl Body {
     /// Moves the available bytes of the body to `content`. Returns whether the body is complete.
-    pub fn take(&mut self, input: &mut BytesMut, content: &mut BytesMut) -> Result<bool, Error> {
+    pub(super) fn take(
+        &mut self,
+        input: &mut BytesMut,
+        content: &mut BytesMut,
+    ) -> Result<bool, Error> {
         loop {
             match self {
                 Body::Length(0) | Body::Done => {

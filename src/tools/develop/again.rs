@@ -1,7 +1,7 @@
 //! Runs commands again, each on its original state, and describes how the results differ.
 
 use super::show::{differences, short};
-use quokka_core::batch::SchemaError;
+use quokka_core::execute::SchemaError;
 use quokka_core::{
     AfterRefusal, Change, EventOutcome, Failure, Invocation, Json, LoadedEntity, Outcome, State,
     Work,
@@ -12,7 +12,7 @@ use quokka_handler::{Handlers, HandlersUnavailable, js};
 const TIME_LIMIT_FACTOR: u32 = 20;
 
 /// A command and its original result.
-pub struct Happened {
+pub(crate) struct Happened {
     pub before: LoadedEntity,
     pub task: Invocation,
     pub outcome: EventOutcome,
@@ -26,17 +26,17 @@ pub struct Happened {
 
 /// Options for handlers that run commands again. They cache no states, because one batch can
 /// contain several versions of an entity.
-pub fn options(options: js::Options) -> js::Options {
+pub(crate) fn options(options: js::Options) -> js::Options {
     js::Options { resident_min: usize::MAX, is_quiet: true, ..options }
 }
 
 /// Like [`options`], with a longer time limit.
-pub fn with_more_time(plain: js::Options) -> js::Options {
+pub(crate) fn with_more_time(plain: js::Options) -> js::Options {
     js::Options { time_limit: plain.time_limit * TIME_LIMIT_FACTOR, ..options(plain) }
 }
 
 /// Builds a batch in which each command has its own state.
-pub fn work(
+pub(crate) fn work(
     handlers: &dyn Handlers,
     commands: impl IntoIterator<Item = (LoadedEntity, Invocation)>,
     row_bytes_max: usize,
@@ -57,7 +57,7 @@ pub fn work(
 }
 
 /// Returns the commands whose results differ, each with a description of the differences.
-pub async fn run<'h>(
+pub(crate) async fn run<'h>(
     handlers: &dyn Handlers,
     all: &'h [Happened],
     row_bytes_max: usize,
@@ -73,7 +73,7 @@ pub async fn run<'h>(
 }
 
 /// The state after a step of a transaction, which never returns a patch.
-pub fn state_after(before: &LoadedEntity, outcome: &Outcome) -> Option<Json> {
+pub(crate) fn state_after(before: &LoadedEntity, outcome: &Outcome) -> Option<Json> {
     match outcome {
         Outcome::Accepted { state: Change::Whole(state), .. } => Some(state.clone()),
         Outcome::Accepted { .. } => None,
@@ -82,7 +82,7 @@ pub fn state_after(before: &LoadedEntity, outcome: &Outcome) -> Option<Json> {
 }
 
 /// Describes how an outcome and the state after it differ from the original ones.
-pub fn compare(then: &Happened, now: &Outcome, state: Option<Json>) -> String {
+pub(crate) fn compare(then: &Happened, now: &Outcome, state: Option<Json>) -> String {
     let describe = |outcome, response: &Json| match outcome {
         EventOutcome::Accepted => format!("accepted with {}", short(Some(response))),
         EventOutcome::Rejected => format!("rejected with {}", short(Some(response))),
@@ -91,7 +91,8 @@ pub fn compare(then: &Happened, now: &Outcome, state: Option<Json>) -> String {
         |now| format!("\n    was {}\n    now {now}", describe(then.outcome, &then.response));
     // The former holder of a unique value is unknown, so it suffices that the command claims it.
     let mut wanted = now.unique().into_iter().flat_map(|change| change.wanted());
-    if then.outcome == EventOutcome::Rejected && wanted.any(|one| one.rejection() == then.response) {
+    if then.outcome == EventOutcome::Rejected && wanted.any(|one| one.rejection() == then.response)
+    {
         return String::new();
     }
     match response_of(now) {
@@ -113,7 +114,9 @@ pub fn compare(then: &Happened, now: &Outcome, state: Option<Json>) -> String {
 }
 
 /// Returns the handler's response, or the error code and message that a server would return.
-pub fn response_of(outcome: &Outcome) -> Result<(EventOutcome, &Json), (&'static str, String)> {
+pub(crate) fn response_of(
+    outcome: &Outcome,
+) -> Result<(EventOutcome, &Json), (&'static str, String)> {
     let failure = match outcome {
         Outcome::Accepted { response, .. } => return Ok((EventOutcome::Accepted, response)),
         Outcome::Rejected { rejection } => return Ok((EventOutcome::Rejected, rejection)),

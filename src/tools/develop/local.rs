@@ -11,10 +11,10 @@ use std::path::Path;
 use tokio::sync::oneshot;
 
 /// Runs the server while it is polled, until the process gets a signal to stop.
-pub type Serving = LocalBoxFuture<'static, Result<(), ServeError>>;
+pub(crate) type Serving = LocalBoxFuture<'static, Result<(), ServeError>>;
 
 /// A server that is ready for requests.
-pub struct Server {
+pub(crate) struct Server {
     pub url: String,
     /// An admin token, or `None` if the server does not require authentication.
     pub token: Option<String>,
@@ -23,7 +23,7 @@ pub struct Server {
 
 /// Copies the settings that affect responses, and keeps the data in `directory`. The other settings
 /// (database, archive, cluster, certificates) may be those of production.
-pub fn config(wanted: &Settings, directory: &Path) -> Settings {
+pub(crate) fn config(wanted: &Settings, directory: &Path) -> Settings {
     let mut config = Settings {
         listen: wanted.listen.clone(),
         auth: wanted.auth.clone(),
@@ -54,7 +54,10 @@ fn is_on_this_machine(call: &Call) -> bool {
     url.is_some_and(|url| proxy::is_loopback(&url))
 }
 
-pub async fn start(wanted: &Settings, directory: &Path) -> anyhow::Result<(Server, Serving)> {
+pub(crate) async fn start(
+    wanted: &Settings,
+    directory: &Path,
+) -> anyhow::Result<(Server, Serving)> {
     let mut config = config(wanted, directory);
     // It always serves files.
     config.handlers.deploy = false;

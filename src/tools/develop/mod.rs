@@ -3,13 +3,13 @@
 //! Handlers run in the same worker processes as under a server. Nothing here writes to the
 //! database, the archive or the sinks that a configuration names.
 
-pub mod again;
-pub mod generate;
-pub mod local;
-pub mod project;
-pub mod replay;
-pub mod seeds;
+pub(crate) mod again;
+pub(crate) mod generate;
+pub(crate) mod local;
+pub(crate) mod project;
+pub(crate) mod replay;
+pub(crate) mod seeds;
 mod show;
-pub mod testing;
+pub(crate) mod testing;
 mod transaction;
-pub mod watch;
+pub(crate) mod watch;

@@ -13,19 +13,22 @@ use quokka_views::{Definition, Module};
 use std::path::Path;
 
 /// Returns the directory of entity modules, for subcommands that cannot use the built-in types.
-pub fn entities(config: &Settings) -> anyhow::Result<&Path> {
+pub(crate) fn entities(config: &Settings) -> anyhow::Result<&Path> {
     let lacking = "./entities not found: specify the directory of the modules with --entities, \
                    or create a project with `quokka new NAME`";
     config.entities.path.as_deref().context(lacking)
 }
 
 /// Options for handlers without a database: development checks, and a fixed random key.
-pub fn options(config: &Settings) -> js::Options {
+pub(crate) fn options(config: &Settings) -> js::Options {
     js::Options { dev: true, ..js_options(config, RandomKey::of(&LogIdentity::new([0; 32]))) }
 }
 
 /// Loads the entity types. An error includes the source lines that caused it.
-pub async fn handlers(config: &Settings, options: &js::Options) -> anyhow::Result<HandlerSet> {
+pub(crate) async fn handlers(
+    config: &Settings,
+    options: &js::Options,
+) -> anyhow::Result<HandlerSet> {
     load(config, options).await.map_err(|error| shown(config.entities.path.as_deref(), error))
 }
 
@@ -39,13 +42,13 @@ fn shown(directory: Option<&Path>, error: LoadError) -> anyhow::Error {
 }
 
 /// The loaded entity and view modules.
-pub struct Code {
+pub(crate) struct Code {
     pub handlers: HandlerSet,
     pub views: Vec<Module>,
 }
 
 impl Code {
-    pub async fn load(config: &Settings) -> anyhow::Result<Code> {
+    pub(crate) async fn load(config: &Settings) -> anyhow::Result<Code> {
         let options = options(config);
         let handlers = handlers(config, &options).await?;
         let failed = |error| shown(config.views.path.as_deref(), error);
@@ -58,12 +61,12 @@ impl Code {
     }
 
     /// What modules and their tests can use.
-    pub fn declared(&self) -> Declared {
+    pub(crate) fn declared(&self) -> Declared {
         Declared::with_internal(&self.handlers, self.definitions())
     }
 
     /// What clients can use.
-    pub fn declared_for_clients(&self) -> Declared {
+    pub(crate) fn declared_for_clients(&self) -> Declared {
         Declared::of(&self.handlers, self.definitions())
     }
 

@@ -31,7 +31,7 @@ const ROW_BYTES_MAX: usize = 64 << 20;
 
 /// The result of replaying one entity type.
 #[derive(Default)]
-pub struct ReplayReport {
+pub(crate) struct ReplayReport {
     pub commands: u64,
     /// Events that were erased, lost, or written by quokka itself.
     skipped: u64,
@@ -41,7 +41,7 @@ pub struct ReplayReport {
 }
 
 impl ReplayReport {
-    pub fn differing(&self) -> u64 {
+    pub(crate) fn differing(&self) -> u64 {
         self.by_command.values().sum()
     }
 }
@@ -70,7 +70,7 @@ impl std::fmt::Display for ReplayReport {
 type EntryCache = HashMap<EntityId, Arc<Entry>>;
 
 /// The replay of one entity type.
-pub struct Replay<'r> {
+pub(crate) struct Replay<'r> {
     pub log: &'r Log,
     pub handlers: &'r dyn Handlers,
     /// Handlers with a longer time limit, for states of at least `large` bytes, which a server
@@ -93,7 +93,7 @@ fn is_command(event: &Event) -> bool {
 }
 
 impl Replay<'_> {
-    pub async fn run(&self) -> anyhow::Result<ReplayReport> {
+    pub(crate) async fn run(&self) -> anyhow::Result<ReplayReport> {
         let parts = self.parts().await?;
         let total = parts.iter().map(|(_, part)| part.end - part.start).sum();
         let bar = progress_bar(Some(total), "{pos} of {len}, {per_sec}");

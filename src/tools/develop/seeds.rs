@@ -7,10 +7,10 @@ use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 use std::path::Path;
 
-pub const FILE: &str = "seed.jsonl";
+pub(crate) const FILE: &str = "seed.jsonl";
 
 /// Sends the lines in order, and stops at the first that is not accepted. Returns a summary.
-pub async fn send(server: &Server) -> anyhow::Result<String> {
+pub(crate) async fn send(server: &Server) -> anyhow::Result<String> {
     let text = quokka_platform::text_file::read(Path::new(FILE)).context(FILE)?;
     let mut link = Link::new(&server.url, server.token.as_deref(), None)?;
     let (mut all, mut new) = (0, 0);

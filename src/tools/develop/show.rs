@@ -11,13 +11,13 @@ use std::path::Path;
 const DIFFERENCES_MAX: usize = 5;
 const WIDTH_MAX: usize = 160;
 
-pub fn problem(problem: &Problem) -> String {
+pub(super) fn problem(problem: &Problem) -> String {
     let lines = problem.place.and_then(|location| frame(Path::new(&problem.file), location));
     format!("{problem}{}", lines.unwrap_or_default())
 }
 
 /// Formats a source line with a caret under one column. Both lines start with a newline.
-pub fn frame(file: &Path, (line, column): (u32, u32)) -> Option<String> {
+pub(super) fn frame(file: &Path, (line, column): (u32, u32)) -> Option<String> {
     let source = std::fs::read_to_string(file).ok()?;
     let text = source.lines().nth((line as usize).checked_sub(1)?)?.replace('\t', " ");
     let column = (column as usize).saturating_sub(1).min(text.chars().count());
@@ -27,7 +27,7 @@ pub fn frame(file: &Path, (line, column): (u32, u32)) -> Option<String> {
 }
 
 /// Lists the differences, each after a newline: `/balance: wanted 60, got 70`.
-pub fn differences(labels: [&str; 2], documents: [Option<&Json>; 2]) -> String {
+pub(super) fn differences(labels: [&str; 2], documents: [Option<&Json>; 2]) -> String {
     let mut found = Vec::new();
     if documents[0] != documents[1] {
         let [one, other] = documents.map(|text| text.and_then(|text| text.parse::<Value>().ok()));
@@ -65,7 +65,7 @@ fn compare(pointer: &str, values: [Option<&Value>; 2], found: &mut Vec<(String, 
 }
 
 /// Formats a value, truncated to [`WIDTH_MAX`] characters.
-pub fn short(value: Option<impl Display>) -> String {
+pub(super) fn short(value: Option<impl Display>) -> String {
     let text = value.map_or("nothing".to_owned(), |value| value.to_string());
     match text.char_indices().nth(WIDTH_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),

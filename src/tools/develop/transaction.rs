@@ -3,7 +3,7 @@
 use quokka_core::transaction::{Finished, Limits, Progress, Root, Setup, Transaction, World};
 use quokka_core::unique::Holders;
 use quokka_core::{CommandId, EntityKey, EntityType, LoadedEntity};
-use quokka_handler::{HandlerSet, uses};
+use quokka_handler::{HandlerSet, uses_graph};
 use std::collections::BTreeMap;
 
 /// The size limit of a transaction on a server with default database settings.
@@ -11,7 +11,7 @@ const TRANSACTION_BYTES_MAX: usize = 8 << 20;
 
 /// A transaction and what is known before it runs.
 #[derive(Clone)]
-pub struct Start {
+pub(super) struct Start {
     pub root: Root,
     /// The root's entity.
     pub before: LoadedEntity,
@@ -21,12 +21,13 @@ pub struct Start {
 
 /// Runs a transaction. `load` gets each entity at its first use, and the command id that a call
 /// would have.
-pub async fn run(
+pub(super) async fn run(
     handlers: &HandlerSet,
     Start { root, before, holders, row_bytes_max }: Start,
     mut load: impl AsyncFnMut(&EntityKey, CommandId) -> anyhow::Result<LoadedEntity>,
 ) -> anyhow::Result<Finished> {
-    let interfaces = handlers.iter().map(|(name, code)| (name.clone(), uses::interface(&**code)));
+    let interfaces =
+        handlers.iter().map(|(name, code)| (name.clone(), uses_graph::interface(&**code)));
     let mut world = World::new(Setup {
         interfaces: interfaces.collect(),
         entities: vec![(root.entity.entity_type.clone(), before)],

@@ -18,14 +18,14 @@ const BUSY_ONE_IN: u32 = 20;
 type Snapshot = BTreeMap<PathBuf, (Vec<u8>, Option<SystemTime>)>;
 
 /// The modules of a configuration and some other files, as they were last seen.
-pub struct Watch {
+pub(crate) struct Watch {
     directories: Vec<PathBuf>,
     others: Vec<PathBuf>,
     snapshot: Snapshot,
 }
 
 impl Watch {
-    pub fn new(config: &Settings, others: Vec<PathBuf>) -> Watch {
+    pub(crate) fn new(config: &Settings, others: Vec<PathBuf>) -> Watch {
         let dirs = config.entities.path.iter().chain(&config.views.path).cloned().collect();
         let watch = Watch { directories: dirs, others, snapshot: BTreeMap::new() };
         Watch { snapshot: watch.read(), ..watch }
@@ -45,7 +45,10 @@ impl Watch {
                     // The other files cannot be read until this is fixed, but have not been
                     // deleted.
                     snapshot.extend(
-                        self.snapshot.clone().into_iter().filter(|(file, _)| file.starts_with(directory)),
+                        self.snapshot
+                            .clone()
+                            .into_iter()
+                            .filter(|(file, _)| file.starts_with(directory)),
                     );
                     problems.into_iter().map(|one| (one.file, one.message)).collect()
                 });
@@ -63,12 +66,12 @@ impl Watch {
         snapshot
     }
 
-    pub fn has_changed(&self) -> bool {
+    pub(crate) fn has_changed(&self) -> bool {
         self.read() != self.snapshot
     }
 
     /// Waits until files have changed, and returns their paths.
-    pub async fn saved(&mut self) -> BTreeSet<PathBuf> {
+    pub(crate) async fn saved(&mut self) -> BTreeSet<PathBuf> {
         loop {
             let (began, now) = (Instant::now(), self.read());
             if now == self.snapshot {
@@ -89,13 +92,13 @@ impl Watch {
 }
 
 /// The time of day, and which files were saved.
-pub fn heading(saved: &BTreeSet<PathBuf>) -> String {
+pub(crate) fn heading(saved: &BTreeSet<PathBuf>) -> String {
     match saved.first() {
         Some(file) if saved.len() == 1 => format!("{}  {} saved", time_of_day(), file.display()),
         _ => format!("{}  {} files saved", time_of_day(), saved.len()),
     }
 }
 
-pub fn time_of_day() -> String {
+pub(crate) fn time_of_day() -> String {
     jiff::Zoned::now().strftime("%H:%M:%S").to_string()
 }

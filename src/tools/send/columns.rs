@@ -14,7 +14,7 @@ const NEEDS_SCHEMA: &str = "the command's request schema declares no fields, so 
     give any other command a `request` schema. Or send JSON Lines, which needs no schema";
 const NEEDS_TYPE: &str = "Declare its type in the schema, or ignore the column with --skip";
 
-pub struct Column {
+pub(super) struct Column {
     /// The path of the field in the request.
     path: Vec<String>,
     /// The allowed JSON Schema types.
@@ -26,7 +26,7 @@ pub struct Column {
 
 impl Column {
     /// Looks up a column by name. Dots in the name select nested fields.
-    pub fn of(described: &Described, request: &Value, name: &str) -> anyhow::Result<Column> {
+    pub(super) fn of(described: &Described, request: &Value, name: &str) -> anyhow::Result<Column> {
         let mut parts = described.parts(request);
         let is_nested = parts.iter().any(|part| part["properties"].get(name).is_some());
         let path: Vec<&str> = if is_nested { vec![name] } else { name.split('.').collect() };
@@ -72,18 +72,18 @@ impl Column {
     }
 
     /// Whether one of the two fields contains the other.
-    pub fn overlaps(&self, other: &Column) -> bool {
+    pub(super) fn overlaps(&self, other: &Column) -> bool {
         self.path.starts_with(&other.path) || other.path.starts_with(&self.path)
     }
 
     /// Whether the schema allows this type.
-    pub fn takes(&self, name: &str) -> bool {
+    pub(super) fn takes(&self, name: &str) -> bool {
         self.types.contains(name)
     }
 
     /// Sets the field. A cell of the wrong type is sent as a string, so the server reports the
     /// error.
-    pub fn put(&self, cell: &str, request: &mut Value) {
+    pub(super) fn put(&self, cell: &str, request: &mut Value) {
         let value = match cell.trim() {
             "" if cell.is_empty() || !self.takes("string") => {
                 if !(self.is_required && self.takes("null")) {

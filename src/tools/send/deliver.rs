@@ -19,7 +19,7 @@ const REUSED_ADVICE: &str = "if that was this line, mended, it has happened; if 
     command, give it another id, also in quokka_id";
 
 #[derive(Debug, Clone)]
-pub enum Outcome {
+pub(super) enum Outcome {
     /// No attempt can have had an effect.
     NotSent,
     /// An attempt may have had an effect. Only a recorded result resolves this: any other error
@@ -34,7 +34,7 @@ pub enum Outcome {
     },
 }
 
-pub struct Courier {
+pub(super) struct Courier {
     pub link: Link,
     /// How long to keep retrying while no line gets an outcome.
     pub deadline: Duration,
@@ -43,7 +43,7 @@ pub struct Courier {
 
 impl Courier {
     /// Returns the outcome of each line, and an error if sending cannot continue.
-    pub async fn deliver(&mut self, lines: &[Line]) -> (Vec<Outcome>, Result<(), String>) {
+    pub(super) async fn deliver(&mut self, lines: &[Line]) -> (Vec<Outcome>, Result<(), String>) {
         let mut outcomes = vec![Outcome::NotSent; lines.len()];
         for round in rounds(lines) {
             if let Err(reason) = self.settle(lines, round, &mut outcomes).await {

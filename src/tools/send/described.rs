@@ -3,7 +3,7 @@
 use anyhow::bail;
 use serde_json::Value;
 
-pub struct Described(pub Value);
+pub(super) struct Described(pub Value);
 
 impl Described {
     fn operation(&self, entity_type: &str, command: &str) -> &Value {
@@ -11,17 +11,17 @@ impl Described {
     }
 
     /// Whether the command applies only to an entity that does not exist yet.
-    pub fn only_creates(&self, entity_type: &str, command: &str) -> bool {
+    pub(super) fn only_creates(&self, entity_type: &str, command: &str) -> bool {
         self.operation(entity_type, command)["responses"].get("409").is_some()
     }
 
     /// Whether the server generates the entity id if none is given.
-    pub fn makes_ids(&self, entity_type: &str, command: &str) -> bool {
+    pub(super) fn makes_ids(&self, entity_type: &str, command: &str) -> bool {
         self.0["paths"][format!("/v1/entities/{entity_type}/{command}")].get("post").is_some()
     }
 
     /// Returns the schema of a command's request, or `null` if it has none.
-    pub fn request(&self, entity_type: &str, command: &str) -> anyhow::Result<&Value> {
+    pub(super) fn request(&self, entity_type: &str, command: &str) -> anyhow::Result<&Value> {
         let operation = self.operation(entity_type, command);
         if operation.is_null() {
             let mut known = Vec::new();
@@ -42,7 +42,7 @@ impl Described {
     }
 
     /// Whether a schema lists the field at this path in its `properties`.
-    pub fn declares<'p>(&self, schema: &Value, path: impl Iterator<Item = &'p str>) -> bool {
+    pub(super) fn declares<'p>(&self, schema: &Value, path: impl Iterator<Item = &'p str>) -> bool {
         let mut schemas = vec![schema];
         for step in path {
             let parts = schemas.into_iter().flat_map(|schema| self.parts(schema));
@@ -52,7 +52,7 @@ impl Described {
     }
 
     /// Returns a schema and all schemas that it references or combines.
-    pub fn parts<'d>(&'d self, schema: &'d Value) -> Vec<&'d Value> {
+    pub(super) fn parts<'d>(&'d self, schema: &'d Value) -> Vec<&'d Value> {
         let (mut parts, mut open) = (Vec::<&Value>::new(), vec![schema]);
         while let Some(part) = open.pop() {
             if parts.iter().any(|visited| std::ptr::eq(*visited, part)) {

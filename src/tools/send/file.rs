@@ -9,7 +9,7 @@ use quokka_core::Json;
 use serde_json::{Map, Value};
 use std::path::Path;
 
-pub enum Record {
+pub(super) enum Record {
     /// One cell for each column.
     Cells(Vec<Cell>),
     /// A line for [`parse_object`]. Parsed, it can take a hundred times the memory.
@@ -18,7 +18,7 @@ pub enum Record {
 
 impl Record {
     /// Its approximate size in memory.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         match self {
             Record::Cells(cells) => cells.iter().map(|it| size_of::<Cell>() + it.text.len()).sum(),
             Record::Object(text) => text.len(),
@@ -26,7 +26,7 @@ impl Record {
     }
 }
 
-pub enum Records {
+pub(super) enum Records {
     Csv(Table),
     /// `first` is the line that was read to recognize the format.
     Json {
@@ -36,7 +36,7 @@ pub enum Records {
 }
 
 impl Records {
-    pub fn open(path: &Path, encoding: Option<&str>) -> anyhow::Result<Records> {
+    pub(super) fn open(path: &Path, encoding: Option<&str>) -> anyhow::Result<Records> {
         let mut text = Text::open(path, encoding)?;
         let first = next_filled(&mut text)?.context("the file is empty")?;
         match trimmed(&first).chars().next() {
@@ -47,7 +47,7 @@ impl Records {
     }
 
     /// None for JSON.
-    pub fn header(&self) -> Option<&Header> {
+    pub(super) fn header(&self) -> Option<&Header> {
         match self {
             Records::Csv(table) => Some(&table.header),
             Records::Json { .. } => None,
@@ -55,7 +55,7 @@ impl Records {
     }
 
     /// The next record that is not blank, with the line on which it begins.
-    pub fn next(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
+    pub(super) fn next(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
         Ok(match self {
             Records::Csv(table) => table.next()?.map(|(line, cells)| (line, Record::Cells(cells))),
             Records::Json { text, first } => {
@@ -67,7 +67,7 @@ impl Records {
 }
 
 /// Parses as the server does, so a duplicate key or an integer beyond 64 bits is an error.
-pub fn parse_object(text: &str) -> anyhow::Result<Map<String, Value>> {
+pub(super) fn parse_object(text: &str) -> anyhow::Result<Map<String, Value>> {
     let form = "expected one JSON object per line";
     Json::canonical_around(text.as_bytes(), 3).context(form)?.parse().ok().context(form)
 }

@@ -20,20 +20,20 @@ const TABLE: &str = "PRAGMA journal_mode = OFF; PRAGMA cache_size = -32768;
 const COUNT: &str = "INSERT INTO quokka_seen VALUES (?, 1)
     ON CONFLICT DO UPDATE SET count = count + 1 RETURNING count";
 
-pub struct Ids {
+pub(super) struct Ids {
     batch: String,
     /// The count of each hash, in a database that spills to an anonymous file as it grows.
     used: Connection,
 }
 
 impl Ids {
-    pub fn new(batch: Option<&str>) -> anyhow::Result<Ids> {
+    pub(super) fn new(batch: Option<&str>) -> anyhow::Result<Ids> {
         let visited = Connection::open("")?;
         visited.execute_batch(TABLE)?;
         Ok(Ids { batch: batch.unwrap_or("send").to_owned(), used: visited })
     }
 
-    pub fn next(&mut self, command: &Json) -> anyhow::Result<String> {
+    pub(super) fn next(&mut self, command: &Json) -> anyhow::Result<String> {
         let hash = &Sha256::digest(command.as_str())[..15];
         let count: i64 = self.used.prepare_cached(COUNT)?.query_row([hash], |row| row.get(0))?;
         Ok(format!("{}:{}:{count}", self.batch, BASE32_DNSSEC.encode(hash)))
@@ -42,7 +42,7 @@ impl Ids {
 
 /// Returns the id with which to retry a command whose rejection is recorded. The id is
 /// deterministic, so the command takes effect once, however often the rejection is replayed.
-pub fn next_try(id: &str) -> String {
+pub(super) fn next_try(id: &str) -> String {
     match id.rsplit_once(TRY).and_then(|(first, tries)| Some((first, tries.parse::<u32>().ok()?))) {
         Some((first, tries)) => format!("{first}{TRY}{}", u64::from(tries) + 1),
         None => format!("{id}{TRY}2"),

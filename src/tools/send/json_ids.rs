@@ -7,25 +7,25 @@ use serde_json::{Map, Value};
 use std::collections::HashMap;
 
 /// A field of a line that holds an id.
-pub struct IdField<'a> {
+pub(super) struct IdField<'a> {
     pub path: Vec<&'a str>,
     pub value: &'a Value,
 }
 
 /// Finds a field by its name, or else by its path, such as `customer.no`.
-pub fn find<'a>(object: &'a Map<String, Value>, name: &'a str) -> Option<IdField<'a>> {
+pub(super) fn find<'a>(object: &'a Map<String, Value>, name: &'a str) -> Option<IdField<'a>> {
     let path = path_of(object, name);
     let (first, rest) = path.split_first()?;
     let value = rest.iter().try_fold(object.get(*first)?, |value, step| value.get(*step))?;
     Some(IdField { path, value })
 }
 
-pub fn path_of<'n>(object: &Map<String, Value>, name: &'n str) -> Vec<&'n str> {
+pub(super) fn path_of<'n>(object: &Map<String, Value>, name: &'n str) -> Vec<&'n str> {
     if object.contains_key(name) { vec![name] } else { name.split('.').collect() }
 }
 
 /// Removes a field, and the objects that held nothing else.
-pub fn remove(object: &mut Map<String, Value>, path: &[&str]) {
+pub(super) fn remove(object: &mut Map<String, Value>, path: &[&str]) {
     let Some((first, rest)) = path.split_first() else { return };
     if !rest.is_empty() {
         let Some(Value::Object(inner)) = object.get_mut(*first) else { return };
@@ -39,7 +39,11 @@ pub fn remove(object: &mut Map<String, Value>, path: &[&str]) {
 }
 
 /// Fails on an id in scientific notation. `text` is the line that `object` was parsed from.
-pub fn check(text: &str, object: &Map<String, Value>, names: [&str; 2]) -> anyhow::Result<()> {
+pub(super) fn check(
+    text: &str,
+    object: &Map<String, Value>,
+    names: [&str; 2],
+) -> anyhow::Result<()> {
     let bundled = object.get("commands").and_then(Value::as_array).into_iter().flatten();
     let mut ids = bundled.filter_map(|command| command["command_id"].as_str());
     ids.try_for_each(check_id)?;
@@ -61,7 +65,7 @@ fn as_written<'t>(mut text: &'t str, path: &[&str]) -> anyhow::Result<&'t str> {
 }
 
 /// The id that a value stands for. It is empty for `null`.
-pub fn as_id(value: &Value) -> anyhow::Result<String> {
+pub(super) fn as_id(value: &Value) -> anyhow::Result<String> {
     match value {
         Value::String(text) => Ok(text.trim().to_owned()),
         Value::Number(number) if !number.is_f64() => Ok(number.to_string()),

@@ -15,15 +15,15 @@ use std::path::PathBuf;
 
 /// The two extra columns in a file of refused lines: the command id, which a line keeps when it is
 /// corrected, and the error.
-pub const KEPT_ID: &str = "quokka_id";
-pub const REASON: &str = "quokka_refused";
+pub(super) const KEPT_ID: &str = "quokka_id";
+pub(super) const REASON: &str = "quokka_refused";
 
 const NEEDS_BATCH: &str = "the line has no command id, so a retry cannot be distinguished from a \
     new, identical command. Name the batch, such as --batch rent-2027-01 (each line runs once per \
     name), or select a column of unique ids with --command-id-from";
 
 /// The file and how to read it. Each field is the argument of `quokka send` with the same name.
-pub struct Input {
+pub(crate) struct Input {
     pub file: PathBuf,
     pub encoding: Option<String>,
     pub command: Option<String>,
@@ -34,7 +34,7 @@ pub struct Input {
 }
 
 /// A line that is ready to be sent.
-pub struct Line {
+pub(super) struct Line {
     pub number: u64,
     pub record: Record,
     /// The JSON that is sent to the server.
@@ -47,7 +47,7 @@ pub struct Line {
     pub is_id_made: bool,
 }
 
-pub enum Target {
+pub(super) enum Target {
     /// As `type/id`.
     Entity(String),
     /// An entity whose id the server generates.
@@ -55,7 +55,7 @@ pub enum Target {
     Bundle,
 }
 
-pub struct Lines<'a> {
+pub(super) struct Lines<'a> {
     input: &'a Input,
     described: &'a Described,
     records: Records,
@@ -78,7 +78,7 @@ struct Draft {
 }
 
 impl<'a> Lines<'a> {
-    pub fn open(input: &'a Input, described: &'a Described) -> anyhow::Result<Lines<'a>> {
+    pub(super) fn open(input: &'a Input, described: &'a Described) -> anyhow::Result<Lines<'a>> {
         let records = Records::open(&input.file, input.encoding.as_deref())?;
         let requests = match (&input.command, records.header()) {
             (Some(command), header) => Some(Requests::new(input, described, command, header)?),
@@ -102,12 +102,12 @@ impl<'a> Lines<'a> {
         })
     }
 
-    pub fn header(&self) -> Option<Header> {
+    pub(super) fn header(&self) -> Option<Header> {
         self.records.header().cloned()
     }
 
     /// Validates and counts all lines.
-    pub fn check(mut self, on_line: impl Fn()) -> anyhow::Result<u64> {
+    pub(super) fn check(mut self, on_line: impl Fn()) -> anyhow::Result<u64> {
         let mut count = 0;
         while self.read()?.is_some() {
             count += 1;
@@ -120,7 +120,7 @@ impl<'a> Lines<'a> {
         Ok(count)
     }
 
-    pub fn next(&mut self) -> anyhow::Result<Option<Line>> {
+    pub(super) fn next(&mut self) -> anyhow::Result<Option<Line>> {
         let Some((number, record, draft)) = self.read()? else { return Ok(None) };
         let Draft { mut body, mut id, is_id_wanted } = draft;
         if is_id_wanted {

@@ -22,7 +22,7 @@ const FAULTS: [&str; 4] = ["handler-failed", "state-invalid", "response-invalid"
 
 /// The result of one attempt to send a command or a bundle.
 #[derive(Debug, Clone)]
-pub enum Attempt {
+pub(crate) enum Attempt {
     /// A response is recorded under its id.
     Recorded {
         /// Whether it was recorded before this attempt.
@@ -42,7 +42,7 @@ pub enum Attempt {
     Barred(String),
 }
 
-pub struct Link {
+pub(crate) struct Link {
     pub client: Client,
     connection: Option<Connection<Full<Bytes>>>,
 }
@@ -55,7 +55,7 @@ struct Reply {
 }
 
 impl Link {
-    pub fn new(url: &str, token: Option<&str>, ca: Option<&Path>) -> anyhow::Result<Link> {
+    pub(crate) fn new(url: &str, token: Option<&str>, ca: Option<&Path>) -> anyhow::Result<Link> {
         ensure!(Endpoint::parse(url).is_some(), "{url:?} is not an HTTP URL");
         let client = Client::new(url, token, ca)?;
         // The client would omit such a token, and the lines would be recorded without a caller.
@@ -67,7 +67,7 @@ impl Link {
     }
 
     /// Sends commands in one request, and returns a result for each.
-    pub async fn commands(&mut self, lines: &[&str]) -> Vec<Attempt> {
+    pub(crate) async fn commands(&mut self, lines: &[&str]) -> Vec<Attempt> {
         let body = Some(("application/x-ndjson", lines.join("\n")));
         let reply = match self.exchange("/v1/commands", body).await {
             Ok(reply) if reply.status == 200 => reply,
@@ -88,20 +88,20 @@ impl Link {
         lines.iter().map(|_| next().unwrap_or_else(cut_off)).collect()
     }
 
-    pub async fn bundle(&mut self, bundle: &str) -> Attempt {
+    pub(crate) async fn bundle(&mut self, bundle: &str) -> Attempt {
         let body = Some(("application/json", bundle.to_owned()));
         self.exchange("/v1/bundles", body).await.map_or_else(|attempt| attempt, Reply::result)
     }
 
     /// Looks up a command id of an entity, which is given as `type/id`.
-    pub async fn look_up(&mut self, entity: &str, command_id: &str) -> Attempt {
+    pub(crate) async fn look_up(&mut self, entity: &str, command_id: &str) -> Attempt {
         let id =
             percent_encoding::utf8_percent_encode(command_id, percent_encoding::NON_ALPHANUMERIC);
         let path = format!("/v1/entities/{entity}/commands/{id}");
         self.exchange(&path, None).await.map_or_else(|attempt| attempt, Reply::result)
     }
 
-    pub async fn get(&mut self, path: &str) -> anyhow::Result<Value> {
+    pub(crate) async fn get(&mut self, path: &str) -> anyhow::Result<Value> {
         let attempt = match self.exchange(path, None).await {
             Ok(Reply { status: 200, body, .. }) => {
                 return serde_json::from_slice(&body).context("cannot parse the response");
@@ -176,7 +176,7 @@ impl Reply {
 }
 
 impl Attempt {
-    pub fn reason(&self) -> &str {
+    pub(crate) fn reason(&self) -> &str {
         match self {
             Attempt::Recorded { rejection, .. } => rejection.as_deref().unwrap_or("it happened"),
             Attempt::Refused { reason, .. }

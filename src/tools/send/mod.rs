@@ -24,7 +24,7 @@ mod table;
 mod tests;
 mod text;
 
-pub use lines::Input;
-pub use link::{Attempt, Link};
-pub use run::send_file;
-pub use text::RECORD_BYTES_MAX;
+pub(crate) use lines::Input;
+pub(crate) use link::{Attempt, Link};
+pub(crate) use run::send_file;
+pub(crate) use text::RECORD_BYTES_MAX;

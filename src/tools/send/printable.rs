@@ -4,7 +4,7 @@
 const CHARACTERS_MAX: usize = 1000;
 
 /// One short line, without characters that control a terminal or reorder its text.
-pub fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     let is_control = |character: char| {
         character.is_control()
             || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

@@ -12,14 +12,14 @@ use std::io::{self, BufWriter, Seek, Write};
 use std::path::{Path, PathBuf};
 
 /// Buffers the lines in an anonymous file, so that an interrupted run leaves nothing behind.
-pub struct Refused {
+pub(super) struct Refused {
     writer: BufWriter<File>,
     /// None for JSON.
     header: Option<Header>,
 }
 
 impl Refused {
-    pub fn new(header: Option<Header>, encoding: Option<&str>) -> anyhow::Result<Refused> {
+    pub(super) fn new(header: Option<Header>, encoding: Option<&str>) -> anyhow::Result<Refused> {
         let mut file = tempfile::tempfile().context("cannot create a temporary file")?;
         // Spreadsheets detect UTF-8 by the byte-order mark, which also overrides `--encoding`.
         if header.is_some() || encoding.is_some() {
@@ -33,7 +33,12 @@ impl Refused {
         Ok(Refused { writer, header })
     }
 
-    pub fn add(&mut self, record: Record, id: Option<&str>, reason: &str) -> anyhow::Result<()> {
+    pub(super) fn add(
+        &mut self,
+        record: Record,
+        id: Option<&str>,
+        reason: &str,
+    ) -> anyhow::Result<()> {
         match (&self.header, record) {
             (Some(header), Record::Cells(cells)) => {
                 let row = row(header, cells, [id.unwrap_or_default(), reason]);
@@ -51,7 +56,7 @@ impl Refused {
     }
 
     /// Saves the lines next to the input file, and returns the path.
-    pub fn save(self, input: &Path) -> anyhow::Result<PathBuf> {
+    pub(super) fn save(self, input: &Path) -> anyhow::Result<PathBuf> {
         let mut lines = self.writer.into_inner()?;
         let (wanted, mut number) = (hash(&mut lines)?, 1);
         loop {

@@ -31,7 +31,11 @@ struct Tally {
 }
 
 /// Sends a file and prints a summary. Gives up if no line gets an outcome within `deadline`.
-pub async fn send_file(input: &Input, mut link: Link, deadline: Duration) -> anyhow::Result<()> {
+pub(crate) async fn send_file(
+    input: &Input,
+    mut link: Link,
+    deadline: Duration,
+) -> anyhow::Result<()> {
     let file = printable(&input.file.to_string_lossy());
     let described = link.get("/v1/openapi.json").await;
     let described =

@@ -13,13 +13,13 @@ const COLUMNS_MAX: usize = 16_384;
 const DELIMITERS: [char; 4] = ['|', '\t', ';', ','];
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Cell {
+pub(super) struct Cell {
     pub text: String,
     pub is_quoted: bool,
 }
 
 #[derive(Clone)]
-pub struct Header {
+pub(super) struct Header {
     pub line: u64,
     pub names: Vec<String>,
     pub delimiter: char,
@@ -27,7 +27,7 @@ pub struct Header {
     pub is_quoted: bool,
 }
 
-pub struct Table {
+pub(super) struct Table {
     pub header: Header,
     text: Text,
     /// Whether a space follows each delimiter of the header, and so belongs to no cell.
@@ -36,7 +36,7 @@ pub struct Table {
 
 impl Table {
     /// Reads the header. `line` is the line that was last read from `text`.
-    pub fn new(mut text: Text, mut line: String) -> anyhow::Result<Table> {
+    pub(super) fn new(mut text: Text, mut line: String) -> anyhow::Result<Table> {
         let mut named = None;
         loop {
             // Excel's way to name the delimiter.
@@ -64,7 +64,7 @@ impl Table {
 
     /// The next row that is not blank, with the line on which it begins. It has a cell for each
     /// column.
-    pub fn next(&mut self) -> anyhow::Result<Option<(u64, Vec<Cell>)>> {
+    pub(super) fn next(&mut self) -> anyhow::Result<Option<(u64, Vec<Cell>)>> {
         while let Some(line) = self.text.next()? {
             let number = self.text.line;
             let mut cells = self.record(line)?;
@@ -168,7 +168,8 @@ impl Table {
         *at = end + 1;
         let (rest, closed) = (&record[*at..], self.text.line);
         if !rest.starts_with(self.header.delimiter) && !without_ending(rest).is_empty() {
-            let location = if closed == opened { String::new() } else { format!(" on line {closed}") };
+            let location =
+                if closed == opened { String::new() } else { format!(" on line {closed}") };
             bail!(
                 "line {opened}: a quote is opened there, and text follows the closing quote\
                  {location}; remove stray quotes, or quote the whole cell and write each quote in it \
@@ -180,11 +181,11 @@ impl Table {
 }
 
 impl Cell {
-    pub fn unquoted(text: &str) -> Cell {
+    pub(super) fn unquoted(text: &str) -> Cell {
         Cell { text: text.to_owned(), is_quoted: false }
     }
 
-    pub fn is_blank(&self) -> bool {
+    pub(super) fn is_blank(&self) -> bool {
         self.text.trim().is_empty()
     }
 }
@@ -194,7 +195,11 @@ fn without_ending(line: &str) -> &str {
 }
 
 /// Writes the names of the columns so that a reader finds the same delimiter.
-pub fn write_header(out: &mut impl Write, delimiter: char, mut names: Vec<Cell>) -> io::Result<()> {
+pub(super) fn write_header(
+    out: &mut impl Write,
+    delimiter: char,
+    mut names: Vec<Cell>,
+) -> io::Result<()> {
     if !DELIMITERS.contains(&delimiter) {
         writeln!(out, "sep={delimiter}")?;
     }
@@ -205,7 +210,7 @@ pub fn write_header(out: &mut impl Write, delimiter: char, mut names: Vec<Cell>)
 }
 
 /// Writes a row. Cells keep their quotes, and get them if they need them.
-pub fn write_row(out: &mut impl Write, delimiter: char, cells: &[Cell]) -> io::Result<()> {
+pub(super) fn write_row(out: &mut impl Write, delimiter: char, cells: &[Cell]) -> io::Result<()> {
     for (column, Cell { text, is_quoted }) in cells.iter().enumerate() {
         if column > 0 {
             write!(out, "{delimiter}")?;

@@ -11,14 +11,14 @@ use std::io::{BufRead, BufReader, Cursor, Read, Seek, SeekFrom};
 use std::path::Path;
 
 /// The largest `limits.body_max` that a server can have.
-pub const RECORD_BYTES_MAX: usize = 4 << 20;
+pub(crate) const RECORD_BYTES_MAX: usize = 4 << 20;
 /// How far the first line ending is searched for.
 const HEAD_BYTES: u64 = 64 * 1024;
 /// The first bytes of xlsx, ods and zip; of xls; of gzip; of zstd.
 const BINARY_FORMATS: [&[u8]; 4] =
     [b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b", b"\x28\xb5\x2f\xfd"];
 
-pub struct Text {
+pub(super) struct Text {
     /// The number of the line that was read last.
     pub line: u64,
     /// UTF-16 is already converted to UTF-8 here, so that a line ending is a single byte.
@@ -33,7 +33,7 @@ pub struct Text {
 
 impl Text {
     /// A byte-order mark overrides the `label` of an encoding.
-    pub fn open(path: &Path, label: Option<&str>) -> anyhow::Result<Text> {
+    pub(super) fn open(path: &Path, label: Option<&str>) -> anyhow::Result<Text> {
         ensure!(
             path.metadata()?.is_file(),
             "the input must be a plain file, because it is read twice"
@@ -73,7 +73,7 @@ impl Text {
     }
 
     /// The next line, with its line ending.
-    pub fn next(&mut self) -> anyhow::Result<Option<String>> {
+    pub(super) fn next(&mut self) -> anyhow::Result<Option<String>> {
         let number = self.line + 1;
         let bytes = self.read_line().with_context(|| format!("line {number}"))?;
         if bytes.is_empty() {

@@ -3,7 +3,7 @@
 //! Events never move within their partitions, so the heads at one moment define a snapshot, however
 //! long it takes to read.
 
-use super::format::{FORMAT, FORMAT_WITHOUT_TASKS, Header, Holds, ActiveRules, Tally, TypeLine};
+use super::format::{ActiveRules, FORMAT, FORMAT_WITHOUT_TASKS, Header, Holds, Tally, TypeLine};
 use super::output::{Output, Packing};
 use super::pending::Pending;
 use crate::tools::database;
@@ -38,7 +38,7 @@ struct Source {
 
 /// Exports these types or these entities, or everything if both are empty, to a file or to standard
 /// output. Returns the number of events.
-pub async fn export(
+pub(crate) async fn export(
     config: &mut Settings,
     types: Vec<EntityType>,
     entities: &[EntityKey],

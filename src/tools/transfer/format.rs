@@ -23,12 +23,12 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
 /// The latest format, and the format that is written if no task is pending.
-pub const FORMAT: u32 = 2;
-pub const FORMAT_WITHOUT_TASKS: u32 = 1;
+pub(super) const FORMAT: u32 = 2;
+pub(super) const FORMAT_WITHOUT_TASKS: u32 = 1;
 
 /// The first line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Header {
+pub(super) struct Header {
     /// The format of the file.
     pub quokka_export: u32,
     /// The table format, which determines what an event may contain.
@@ -46,7 +46,7 @@ pub struct Header {
 /// The scope of an export.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "holds", rename_all = "snake_case")]
-pub enum Holds {
+pub(super) enum Holds {
     /// Includes the identity of the log, from which all tokens and random numbers are derived.
     Everything {
         secret: String,
@@ -66,7 +66,7 @@ pub enum Holds {
 
 /// An entity type.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct TypeLine {
+pub(super) struct TypeLine {
     #[serde(rename = "type")]
     pub entity_type: EntityType,
     /// `None` if the type's code has never exported `reshape` or `unique`.
@@ -76,7 +76,7 @@ pub struct TypeLine {
 
 /// The active rules, which prevent a server from starting with code older than the documents.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct ActiveRules {
+pub(super) struct ActiveRules {
     pub shape: u32,
     pub handler_version: String,
     pub files: Option<Files>,
@@ -84,7 +84,7 @@ pub struct ActiveRules {
 
 /// A row of `quokka_tasks`.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct TaskLine {
+pub(super) struct TaskLine {
     /// The name of the task.
     task: String,
     entity_type: String,
@@ -104,9 +104,9 @@ pub struct TaskLine {
 
 impl TaskLine {
     /// The prefix of such a line.
-    pub const BEGINNING: &str = "{\"task\":";
+    pub(super) const BEGINNING: &str = "{\"task\":";
 
-    pub fn of(row: Row) -> anyhow::Result<TaskLine> {
+    pub(super) fn of(row: Row) -> anyhow::Result<TaskLine> {
         let TaskKey { entity, name } = row.task;
         Ok(TaskLine {
             task: name.to_string(),
@@ -126,7 +126,7 @@ impl TaskLine {
         })
     }
 
-    pub fn row(self) -> anyhow::Result<Row> {
+    pub(super) fn row(self) -> anyhow::Result<Row> {
         let entity = EntityKey {
             entity_type: EntityType::new(&self.entity_type)?,
             entity_id: EntityId::new(&self.entity_id, ENTITY_ID_LIMIT)?,
@@ -151,7 +151,7 @@ impl TaskLine {
 
 /// The last line.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trailer {
+pub(super) struct Trailer {
     pub events: u64,
     /// The hash of all preceding lines.
     pub sha256: String,
@@ -159,7 +159,7 @@ pub struct Trailer {
 
 /// The running hash and counts of the lines, kept by both the writer and the reader.
 #[derive(Clone, Default)]
-pub struct Tally {
+pub(super) struct Tally {
     hash: Sha256,
     pub events: u64,
     /// The last event of each partition.
@@ -167,16 +167,16 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub fn hash(&mut self, lines: &[u8]) {
+    pub(super) fn hash(&mut self, lines: &[u8]) {
         self.hash.update(lines);
     }
 
-    pub fn end_of(&self, partition: &Partition) -> u64 {
+    pub(super) fn end_of(&self, partition: &Partition) -> u64 {
         Head::id_of(self.ends.get(partition))
     }
 
     /// Counts an event, which must be the next one in its partition.
-    pub fn count(&mut self, partition: &Partition, event: &Event) -> anyhow::Result<()> {
+    pub(super) fn count(&mut self, partition: &Partition, event: &Event) -> anyhow::Result<()> {
         let (next, found) = (self.end_of(partition) + 1, event.event_id);
         ensure!(found == next, "{partition} has event {found} instead of {next}");
         self.ends.insert(partition.clone(), Head::from(event));
@@ -184,7 +184,7 @@ impl Tally {
         Ok(())
     }
 
-    pub fn trailer(&self) -> Trailer {
+    pub(super) fn trailer(&self) -> Trailer {
         Trailer { events: self.events, sha256: HEXLOWER.encode(&self.hash.clone().finalize()) }
     }
 }

@@ -29,7 +29,7 @@ enum Batch {
 }
 
 /// The result of an import.
-pub struct Imported {
+pub(crate) struct Imported {
     pub events: u64,
     pub types: usize,
     /// How many of the events an earlier run had already written.
@@ -38,7 +38,7 @@ pub struct Imported {
 }
 
 /// Imports a file, or standard input for `-`, into a database that has none of its types.
-pub async fn import(config: &Settings, file: &Path) -> anyhow::Result<Imported> {
+pub(crate) async fn import(config: &Settings, file: &Path) -> anyhow::Result<Imported> {
     let is_piped = file == Path::new("-");
     let name = if is_piped { "the input".into() } else { file.display().to_string() };
     let open = || File::open(file).map_err(anyhow::Error::from);

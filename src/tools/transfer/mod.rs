@@ -10,5 +10,5 @@ mod pending;
 mod reader;
 mod target;
 
-pub use export::export;
-pub use import::{Imported, import};
+pub(crate) use export::export;
+pub(crate) use import::{Imported, import};

@@ -23,12 +23,12 @@ const LEVEL: i32 = 3;
 
 /// Whether lines are compressed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Packing {
+pub(super) enum Packing {
     Plain,
     Compressed,
 }
 
-pub struct Output {
+pub(super) struct Output {
     file: File,
     /// The temporary path and the final path.
     names: Option<(PathBuf, PathBuf)>,
@@ -39,7 +39,7 @@ pub struct Output {
 }
 
 impl Output {
-    pub fn standard(packing: Packing) -> anyhow::Result<Output> {
+    pub(super) fn standard(packing: Packing) -> anyhow::Result<Output> {
         ensure!(
             packing == Packing::Plain || !std::io::stdout().is_terminal(),
             "specify a file for the export, such as --to all.jsonl.zst"
@@ -47,7 +47,7 @@ impl Output {
         Output::new(std::io::stdout().as_fd().try_clone_to_owned()?.into(), None, packing)
     }
 
-    pub fn to(path: &Path) -> anyhow::Result<Output> {
+    pub(super) fn to(path: &Path) -> anyhow::Result<Output> {
         let shown = path.display();
         ensure!(path.is_file() || !path.exists(), "--to requires a file, but {shown} is not one");
         let mut part = path.as_os_str().to_owned();
@@ -78,7 +78,7 @@ impl Output {
     }
 
     /// Returns the tally and the end offset of the events that an earlier run of this export wrote.
-    pub fn left(&mut self, header: &Header) -> anyhow::Result<Option<(Tally, u64)>> {
+    pub(super) fn left(&mut self, header: &Header) -> anyhow::Result<Option<(Tally, u64)>> {
         if self.names.is_none() || self.compressor.is_none() {
             return Ok(None);
         }
@@ -104,14 +104,14 @@ impl Output {
     }
 
     /// Resumes after the events that [`Output::left`] found.
-    pub fn go_on(&mut self, (tally, end): (Tally, u64)) -> anyhow::Result<()> {
+    pub(super) fn go_on(&mut self, (tally, end): (Tally, u64)) -> anyhow::Result<()> {
         self.tally = tally;
         self.file.set_len(end)?;
         Ok(self.file.seek(SeekFrom::Start(end)).map(drop)?)
     }
 
     /// Starts from scratch.
-    pub fn begin(&mut self, header: &Header) -> anyhow::Result<()> {
+    pub(super) fn begin(&mut self, header: &Header) -> anyhow::Result<()> {
         if self.names.is_some() {
             self.go_on((Tally::default(), 0))?;
         }
@@ -119,17 +119,17 @@ impl Output {
         self.end_piece()
     }
 
-    pub fn add(&mut self, line: &impl Serialize) -> anyhow::Result<()> {
+    pub(super) fn add(&mut self, line: &impl Serialize) -> anyhow::Result<()> {
         self.lines.push_str(&serde_json::to_string(line)?);
         self.lines.push('\n');
         Ok(())
     }
 
-    pub fn end_full_piece(&mut self) -> anyhow::Result<()> {
+    pub(super) fn end_full_piece(&mut self) -> anyhow::Result<()> {
         if self.lines.len() >= PIECE_BYTES { self.end_piece() } else { Ok(()) }
     }
 
-    pub fn end_piece(&mut self) -> anyhow::Result<()> {
+    pub(super) fn end_piece(&mut self) -> anyhow::Result<()> {
         self.tally.hash(self.lines.as_bytes());
         let written = match &mut self.compressor {
             _ if self.lines.is_empty() => Ok(()),
@@ -141,7 +141,7 @@ impl Output {
     }
 
     /// Writes the trailer, syncs the file and renames it.
-    pub fn finish(mut self) -> anyhow::Result<()> {
+    pub(super) fn finish(mut self) -> anyhow::Result<()> {
         self.end_piece()?;
         self.add(&self.tally.trailer())?;
         self.end_piece()?;

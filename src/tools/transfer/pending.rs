@@ -20,7 +20,7 @@ const EVENTS_MAX: u64 = 2000;
 const BYTES_MAX: usize = 4 << 20;
 
 /// The tasks as they were read.
-pub struct Pending {
+pub(super) struct Pending {
     /// The heads before any task was read.
     heads: HashMap<Partition, u64>,
     identity: LogIdentity,
@@ -46,7 +46,7 @@ struct Change {
 }
 
 impl Pending {
-    pub async fn read(store: &dyn Store, types: &[EntityType]) -> anyhow::Result<Pending> {
+    pub(super) async fn read(store: &dyn Store, types: &[EntityType]) -> anyhow::Result<Pending> {
         let heads = store.heads(types).await?.partitions.into_iter().collect();
         let mut read = None;
         for entity_type in if tasks::exists(store).await? { types } else { &[] } {
@@ -63,12 +63,12 @@ impl Pending {
         Ok(Pending { heads, identity: store.identity().clone(), read })
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.read.is_none()
     }
 
     /// Writes the tasks that were pending at these later heads.
-    pub async fn write(
+    pub(super) async fn write(
         self,
         log: &Log,
         heads: &BTreeMap<Partition, u64>,

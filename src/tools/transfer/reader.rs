@@ -18,7 +18,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 const CUT_OFF: &str = "unexpected end of file: the export, or this copy of it, is truncated";
 
 /// An export that is being read.
-pub struct Reader {
+pub(super) struct Reader {
     lines: Box<dyn BufRead + Send>,
     line: Vec<u8>,
     /// The number of the line that was read last.
@@ -31,7 +31,7 @@ pub struct Reader {
 }
 
 /// A line that becomes a row in the database.
-pub enum Line {
+pub(super) enum Line {
     Event(Partition, Box<StoredEvent>),
     Task(Box<Row>),
 }
@@ -42,7 +42,10 @@ fn type_of_event(line: &str) -> Option<&str> {
 }
 
 /// Parses an event line and finds its partition. Returns `None` for any other line.
-pub fn event(line: &str, shards: ShardCount) -> anyhow::Result<Option<(Partition, StoredEvent)>> {
+pub(super) fn event(
+    line: &str,
+    shards: ShardCount,
+) -> anyhow::Result<Option<(Partition, StoredEvent)>> {
     let Some(name) = type_of_event(line) else { return Ok(None) };
     let stored = file::read_line(line).context("invalid event")?;
     let id = EntityId::new(stored.event.entity_id.as_str(), ENTITY_ID_LIMIT)?;
@@ -82,7 +85,7 @@ fn header(line: &[u8]) -> anyhow::Result<Header> {
 
 impl Reader {
     /// Reads the first line.
-    pub fn new(mut input: impl Read + Send + 'static) -> anyhow::Result<Reader> {
+    pub(super) fn new(mut input: impl Read + Send + 'static) -> anyhow::Result<Reader> {
         let mut first = Vec::new();
         input.by_ref().take(COMPRESSED.len() as u64).read_to_end(&mut first)?;
         ensure!(!first.is_empty(), "the export is empty");
@@ -100,7 +103,7 @@ impl Reader {
     }
 
     /// Returns the next event or task, or `None` after the trailer has been verified.
-    pub fn next(&mut self) -> anyhow::Result<Option<Line>> {
+    pub(super) fn next(&mut self) -> anyhow::Result<Option<Line>> {
         loop {
             read_line(&mut self.lines, &mut self.line)?;
             self.number += 1;

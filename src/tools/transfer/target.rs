@@ -4,7 +4,7 @@
 //! to before the import has finished ([`imports`]). Each partition is written in order by atomic
 //! statements, so its head shows where an interrupted run resumes.
 
-use super::format::{Header, Holds, ActiveRules, Tally, TypeLine};
+use super::format::{ActiveRules, Header, Holds, Tally, TypeLine};
 use anyhow::{Context, bail, ensure};
 use quokka_core::{
     EntityId, EntityKey, EntityType, Event, HandlerVersion, LogIdentity, Partition, StoredEvent,
@@ -27,7 +27,7 @@ const COUNTED_MAX: u64 = 100_000;
 const EMPTIED_MAX: u64 = 1000;
 const START_OVER: &str = "drop what was imported, and import again";
 
-pub struct Target {
+pub(super) struct Target {
     store: Arc<dyn Store>,
     /// The names under which [`imports`] tracks this import.
     names: Vec<String>,
@@ -46,7 +46,7 @@ struct Erased {
 
 impl Target {
     /// Locks servers out, unless an earlier run has done so.
-    pub async fn begin(store: Arc<dyn Store>, header: &Header) -> anyhow::Result<Target> {
+    pub(super) async fn begin(store: Arc<dyn Store>, header: &Header) -> anyhow::Result<Target> {
         let names = match &header.holds {
             Holds::Types { types } => types.iter().map(ToString::to_string).collect(),
             Holds::Everything { .. } | Holds::Entities { .. } => vec![imports::ENTIRE_LOG.into()],
@@ -122,7 +122,7 @@ impl Target {
     }
 
     /// Writes the next events of a partition, and skips those that already exist.
-    pub async fn write(
+    pub(super) async fn write(
         &mut self,
         partition: &Partition,
         events: &[StoredEvent],
@@ -153,7 +153,7 @@ impl Target {
     }
 
     /// Writes tasks, which come after all events.
-    pub async fn write_tasks(&self, rows: &[Row]) -> Result<(), StoreError> {
+    pub(super) async fn write_tasks(&self, rows: &[Row]) -> Result<(), StoreError> {
         tasks::put(&*self.store, rows).await
     }
 
@@ -182,7 +182,7 @@ impl Target {
     }
 
     /// Releases the types to servers, if the database contains exactly the exported events.
-    pub async fn finish(mut self, tally: &Tally, types: &[TypeLine]) -> anyhow::Result<()> {
+    pub(super) async fn finish(mut self, tally: &Tally, types: &[TypeLine]) -> anyhow::Result<()> {
         for TypeLine { entity_type, rules } in types {
             self.make_table(entity_type).await?;
             if let Some(rules) = rules {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 /// How a difference changes the set of valid values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Effect {
+pub(super) enum Effect {
     /// More values are valid.
     Wider,
     /// Fewer values are valid.
@@ -30,7 +30,7 @@ pub enum Effect {
 }
 
 /// An effect, and a description of the difference.
-pub type Finding = (Effect, String);
+pub(super) type Finding = (Effect, String);
 
 /// The kinds of values. `number` excludes integers here, so that the kinds are disjoint.
 const KINDS: [&str; 7] = ["null", "boolean", "integer", "number", "string", "array", "object"];
@@ -38,7 +38,7 @@ const KINDS: [&str; 7] = ["null", "boolean", "integer", "number", "string", "arr
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// The values allowed by `enum` and `const`, or `None` if the schema has neither.
-pub fn listed(schema: &Value) -> Option<Vec<&Value>> {
+pub(super) fn listed(schema: &Value) -> Option<Vec<&Value>> {
     let all = schema["enum"].as_array();
     match schema.get("const") {
         Some(one) => Some(Vec::from_iter(all.is_none_or(|all| all.contains(one)).then_some(one))),
@@ -47,7 +47,7 @@ pub fn listed(schema: &Value) -> Option<Vec<&Value>> {
 }
 
 /// The kinds of values that a schema does not rule out by `type`, `enum` or `const`.
-pub fn kinds(schema: &Value) -> BTreeSet<&'static str> {
+pub(super) fn kinds(schema: &Value) -> BTreeSet<&'static str> {
     let is_named = |kind: &str| match &schema["type"] {
         Value::Array(names) => names.iter().any(|name| name == kind),
         Value::String(name) => name == kind,
@@ -74,7 +74,7 @@ fn kind_of(value: &Value) -> &'static str {
 }
 
 /// The effect of gaining or losing valid values, or `None` if neither happened.
-pub fn effect(has_gained: bool, has_lost: bool) -> Option<Effect> {
+pub(super) fn effect(has_gained: bool, has_lost: bool) -> Option<Effect> {
     match (has_gained, has_lost) {
         (false, false) => None,
         (true, false) => Some(Effect::Wider),
@@ -84,7 +84,7 @@ pub fn effect(has_gained: bool, has_lost: bool) -> Option<Effect> {
 }
 
 /// Compares the allowed kinds.
-pub fn of_kinds(old: &Value, new: &Value) -> Option<Finding> {
+pub(super) fn of_kinds(old: &Value, new: &Value) -> Option<Finding> {
     let (old, new) = (kinds(old), kinds(new));
     let words = |kinds: &BTreeSet<&str>| match kinds.len() {
         0 => "nothing".to_owned(),
@@ -99,7 +99,7 @@ pub fn of_kinds(old: &Value, new: &Value) -> Option<Finding> {
 }
 
 /// Compares the values of `enum` and `const`.
-pub fn of_values(old: &Value, new: &Value) -> Vec<Finding> {
+pub(super) fn of_values(old: &Value, new: &Value) -> Vec<Finding> {
     let words = |values: &[&Value]| {
         values.iter().map(|value| value.to_string()).collect::<Vec<_>>().join(", ")
     };
@@ -121,7 +121,7 @@ pub fn of_values(old: &Value, new: &Value) -> Vec<Finding> {
 }
 
 /// The kind of values that a keyword applies to, or `None` if it applies to all kinds.
-pub fn subject(keyword: &str) -> Option<&'static str> {
+pub(super) fn subject(keyword: &str) -> Option<&'static str> {
     Some(match keyword {
         "minimum" | "maximum" | "exclusiveMinimum" | "exclusiveMaximum" | "multipleOf" => "number",
         "minLength" | "maxLength" | "pattern" => "string",
@@ -133,7 +133,11 @@ pub fn subject(keyword: &str) -> Option<&'static str> {
 }
 
 /// Compares two different values of a keyword. Returns `None` if they are equivalent.
-pub fn of_keyword(keyword: &str, old: Option<&Value>, new: Option<&Value>) -> Option<Finding> {
+pub(super) fn of_keyword(
+    keyword: &str,
+    old: Option<&Value>,
+    new: Option<&Value>,
+) -> Option<Finding> {
     // These values constrain nothing.
     let counts = |value: &&Value| match keyword {
         "minLength" | "minItems" | "minProperties" => **value != 0,

@@ -5,13 +5,13 @@
 //! are compared one by one, and only if widening the keyword is certain to widen the schema.
 //! Everything else is reported as undecided: nothing is called safe on a guess.
 
-mod verdicts;
 mod keywords;
 mod same;
 mod schemas;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod verdicts;
 
-pub use verdicts::{Change, Verdict, between};
 pub use usage::{Described, Usage};
+pub use verdicts::{Change, Verdict, between};

@@ -10,7 +10,7 @@ use std::ptr;
 const CHAIN_MAX: usize = 32;
 
 /// The keywords of a schema that constrain values.
-pub fn constraints(schema: &Value) -> BTreeSet<&str> {
+pub(super) fn constraints(schema: &Value) -> BTreeSet<&str> {
     let all = schema.as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
     let is_known =
         |name: &&str| holds_schemas(name) || NAMED.contains(name) || OTHER.contains(name);
@@ -19,12 +19,12 @@ pub fn constraints(schema: &Value) -> BTreeSet<&str> {
 }
 
 /// Whether the schema accepts every value.
-pub fn accepts_all(schema: &Value) -> bool {
+pub(super) fn accepts_all(schema: &Value) -> bool {
     *schema != false && constraints(schema).is_empty()
 }
 
 /// Follows a schema that consists only of a reference. Returns any other schema unchanged.
-pub fn resolved<'s>(root: &'s Value, mut schema: &'s Value) -> &'s Value {
+pub(super) fn resolved<'s>(root: &'s Value, mut schema: &'s Value) -> &'s Value {
     for _ in 0..CHAIN_MAX {
         match follow(root, &schema["$ref"]).filter(|_| constraints(schema).len() == 1) {
             Some(target) => schema = target,
@@ -36,22 +36,22 @@ pub fn resolved<'s>(root: &'s Value, mut schema: &'s Value) -> &'s Value {
 
 /// Two root schemas, whose references are JSON pointers.
 #[derive(Clone, Copy)]
-pub struct Roots<'s> {
+pub(super) struct Roots<'s> {
     pub old: &'s Value,
     pub new: &'s Value,
 }
 
 /// The pairs of subschemas already visited, so that recursive schemas terminate.
-pub type Visited = HashSet<(*const Value, *const Value)>;
+pub(super) type Visited = HashSet<(*const Value, *const Value)>;
 
 impl Roots<'_> {
     /// Whether two subschemas are equal.
-    pub fn is_same(self, old: &Value, new: &Value) -> bool {
+    pub(super) fn is_same(self, old: &Value, new: &Value) -> bool {
         self.same(old, new, &mut Visited::new())
     }
 
     /// Whether a keyword is equal in two subschemas.
-    pub fn has_same(self, keyword: &str, old: &Value, new: &Value) -> bool {
+    pub(super) fn has_same(self, keyword: &str, old: &Value, new: &Value) -> bool {
         self.same_keyword(keyword, old, new, &mut Visited::new())
     }
 

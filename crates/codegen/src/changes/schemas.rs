@@ -11,7 +11,7 @@ use std::ptr;
 static ANYTHING: Value = Value::Bool(true);
 
 /// One difference.
-pub struct Difference {
+pub(super) struct Difference {
     /// The location in a value: a JSON pointer, with `*` for any element or field.
     pub location: String,
     pub effect: Effect,
@@ -20,7 +20,7 @@ pub struct Difference {
 }
 
 /// Lists all differences. A subschema with several references is reported at the first one.
-pub fn differences(old: &Value, new: &Value) -> Vec<Difference> {
+pub(super) fn differences(old: &Value, new: &Value) -> Vec<Difference> {
     if old == new {
         return Vec::new();
     }
@@ -54,10 +54,13 @@ impl<'s> Walk<'s> {
     fn compare(&mut self, old: &'s Value, new: &'s Value, location: &str) {
         let (old, new) = (resolved(self.roots.old, old), resolved(self.roots.new, new));
         // The same `true` is shared by many locations, and only objects can form cycles.
-        let is_visited = old.is_object()
-            && new.is_object()
-            && !self.visited.insert((ptr::from_ref(old), ptr::from_ref(new)));
-        if is_visited || self.roots.is_same(old, new) {
+        if old.is_object() && new.is_object() {
+            let is_first_visit = self.visited.insert((ptr::from_ref(old), ptr::from_ref(new)));
+            if !is_first_visit {
+                return;
+            }
+        }
+        if self.roots.is_same(old, new) {
             return;
         }
         let keywords: BTreeSet<&str> = constraints(old).union(&constraints(new)).copied().collect();
@@ -78,14 +81,24 @@ impl<'s> Walk<'s> {
         }
     }
 
-    fn by_keywords(&mut self, old: &'s Value, new: &'s Value, all: &BTreeSet<&str>, location: &str) {
+    fn by_keywords(
+        &mut self,
+        old: &'s Value,
+        new: &'s Value,
+        all: &BTreeSet<&str>,
+        location: &str,
+    ) {
         // Constraints that move into or out of such a keyword may be unchanged in effect.
         let is_moved = |name: &&&str| {
             ["$ref", "allOf", "anyOf", "oneOf"].contains(*name)
                 && old.get(**name).is_some() != new.get(**name).is_some()
         };
         if let Some(keyword) = all.iter().find(is_moved) {
-            return self.report(location, Effect::Unknown, &format!("has gained or lost `{keyword}`"));
+            return self.report(
+                location,
+                Effect::Unknown,
+                &format!("has gained or lost `{keyword}`"),
+            );
         }
         let of_values = keywords::of_values(old, new);
         if listed(old).is_none() || listed(new).is_none() || of_values.is_empty() {
@@ -128,9 +141,8 @@ impl<'s> Walk<'s> {
                 (Some(old), Some(new)) => self.compare(old, new, location),
                 _ => self.report(location, Effect::Unknown, "has a different `$ref`"),
             },
-            _ => {
-                self.note(location, keywords::of_keyword(keyword, old.get(keyword), new.get(keyword)))
-            }
+            _ => self
+                .note(location, keywords::of_keyword(keyword, old.get(keyword), new.get(keyword))),
         }
     }
 

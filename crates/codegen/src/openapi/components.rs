@@ -6,23 +6,23 @@ use jsonschema::Draft;
 use serde_json::{Map, Value, json};
 
 /// The components of a document.
-pub struct Components {
+pub(super) struct Components {
     pub all: Value,
     names: Scope,
 }
 
 /// A reference to one of the schemas.
-pub fn named(name: &str) -> Value {
+pub(super) fn named(name: &str) -> Value {
     json!({"$ref": format!("#/components/schemas/{name}")})
 }
 
 /// The schema of an array of such items.
-pub fn list(items: Value) -> Value {
+pub(super) fn list(items: Value) -> Value {
     json!({"type": "array", "items": items})
 }
 
 /// Whether a schema accepts `null`, which is what an omitted request or omitted details count as.
-pub fn takes_null(schema: &Value) -> bool {
+pub(super) fn takes_null(schema: &Value) -> bool {
     // Most schemas have a single `type`, which saves compiling them.
     if schema["type"].as_str().is_some_and(|name| name != "null") {
         return false;
@@ -34,7 +34,7 @@ pub fn takes_null(schema: &Value) -> bool {
 }
 
 impl Components {
-    pub fn new() -> Components {
+    pub(super) fn new() -> Components {
         let read = |text| serde_json::from_str::<Map<String, Value>>(text).unwrap_or_default();
         let mut schemas = read(include_str!("schemas.json"));
         schemas.extend(read(include_str!("operating.json")));
@@ -45,7 +45,7 @@ impl Components {
     }
 
     /// Adds a schema under a name derived from `words`, and returns a reference to it.
-    pub fn add(&mut self, words: &str, schema: Value) -> Value {
+    pub(super) fn add(&mut self, words: &str, schema: Value) -> Value {
         let name = self.names.take(&pascal(words));
         self.all["schemas"][&name] = schema;
         named(&name)
@@ -53,7 +53,7 @@ impl Components {
 
     /// Like `add`, for a module's schema, whose references are local to it. `None` accepts any
     /// value.
-    pub fn add_declared(&mut self, words: &str, schema: Option<&Value>) -> Value {
+    pub(super) fn add_declared(&mut self, words: &str, schema: Option<&Value>) -> Value {
         let Some(schema) = schema else { return json!({}) };
         let name = self.names.take(&pascal(words));
         let root = format!("#/components/schemas/{name}");
@@ -76,7 +76,7 @@ impl Components {
 
     /// One of quokka's own object schemas, with more specific types for some fields. It is a copy,
     /// because generators produce poor types for `allOf`.
-    pub fn refined<const N: usize>(&self, name: &str, members: [(&str, Value); N]) -> Value {
+    pub(super) fn refined<const N: usize>(&self, name: &str, members: [(&str, Value); N]) -> Value {
         let mut schema = self.all["schemas"][name].clone();
         for (member, exact) in members {
             schema["properties"][member] = exact;

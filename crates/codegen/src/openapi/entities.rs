@@ -20,7 +20,12 @@ const QUERY: &str = "With only `after`, `limit`, `include` and a token in `min`,
     name any field of the state by its path, such as `maker.city[gte]`, even if it is not listed.";
 
 /// Adds all operations of an entity type. It has `columns` if it is queryable.
-pub fn add(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity, columns: Option<&Columns>) {
+pub(super) fn add(
+    draft: &mut Draft<'_>,
+    name: &str,
+    entity: &DeclaredEntity,
+    columns: Option<&Columns>,
+) {
     let schema =
         json!({"type": "string", "pattern": "^[0-9A-Za-z_-]+$", "maxLength": entity.id_max});
     let id = json!({"name": "id", "in": "path", "required": true, "schema": schema});

@@ -7,7 +7,7 @@ use serde_json::json;
 const JSON: &str = "application/json";
 
 /// Adds all fixed operations.
-pub fn add(draft: &mut Draft<'_>) {
+pub(super) fn add(draft: &mut Draft<'_>) {
     add_for_callers(draft);
     add_public(draft);
     add_for_views(draft);

@@ -27,7 +27,7 @@ pub struct Reader<'a> {
 }
 
 /// A document under construction.
-pub struct Draft<'a> {
+pub(super) struct Draft<'a> {
     pub reader: &'a Reader<'a>,
     pub components: Components,
     pub operations: Vec<Operation>,
@@ -36,7 +36,7 @@ pub struct Draft<'a> {
 impl Draft<'_> {
     /// Adds a route such as `GET /path` if the reader may use it. `describe` runs only in that
     /// case, so the schemas of hidden operations never enter the document.
-    pub fn add(
+    pub(super) fn add(
         &mut self,
         route: &str,
         id: &str,
@@ -54,7 +54,7 @@ impl Draft<'_> {
 }
 
 /// A method at a path.
-pub struct Operation {
+pub(super) struct Operation {
     pub method: String,
     pub path: String,
     /// The preferred `operationId`.
@@ -66,18 +66,18 @@ pub struct Operation {
 
 impl Operation {
     /// Sets a field.
-    pub fn with(mut self, name: &str, value: impl Into<Value>) -> Operation {
+    pub(super) fn with(mut self, name: &str, value: impl Into<Value>) -> Operation {
         self.members[name] = value.into();
         self
     }
 
     /// Sets the tag and the summary.
-    pub fn about(self, tag: &str, summary: &str) -> Operation {
+    pub(super) fn about(self, tag: &str, summary: &str) -> Operation {
         self.with("tags", json!([tag])).with("summary", summary)
     }
 
     /// Adds a parameter.
-    pub fn parameter(mut self, parameter: Value) -> Operation {
+    pub(super) fn parameter(mut self, parameter: Value) -> Operation {
         match &mut self.members["parameters"] {
             Value::Array(all) => all.push(parameter),
             none => *none = json!([parameter]),
@@ -86,25 +86,25 @@ impl Operation {
     }
 
     /// Adds parameters of `parameters.json`.
-    pub fn parameters(self, names: &[&str]) -> Operation {
+    pub(super) fn parameters(self, names: &[&str]) -> Operation {
         names.iter().fold(self, |operation, name| {
             operation.parameter(json!({"$ref": format!("#/components/parameters/{name}")}))
         })
     }
 
     /// Adds a required request body.
-    pub fn takes(self, media: &str, schema: Value) -> Operation {
+    pub(super) fn takes(self, media: &str, schema: Value) -> Operation {
         let body = json!({"required": true, "content": {media: {"schema": schema}}});
         self.with("requestBody", body).problems(&[413, 415])
     }
 
     /// Adds a JSON success response.
-    pub fn returns(self, schema: Value) -> Operation {
+    pub(super) fn returns(self, schema: Value) -> Operation {
         self.returns_as("application/json", schema).problems(&[406])
     }
 
     /// Adds a success response of this media type.
-    pub fn returns_as(mut self, media: &str, schema: Value) -> Operation {
+    pub(super) fn returns_as(mut self, media: &str, schema: Value) -> Operation {
         let success = &mut self.members["responses"]["200"];
         success["description"] = "Success".into();
         success["content"][media] = json!({"schema": schema});
@@ -112,12 +112,12 @@ impl Operation {
     }
 
     /// Adds a response of server-sent events.
-    pub fn streams(self) -> Operation {
+    pub(super) fn streams(self) -> Operation {
         self.returns_as("text/event-stream", json!({"type": "string"}))
     }
 
     /// Adds headers of `parameters.json` to the response with this status.
-    pub fn headers(mut self, status: &str, names: &[&str]) -> Operation {
+    pub(super) fn headers(mut self, status: &str, names: &[&str]) -> Operation {
         for name in names {
             self.members["responses"][status]["headers"][name] =
                 json!({"$ref": format!("#/components/headers/{name}")});
@@ -126,20 +126,20 @@ impl Operation {
     }
 
     /// Adds `ETag`, `If-None-Match` and the 304 response.
-    pub fn conditional(self) -> Operation {
+    pub(super) fn conditional(self) -> Operation {
         let same = json!({"description": "Not modified: the `ETag` matches `If-None-Match`"});
         let operation = self.parameters(&["IfNoneMatch"]).response("304", same);
         operation.headers("200", &["ETag"]).headers("304", &["ETag"])
     }
 
     /// Sets the response for a status.
-    pub fn response(mut self, status: &str, response: Value) -> Operation {
+    pub(super) fn response(mut self, status: &str, response: Value) -> Operation {
         self.members["responses"][status] = response;
         self
     }
 
     /// Adds error responses with these statuses.
-    pub fn problems(self, statuses: &[u16]) -> Operation {
+    pub(super) fn problems(self, statuses: &[u16]) -> Operation {
         statuses.iter().fold(self, |operation, status| {
             let shared = json!({"$ref": format!("#/components/responses/Problem{status}")});
             operation.response(&status.to_string(), shared)

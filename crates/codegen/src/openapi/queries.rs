@@ -11,7 +11,7 @@ const ANY: &str = "any";
 
 /// Adds the parameters of a query with filters for these names and kinds, and the responses other
 /// than JSON.
-pub fn queried<'k>(
+pub(super) fn queried<'k>(
     operation: Operation,
     fields: impl Iterator<Item = (String, &'k str)>,
 ) -> Operation {
@@ -31,7 +31,7 @@ pub fn queried<'k>(
 }
 
 /// The names and kinds of the known fields of a type.
-pub fn kinds<'c>(state: Option<&Value>, columns: &'c Columns) -> Vec<(String, &'c str)> {
+pub(super) fn kinds<'c>(state: Option<&Value>, columns: &'c Columns) -> Vec<(String, &'c str)> {
     let of_option = |option: &Type| match option {
         Type::Text | Type::Literal(_) => "string",
         Type::Integer | Type::Int64 | Type::Uint64 => "integer",

@@ -8,7 +8,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 /// Adds both operations of a view.
-pub fn add(draft: &mut Draft<'_>, name: &str, columns: &BTreeMap<String, String>) {
+pub(super) fn add(draft: &mut Draft<'_>, name: &str, columns: &BTreeMap<String, String>) {
     draft.add(&format!("GET /v1/views/{name}"), &format!("query_{name}"), |it, parts| {
         let mut with_key = document_schema(columns);
         with_key["properties"]["key"] = json!({"type": "string"});

@@ -31,7 +31,7 @@ pub(super) struct Cron {
 }
 
 impl Cron {
-    pub fn parse(text: &str, zone: TimeZone) -> Result<Cron, String> {
+    pub(super) fn parse(text: &str, zone: TimeZone) -> Result<Cron, String> {
         let fields: Vec<&str> = text.split_whitespace().collect();
         if fields.len() != 5 || text.len() > PATTERN_BYTES_MAX || !text.is_ascii() {
             return Err(format!("cron must be {FORM}"));
@@ -55,7 +55,7 @@ impl Cron {
     }
 
     /// The first run after `time`, in milliseconds since 1970.
-    pub fn after(&self, time: i64) -> Option<i64> {
+    pub(super) fn after(&self, time: i64) -> Option<i64> {
         let before = Timestamp::from_second(time.div_euclid(1000)).ok()?;
         let mut from = before.checked_add(SignedDuration::from_secs(1)).ok()?;
         let (mut offset, mut changes) = (self.zone.to_offset(before), self.zone.following(before));

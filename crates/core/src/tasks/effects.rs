@@ -3,7 +3,7 @@
 use super::firing::{Firing, TaskKey};
 use super::names::ALL;
 use super::options::{Wanted, changes, interval};
-use super::times::First;
+use super::schedule::First;
 use crate::{
     CommandId, CommandName, EntityId, EntityKey, EntityType, Event, Json, LogIdentity, Partition,
     ShardId, Version,

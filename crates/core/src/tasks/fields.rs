@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 pub(super) struct Fields<'o>(pub BTreeMap<String, &'o RawValue>);
 
 impl Fields<'_> {
-    pub fn parse(options: &str) -> Result<Fields<'_>, String> {
+    pub(super) fn parse(options: &str) -> Result<Fields<'_>, String> {
         serde_json::from_str(options).map(Fields).map_err(|_| "options must be an object".into())
     }
 
-    pub fn only(&self, known: &[&str]) -> Result<(), String> {
+    pub(super) fn only(&self, known: &[&str]) -> Result<(), String> {
         match self.0.keys().find(|name| !known.contains(&name.as_str())) {
             Some(name) => {
                 Err(format!("unknown option {name}; expected one of {}", known.join(", ")))
@@ -21,12 +21,16 @@ impl Fields<'_> {
         }
     }
 
-    pub fn get<T: DeserializeOwned>(&self, name: &str, form: &str) -> Result<Option<T>, String> {
+    pub(super) fn get<T: DeserializeOwned>(
+        &self,
+        name: &str,
+        form: &str,
+    ) -> Result<Option<T>, String> {
         let read = self.0.get(name).map(|raw| serde_json::from_str(raw.get()));
         read.transpose().map_err(|_| format!("{name} must be {form}"))
     }
 
-    pub fn document(&self, name: &str) -> Json {
+    pub(super) fn document(&self, name: &str) -> Json {
         self.0.get(name).map_or_else(Json::null, |raw| Json::trusted(raw.get()))
     }
 }

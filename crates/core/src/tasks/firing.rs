@@ -1,6 +1,6 @@
 //! One run of a task. The id of the fired command encodes all its fields: see [`crate::origin`].
 
-use super::times::Times;
+use super::schedule::Times;
 use crate::{CommandName, EntityKey, Json, Version};
 use std::fmt;
 

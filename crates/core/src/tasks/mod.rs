@@ -15,9 +15,9 @@ mod http;
 mod names;
 mod options;
 mod requested;
+mod schedule;
 #[cfg(test)]
 mod tests;
-mod times;
 
 pub use effects::{CHAIN_PAUSE, Effects, NewTask, Pending, PendingTasks, first_overtaken};
 pub use effects::{EndedTasks, IfIdentical, remove_from};
@@ -26,4 +26,4 @@ pub use http::{HttpOptions, METHODS, OWN_HEADERS, is_form, is_header_name};
 pub use names::{TASK_NAME_MAX, task_name};
 pub use options::{OutsideCall, Timer, Wanted, changes, check};
 pub use requested::Requested;
-pub use times::{First, Times};
+pub use schedule::{First, Times};

@@ -12,7 +12,7 @@ const KEY_MAX: usize = crate::ids::COMMAND_ID_MAX - 86;
 
 /// In the `tasks` of an event, cancels all tasks that earlier events of the entity have set. It
 /// sorts before every name, so changes that are applied in order spare what the event itself sets.
-pub const ALL: &str = "*";
+pub(super) const ALL: &str = "*";
 
 /// Validates the name of a task.
 pub fn task_name(text: &str) -> Result<CommandName, String> {

@@ -4,7 +4,7 @@ use super::cron::{self, Cron};
 use super::fields::Fields;
 use super::http::HttpOptions;
 use super::names::task_name;
-use super::times::{First, Rule, Times};
+use super::schedule::{First, Rule, Times};
 use crate::ids::ENTITY_ID_LIMIT;
 use crate::{CommandName, EntityId, EntityKey, EntityType, Json, calendar};
 use humantime_serde::re::humantime::parse_duration;

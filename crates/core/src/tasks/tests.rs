@@ -257,7 +257,7 @@ fn a_cron_timer_counts_missed_runs_and_keeps_its_spread() {
     assert_eq!(next, Some((time("2027-05-01T00:00Z") + offset, 2)));
     let late = time("2227-01-15T00:00Z");
     let next = times(&cron("* * * * *", "UTC")).next(&order, from, late);
-    assert_eq!(next, Some((late + 60_000, super::times::MISSED_MAX)));
+    assert_eq!(next, Some((late + 60_000, super::schedule::MISSED_MAX)));
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use super::interface::{Interface, Signature};
 use super::journal::{Entry, Progress, Request, TargetRejection, exception};
 use super::world::World;
-use crate::batch::SchemaError;
 use crate::event::ROW_OVERHEAD;
+use crate::execute::SchemaError;
 use crate::origin::Via;
 use crate::unique::{UniqueChange, ValueHash};
 use crate::{

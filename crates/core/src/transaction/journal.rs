@@ -1,6 +1,6 @@
 //! The journal of a handler: the calls and reads that have finished, with their results.
 
-use crate::batch::HandlerFaultKind;
+use crate::execute::HandlerFaultKind;
 use crate::json::write_string;
 use crate::{EntityKey, Failure, HandlerFault, Json, Outcome};
 use serde::{Deserialize, Serialize};

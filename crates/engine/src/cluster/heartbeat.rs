@@ -20,7 +20,7 @@ pub const PATH: &str = "/v1/cluster/heartbeat";
 pub enum HeartbeatRequest {
     /// A heartbeat. The response is a `Result` of [`Reply`] and [`Refusal`].
     Heartbeat(Heartbeat),
-    /// Requests the [`Identity`](super::reach::Identity) of the process.
+    /// Requests the [`Identity`](super::probe::Identity) of the process.
     Identity,
     /// A heartbeat from a schema 2 binary, which supports no other request. The response is a bare
     /// [`Reply`].
@@ -49,7 +49,8 @@ pub(super) async fn is_of_schema_2(peer: &Peer, url: &str) -> Result<bool, PeerE
     }
 }
 
-/// Returns whether `error` is how a schema 2 node of this cluster responds to a [`HeartbeatRequest`].
+/// Returns whether `error` is how a schema 2 node of this cluster responds to a
+/// [`HeartbeatRequest`].
 pub(super) fn takes_only_bare(error: &PeerError) -> bool {
     matches!(error, PeerError::Refused { status: StatusCode::BAD_REQUEST, body }
         if body.contains("this is no heartbeat"))

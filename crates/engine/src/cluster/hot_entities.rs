@@ -18,7 +18,7 @@ const HALF_LIFE: Duration = Duration::from_secs(1);
 const BUSY_MIN: u32 = 4;
 
 /// Counts recent bundles per entity.
-pub struct BusyEntities(Mutex<Counts>);
+pub(super) struct BusyEntities(Mutex<Counts>);
 
 struct Counts {
     counts: Box<[u32]>,
@@ -34,7 +34,7 @@ impl Default for BusyEntities {
 
 impl BusyEntities {
     /// Counts a bundle and returns its busiest entity, or `None` if none of them is busy.
-    pub fn busiest<'b>(
+    pub(super) fn busiest<'b>(
         &self,
         entities: impl Iterator<Item = (&'b EntityType, &'b EntityId)>,
     ) -> Option<&'b EntityId> {
@@ -61,7 +61,7 @@ impl BusyEntities {
 
     /// Stops the decay, so that busy entities stay busy in a slow test.
     #[cfg(test)]
-    pub fn stop_halving(&self) {
+    pub(super) fn stop_halving(&self) {
         self.0.lock().halved_at += Duration::from_secs(3600);
     }
 }

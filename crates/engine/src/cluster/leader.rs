@@ -204,7 +204,9 @@ impl Leader {
     pub fn reassign_shards(&mut self, now: Instant) {
         if now - self.checked_at > self.timeouts.silence_max / 2 {
             // This process was suspended and could not receive heartbeats, so restart the timeouts.
-            self.nodes.values_mut().for_each(|known| (known.last_heartbeat, known.reached) = (now, now));
+            self.nodes
+                .values_mut()
+                .for_each(|known| (known.last_heartbeat, known.reached) = (now, now));
         }
         self.checked_at = now;
         self.nodes.retain(|_, known| now - known.last_heartbeat < self.timeouts.silence_max);

@@ -5,7 +5,8 @@ use super::election::Leadership;
 use super::heartbeat::{Heartbeat, Refusal, Reply};
 use super::leader::{Leader, RequiredCheck};
 use super::member::Membership;
-use super::reach::{self, ProbeResult};
+use super::probe;
+use super::probe::ProbeResult;
 use futures_util::future::join_all;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -38,7 +39,7 @@ impl Membership {
     ) -> Result<(), Refusal> {
         let probe = async |url: &str, instance: &str| match instance == self.instance {
             true => ProbeResult::Expected,
-            false => reach::probe(&self.peer, url, instance, self.heartbeat_interval).await,
+            false => probe::probe(&self.peer, url, instance, self.heartbeat_interval).await,
         };
         let earlier = async {
             match &check.earlier {
@@ -103,7 +104,7 @@ impl Membership {
             let probes = nodes.into_iter().map(async |(id, process)| {
                 // The leader does not probe itself: the route to its own URL must not matter.
                 let is_reached = process.instance == self.instance
-                    || reach::probe(&self.peer, &process.url, &process.instance, timeout).await
+                    || probe::probe(&self.peer, &process.url, &process.instance, timeout).await
                         == ProbeResult::Expected;
                 is_reached.then_some((id, process))
             });

@@ -13,7 +13,8 @@ use super::options::{
     HEARTBEATS_GATHERED, HEARTBEATS_MISSED_MAX, HEARTBEATS_UNREACHED_MAX, Topology,
 };
 use super::peer::Peer;
-use super::reach::{self, Identity, JoinError, ProbeResult};
+use super::probe;
+use super::probe::{Identity, JoinError, ProbeResult};
 use super::router::Router;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -200,7 +201,7 @@ impl Membership {
         let timeout = self.timeouts.silence_max.max(Duration::from_secs(1));
         let mut was_logged = false;
         loop {
-            let probe = reach::probe(&self.peer, &self.own.url, &self.instance, timeout);
+            let probe = probe::probe(&self.peer, &self.own.url, &self.instance, timeout);
             match stop.run_until_cancelled(probe).await {
                 None => return false,
                 Some(ProbeResult::Expected) => {

@@ -10,15 +10,15 @@
 //!
 //! - [`election`] elects a leader through etcd or a database lease. Traffic continues without one.
 //! - [`leader`] assigns shards to nodes. [`member`] sends heartbeats and applies the returned maps.
-//! - [`reach`] probes nodes at their advertised URLs.
+//! - [`probe`] probes nodes at their advertised URLs.
 //! - [`router`] routes commands and bundles. [`link`] forwards them to their owner, and falls back
 //!   to the local node if the owner does not respond.
 //!
 //! [`Cluster::start`] starts all of this, and [`Cluster::leave`] shuts it down gracefully.
 
-mod hot_entities;
 pub mod election;
 pub mod heartbeat;
+mod hot_entities;
 pub mod leader;
 mod leading;
 pub mod link;
@@ -26,7 +26,7 @@ pub mod member;
 mod node;
 mod options;
 pub mod peer;
-pub mod reach;
+pub mod probe;
 pub mod router;
 #[cfg(test)]
 mod router_tests;
@@ -34,9 +34,9 @@ mod status;
 #[cfg(test)]
 mod tests_support;
 
-pub use heartbeat::{Heartbeat, NodeStatus, HeartbeatRequest, Refusal, Reply};
+pub use heartbeat::{Heartbeat, HeartbeatRequest, NodeStatus, Refusal, Reply};
 pub use node::Cluster;
 pub use options::{FAREWELL, HEARTBEATS_MISSED_MAX, Options, Topology};
-pub use reach::{Identity, JoinError};
-pub use router::{RequestSender, Pending, Router};
+pub use probe::{Identity, JoinError};
+pub use router::{Pending, RequestSender, Router};
 pub use status::{NodeEntry, Status};

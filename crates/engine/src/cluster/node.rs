@@ -4,13 +4,15 @@
 //! map that excludes it. The other nodes then route new commands elsewhere while it drains.
 
 use super::election::Leadership;
-use super::heartbeat::{Heartbeat, NodeStatus, PATH, HeartbeatRequest, Refusal, Reply, is_of_schema_2};
+use super::heartbeat::{
+    Heartbeat, HeartbeatRequest, NodeStatus, PATH, Refusal, Reply, is_of_schema_2,
+};
 use super::leader;
 use super::link::{self, LinkContext};
 use super::member::{ClusterState, Joining, Membership};
 use super::options::{FAREWELL, Options, Topology};
 use super::peer::{FORWARDED, Peer, PeerError, SCHEMA};
-use super::reach::{Identity, JoinError};
+use super::probe::{Identity, JoinError};
 use super::router::Router;
 use super::status::{NodeEntry, Status};
 use crate::partition::Partitions;
@@ -223,7 +225,10 @@ impl Cluster {
         let Some(node) = self.status().nodes.into_iter().find(is_sender) else { return false };
         let membership = &self.0.membership;
         let response = is_of_schema_2(&membership.peer, &node.url);
-        matches!(tokio::time::timeout(membership.router.silence_max(), response).await, Ok(Ok(false)))
+        matches!(
+            tokio::time::timeout(membership.router.silence_max(), response).await,
+            Ok(Ok(false))
+        )
     }
 
     /// Serves a link from another node, until either end closes it.
@@ -254,7 +259,8 @@ impl Cluster {
         let unknown = status.nodes.iter_mut().filter(|node| node.program.is_none());
         let requests = unknown.map(|node| async {
             let peer = &self.0.membership.peer;
-            let response = peer.post::<_, Identity>(&node.url, PATH, &HeartbeatRequest::Identity).await;
+            let response =
+                peer.post::<_, Identity>(&node.url, PATH, &HeartbeatRequest::Identity).await;
             node.program = response.ok().and_then(|identity| identity.program);
         });
         let _ = tokio::time::timeout(VERSION_QUERY_TIMEOUT, join_all(requests)).await;
@@ -275,7 +281,8 @@ impl Cluster {
             }
             node.program.is_none_or(|program| program.version == "0.2.0").then_some(node.id)
         });
-        let requests = requests.map(|response| tokio::time::timeout(VERSION_QUERY_TIMEOUT * 4, response));
+        let requests =
+            requests.map(|response| tokio::time::timeout(VERSION_QUERY_TIMEOUT * 4, response));
         join_all(requests).await.into_iter().flatten().flatten().collect()
     }
 

@@ -17,7 +17,9 @@ use crate::partition::{
     Sampled, WhenFull,
 };
 use arc_swap::ArcSwap;
-use quokka_core::{CommandResponse, CommandId, EntityKey, EntityType, Member, NodeId, ShardId, ShardMap};
+use quokka_core::{
+    CommandId, CommandResponse, EntityKey, EntityType, Member, NodeId, ShardId, ShardMap,
+};
 use quokka_platform::metrics::Fallback;
 use std::collections::BTreeMap;
 use std::sync::Arc;

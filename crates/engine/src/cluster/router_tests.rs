@@ -2,7 +2,7 @@
 
 use super::link::wire::FromOwner;
 use super::link::{Handled, TAKES_BUNDLES};
-use super::router::{RequestSender, Pending, Router};
+use super::router::{Pending, RequestSender, Router};
 use super::tests_support::{
     Here, Owner, SILENCE_MAX, Session, TEST_TIMEOUT, account, command, handle, note, outcome_text,
     sent_by,
@@ -164,7 +164,10 @@ async fn commands_keep_their_order_when_their_owner_falls_silent() {
         pending.into_iter().zip(["a", "b", "c", "d", "e", "f", "g", "h"]).enumerate()
     {
         text.push_str(id);
-        assert_eq!(response_of(pending).await, is(&format!("{} \"{text}\" First", before + 1), None));
+        assert_eq!(
+            response_of(pending).await,
+            is(&format!("{} \"{text}\" First", before + 1), None)
+        );
     }
     drop(session);
 }
@@ -202,8 +205,11 @@ async fn commands_keep_their_order_when_the_link_reconnects() {
 #[tokio::test]
 async fn forward_once_a_forwarded_command_is_handled_locally() {
     let (net, _session) = Net::new(LONG).await;
-    let pending =
-        net.router.submit(&account(), note("e", "a"), WhenFull::Refuse, RequestSender::Node).await.unwrap();
+    let pending = net
+        .router
+        .submit(&account(), note("e", "a"), WhenFull::Refuse, RequestSender::Node)
+        .await
+        .unwrap();
     assert_eq!(response_of(pending).await, is("1 \"a\" First", None));
 }
 
@@ -223,7 +229,10 @@ async fn unread_responses_do_not_block_a_route_change() {
     let back = net.submit_later("d");
     let request = session.command().await;
     session.respond(&request, handle(&there, &request).await).await;
-    assert_eq!(response_of(back.await.unwrap().unwrap()).await, is("4 \"abcd\" First", Some("there")));
+    assert_eq!(
+        response_of(back.await.unwrap().unwrap()).await,
+        is("4 \"abcd\" First", Some("there"))
+    );
     assert_eq!(response_of(here).await, is("3 \"abc\" First", None));
     assert_eq!(unread.len(), 2);
 }
@@ -327,7 +336,9 @@ async fn bundles_run_locally_if_the_owner_does_not_respond() {
     for (id, name, expected) in [("i", "note", "First"), ("j", "open", "0 failed")] {
         let forwarded = net.bundle_later(id, name);
         let request = session.bundle().await;
-        session.respond_to_bundle(&request, Err(BundleError::Whole(CommandError::ShuttingDown))).await;
+        session
+            .respond_to_bundle(&request, Err(BundleError::Whole(CommandError::ShuttingDown)))
+            .await;
         assert_eq!(forwarded.await.unwrap(), is(expected, None), "{id}");
     }
 }

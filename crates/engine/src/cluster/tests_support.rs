@@ -29,9 +29,9 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 /// The link timeout in tests.
-pub const SILENCE_MAX: Duration = Duration::from_millis(300);
+pub(super) const SILENCE_MAX: Duration = Duration::from_millis(300);
 /// The timeout for anything that is expected to happen.
-pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Notes {
@@ -39,7 +39,7 @@ struct Notes {
 }
 
 /// The one entity type.
-pub fn account() -> EntityType {
+pub(super) fn account() -> EntityType {
     EntityType::trusted("account")
 }
 
@@ -63,18 +63,18 @@ fn handlers(store: &dyn Store) -> HandlerSet {
 const FILE: &str = "quokka.sqlite";
 
 /// A node's queues, on a database in a temporary directory.
-pub struct Here {
+pub(super) struct Here {
     pub context: Arc<LinkContext>,
     store: Arc<dyn Store>,
     directory: tempfile::TempDir,
 }
 
 impl Here {
-    pub async fn new(timeout: Duration) -> Here {
+    pub(super) async fn new(timeout: Duration) -> Here {
         Here::with_silence_max(timeout, SILENCE_MAX).await
     }
 
-    pub async fn with_silence_max(timeout: Duration, silence_max: Duration) -> Here {
+    pub(super) async fn with_silence_max(timeout: Duration, silence_max: Duration) -> Here {
         let directory = tempfile::tempdir().unwrap();
         let url = format!("sqlite:{}", directory.path().join(FILE).display());
         let options = store::Options {
@@ -96,14 +96,14 @@ impl Here {
     }
 
     /// Blocks all writes until the returned connection is dropped.
-    pub fn locked(&self) -> rusqlite::Connection {
+    pub(super) fn locked(&self) -> rusqlite::Connection {
         let lock = rusqlite::Connection::open(self.directory.path().join(FILE)).unwrap();
         lock.execute_batch("BEGIN IMMEDIATE").unwrap();
         lock
     }
 
     /// The caller of each of an entity's commands, or an empty string if it had none.
-    pub async fn callers(&self, entity: &str) -> Vec<String> {
+    pub(super) async fn callers(&self, entity: &str) -> Vec<String> {
         let (id, all) = (EntityId::trusted(entity), usize::MAX);
         let events = self.store.versions(&account(), &id, 0, all, all, Content::Whole).await;
         let name =
@@ -113,7 +113,7 @@ impl Here {
     }
 
     /// The queues of another node on the same database.
-    pub fn another_node(&self) -> Partitions {
+    pub(super) fn another_node(&self) -> Partitions {
         node(self.store.clone(), Duration::from_secs(10))
     }
 }
@@ -135,11 +135,11 @@ fn node(store: Arc<dyn Store>, timeout: Duration) -> Partitions {
 }
 
 /// `note` with the command's id as its text.
-pub fn note(entity: &str, id: &str) -> Command {
+pub(super) fn note(entity: &str, id: &str) -> Command {
     Command { request: Json::trusted(format!("{id:?}")), ..command(entity, id, "note") }
 }
 
-pub fn command(entity: &str, id: &str, name: &str) -> Command {
+pub(super) fn command(entity: &str, id: &str, name: &str) -> Command {
     Command {
         entity_id: EntityId::trusted(entity),
         command_id: CommandId::trusted(id),
@@ -151,23 +151,23 @@ pub fn command(entity: &str, id: &str, name: &str) -> Command {
     }
 }
 
-pub fn sent_by(caller: &str, command: Command) -> Command {
+pub(super) fn sent_by(caller: &str, command: Command) -> Command {
     Command { caller: Some(Json::trusted(format!("{{\"subject\":\"{caller}\"}}"))), ..command }
 }
 
-pub fn at_version(version: u64, command: Command) -> Command {
+pub(super) fn at_version(version: u64, command: Command) -> Command {
     Command { precondition: Some(Precondition::Version(version)), ..command }
 }
 
 /// The owner's end of links, controlled by the test. Unread data stays buffered, as in a paused
 /// process.
-pub struct Owner {
+pub(super) struct Owner {
     pub member: Member,
     sessions: mpsc::Receiver<Session>,
 }
 
 /// One connection of the link.
-pub struct Session {
+pub(super) struct Session {
     incoming: Incoming,
     reader: Reader,
     /// Sending `None` breaks the connection.
@@ -176,12 +176,12 @@ pub struct Session {
 
 impl Owner {
     /// Accepts links on a new port.
-    pub async fn listen(name: &str) -> Owner {
+    pub(super) async fn listen(name: &str) -> Owner {
         Owner::listen_as(name, &[TAKES_BUNDLES, TAKES_CALLERS]).await
     }
 
     /// Like `listen`, for a version that announces only these headers.
-    pub async fn listen_as(name: &str, takes: &[HeaderName]) -> Owner {
+    pub(super) async fn listen_as(name: &str, takes: &[HeaderName]) -> Owner {
         let takes = takes.to_vec();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let member = Member {
@@ -221,7 +221,7 @@ impl Owner {
     }
 
     /// The next connection that the link makes.
-    pub async fn session(&mut self) -> Session {
+    pub(super) async fn session(&mut self) -> Session {
         tokio::time::timeout(TEST_TIMEOUT, self.sessions.recv())
             .await
             .expect("the link connects")
@@ -240,7 +240,7 @@ fn chunks_of(
 
 impl Session {
     /// The next message, or `None` once the other end has disconnected.
-    pub async fn receive(&mut self) -> Option<ToOwner<'static>> {
+    pub(super) async fn receive(&mut self) -> Option<ToOwner<'static>> {
         loop {
             if let Some(message) = self.reader.next().unwrap() {
                 return Some(message);
@@ -254,7 +254,7 @@ impl Session {
     }
 
     /// The next command. Responds to pings meanwhile.
-    pub async fn command(&mut self) -> CommandRequest {
+    pub(super) async fn command(&mut self) -> CommandRequest {
         loop {
             match self.receive().await.expect("a command should arrive") {
                 ToOwner::Command(request) => return request.into_owned(),
@@ -268,7 +268,7 @@ impl Session {
     }
 
     /// The next bundle.
-    pub async fn bundle(&mut self) -> BundleRequest {
+    pub(super) async fn bundle(&mut self) -> BundleRequest {
         loop {
             match self.receive().await.expect("a bundle should arrive") {
                 ToOwner::Bundle(request) => return request.into_owned(),
@@ -282,7 +282,7 @@ impl Session {
     }
 
     /// The number of the next lookup.
-    pub async fn look_up(&mut self) -> u64 {
+    pub(super) async fn look_up(&mut self) -> u64 {
         loop {
             match self.receive().await.expect("a lookup should arrive") {
                 ToOwner::LookUp { number, .. } => return number,
@@ -293,7 +293,7 @@ impl Session {
     }
 
     /// Responds only to pings, until the other end disconnects.
-    pub async fn idle(mut self) {
+    pub(super) async fn idle(mut self) {
         while let Some(message) = self.receive().await {
             if message == ToOwner::Ping {
                 self.say(&FromOwner::Pong).await;
@@ -301,16 +301,20 @@ impl Session {
         }
     }
 
-    pub async fn say(&mut self, message: &FromOwner) {
+    pub(super) async fn say(&mut self, message: &FromOwner) {
         self.send(&frame(message)).await;
     }
 
-    pub async fn respond(&mut self, request: &CommandRequest, result: CommandResult) {
+    pub(super) async fn respond(&mut self, request: &CommandRequest, result: CommandResult) {
         let result = result.map(|(response, replay)| (Arc::unwrap_or_clone(response), replay));
         self.say(&FromOwner::Answer { number: request.number, result }).await;
     }
 
-    pub async fn respond_to_bundle(&mut self, request: &BundleRequest, result: BundleResult) {
+    pub(super) async fn respond_to_bundle(
+        &mut self,
+        request: &BundleRequest,
+        result: BundleResult,
+    ) {
         let result = result.map(|(responses, replay)| {
             (responses.into_iter().map(Arc::unwrap_or_clone).collect(), replay)
         });
@@ -318,24 +322,24 @@ impl Session {
     }
 
     /// Sends raw bytes. The other end may have disconnected.
-    pub async fn send(&mut self, bytes: &[u8]) {
+    pub(super) async fn send(&mut self, bytes: &[u8]) {
         let _ = self.out.send(Some(Bytes::copy_from_slice(bytes))).await;
     }
 
     /// Breaks the connection.
-    pub async fn cut(self) {
+    pub(super) async fn cut(self) {
         let _ = self.out.send(None).await;
     }
 }
 
-pub fn frame(message: &FromOwner) -> Vec<u8> {
+pub(super) fn frame(message: &FromOwner) -> Vec<u8> {
     let mut chunk = BytesMut::new();
     write(&mut chunk, message).unwrap();
     chunk.to_vec()
 }
 
 /// Handles a forwarded command, as an owner does.
-pub async fn handle(node: &Partitions, request: &CommandRequest) -> CommandResult {
+pub(super) async fn handle(node: &Partitions, request: &CommandRequest) -> CommandResult {
     node.submit(&request.entity_type, request.command.clone(), WhenFull::Refuse)
         .await?
         .answer()
@@ -343,7 +347,7 @@ pub async fn handle(node: &Partitions, request: &CommandRequest) -> CommandResul
 }
 
 /// Formats a result for assertions: the version and response, or the error.
-pub fn outcome_text(result: &CommandResult) -> String {
+pub(super) fn outcome_text(result: &CommandResult) -> String {
     match result {
         Ok((recorded, replay)) => {
             format!("{} {} {replay:?}", recorded.version, recorded.response.as_str())

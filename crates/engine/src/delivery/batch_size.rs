@@ -19,7 +19,7 @@ pub(super) struct BatchSize {
 }
 
 impl BatchSize {
-    pub fn new() -> BatchSize {
+    pub(super) fn new() -> BatchSize {
         BatchSize {
             events: EVENTS_MAX,
             has_failed: false,
@@ -30,13 +30,13 @@ impl BatchSize {
     }
 
     /// The limit for the next batch.
-    pub fn events(&self) -> usize {
+    pub(super) fn events(&self) -> usize {
         self.events
     }
 
     /// Records that a batch of `sent` events failed. A single failure says nothing about the size,
     /// unless the receiver has called the batch too large.
-    pub fn record_failure(&mut self, sent: usize, is_too_large: bool) {
+    pub(super) fn record_failure(&mut self, sent: usize, is_too_large: bool) {
         if is_too_large || self.has_failed || self.is_untested {
             self.events = sent.div_ceil(2).max(1);
         }
@@ -47,7 +47,7 @@ impl BatchSize {
     }
 
     /// Records that the receiver acknowledged a batch of `sent` events.
-    pub fn record_success(&mut self, sent: usize) {
+    pub(super) fn record_success(&mut self, sent: usize) {
         self.has_failed = false;
         if sent < self.events {
             return;

@@ -53,7 +53,7 @@ pub(super) struct Sender<'d> {
 }
 
 impl<'d> Sender<'d> {
-    pub fn new(
+    pub(super) fn new(
         of: &'d Deliveries,
         name: &'d str,
         delivery: &'d Delivery,
@@ -64,7 +64,7 @@ impl<'d> Sender<'d> {
     }
 
     /// Never returns.
-    pub async fn run(mut self) {
+    pub(super) async fn run(mut self) {
         loop {
             if !self.is_own() {
                 self.metrics.stopped.set(0.0);

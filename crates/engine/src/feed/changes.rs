@@ -20,7 +20,13 @@ impl EntityChanges {
         let partition = tail.log().partition_of(entity);
         let interest = tail.follow_partition(&partition);
         let expected = (0, tail.log().read_start());
-        EntityChanges { tail, partition, id: entity.entity_id.clone(), interest, observed: expected }
+        EntityChanges {
+            tail,
+            partition,
+            id: entity.entity_id.clone(),
+            interest,
+            observed: expected,
+        }
     }
 
     /// Ignores the events that are known now. Call this before reading the entity.
@@ -46,6 +52,7 @@ impl EntityChanges {
         }
         let new = recent.after(&self.partition, *observed, usize::MAX).unwrap_or_default();
         *observed += new.len() as u64;
-        *observed < recent.head(&self.partition) || new.iter().any(|it| it.event().entity_id == self.id)
+        *observed < recent.head(&self.partition)
+            || new.iter().any(|it| it.event().entity_id == self.id)
     }
 }

@@ -43,7 +43,7 @@ async fn mark_at(
 }
 
 impl EntityReader {
-    pub async fn new(
+    pub(super) async fn new(
         tail: &Tail,
         entity: EntityKey,
         since: Option<Cut>,
@@ -88,26 +88,26 @@ impl EntityReader {
         Ok(EntityReader { entity, partition, cut, log })
     }
 
-    pub fn token(&self) -> String {
+    pub(super) fn token(&self) -> String {
         self.cut.token(&self.log)
     }
 
-    pub fn is_ahead(&self, tail: &Tail) -> bool {
+    pub(super) fn is_ahead(&self, tail: &Tail) -> bool {
         self.cut.event_id > tail.recent().head(&self.partition)
     }
 
     /// Returns whether the log still contains the last event that the reader passed.
-    pub async fn is_same_log(&self, tail: &Tail) -> Result<bool, StoreError> {
+    pub(super) async fn is_same_log(&self, tail: &Tail) -> Result<bool, StoreError> {
         let Some(passed) = self.cut.mark else { return Ok(true) };
         let there = mark_at(tail, &self.partition, self.cut.event_id).await?;
         Ok(there.is_none_or(|there| there == passed))
     }
 
-    pub fn is_at_start(&self) -> bool {
+    pub(super) fn is_at_start(&self) -> bool {
         self.cut.version == 0
     }
 
-    pub async fn next(
+    pub(super) async fn next(
         &mut self,
         tail: &Tail,
         filter: &mut Filter,
@@ -192,7 +192,8 @@ impl EntityReader {
             let is_all = entries.len() == count;
             return Ok((entries, is_all));
         }
-        let last = tail.log().last_version(&self.entity, |position| position.event_id <= head).await?;
+        let last =
+            tail.log().last_version(&self.entity, |position| position.event_id <= head).await?;
         let entries =
             tail.catch_up(&self.sequence(), (self.cut.version, last), wanted, bytes_max).await?;
         let is_all = entries.last().map_or(self.cut.version, |entry| entry.event().version) >= last;
@@ -203,7 +204,7 @@ impl EntityReader {
         Sequence::Entity(&self.entity, Content::Whole)
     }
 
-    pub async fn back(
+    pub(super) async fn back(
         &mut self,
         tail: &Tail,
         filter: &mut Filter,

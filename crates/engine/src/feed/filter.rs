@@ -17,7 +17,7 @@ pub(super) struct Filter {
 
 impl Filter {
     /// Whether an event is delivered. Of an erased entity, only the last one can be.
-    pub async fn shows(&mut self, log: &Log, entry: &Entry) -> Result<bool, StoreError> {
+    pub(super) async fn shows(&mut self, log: &Log, entry: &Entry) -> Result<bool, StoreError> {
         let (event, selection) = (entry.event(), &self.selection);
         if !event.is_erased() {
             return Ok((selection.rejected == Rejected::Shown

@@ -34,7 +34,7 @@ struct Taken {
 impl TypesReader {
     /// A type that is missing from the cut starts at its oldest event. A type that is not requested
     /// keeps its position in the cut.
-    pub fn new(
+    pub(super) fn new(
         tail: &Tail,
         sent: Vec<EntityType>,
         since: Option<Cut>,
@@ -60,7 +60,7 @@ impl TypesReader {
         Ok(TypesReader { requested: sent, shards, cut, log })
     }
 
-    pub fn token(&self) -> String {
+    pub(super) fn token(&self) -> String {
         self.cut.token(&self.log)
     }
 
@@ -89,17 +89,20 @@ impl TypesReader {
     /// The heads of all partitions, by index.
     fn heads(&self, tail: &Tail) -> Vec<u64> {
         let recent = tail.recent();
-        self.requested.iter().flat_map(|entity_type| recent.heads(entity_type, self.shards)).collect()
+        self.requested
+            .iter()
+            .flat_map(|entity_type| recent.heads(entity_type, self.shards))
+            .collect()
     }
 
     /// The number of known events after the cut.
-    pub fn lag(&self, tail: &Tail) -> u64 {
+    pub(super) fn lag(&self, tail: &Tail) -> u64 {
         let heads = self.heads(tail).into_iter().enumerate();
         heads.map(|(index, head)| head.saturating_sub(self.position(index))).sum()
     }
 
     /// The commit time of the oldest known event after the cut. Reads one event of each partition.
-    pub async fn oldest(&self, tail: &Tail) -> Result<Option<i64>, StoreError> {
+    pub(super) async fn oldest(&self, tail: &Tail) -> Result<Option<i64>, StoreError> {
         let mut times = Vec::new();
         for (index, head) in self.heads(tail).into_iter().enumerate() {
             if self.position(index) < head {
@@ -111,13 +114,13 @@ impl TypesReader {
         Ok(times.into_iter().min())
     }
 
-    pub fn is_ahead(&self, tail: &Tail) -> bool {
+    pub(super) fn is_ahead(&self, tail: &Tail) -> bool {
         self.heads(tail).into_iter().enumerate().any(|(index, head)| self.position(index) > head)
     }
 
     /// Returns whether the log still contains the newest event that the reader passed. A node that
     /// started after a rollback has no other way to detect it.
-    pub async fn is_same_log(&self, tail: &Tail) -> Result<bool, StoreError> {
+    pub(super) async fn is_same_log(&self, tail: &Tail) -> Result<bool, StoreError> {
         let newest = self.cut.newest.as_ref();
         let Some((partition, event_id)) = newest.and_then(|newest| newest.place(&self.requested))
         else {
@@ -134,11 +137,11 @@ impl TypesReader {
         }
     }
 
-    pub fn is_at_start(&self) -> bool {
+    pub(super) fn is_at_start(&self) -> bool {
         (0..self.requested.len() * self.shards).all(|index| self.position(index) == 0)
     }
 
-    pub async fn next(
+    pub(super) async fn next(
         &mut self,
         tail: &Tail,
         filter: &mut Filter,
@@ -285,7 +288,7 @@ impl TypesReader {
 
     /// Reads newest first by commit time, preserving each partition's order, and moves the cut
     /// back.
-    pub async fn back(
+    pub(super) async fn back(
         &mut self,
         tail: &Tail,
         filter: &mut Filter,
@@ -331,7 +334,12 @@ impl TypesReader {
                 end.fill(tail, self.partition(end.position), 1, 1).await?;
             }
             let Some(entry) = end.take() else { break };
-            Self::set_position(&mut self.cut, &self.requested, end.position, entry.event().event_id - 1);
+            Self::set_position(
+                &mut self.cut,
+                &self.requested,
+                end.position,
+                entry.event().event_id - 1,
+            );
             scanned += 1;
             if filter.shows(tail.log(), &entry).await? {
                 bytes += entry.weight();

@@ -5,8 +5,8 @@
 //! or a key conflicts. The rows name the rows that they build on, so resending them is safe even
 //! after a database crash.
 
-use super::shared::Shared;
 use super::in_flight;
+use super::shared::Shared;
 use quokka_platform::backoff::Backoff;
 use quokka_platform::metrics::{BatchMetrics, Conflict};
 use quokka_storage::store::AppendError;
@@ -26,7 +26,7 @@ pub(super) struct Append<'s> {
 }
 
 impl Append<'_> {
-    pub fn begin(shared: &Shared) -> Append<'_> {
+    pub(super) fn begin(shared: &Shared) -> Append<'_> {
         let started = Instant::now();
         Append {
             metrics: &shared.metrics,
@@ -44,7 +44,7 @@ impl Append<'_> {
     ///
     /// After an unknown outcome, the error is either a conflict or [`AppendError::Unknown`]. The
     /// latter means that the database now rejects the rows, so the outcome cannot be determined.
-    pub async fn append_until_known<F: Future<Output = Result<(), AppendError>>>(
+    pub(super) async fn append_until_known<F: Future<Output = Result<(), AppendError>>>(
         &mut self,
         send: impl Fn() -> F,
         mut on_unknown: impl FnMut(&str),

@@ -5,7 +5,7 @@ use super::command::CommandError;
 use super::queue::Envelope;
 use super::trace::Trace;
 use super::unique::Taken;
-use quokka_core::{CommandResponse, CommandId, EntityId, Replay};
+use quokka_core::{CommandId, CommandResponse, EntityId, Replay};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -52,14 +52,14 @@ pub(super) struct Decided {
 
 impl Envelope {
     /// Whether command, request and precondition are the same.
-    pub fn is_same_request(&self, other: &Envelope) -> bool {
+    pub(super) fn is_same_request(&self, other: &Envelope) -> bool {
         let (a, b) = (&self.command, &other.command);
         a.name == b.name && a.request == b.request && a.precondition == b.precondition
     }
 }
 
 impl Batch {
-    pub fn add(&mut self, envelope: Envelope) {
+    pub(super) fn add(&mut self, envelope: Envelope) {
         let key = (envelope.command.entity_id.clone(), envelope.command.command_id.clone());
         if let Some(first) = self.by_id.get(&key) {
             self.retries.push((*first, envelope));
@@ -71,12 +71,12 @@ impl Batch {
     }
 
     /// Returns whether the batch has a command for the entity.
-    pub fn holds(&self, entity_id: &EntityId) -> bool {
+    pub(super) fn holds(&self, entity_id: &EntityId) -> bool {
         self.first_attempts.iter().any(|first| first.command.entity_id == *entity_id)
     }
 
     /// Adds a retry of a command id that is already in the batch. Returns any other command.
-    pub fn join(&mut self, envelope: Envelope) -> Option<Envelope> {
+    pub(super) fn join(&mut self, envelope: Envelope) -> Option<Envelope> {
         let key = (envelope.command.entity_id.clone(), envelope.command.command_id.clone());
         match self.by_id.get(&key) {
             Some(_) if !envelope.claim() => None,
@@ -90,7 +90,7 @@ impl Batch {
 
     /// Claims the commands, so that their callers can no longer abandon them. Returns `false` if
     /// any were already abandoned, which invalidates outcomes that were computed with them.
-    pub fn claim(&mut self) -> bool {
+    pub(super) fn claim(&mut self) -> bool {
         self.retries.retain(|(_, envelope)| envelope.claim());
         let mut are_all_there = true;
         for (index, (first, verdict)) in
@@ -109,22 +109,22 @@ impl Batch {
     }
 
     /// The commands in order, retries last, for requeueing.
-    pub fn into_envelopes(self) -> impl Iterator<Item = Envelope> {
+    pub(super) fn into_envelopes(self) -> impl Iterator<Item = Envelope> {
         self.first_attempts
             .into_iter()
             .chain(self.retries.into_iter().map(|(_, envelope)| envelope))
     }
 
-    pub fn has_undecided(&self) -> bool {
+    pub(super) fn has_undecided(&self) -> bool {
         self.verdicts.iter().any(Option::is_none)
     }
 
-    pub fn undecided(&self) -> Vec<usize> {
+    pub(super) fn undecided(&self) -> Vec<usize> {
         (0..self.verdicts.len()).filter(|index| self.verdicts[*index].is_none()).collect()
     }
 
     /// The keys under which the given commands are recorded.
-    pub fn keys(&self, indices: &[usize]) -> Vec<(EntityId, CommandId)> {
+    pub(super) fn keys(&self, indices: &[usize]) -> Vec<(EntityId, CommandId)> {
         indices
             .iter()
             .map(|index| &self.first_attempts[*index].command)
@@ -133,21 +133,21 @@ impl Batch {
     }
 
     /// The traces of the given commands that are sampled.
-    pub fn traces(&self, indices: &[usize]) -> impl Iterator<Item = &Arc<Trace>> {
+    pub(super) fn traces(&self, indices: &[usize]) -> impl Iterator<Item = &Arc<Trace>> {
         indices.iter().filter_map(|index| self.first_attempts[*index].trace.as_ref())
     }
 
-    pub fn is_decided(&self, index: usize) -> bool {
+    pub(super) fn is_decided(&self, index: usize) -> bool {
         self.verdicts[index].is_some()
     }
 
-    pub fn decide(&mut self, index: usize, verdict: Verdict) {
+    pub(super) fn decide(&mut self, index: usize, verdict: Verdict) {
         self.verdicts[index] = Some(verdict);
     }
 
     /// Fails commands that are past their deadline, and returns whether there were any. Call it
     /// only between attempts, when nothing is in flight.
-    pub fn expire(&mut self, now: Instant) -> bool {
+    pub(super) fn expire(&mut self, now: Instant) -> bool {
         let mut any = false;
         for (envelope, verdict) in self.first_attempts.iter().zip(&mut self.verdicts) {
             if verdict.is_none() && envelope.deadline <= now {
@@ -161,7 +161,7 @@ impl Batch {
     /// Between attempts, drops commands whose callers have gone. A node that forwarded a command
     /// and lost its link continues with the client's later commands, so this one must not commit
     /// after them.
-    pub fn drop_unwanted(&mut self) {
+    pub(super) fn drop_unwanted(&mut self) {
         for index in self.undecided() {
             if self.first_attempts[index].is_unwanted()
                 && !self.retries.iter().any(|(first, _)| *first == index)
@@ -173,7 +173,7 @@ impl Batch {
 
     /// After an attempt, fails the commands that would run again after this batch has committed
     /// later ones of their entity. They left no event, and their results could not be confirmed.
-    pub fn fail_overtaken(&mut self) {
+    pub(super) fn fail_overtaken(&mut self) {
         let runs_again = |verdict: &Option<Verdict>| matches!(verdict, None | Some(Verdict::Later));
         let Some(from) = self.verdicts.iter().position(runs_again) else { return };
         let mut committed = HashSet::new();
@@ -197,7 +197,7 @@ impl Batch {
     }
 
     /// The latest deadline of any command.
-    pub fn deadline(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         self.first_attempts
             .iter()
             .map(|envelope| envelope.deadline)
@@ -205,7 +205,7 @@ impl Batch {
             .unwrap_or_else(Instant::now)
     }
 
-    pub fn fail_rest(&mut self, error: CommandError) {
+    pub(super) fn fail_rest(&mut self, error: CommandError) {
         for verdict in self.verdicts.iter_mut().filter(|verdict| verdict.is_none()) {
             *verdict = Some(Verdict::Failed(error.clone()));
         }
@@ -213,21 +213,21 @@ impl Batch {
 
     /// Defers the second half of the given commands to the next batch, along with every later
     /// command, to preserve their order.
-    pub fn halve(&mut self, indices: &[usize]) {
+    pub(super) fn halve(&mut self, indices: &[usize]) {
         if let Some(from) = indices.get(indices.len().div_ceil(2)) {
             self.defer_from(*from);
         }
     }
 
     /// Defers a command and all later undecided ones to the next batch.
-    pub fn defer_from(&mut self, from: usize) {
+    pub(super) fn defer_from(&mut self, from: usize) {
         for verdict in self.verdicts.iter_mut().skip(from).filter(|verdict| verdict.is_none()) {
             *verdict = Some(Verdict::Later);
         }
     }
 
     /// Returns whether any command is deferred. It must precede those gathered since.
-    pub fn has_later(&self) -> bool {
+    pub(super) fn has_later(&self) -> bool {
         let is_later = |verdict: &Option<Verdict>| matches!(verdict, Some(Verdict::Later));
         self.verdicts.iter().any(is_later)
             || self.retries.iter().any(|(first, retry)| self.must_run(*first, retry))
@@ -244,7 +244,7 @@ impl Batch {
     }
 
     /// Finalizes the verdicts.
-    pub fn decided(self) -> Decided {
+    pub(super) fn decided(self) -> Decided {
         let verdicts = self.verdicts.into_iter().map(|verdict| match verdict {
             Some(Verdict::Failed(_) | Verdict::Later | Verdict::Transaction) | None
                 if self.may_still_land =>

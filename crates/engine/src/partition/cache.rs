@@ -9,8 +9,8 @@ use super::snapshot::Snapshot;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use quokka_core::{
-    CommandResponse, CommandId, EntityId, EntityType, Json, LoadedEntity, Partition, State, StateRows,
-    Version,
+    CommandId, CommandResponse, EntityId, EntityType, Json, LoadedEntity, Partition, State,
+    StateRows, Version,
 };
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ pub(super) struct CachedState {
 
 impl CachedState {
     /// The state of an entity after a run has committed.
-    pub fn committed<H>(
+    pub(super) fn committed<H>(
         partition: &Partition,
         after: &LoadedEntity,
         snapshot: &Snapshot<H>,
@@ -54,7 +54,7 @@ impl CachedState {
     }
 
     /// The entity, if a run with this snapshot can build on the cached state.
-    pub fn loaded<H>(
+    pub(super) fn loaded<H>(
         self,
         partition: &Partition,
         id: &EntityId,
@@ -98,26 +98,26 @@ pub(super) struct Caches {
 }
 
 impl Caches {
-    pub fn new(bytes_max: u64) -> Caches {
+    pub(super) fn new(bytes_max: u64) -> Caches {
         Caches {
             states: Cache::with_weighter(ENTRIES_EXPECTED, bytes_max, Weigh),
             responses: Cache::with_weighter(ENTRIES_EXPECTED, bytes_max, Weigh),
         }
     }
 
-    pub fn state(&self, partition: &Partition, id: &EntityId) -> Option<CachedState> {
+    pub(super) fn state(&self, partition: &Partition, id: &EntityId) -> Option<CachedState> {
         self.states.get(&(partition.entity_type.clone(), id.clone()))
     }
 
-    pub fn cache_state(&self, partition: &Partition, id: &EntityId, cached: CachedState) {
+    pub(super) fn cache_state(&self, partition: &Partition, id: &EntityId, cached: CachedState) {
         self.states.insert((partition.entity_type.clone(), id.clone()), cached);
     }
 
-    pub fn evict_state(&self, partition: &Partition, id: &EntityId) {
+    pub(super) fn evict_state(&self, partition: &Partition, id: &EntityId) {
         self.states.remove(&(partition.entity_type.clone(), id.clone()));
     }
 
-    pub fn response(
+    pub(super) fn response(
         &self,
         beginning: u64,
         partition: &Partition,
@@ -130,7 +130,7 @@ impl Caches {
     }
 
     /// Caches a durable response that was committed or read under this `beginning`.
-    pub fn cache_response(&self, beginning: u64, response: &Arc<CommandResponse>) {
+    pub(super) fn cache_response(&self, beginning: u64, response: &Arc<CommandResponse>) {
         let key = (
             response.position.partition.entity_type.clone(),
             response.entity_id.clone(),
@@ -140,7 +140,7 @@ impl Caches {
     }
 
     /// Evicts all entries of the matching entities.
-    pub fn forget(&self, is_lost: impl Fn(&EntityId) -> bool) {
+    pub(super) fn forget(&self, is_lost: impl Fn(&EntityId) -> bool) {
         self.states.retain(|(_, entity_id), _| !is_lost(entity_id));
         self.responses.retain(|(_, entity_id, _), _| !is_lost(entity_id));
     }

@@ -1,8 +1,8 @@
 //! The request, result and error types of commands and bundles.
 
 use quokka_core::{
-    CommandResponse, CommandId, CommandName, EntityId, EntityType, EventOutcome, Failure, Json, Partition,
-    Position, Precondition, Replay, Version,
+    CommandId, CommandName, CommandResponse, EntityId, EntityType, EventOutcome, Failure, Json,
+    Partition, Position, Precondition, Replay, Version,
 };
 use quokka_storage::store::StoreError;
 use std::sync::Arc;

@@ -34,7 +34,7 @@ pub(super) enum Commit {
 
 impl Commit {
     /// The result to record in a trace.
-    pub fn appended(&self) -> Appended {
+    pub(super) fn appended(&self) -> Appended {
         match self {
             Commit::Done(_) => Appended::Committed,
             Commit::Taken { .. } => Appended::Conflict,

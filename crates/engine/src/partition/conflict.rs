@@ -39,7 +39,7 @@ pub(super) enum ConflictLookup {
 
 impl PartitionContext {
     /// Replays the commands that are already recorded, and refreshes the cached states.
-    pub async fn reconcile(
+    pub(super) async fn reconcile(
         &self,
         batch: &mut Batch,
         run: &Run,
@@ -80,7 +80,7 @@ impl PartitionContext {
     }
 
     /// Returns whether an append may have conflicted with itself.
-    pub fn may_have_landed(&self, append: Conflicted<'_>) -> bool {
+    pub(super) fn may_have_landed(&self, append: Conflicted<'_>) -> bool {
         append.was_unknown || self.shared.store.may_repeat_appends()
     }
 

@@ -36,7 +36,7 @@ pub(super) struct ActiveHandlers {
 }
 
 impl ActiveHandlers {
-    pub fn new(
+    pub(super) fn new(
         handlers: &Arc<dyn Handlers>,
         targets: &Arc<Targets>,
         release: Option<ReleaseId>,
@@ -56,25 +56,25 @@ impl ActiveHandlers {
         }
     }
 
-    pub fn shape(&self) -> u32 {
+    pub(super) fn shape(&self) -> u32 {
         self.handlers.description().shape
     }
 
     /// Whether the handlers are of the catalog's release and follow its rules, and no change of the
     /// rules blocks writes.
-    pub fn may_write(&self, catalog: &Catalog) -> bool {
+    pub(super) fn may_write(&self, catalog: &Catalog) -> bool {
         let none = Rules::default();
         let rules = catalog.rules.get(self.handlers.entity_type()).unwrap_or(&none);
         self.release == catalog.release.id && rules.held_by == 0 && keeps(&*self.handlers, rules)
     }
 
     /// The maximum number of bundle commands in the next call.
-    pub fn commands_per_call(&self) -> usize {
+    pub(super) fn commands_per_call(&self) -> usize {
         self.commands_per_call.load(Ordering::Relaxed)
     }
 
     /// Adjusts the call size after a call with `commands` commands.
-    pub fn note_call(&self, commands: usize, took: Duration) {
+    pub(super) fn note_call(&self, commands: usize, took: Duration) {
         let most = self.commands_per_call();
         if took >= CALL_TIME {
             self.commands_per_call
@@ -84,25 +84,25 @@ impl ActiveHandlers {
         }
     }
 
-    pub fn is_transaction(&self, command: &CommandName) -> bool {
+    pub(super) fn is_transaction(&self, command: &CommandName) -> bool {
         self.handlers.uses(command).is_some()
     }
 
     /// Makes an internal command unknown if a client sent it.
-    pub fn hide_if_internal(&self, one: &mut Invocation) {
+    pub(super) fn hide_if_internal(&self, one: &mut Invocation) {
         if self.handlers.is_internal(&one.command) && one.command_id.origin() == Origin::Caller {
             make_unknown(one);
         }
     }
 
     /// Returns a failure if a command has set a task that cannot run.
-    pub fn invalid_task(&self, command: &CommandName, outcome: &Outcome) -> Option<Failure> {
+    pub(super) fn invalid_task(&self, command: &CommandName, outcome: &Outcome) -> Option<Failure> {
         self.targets.refuse(self.handlers.entity_type(), command, outcome)
     }
 
     /// Runs commands. A transaction is unknown here. A command that sets a task which cannot run
     /// fails, and the others then run again without its changes.
-    pub async fn run(&self, mut work: Work) -> Result<Ran, StoreError> {
+    pub(super) async fn run(&self, mut work: Work) -> Result<Ran, StoreError> {
         work.tasks.iter_mut().for_each(|one| self.hide_if_internal(one));
         work.tasks
             .iter_mut()
@@ -154,7 +154,7 @@ impl ActiveHandlers {
     }
 
     /// Estimates an upper bound for the size of this many states.
-    pub fn expected_bytes(&self, entities: usize) -> usize {
+    pub(super) fn expected_bytes(&self, entities: usize) -> usize {
         self.largest_state.load(Ordering::Relaxed).saturating_mul(entities)
     }
 }

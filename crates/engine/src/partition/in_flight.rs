@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 /// The start times of this node's appends in flight.
 #[derive(Default)]
-pub struct UnderWay(Mutex<Appends>);
+pub(super) struct UnderWay(Mutex<Appends>);
 
 #[derive(Default)]
 struct Appends {
@@ -18,17 +18,17 @@ struct Appends {
 impl UnderWay {
     /// The age of the oldest append since its first attempt, or zero if there is none. It reveals
     /// another transaction that holds locks on a partition.
-    pub fn oldest(&self) -> Duration {
+    pub(super) fn oldest(&self) -> Duration {
         self.0.lock().since.values().min().map_or(Duration::ZERO, Instant::elapsed)
     }
 
     /// The number of appends in flight.
-    pub fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         self.0.lock().since.len()
     }
 
     /// Counts an append as in flight until the guard is dropped.
-    pub fn begin(&self) -> Append<'_> {
+    pub(super) fn begin(&self) -> Append<'_> {
         let mut appends = self.0.lock();
         let number = appends.next;
         appends.next += 1;
@@ -38,7 +38,7 @@ impl UnderWay {
 }
 
 /// An append in flight.
-pub struct Append<'u> {
+pub(super) struct Append<'u> {
     under_way: &'u UnderWay,
     number: u64,
 }

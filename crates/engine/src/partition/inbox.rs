@@ -3,11 +3,11 @@
 
 use super::batch::{Batch, Decided, Verdict};
 use super::command::CommandError;
-use super::prepared::Prepared;
 use super::quarantine::Quarantine;
 use super::queue::{Envelope, LookUp, RETRY_AFTER, Request};
+use super::run_ahead::Prepared;
 use super::shared::PartitionContext;
-use quokka_core::{CommandResponse, CommandId, EntityId};
+use quokka_core::{CommandId, CommandResponse, EntityId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,18 +25,18 @@ pub(super) struct Inbox {
 }
 
 impl Inbox {
-    pub fn new(context: Arc<PartitionContext>, requests: mpsc::Receiver<Request>) -> Inbox {
+    pub(super) fn new(context: Arc<PartitionContext>, requests: mpsc::Receiver<Request>) -> Inbox {
         Inbox { context, requests, carried: VecDeque::new(), quarantine: Quarantine::new() }
     }
 
     /// The number of requests that can be gathered.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.carried.len() + self.requests.len()
     }
 
     /// Waits for the next request. Returns `false` once the node is shutting down and the inbox has
     /// drained.
-    pub async fn wait(&mut self) -> bool {
+    pub(super) async fn wait(&mut self) -> bool {
         let closing = self.context.shared.closing.clone();
         while self.carried.is_empty() {
             tokio::select! {
@@ -62,14 +62,14 @@ impl Inbox {
     }
 
     /// Waits until `count` requests can be gathered. This method is cancel safe.
-    pub async fn wait_for(&self, count: usize) {
+    pub(super) async fn wait_for(&self, count: usize) {
         let wanted = count.saturating_sub(self.carried.len());
         self.context.arrivals.wait_for(wanted, || self.requests.len()).await;
     }
 
     /// Takes waiting requests up to the batch limits, and replays cached responses immediately.
     /// Retries of commands in `committing` join that batch.
-    pub fn gather(&mut self, prepared: &mut Prepared, mut committing: Option<&mut Batch>) {
+    pub(super) fn gather(&mut self, prepared: &mut Prepared, mut committing: Option<&mut Batch>) {
         let back = self.quarantine.ready();
         self.put_first(back);
         let options = &self.context.shared.options;
@@ -103,7 +103,7 @@ impl Inbox {
     }
 
     /// Returns requests to the front of the inbox.
-    pub fn put_first(&mut self, requests: Vec<Request>) {
+    pub(super) fn put_first(&mut self, requests: Vec<Request>) {
         for request in requests.into_iter().rev() {
             self.carried.push_front(request);
         }
@@ -166,7 +166,7 @@ impl Inbox {
 
     /// Responds to the callers of a batch. Commands without a result return to the front of the
     /// inbox, ahead of newer requests.
-    pub fn respond(&mut self, batch: Decided, lookups: Vec<LookUp>) {
+    pub(super) fn respond(&mut self, batch: Decided, lookups: Vec<LookUp>) {
         let mut again = Vec::new();
         for (first, retry) in batch.retries {
             let (first, verdict) = &batch.first_attempts[first];
@@ -212,7 +212,11 @@ impl PartitionContext {
     /// Returns the cached response, provided that the log has certainly not lost it. Commands of
     /// tasks are excluded: if one arrives again, its task row is back, which is often the first
     /// sign of a failover.
-    fn cached_response(&self, entity_id: &EntityId, command_id: &CommandId) -> Option<Arc<CommandResponse>> {
+    fn cached_response(
+        &self,
+        entity_id: &EntityId,
+        command_id: &CommandId,
+    ) -> Option<Arc<CommandResponse>> {
         let log = &self.shared.log;
         self.shared
             .caches
@@ -229,6 +233,9 @@ impl PartitionContext {
             return Ok(Some(response));
         }
         let mut found = self.find(&[(entity_id.clone(), command_id.clone())]).await?;
-        Ok(found.pop().flatten().map(|stored| Arc::new(CommandResponse::of(&self.partition, &stored.event))))
+        Ok(found
+            .pop()
+            .flatten()
+            .map(|stored| Arc::new(CommandResponse::of(&self.partition, &stored.event))))
     }
 }

@@ -17,27 +17,28 @@ mod append;
 mod batch;
 mod bundle;
 mod cache;
+mod cancelled_tasks;
 mod cause;
-mod close;
 mod command;
 mod commit;
+mod confirm_unrecorded;
 mod conflict;
-mod decide;
-mod fired;
+mod erasure;
 #[cfg(test)]
 mod fired_tests;
 mod handlers;
+mod in_flight;
 mod inbox;
 mod metrics;
 #[cfg(test)]
 mod order_tests;
 mod partitions;
-mod prepared;
 mod quarantine;
 mod queue;
-mod refusal;
 mod registry;
+mod respond;
 mod run;
+mod run_ahead;
 mod shared;
 #[cfg(test)]
 mod simulation;
@@ -45,7 +46,6 @@ mod snapshot;
 mod state_encoder;
 mod trace;
 mod turns;
-mod in_flight;
 mod unique;
 mod worker;
 #[cfg(test)]
@@ -53,13 +53,13 @@ mod worker_tests;
 
 pub use alarms::Alarms;
 pub use bundle::{BUNDLE_LATE_MAX, fill};
+pub use cancelled_tasks::TASK_IS_GONE;
 #[doc(hidden)]
 pub use cause::{Outage, Overload};
 pub use command::{
     BundleError, BundleResult, Bundled, Command, CommandError, CommandResult, Reference, Refusal,
     WhenFull,
 };
-pub use fired::TASK_IS_GONE;
 pub use handlers::keeps;
 pub use partitions::Partitions;
 pub use queue::{HeldUntilResponse, Pending};

@@ -6,12 +6,14 @@ use super::bundle::BundleContext;
 use super::cache::Caches;
 use super::command::{BundleResult, Bundled, Command, CommandError, WhenFull};
 use super::handlers::keeps;
+use super::in_flight::UnderWay;
 use super::queue::{self, Envelope, HeldUntilResponse, Pending, Request};
 use super::registry::{Queue, Registry};
 use super::shared::{Options, STATES_BYTES_MAX, Shared};
 use super::trace::{Sampled, Trace};
-use super::in_flight::UnderWay;
-use quokka_core::{CommandResponse, CommandId, CommandName, EntityId, EntityKey, EntityType, ShardId};
+use quokka_core::{
+    CommandId, CommandName, CommandResponse, EntityId, EntityKey, EntityType, ShardId,
+};
 use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::jobs::Job;
 use quokka_platform::metrics::BatchMetrics;

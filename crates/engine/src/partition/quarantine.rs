@@ -53,23 +53,23 @@ impl Drop for EndGuard {
 }
 
 impl Quarantine {
-    pub fn new() -> Quarantine {
+    pub(super) fn new() -> Quarantine {
         let (ended, ends) = mpsc::unbounded_channel();
         Quarantine { waiting: HashMap::new(), looked_up: 0, ended, ends }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.looked_up == 0
     }
 
     /// Returns whether at least `max` requests are waiting behind the entity's command.
-    pub fn is_full(&self, entity_id: &EntityId, max: usize) -> bool {
+    pub(super) fn is_full(&self, entity_id: &EntityId, max: usize) -> bool {
         self.waiting.get(entity_id).is_some_and(|waiting| waiting.len() >= max)
     }
 
     /// Queues a request behind its entity's quarantined command. Returns the request if there is
     /// none.
-    pub fn join(&mut self, entity_id: &EntityId, request: Request) -> Option<Request> {
+    pub(super) fn join(&mut self, entity_id: &EntityId, request: Request) -> Option<Request> {
         match self.waiting.get_mut(entity_id) {
             Some(waiting) => {
                 waiting.push(request);
@@ -80,7 +80,7 @@ impl Quarantine {
     }
 
     /// Starts a trial run. No other command for the entity may be quarantined or in flight.
-    pub fn admit(
+    pub(super) fn admit(
         &mut self,
         context: &Arc<PartitionContext>,
         handlers: Arc<ActiveHandlers>,
@@ -102,7 +102,7 @@ impl Quarantine {
     }
 
     /// Replays a command from the archive. If it is not there, it returns to the worker.
-    pub fn look_up(&mut self, context: &Arc<PartitionContext>, envelope: Envelope) {
+    pub(super) fn look_up(&mut self, context: &Arc<PartitionContext>, envelope: Envelope) {
         self.looked_up += 1;
         let mut ending = EndGuard {
             ended: Some(Ended { entity_id: None, envelope: None }),
@@ -118,7 +118,7 @@ impl Quarantine {
     }
 
     /// Waits for the next requests that return to the worker, in order.
-    pub async fn next(&mut self) -> Vec<Request> {
+    pub(super) async fn next(&mut self) -> Vec<Request> {
         match self.ends.recv().await {
             Some(ended) => self.release(ended),
             None => Vec::new(),
@@ -126,7 +126,7 @@ impl Quarantine {
     }
 
     /// Like `next`, but takes all that are ready without waiting.
-    pub fn ready(&mut self) -> Vec<Request> {
+    pub(super) fn ready(&mut self) -> Vec<Request> {
         let mut requests = Vec::new();
         while let Ok(ended) = self.ends.try_recv() {
             requests.extend(self.release(ended));

@@ -11,7 +11,7 @@ use super::command::{Command, CommandError, CommandResult, handler_time};
 use super::trace::Trace;
 use parking_lot::Mutex;
 use quokka_core::tasks::Firing;
-use quokka_core::{CommandResponse, CommandId, EntityId};
+use quokka_core::{CommandId, CommandResponse, EntityId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -78,7 +78,7 @@ pub(super) struct Envelope {
 
 impl Envelope {
     /// Claims the command. Returns `false` if its caller has abandoned it; it must then be dropped.
-    pub fn claim(&self) -> bool {
+    pub(super) fn claim(&self) -> bool {
         self.ticket
             .stage
             .compare_exchange(QUEUED, CLAIMED, Ordering::AcqRel, Ordering::Acquire)
@@ -86,21 +86,21 @@ impl Envelope {
     }
 
     /// Returns whether the caller stopped waiting before the command was claimed.
-    pub fn is_abandoned(&self) -> bool {
+    pub(super) fn is_abandoned(&self) -> bool {
         self.ticket.stage.load(Ordering::Acquire) == ABANDONED
     }
 
     /// Returns whether the caller has stopped waiting, before or after the claim.
-    pub fn is_unwanted(&self) -> bool {
+    pub(super) fn is_unwanted(&self) -> bool {
         self.reply.is_closed()
     }
 
     /// Releases the claim. Allowed only if nothing has been sent to the database for the command.
-    pub fn release(&self) {
+    pub(super) fn release(&self) {
         self.ticket.stage.store(QUEUED, Ordering::Release);
     }
 
-    pub fn respond(self, result: CommandResult) {
+    pub(super) fn respond(self, result: CommandResult) {
         if let Some(trace) = &self.trace {
             trace.command_responded(&result);
         }
@@ -120,7 +120,7 @@ pub(super) struct Arrivals {
 
 impl Arrivals {
     /// Call it after sending a request.
-    pub fn note(&self, requests: &mpsc::Sender<Request>) {
+    pub(super) fn note(&self, requests: &mpsc::Sender<Request>) {
         let wanted = self.wanted.load(Ordering::SeqCst);
         if wanted > 0 && requests.max_capacity() - requests.capacity() >= wanted {
             self.reached.notify_one();
@@ -128,7 +128,7 @@ impl Arrivals {
     }
 
     /// Waits until `length` returns at least `wanted`. A missed wakeup only delays running ahead.
-    pub async fn wait_for(&self, wanted: usize, length: impl Fn() -> usize) {
+    pub(super) async fn wait_for(&self, wanted: usize, length: impl Fn() -> usize) {
         /// Ends the wakeups, also if the wait is cancelled.
         struct Waiting<'a>(&'a AtomicUsize);
         impl Drop for Waiting<'_> {
@@ -150,7 +150,7 @@ pub(super) struct WaitsForStorage(AtomicBool);
 
 impl WaitsForStorage {
     /// Records whether the worker is waiting for the database to recover.
-    pub fn set(&self, waits_for_storage: bool) {
+    pub(super) fn set(&self, waits_for_storage: bool) {
         self.0.store(waits_for_storage, Ordering::Relaxed);
     }
 

@@ -10,7 +10,7 @@ use super::worker::Worker;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use quokka_core::transaction::Uses;
 use quokka_core::{CommandName, EntityType, Partition, ShardId};
-use quokka_handler::{HandlerSet, Targets, uses};
+use quokka_handler::{HandlerSet, Targets, uses_graph};
 use quokka_storage::store::releases::ReleaseId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -40,7 +40,7 @@ pub(super) struct Queue {
 }
 
 impl Registry {
-    pub fn new(shared: Arc<Shared>) -> Registry {
+    pub(super) fn new(shared: Arc<Shared>) -> Registry {
         Registry {
             shared,
             handlers: ArcSwap::default(),
@@ -49,7 +49,7 @@ impl Registry {
         }
     }
 
-    pub fn replace_handlers(&self, handlers: HandlerSet, release: Option<ReleaseId>) {
+    pub(super) fn replace_handlers(&self, handlers: HandlerSet, release: Option<ReleaseId>) {
         let shards = usize::from(self.shared.log.shards().get());
         let mut types = BTreeMap::clone(&self.types.load());
         let targets = Arc::new(Targets::new(&handlers));
@@ -73,18 +73,18 @@ impl Registry {
     }
 
     /// Everything that a command uses under the active handlers.
-    pub fn reach(&self, entity_type: &EntityType, command: &CommandName) -> Uses {
-        uses::reach(&self.handlers.load(), entity_type, command)
+    pub(super) fn reach(&self, entity_type: &EntityType, command: &CommandName) -> Uses {
+        uses_graph::reach(&self.handlers.load(), entity_type, command)
     }
 
-    pub fn longest_queue(&self) -> usize {
+    pub(super) fn longest_queue(&self) -> usize {
         let types = self.types.load();
         let queues = types.values().flat_map(|queues| &queues.queues).filter_map(OnceLock::get);
         let length = |queue: &Arc<Queue>| queue.requests.max_capacity() - queue.requests.capacity();
         queues.map(length).max().unwrap_or(0)
     }
 
-    pub fn queue(
+    pub(super) fn queue(
         &self,
         entity_type: &EntityType,
         shard: ShardId,
@@ -105,13 +105,13 @@ impl Registry {
     }
 
     /// The lock that a writer holds while it appends to the partition. `None` for an unknown type.
-    pub fn turn_of(&self, partition: &Partition) -> Option<Arc<Mutex<Turn>>> {
+    pub(super) fn turn_of(&self, partition: &Partition) -> Option<Arc<Mutex<Turn>>> {
         let types = self.types.load();
         Some(self.queue_of(types.get(&partition.entity_type)?, partition.shard).turn.clone())
     }
 
     /// The active handlers for an entity type.
-    pub fn handlers_of(&self, entity_type: &EntityType) -> Option<Arc<ActiveHandlers>> {
+    pub(super) fn handlers_of(&self, entity_type: &EntityType) -> Option<Arc<ActiveHandlers>> {
         self.types
             .load()
             .get(entity_type)?

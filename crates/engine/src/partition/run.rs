@@ -75,7 +75,7 @@ pub(super) struct FinishedChunk {
 
 impl PendingChunk {
     /// Creates a chunk of the commands at `indices`. `known` supplies entities that need no read.
-    pub fn new(
+    pub(super) fn new(
         batch: &Batch,
         indices: Vec<usize>,
         bytes_left: usize,
@@ -103,7 +103,7 @@ impl PendingChunk {
 
     /// Reads the unknown entities and runs the handlers. If the node's budget for large states is
     /// exhausted, it waits if `waits` is set, and otherwise runs nothing.
-    pub async fn execute(
+    pub(super) async fn execute(
         mut self,
         context: Arc<PartitionContext>,
         handlers: Arc<ActiveHandlers>,
@@ -205,7 +205,7 @@ impl PendingChunk {
 }
 
 impl Run {
-    pub fn new(snapshot: Snapshot) -> Run {
+    pub(super) fn new(snapshot: Snapshot) -> Run {
         let (indices, entities, bases, outcomes, shares) = Default::default();
         Run {
             snapshot,
@@ -222,12 +222,12 @@ impl Run {
     }
 
     /// The entity's state after this run, if the run touches it.
-    pub fn after(&self, id: &EntityId) -> Option<&LoadedEntity> {
+    pub(super) fn after(&self, id: &EntityId) -> Option<&LoadedEntity> {
         self.numbers.get(id).map(|number| &self.bases[*number].after)
     }
 
     /// Adds a chunk that ran on this run's resulting states.
-    pub fn take(&mut self, executed: FinishedChunk) {
+    pub(super) fn take(&mut self, executed: FinishedChunk) {
         self.is_cut = executed.is_cut;
         self.shares.push(executed.share);
         let mut numbers = Vec::with_capacity(executed.bases.len());
@@ -252,18 +252,18 @@ impl Run {
     }
 
     /// How many bytes of rows may still be added.
-    pub fn bytes_left(&self, bytes_max: usize) -> usize {
+    pub(super) fn bytes_left(&self, bytes_max: usize) -> usize {
         bytes_max.saturating_sub(self.bytes)
     }
 
     /// Returns whether some commands did not fit.
-    pub fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.is_cut || self.outcomes.iter().any(|outcome| matches!(outcome, Outcome::NoRoom))
     }
 
     /// The index from which commands must be deferred to the next batch, to preserve their order.
     /// `None` if all commands ran, or none did.
-    pub fn rest(&self) -> Option<usize> {
+    pub(super) fn rest(&self) -> Option<usize> {
         let no_room = self
             .outcomes
             .iter()
@@ -273,7 +273,7 @@ impl Run {
     }
 
     /// Settles which unique values the outcomes claim. Returns `false` if the batch must run again.
-    pub fn claim(&mut self, batch: &mut Batch) -> bool {
+    pub(super) fn claim(&mut self, batch: &mut Batch) -> bool {
         let Snapshot { catalog, handlers, .. } = &self.snapshot;
         let rules = catalog.rules.get(handlers.handlers.entity_type());
         let Some(index) = rules.and_then(|rules| rules.index.clone()) else { return true };
@@ -292,7 +292,11 @@ impl Run {
     }
 
     /// Builds the events, numbered from `head`, and returns them with their commands' indices.
-    pub fn events(&mut self, batch: &Batch, head: Option<&Head>) -> (Vec<usize>, Vec<Event>) {
+    pub(super) fn events(
+        &mut self,
+        batch: &Batch,
+        head: Option<&Head>,
+    ) -> (Vec<usize>, Vec<Event>) {
         let mut last = vec![0; self.bases.len()];
         for (at, entity) in self
             .entities

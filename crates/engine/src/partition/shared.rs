@@ -5,9 +5,9 @@ use super::cache::Caches;
 use super::cause::CODE_DIFFERS;
 use super::command::CommandError;
 use super::handlers::{ActiveHandlers, keeps};
+use super::in_flight::UnderWay;
 use super::queue::{Arrivals, Envelope, WaitsForStorage};
 use super::snapshot::Snapshot;
-use super::in_flight::UnderWay;
 use arc_swap::ArcSwapOption;
 use futures_util::future::{BoxFuture, FutureExt};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
@@ -89,7 +89,7 @@ pub(super) struct Shared {
 
 impl Shared {
     /// Waits until a type's handlers may write. Returns `None` if the type has no handlers.
-    pub async fn wait_for_rules(
+    pub(super) async fn wait_for_rules(
         &self,
         active: impl Fn() -> Option<Arc<ActiveHandlers>>,
         deadline: Instant,
@@ -116,7 +116,7 @@ impl Shared {
     }
 
     /// The cached entity, if a run with this snapshot can build on it.
-    pub fn cached<H>(
+    pub(super) fn cached<H>(
         &self,
         partition: &Partition,
         id: &EntityId,
@@ -145,7 +145,7 @@ pub(super) struct PartitionContext {
 impl PartitionContext {
     /// Reads the newest events of entities. They may not be durable, so events that build on them
     /// must name them ([`quokka_core::Needs`]). Returns `None` if they exceed the limit of a batch.
-    pub async fn read_newest(
+    pub(super) async fn read_newest(
         &self,
         ids: &[EntityId],
     ) -> Result<Option<Vec<Option<Newest>>>, CommandError> {
@@ -162,13 +162,13 @@ impl PartitionContext {
     }
 
     /// Reads the newest event of the partition, which may not be durable.
-    pub async fn read_head(&self) -> Result<Option<Head>, CommandError> {
+    pub(super) async fn read_head(&self) -> Result<Option<Head>, CommandError> {
         let partition = std::slice::from_ref(&self.partition);
         Ok(self.read(|| self.shared.log.heads_of(partition).boxed()).await?.pop().flatten())
     }
 
     /// Checks the log for a rollback, unless that has been done since a connection was last lost.
-    pub async fn check_for_rollback(&self) -> Result<(), CommandError> {
+    pub(super) async fn check_for_rollback(&self) -> Result<(), CommandError> {
         if self.shared.log.is_sure() {
             Ok(())
         } else {
@@ -177,12 +177,12 @@ impl PartitionContext {
     }
 
     /// Reads the catalog again.
-    pub async fn refresh_catalog(&self) -> Result<(), CommandError> {
+    pub(super) async fn refresh_catalog(&self) -> Result<(), CommandError> {
         self.read(|| self.shared.log.refresh_catalog().boxed()).await
     }
 
     /// Returns the indices of the commands that may be recorded in archive files.
-    pub async fn maybe_archived(
+    pub(super) async fn maybe_archived(
         &self,
         catalog: &Catalog,
         commands: &[(EntityId, CommandId)],
@@ -192,7 +192,7 @@ impl PartitionContext {
     }
 
     /// Looks up the holders of these unique values.
-    pub async fn holders(
+    pub(super) async fn holders(
         &self,
         index: &UniqueIndex,
         values: &[ValueHash],
@@ -201,7 +201,7 @@ impl PartitionContext {
     }
 
     /// Looks up the events of commands, without their states.
-    pub async fn find(
+    pub(super) async fn find(
         &self,
         commands: &[(EntityId, CommandId)],
     ) -> Result<Vec<Option<StoredEvent>>, CommandError> {
@@ -209,7 +209,7 @@ impl PartitionContext {
     }
 
     /// Like `find`, but returns `None` if the events exceed `bytes_max`.
-    pub async fn find_within(
+    pub(super) async fn find_within(
         &self,
         commands: &[(EntityId, CommandId)],
         bytes_max: usize,
@@ -224,7 +224,7 @@ impl PartitionContext {
 
     /// Reserves `bytes` of the budget for large states. Unless `waits` is set, it fails if the
     /// budget is exhausted.
-    pub async fn large_share(&self, bytes: usize, waits: bool) -> Result<LargeShare, Busy> {
+    pub(super) async fn large_share(&self, bytes: usize, waits: bool) -> Result<LargeShare, Busy> {
         if bytes < LARGE_MIN {
             return Ok(None);
         }
@@ -248,7 +248,7 @@ impl PartitionContext {
     }
 
     /// Retries a read while the database is unavailable, within the retry budget.
-    pub async fn read<'r, T>(
+    pub(super) async fn read<'r, T>(
         &self,
         read: impl Fn() -> BoxFuture<'r, Result<T, StoreError>>,
     ) -> Result<T, CommandError> {
@@ -261,7 +261,7 @@ impl PartitionContext {
         }
     }
 
-    pub fn retry_budget(&self) -> RetryBudget {
+    pub(super) fn retry_budget(&self) -> RetryBudget {
         RetryBudget {
             ends: Instant::now() + self.shared.options.retry_for,
             backoff: Backoff::new(),
@@ -279,7 +279,7 @@ pub(super) struct RetryBudget {
 
 impl RetryBudget {
     /// Waits before the next attempt, or returns the error if it is permanent or the time is up.
-    pub async fn wait(&mut self, error: StoreError) -> Result<(), CommandError> {
+    pub(super) async fn wait(&mut self, error: StoreError) -> Result<(), CommandError> {
         if !matches!(error, StoreError::Unavailable(_)) || Instant::now() >= self.ends {
             return Err(error.into());
         }

@@ -7,10 +7,10 @@
 
 use super::{Command, CommandError, CommandResult, Options, Partitions, Pending, WhenFull};
 use async_trait::async_trait;
-use quokka_core::batch::{Call, Decision, HandlerFault, HandlerFaultKind, SchemaError};
+use quokka_core::execute::{Call, Decision, HandlerFault, HandlerFaultKind, SchemaError};
 use quokka_core::{
-    CommandResponse, Change, CommandId, CommandName, Creates, EntityId, EntityKey, EntityType, Event,
-    Failure, HandlerVersion, Json, Outcome, Precondition, Replay, Work,
+    Change, CommandId, CommandName, CommandResponse, Creates, EntityId, EntityKey, EntityType,
+    Event, Failure, HandlerVersion, Json, Outcome, Precondition, Replay, Work,
 };
 use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
 use quokka_storage::store::EventStore;
@@ -30,7 +30,7 @@ pub(super) struct Counter {
 }
 
 impl Counter {
-    pub fn set() -> HandlerSet {
+    pub(super) fn set() -> HandlerSet {
         let commands = [
             ("add", Creates::IfMissing),
             ("open", Creates::Always),
@@ -61,7 +61,7 @@ impl Counter {
 
 struct Run<'a>(&'a Counter);
 
-impl quokka_core::batch::Execute for Run<'_> {
+impl quokka_core::execute::Execute for Run<'_> {
     fn creates(&self, command: &CommandName) -> Option<Creates> {
         self.0.commands().get(command).copied()
     }
@@ -184,7 +184,9 @@ pub(super) async fn run_to_string(node: &Partitions, entity: &str, id: &str, lin
 /// Formats a result for assertions.
 pub(super) fn to_string(result: CommandResult) -> String {
     match result {
-        Ok((recorded, replay)) => format!("v{} {} {:?}", recorded.version, recorded.response, replay),
+        Ok((recorded, replay)) => {
+            format!("v{} {} {:?}", recorded.version, recorded.response, replay)
+        }
         Err(CommandError::Failed(failure)) => {
             format!("{failure:?}").split([' ', '(']).next().unwrap().to_owned()
         }
@@ -242,7 +244,8 @@ async fn concurrent_duplicates_share_one_response() {
         );
     }
     let responses = futures_util::future::join_all(tries.into_iter().map(Pending::answer)).await;
-    let replays: Vec<Replay> = responses.iter().map(|response| response.as_ref().unwrap().1).collect();
+    let replays: Vec<Replay> =
+        responses.iter().map(|response| response.as_ref().unwrap().1).collect();
     assert_eq!(replays.iter().filter(|replay| **replay == Replay::First).count(), 1);
     assert_eq!(replays[20], Replay::Mismatch);
     assert_eq!(store.rows().len(), 1);

@@ -59,12 +59,12 @@ impl RunHandlers for HandlersByType {
 }
 
 impl<H: RunHandlers> Snapshot<H> {
-    pub fn take(log: &Log, handlers: H) -> Snapshot<H> {
+    pub(super) fn take(log: &Log, handlers: H) -> Snapshot<H> {
         Snapshot { read_start: log.read_start(), catalog: log.catalog(), handlers }
     }
 
     /// Checks the snapshot against what this node knows now. It does not query the database.
-    pub fn check(&self, log: &Log, accept: Accept) -> Result<(), Stale> {
+    pub(super) fn check(&self, log: &Log, accept: Accept) -> Result<(), Stale> {
         let may_write = |catalog: &Catalog| self.handlers.all().all(|one| one.may_write(catalog));
         if accept == Accept::SameFence && log.catalog().fence != self.catalog.fence {
             Err(Stale::Fence)

@@ -19,7 +19,7 @@ pub(super) struct EntityChange {
 
 impl EntityChange {
     /// Advances the version for an outcome of handlers with the schema version `shape`.
-    pub fn count(&mut self, outcome: &Outcome, shape: u32) {
+    pub(super) fn count(&mut self, outcome: &Outcome, shape: u32) {
         let Some(kind) = outcome.event_outcome() else { return };
         self.after.version += 1;
         self.after.seen = None;
@@ -40,7 +40,7 @@ pub(super) struct StateEncoder {
 }
 
 impl StateEncoder {
-    pub fn after(loaded: &LoadedEntity) -> StateEncoder {
+    pub(super) fn after(loaded: &LoadedEntity) -> StateEncoder {
         let text = loaded.state.as_ref().and_then(State::text).cloned();
         StateEncoder {
             version: loaded.version,
@@ -53,7 +53,7 @@ impl StateEncoder {
 
     /// Builds the event for the entity's next command, or returns `None` if the command writes
     /// none. `is_last` marks the entity's last event in this run. The caller assigns the event id.
-    pub fn event(
+    pub(super) fn event(
         &mut self,
         entity: &EntityChange,
         is_last: bool,
@@ -104,7 +104,7 @@ impl StateEncoder {
 
     /// Encodes the next row as a whole state or a patch. For the entity's last row, `last` holds
     /// its final state.
-    pub fn next(
+    pub(super) fn next(
         &mut self,
         outcome: &Outcome,
         last: Option<Option<&State>>,

@@ -30,13 +30,13 @@ pub(crate) struct Sampled(&'static Tracer, Parent);
 
 impl Sampled {
     /// For a request to this node, from the `trace_id` of [`crate::cluster::Asker::Client`].
-    pub fn here(trace_id: Option<&str>) -> Option<Sampled> {
+    pub(crate) fn here(trace_id: Option<&str>) -> Option<Sampled> {
         let (text, tracer) = (trace_id?, Tracer::installed()?);
         Some(Sampled(tracer, Parent::local(Traceparent::parse(text)?)?))
     }
 
     /// For a request that another node forwarded.
-    pub fn elsewhere(trace_id: Option<&str>) -> Option<Sampled> {
+    pub(crate) fn elsewhere(trace_id: Option<&str>) -> Option<Sampled> {
         let (text, tracer) = (trace_id?, Tracer::installed()?);
         Some(Sampled(tracer, Parent::remote(Traceparent::parse(text)?)?))
     }
@@ -85,7 +85,7 @@ pub(super) enum Appended {
 }
 
 impl Appended {
-    pub fn of(result: &Result<(), AppendError>) -> Appended {
+    pub(super) fn of(result: &Result<(), AppendError>) -> Appended {
         match result {
             Ok(()) => Appended::Committed,
             Err(AppendError::PositionTaken | AppendError::KeyTaken | AppendError::Outdated) => {
@@ -119,7 +119,7 @@ impl Trace {
     }
 
     /// Starts the trace of a command that has `waited` for a queue slot.
-    pub fn of_command(
+    pub(super) fn of_command(
         Sampled(tracer, parent): Sampled,
         entity_type: &EntityType,
         command: &Command,
@@ -138,7 +138,7 @@ impl Trace {
         Trace::new(tracer, span)
     }
 
-    pub fn of_bundle(
+    pub(super) fn of_bundle(
         Sampled(tracer, parent): Sampled,
         commands: &[Bundled],
         handlers_of: impl Fn(&EntityType) -> Option<Arc<ActiveHandlers>>,
@@ -163,7 +163,7 @@ impl Trace {
         self.noted.lock().as_mut().map(change);
     }
 
-    pub fn command_responded(&self, result: &CommandResult) {
+    pub(super) fn command_responded(&self, result: &CommandResult) {
         self.note(|noted| {
             if let Ok((response, _)) = result {
                 noted.span.count("quokka.shard", response.position.partition.shard.0);
@@ -172,7 +172,7 @@ impl Trace {
         });
     }
 
-    pub fn bundle_responded(&self, result: &BundleResult) {
+    pub(super) fn bundle_responded(&self, result: &BundleResult) {
         let of = |error: CommandError| metrics::outcome(&Err(error));
         let outcome = match result {
             Ok((_, Replay::First)) => CommandOutcome::Accepted,
@@ -198,7 +198,9 @@ impl Trace {
 
 impl Drop for Trace {
     fn drop(&mut self) {
-        let Some(Noted { mut span, steps, runs, responded: completed }) = self.noted.get_mut().take() else {
+        let Some(Noted { mut span, steps, runs, responded: completed }) =
+            self.noted.get_mut().take()
+        else {
             return;
         };
         let (outcome, ended) = completed.unzip();
@@ -252,7 +254,7 @@ pub(super) struct Step(Option<Box<(Vec<Arc<Trace>>, Done)>>);
 
 impl Step {
     /// Starts a step for this many `commands`, some of which may have `traces`.
-    pub fn begin<'t>(
+    pub(super) fn begin<'t>(
         phase: Phase,
         commands: usize,
         traces: impl IntoIterator<Item = &'t Arc<Trace>>,
@@ -268,7 +270,7 @@ impl Step {
     }
 
     /// Ends a commit.
-    pub fn end(mut self, result: Appended) {
+    pub(super) fn end(mut self, result: Appended) {
         if let Some((_, done)) = self.0.as_deref_mut() {
             done.result = Some(result);
         }

@@ -35,12 +35,12 @@ pub(super) struct Missing(Vec<(Partition, Pin<Box<MaybeDone<LockOwned>>>)>);
 type LockOwned = BoxFuture<'static, OwnedMutexGuard<Turn>>;
 
 impl Missing {
-    pub fn partitions(self) -> impl Iterator<Item = Partition> {
+    pub(super) fn partitions(self) -> impl Iterator<Item = Partition> {
         self.0.into_iter().map(|(partition, _)| partition)
     }
 
     /// Waits until their turns are released.
-    pub async fn wait(self) {
+    pub(super) async fn wait(self) {
         // `join_all` drops each future as soon as it is done, and the turn with it.
         join_all(self.0.into_iter().map(|(_, turn)| turn)).await;
     }
@@ -49,7 +49,7 @@ impl Missing {
 impl Turns {
     /// Takes the turns of all partitions, or on timeout returns those that are missing. All callers
     /// that take several turns must share the `gate`.
-    pub async fn take(
+    pub(super) async fn take(
         partitions: Vec<(Partition, Arc<Mutex<Turn>>)>,
         gate: &parking_lot::Mutex<()>,
         wait_max: Duration,
@@ -87,7 +87,7 @@ impl Turns {
     /// The heads of the partitions, in order, and whether this node knew them all, which suggests
     /// that no other node writes there. A head that was noted under another fence is read again:
     /// later events may have been archived since, and no key would conflict.
-    pub async fn heads(
+    pub(super) async fn heads(
         &self,
         log: &Log,
         fence: u64,
@@ -104,12 +104,12 @@ impl Turns {
     }
 
     /// Invalidates the heads: another writer may have appended, or an append may be in flight.
-    pub fn invalidate_heads(&mut self) {
+    pub(super) fn invalidate_heads(&mut self) {
         self.0.iter_mut().for_each(|(_, turn)| turn.head = None);
     }
 
     /// Releases the turns after a commit that followed these `heads`.
-    pub fn end(
+    pub(super) fn end(
         self,
         appends: &[(Partition, Vec<Event>)],
         mut heads: BTreeMap<&Partition, Option<Head>>,

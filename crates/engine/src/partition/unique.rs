@@ -20,13 +20,13 @@ pub(super) struct Taken {
 }
 
 impl Taken {
-    pub fn for_command(&self, index: usize) -> Vec<ValueHash> {
+    pub(super) fn for_command(&self, index: usize) -> Vec<ValueHash> {
         self.for_command.get(&index).cloned().unwrap_or_default()
     }
 
     /// Validates the outcomes of a run. Returns `None` if a command ran with a wrong set of taken
     /// values. The next run corrects at least the first such command.
-    pub fn follow<'r>(
+    pub(super) fn follow<'r>(
         &mut self,
         outcomes: impl Iterator<Item = (usize, &'r EntityId, &'r Outcome)>,
     ) -> Option<Ledger> {

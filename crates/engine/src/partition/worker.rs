@@ -17,11 +17,11 @@
 use super::batch::Batch;
 use super::command::CommandError;
 use super::commit::Commit;
-use super::conflict::{Conflicted, ConflictLookup};
+use super::conflict::{ConflictLookup, Conflicted};
 use super::inbox::Inbox;
-use super::prepared::Prepared;
 use super::queue::{LookUp, Request};
 use super::run::Run;
+use super::run_ahead::Prepared;
 use super::shared::PartitionContext;
 use super::snapshot::Accept;
 use super::trace::{Phase, Step};
@@ -66,7 +66,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub fn new(
+    pub(super) fn new(
         context: Arc<PartitionContext>,
         requests: mpsc::Receiver<Request>,
         turn: Arc<Mutex<Turn>>,
@@ -84,7 +84,7 @@ impl Worker {
     }
 
     /// Runs until the node shuts down and all accepted commands have completed.
-    pub async fn run(mut self) {
+    pub(super) async fn run(mut self) {
         let mut supervisor = Supervisor::new(Job::Commands);
         while supervisor.attempt(self.serve()).await.is_err() {
             self.head = None;
@@ -233,7 +233,9 @@ impl Worker {
                     batch.may_still_land |= was_unknown && run.guards.is_some();
                     let append = Conflicted { indices: &indices, events: &events, was_unknown };
                     match self.after_conflict(batch, &run, append).await? {
-                        ConflictLookup::OwnEvents => return context.confirm_unrecorded(batch, run).await,
+                        ConflictLookup::OwnEvents => {
+                            return context.confirm_unrecorded(batch, run).await;
+                        }
                         ConflictLookup::NewHead => {}
                         ConflictLookup::OtherCommands | ConflictLookup::Changes => return Ok(()),
                     }

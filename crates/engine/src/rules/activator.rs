@@ -5,10 +5,10 @@
 //! the database instead. While a release is active, none of this applies ([`super::release`]).
 
 use super::error::RulesError;
-use super::own::{self, Own, Admission};
+use super::own::{self, Admission, Own};
 use super::stored::Stored;
 use super::switch::{self, HOLD_MAX, Switch};
-use super::{active, trial};
+use super::{active, dry_run};
 use crate::partition::{Partitions, keeps};
 use quokka_core::{EntityType, NodeId};
 use quokka_handler::js;
@@ -43,6 +43,43 @@ pub enum Occasion {
     },
 }
 
+/// What is known about code that a node is to serve.
+enum Provenance {
+    /// The node already has this version.
+    Unchanged(Own),
+    /// An operator has changed it and requested a reload.
+    Requested,
+    /// The node is starting, and some node has stored this version under this revision.
+    Stored(u64),
+    /// The node is starting, and no node has stored this version.
+    New,
+}
+
+impl Provenance {
+    /// For code that does not satisfy the rules: its history if those are the rules of newer code,
+    /// or `None` if it is to replace them.
+    fn outdated(
+        self,
+        handlers: &Arc<dyn Handlers>,
+        rules: &Rules,
+        occasion: &Occasion,
+    ) -> Option<Own> {
+        // A standalone server serves its files, unless they lack a migration.
+        if *occasion == Occasion::StartAlone && handlers.description().shape >= rules.shape {
+            return None;
+        }
+        let own = match self {
+            Provenance::Unchanged(own) => own,
+            Provenance::Stored(revision) if revision < rules.revision => {
+                Own { handlers: handlers.clone(), revision, lineage: Vec::new() }
+            }
+            // A later revision is recorded just before its activation, so it proves nothing.
+            Provenance::Stored(_) | Provenance::Requested | Provenance::New => return None,
+        };
+        own.is_behind(rules).then_some(own)
+    }
+}
+
 /// When to retry activating lost rules after a rejected attempt.
 struct Backoff {
     next_at: Instant,
@@ -63,7 +100,7 @@ pub struct RuleActivator {
 }
 
 impl RuleActivator {
-    /// Creates a keeper without any code.
+    /// Creates an activator without any code.
     pub fn new(store: Arc<dyn Store>, partitions: Partitions, js: js::Options) -> RuleActivator {
         let (own, polled, turn) = Default::default();
         RuleActivator { store, partitions, js, own, polled, turn }
@@ -170,14 +207,26 @@ impl RuleActivator {
         if handlers.is_retired() {
             return Ok(Admission::Active);
         }
-        let (store, entity_type, version) =
-            (&*self.store, handlers.entity_type(), handlers.version());
+        let (entity_type, version) = (handlers.entity_type(), handlers.version());
         let own = self.own.lock().await.get(entity_type).cloned();
-        let unchanged = own.filter(|own| own.handlers.version() == version);
-        let noted = sources::revision(store, entity_type, version).await?;
-        let is_requested = matches!(occasion, Occasion::Reload { .. }) && unchanged.is_none();
-        if keeps(&**handlers, rules) {
-            if is_requested || (noted.is_none() && unchanged.is_none()) {
+        let stored_at = sources::revision(&*self.store, entity_type, version).await?;
+        let provenance = match (own.filter(|own| own.handlers.version() == version), occasion) {
+            (Some(own), _) => Provenance::Unchanged(own),
+            (None, Occasion::Reload { .. }) => Provenance::Requested,
+            (None, Occasion::StartAlone | Occasion::Join) => {
+                stored_at.map_or(Provenance::New, Provenance::Stored)
+            }
+        };
+        if !keeps(&**handlers, rules) {
+            return match provenance.outdated(handlers, rules, occasion) {
+                Some(own) => Ok(Admission::Behind(own)),
+                None => self.admit_new_rules(handlers, rules, occasion, warnings).await,
+            };
+        }
+        match provenance {
+            // It was tested when it was first served.
+            Provenance::Unchanged(_) | Provenance::Stored(_) => {}
+            Provenance::Requested | Provenance::New => {
                 let before = self.active_code(entity_type, rules, occasion).await?;
                 let adds_names = active::adds_names(&**handlers, before.as_deref());
                 warnings.extend(self.try_on_documents(&**handlers, rules, occasion, before).await?);
@@ -185,32 +234,33 @@ impl RuleActivator {
                     return Ok(Admission::Next);
                 }
             }
-            if noted != Some(rules.revision)
-                && let Err(error) = sources::keep(
-                    store,
-                    entity_type,
-                    version,
-                    rules.revision,
-                    handlers.copy_files().as_ref(),
-                )
-                .await
-            {
-                // The database user may lack the permission to create tables, which is optional.
-                tracing::warn!(%entity_type, %error, "cannot store the code in quokka_handlers");
-            }
-            return Ok(Admission::Active);
         }
-        let shape = handlers.description().shape;
-        let is_intended =
-            is_requested || (*occasion == Occasion::StartAlone && shape >= rules.shape);
-        // A later revision is recorded just before its activation, so it proves nothing.
-        let served_earlier = noted
-            .filter(|revision| *revision < rules.revision)
-            .map(|revision| Own { handlers: handlers.clone(), revision, lineage: Vec::new() });
-        let known = unchanged.or(served_earlier);
-        if let Some(known) = known.filter(|known| known.is_behind(rules) && !is_intended) {
-            return Ok(Admission::Behind(known));
+        if stored_at != Some(rules.revision) {
+            self.store_code(&**handlers, rules.revision).await;
         }
+        Ok(Admission::Active)
+    }
+
+    /// Records that this code was served under this revision of the rules.
+    async fn store_code(&self, handlers: &dyn Handlers, revision: u64) {
+        let (entity_type, files) = (handlers.entity_type(), handlers.copy_files());
+        let stored =
+            sources::keep(&*self.store, entity_type, handlers.version(), revision, files.as_ref());
+        if let Err(error) = stored.await {
+            // The database user may lack the permission to create tables, which is optional.
+            tracing::warn!(%entity_type, %error, "cannot store the code in quokka_handlers");
+        }
+    }
+
+    /// Checks code that is to replace the active rules.
+    async fn admit_new_rules(
+        &self,
+        handlers: &Arc<dyn Handlers>,
+        rules: &Rules,
+        occasion: &Occasion,
+        warnings: &mut Vec<String>,
+    ) -> Result<Admission, RulesError> {
+        let entity_type = handlers.entity_type();
         if let Occasion::Reload { old_nodes } = occasion
             && let Some(node) = old_nodes.first()
         {
@@ -257,7 +307,7 @@ impl RuleActivator {
         let is_reload = matches!(occasion, Occasion::Reload { .. });
         let mut warnings = active::compare(handlers, rules, before.as_deref())?;
         let before = before.filter(|before| before.description().shape == code.shape);
-        match trial::on_newest(&*self.store, self.partitions.log(), handlers, before.as_deref())
+        match dry_run::on_newest(&*self.store, self.partitions.log(), handlers, before.as_deref())
             .await
         {
             // Its handlers may fill in missing fields, and one invalid document must not block the

@@ -21,13 +21,13 @@ pub(super) struct Migrations<'a> {
 }
 
 impl<'a> Migrations<'a> {
-    pub fn of(handlers: &'a dyn Handlers) -> Migrations<'a> {
+    pub(super) fn of(handlers: &'a dyn Handlers) -> Migrations<'a> {
         let code = handlers.description();
         let names = handlers.reshape_names();
         Migrations { count: code.shape as usize, names, texts: &code.functions.reshape }
     }
 
-    pub fn unknown(shape: u32) -> Migrations<'a> {
+    pub(super) fn unknown(shape: u32) -> Migrations<'a> {
         Migrations { count: shape as usize, names: &[], texts: &[] }
     }
 

@@ -5,7 +5,7 @@
 //! records its progress, so that another node can resume.
 
 use super::stored::{Stored, run};
-use crate::cluster::{RequestSender, Cluster};
+use crate::cluster::{Cluster, RequestSender};
 use crate::partition::{Command, CommandError, Partitions, WhenFull};
 use quokka_core::{EntityId, EntityType, EventOutcome, Failure, Json, StoredEvent, SystemCommand};
 use quokka_storage::store::rules::{self, Progress, Rules};
@@ -129,7 +129,9 @@ impl Migrator {
         let (mut fitting, mut misfits) = (0, 0);
         for pending in sent {
             match pending.answer().await.result {
-                Ok((response, _)) => fitting += u64::from(response.outcome == EventOutcome::Accepted),
+                Ok((response, _)) => {
+                    fitting += u64::from(response.outcome == EventOutcome::Accepted)
+                }
                 Err(CommandError::Failed(Failure::HandlerFailed(_) | Failure::StateInvalid(_))) => {
                     misfits += 1
                 }

@@ -19,7 +19,7 @@ pub(super) struct Own {
 impl Own {
     /// Whether rules that this code does not satisfy are those of newer code. If not, the database
     /// has lost the rules of this code, and the node may activate them again.
-    pub fn is_behind(&self, rules: &Rules) -> bool {
+    pub(super) fn is_behind(&self, rules: &Rules) -> bool {
         if self.revision < rules.revision {
             return self.handlers.description().shape <= rules.shape;
         }

@@ -3,9 +3,9 @@
 //! That statement replaces the fence, and handlers may write only under the release that they were
 //! loaded for. No older code can therefore commit afterwards, even on a node that is frozen.
 
-use super::error::RulesError;
+use super::activator::{Occasion, RuleActivator};
 use super::active;
-use super::activator::{RuleActivator, Occasion};
+use super::error::RulesError;
 use super::stored::Stored;
 use super::switch::{self, Switch};
 use crate::partition::keeps;
@@ -62,8 +62,8 @@ impl RuleActivator {
         Ok(checked)
     }
 
-    /// Builds the unique indexes of the code, and then replaces the pointer `expected` with `next`. The
-    /// tables of its types must exist. Nodes, including this one, do not serve the code yet.
+    /// Builds the unique indexes of the code, and then replaces the pointer `expected` with `next`.
+    /// The tables of its types must exist. Nodes, including this one, do not serve the code yet.
     pub async fn move_pointer(
         &self,
         code: &Checked,

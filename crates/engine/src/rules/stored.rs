@@ -26,13 +26,13 @@ pub(super) struct Stored<'s> {
 
 impl Stored<'_> {
     /// The cursor before all ids.
-    pub fn beginning() -> Option<EntityId> {
+    pub(super) fn beginning() -> Option<EntityId> {
         Some(EntityId::trusted(""))
     }
 
     /// Returns the next page of ids, including entities without a state, and the next cursor unless
     /// the page is empty.
-    pub async fn ids_after(
+    pub(super) async fn ids_after(
         &self,
         after: &EntityId,
     ) -> Result<(Vec<EntityId>, Option<EntityId>), StoreError> {
@@ -42,7 +42,7 @@ impl Stored<'_> {
     }
 
     /// Consumes ids from the front, and returns the newest events of the entities that exist.
-    pub async fn read(&self, ids: &mut &[EntityId]) -> Result<Vec<Event>, StoreError> {
+    pub(super) async fn read(&self, ids: &mut &[EntityId]) -> Result<Vec<Event>, StoreError> {
         let page = &ids[..ids.len().min(PAGE)];
         let found = self.log.entities_seen(self.entity_type, page, BYTES_MAX).await?;
         *ids = &ids[found.len()..];
@@ -50,13 +50,13 @@ impl Stored<'_> {
         Ok(events.filter(|event| event.state.is_some()).collect())
     }
 
-    pub async fn heads(&self) -> Result<HashMap<Partition, u64>, StoreError> {
+    pub(super) async fn heads(&self) -> Result<HashMap<Partition, u64>, StoreError> {
         let heads = self.store.heads(std::slice::from_ref(self.entity_type)).await?;
         Ok(heads.partitions.into_iter().collect())
     }
 
     /// Returns the entities with events after these heads, and advances the heads.
-    pub async fn changed_since(
+    pub(super) async fn changed_since(
         &self,
         heads: &mut HashMap<Partition, u64>,
     ) -> Result<BTreeSet<EntityId>, StoreError> {
@@ -75,7 +75,7 @@ impl Stored<'_> {
 
     /// Returns a page of the most recently changed entities, from the last `PAGE` events of each
     /// partition.
-    pub async fn changed_last(&self) -> Result<Vec<EntityId>, StoreError> {
+    pub(super) async fn changed_last(&self) -> Result<Vec<EntityId>, StoreError> {
         let mut newest = Vec::new();
         for heads in Vec::from_iter(self.heads().await?).chunks(READS_MAX) {
             let reads = heads.iter().map(|(partition, head)| {

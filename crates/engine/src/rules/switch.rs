@@ -5,8 +5,8 @@
 //! blocks writes only briefly, and one that resumes after a pause cannot complete its switch.
 
 use super::error::RulesError;
-use super::index::Building;
 use super::stored::Stored;
+use super::unique_index::Building;
 use quokka_core::EntityType;
 use quokka_handler::Handlers;
 use quokka_storage::store::rules::{self, Rules};
@@ -67,7 +67,7 @@ pub(super) async fn prepare(switches: &mut [Switch<'_>]) -> Result<(), RulesErro
 }
 
 impl<'s> Switch<'s> {
-    pub fn new(stored: Stored<'s>, handlers: &'s dyn Handlers, rules: Rules) -> Switch<'s> {
+    pub(super) fn new(stored: Stored<'s>, handlers: &'s dyn Handlers, rules: Rules) -> Switch<'s> {
         Switch { stored, handlers, rules: Rules { held_by: 0, ..rules }, building: None }
     }
 

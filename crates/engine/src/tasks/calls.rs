@@ -6,7 +6,8 @@
 
 use super::hosts::{Barred, Hosts, Turn};
 use super::poller::Work;
-use super::replies::{self, Verdict, is_processed, millis};
+use super::retry_policy;
+use super::retry_policy::{Verdict, is_processed, millis};
 use super::runner::Tasks;
 use super::span::TaskSpan;
 use async_trait::async_trait;
@@ -42,7 +43,7 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    pub fn new(tasks: Tasks, address: String) -> Calls {
+    pub(super) fn new(tasks: Tasks, address: String) -> Calls {
         Calls { tasks, address, hosts: Hosts::default(), were_held: AtomicBool::new(false) }
     }
 }
@@ -112,9 +113,9 @@ impl Attempt {
             Ok(request) => match hosts.enter(&request.url.origin().ascii_serialization(), share) {
                 Ok(turn) => Ok((request, turn)),
                 Err(Barred::Failing) if is_late => Err(last_reason.unwrap_or(NOT_TRIED)),
-                Err(_) if is_late => return self.take(replies::wait(0)).await.map(drop),
+                Err(_) if is_late => return self.take(retry_policy::wait(0)).await.map(drop),
                 Err(_) => {
-                    let wait = replies::wait(row.now - row.planned_at).min(self.time_left());
+                    let wait = retry_policy::wait(row.now - row.planned_at).min(self.time_left());
                     return self.take(wait.max(1)).await.map(drop);
                 }
             },
@@ -169,7 +170,7 @@ impl Attempt {
             Ok(response) => response,
             Err(reason) => return self.retry(attempts, &reason, None).await,
         };
-        match replies::judge((&self.wanted, &self.http), (&reply, &headers), attempts) {
+        match retry_policy::judge((&self.wanted, &self.http), (&reply, &headers), attempts) {
             Verdict::Done => {
                 let _turn = self.tasks.0.updates.acquire().await;
                 let was_there = tasks::remove(self.tasks.store(), &self.row).await?;
@@ -191,7 +192,7 @@ impl Attempt {
         if time_left <= 0 {
             return self.give_up(attempts, reason).await;
         }
-        let after = Some(replies::pause(attempts, retry_after, time_left));
+        let after = Some(retry_policy::pause(attempts, retry_after, time_left));
         let next = Retry { after, attempts, reason: Some(reason), answer: None };
         let _turn = self.tasks.0.updates.acquire().await;
         let is_there = tasks::retry(self.tasks.store(), &self.row, next).await?;
@@ -204,7 +205,7 @@ impl Attempt {
             return self.tasks.mark_stuck(&self.row, attempts, reason).await;
         };
         tracing::warn!(task = %self.row.task, reason, attempts, "giving up on a call");
-        self.run_then(then, replies::failed(reason, attempts), None).await
+        self.run_then(then, retry_policy::failed(reason, attempts), None).await
     }
 
     async fn run_then(

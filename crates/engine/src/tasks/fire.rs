@@ -1,11 +1,13 @@
 //! Sends the command of a task and records the result.
 
 use super::runner::Tasks;
-use crate::cluster::{RequestSender, Pending};
+use crate::cluster::{Pending, RequestSender};
 use crate::partition::{Command, CommandError, TASK_IS_GONE, WhenFull};
-use quokka_core::batch::HandlerFaultKind;
+use quokka_core::execute::HandlerFaultKind;
 use quokka_core::tasks::{Firing, OutsideCall, Timer, Wanted};
-use quokka_core::{CommandResponse, CommandName, EntityKey, Event, EventOutcome, Failure, Json, Replay};
+use quokka_core::{
+    CommandName, CommandResponse, EntityKey, Event, EventOutcome, Failure, Json, Replay,
+};
 use quokka_platform::metrics::{TaskOutcome, count_failed_task_command};
 use quokka_storage::log::Order;
 use quokka_storage::store::tasks::{self, Retry, Row, TIMERS};
@@ -119,7 +121,8 @@ impl Tasks {
             precondition: None,
             caller: None,
         };
-        let (router, sender) = (self.0.cluster.router(), RequestSender::Client { trace_id: traceparent });
+        let (router, sender) =
+            (self.0.cluster.router(), RequestSender::Client { trace_id: traceparent });
         Ok(router.submit(entity_type, command, WhenFull::Refuse, sender).await?)
     }
 

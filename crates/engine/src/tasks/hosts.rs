@@ -50,7 +50,7 @@ impl Host {
 }
 
 impl Hosts {
-    pub fn enter(&self, name: &str, running_max: usize) -> Result<Turn, Barred> {
+    pub(super) fn enter(&self, name: &str, running_max: usize) -> Result<Turn, Barred> {
         let mut known = self.0.lock();
         if known.swept_at.is_none_or(|time| time.elapsed() > EXPIRE_AFTER) {
             known.by_name.retain(|_, host| !host.is_expired());
@@ -70,12 +70,12 @@ impl Hosts {
 }
 
 impl Turn {
-    pub fn responded(self) {
+    pub(super) fn responded(self) {
         self.change(|host| (host.failures, host.failed_at) = (0, None));
     }
 
     /// Records a failure. Returns whether it is the one that marks the host as failing.
-    pub fn failed(self) -> bool {
+    pub(super) fn failed(self) -> bool {
         self.change(|host| {
             host.failures = host.failures.saturating_add(1);
             host.failed_at = Some(Instant::now());

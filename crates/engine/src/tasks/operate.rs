@@ -6,7 +6,7 @@ use crate::partition::{Command, CommandError, Overload, TASK_IS_GONE, WhenFull};
 use quokka_core::tasks::{CANCELLED, Cause, TaskKey};
 use quokka_core::{CommandName, Json, Version};
 use quokka_storage::store::StoreError;
-use quokka_storage::store::tasks::{self, Filter, Page, TaskPosition, Row};
+use quokka_storage::store::tasks::{self, Filter, Page, Row, TaskPosition};
 
 /// The maximum number of attempts on a task that keeps changing concurrently.
 const ATTEMPTS_MAX: usize = 20;

@@ -83,7 +83,7 @@ impl Drop for Counted {
 }
 
 impl TaskPoller {
-    pub fn new(tasks: Tasks, address: &str) -> TaskPoller {
+    pub(super) fn new(tasks: Tasks, address: &str) -> TaskPoller {
         TaskPoller {
             tasks,
             address: address.to_owned(),
@@ -100,7 +100,7 @@ impl TaskPoller {
     }
 
     /// Never returns.
-    pub async fn run(mut self, work: impl Work) {
+    pub(super) async fn run(mut self, work: impl Work) {
         let alarm = self.tasks.alarms().of(&self.address);
         loop {
             let began = Instant::now();

@@ -14,7 +14,7 @@ pub(super) struct TaskSpan(Option<Box<(&'static Tracer, Span)>>);
 
 impl TaskSpan {
     /// For a task that sends this command.
-    pub fn of_timer(row: &Row, command: &CommandName) -> TaskSpan {
+    pub(super) fn of_timer(row: &Row, command: &CommandName) -> TaskSpan {
         TaskSpan::begin(row, |tracer| {
             let parent = tracer.draw()?;
             Some(Span::new(format!("timer {command}"), parent, SystemTime::now()))
@@ -22,7 +22,10 @@ impl TaskSpan {
     }
 
     /// The URL is left out, because it may contain secrets or personal data.
-    pub fn of_call(row: &Row, HttpOptions { method, headers, .. }: &HttpOptions) -> TaskSpan {
+    pub(super) fn of_call(
+        row: &Row,
+        HttpOptions { method, headers, .. }: &HttpOptions,
+    ) -> TaskSpan {
         TaskSpan::begin(row, |tracer| {
             let parent = match headers.get("traceparent").and_then(|it| Traceparent::parse(it)) {
                 Some(traceparent) => Parent::remote(traceparent)?,
@@ -51,12 +54,12 @@ impl TaskSpan {
     }
 
     /// The context for the request of a call, and for the task's command.
-    pub fn traceparent(&self) -> Option<String> {
+    pub(super) fn traceparent(&self) -> Option<String> {
         self.0.as_deref().map(|(_, span)| span.traceparent())
     }
 
     /// Ends the span of a call with the status of its response, or `None` if there was none.
-    pub fn responded(mut self, status: Option<u16>) {
+    pub(super) fn responded(mut self, status: Option<u16>) {
         let Some((_, span)) = self.0.as_deref_mut() else { return };
         let Some(status) = status else { return span.fail("no_response") };
         span.count("http.response.status_code", status);

@@ -7,7 +7,7 @@ use super::options::Options;
 use super::process::pool::{Pool, Start, StartError, Worker};
 use super::process::protocol::Problem;
 use super::process::protocol::{self, End, Load, Manifest, Message, Report};
-use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, Texts, uses};
+use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, Texts, uses_graph};
 use async_trait::async_trait;
 use quokka_core::transaction::{Entry, Progress, Uses};
 use quokka_core::{CommandName, EntityId, EntityType, HandlerVersion, Json, Work};
@@ -41,13 +41,13 @@ pub async fn load_sources(
     options: &Options,
 ) -> Result<HandlerSet, LoadError> {
     let loaded = load_without_logging(sources, label, options).await?;
-    let problem = |uses::InvalidUses { entity_type, command, reason }| {
+    let problem = |uses_graph::InvalidUses { entity_type, command, reason }| {
         let file = module_file(&sources.files, entity_type.as_str());
         let path = ["commands", command.as_str(), "uses"];
         let place = sources.files.get(&file).and_then(|source| locate(source, &path));
         Problem { file, place, message: format!("commands.{command}: {reason}") }
     };
-    let problems: Vec<Problem> = uses::check(&loaded).into_iter().map(problem).collect();
+    let problems: Vec<Problem> = uses_graph::check(&loaded).into_iter().map(problem).collect();
     if !problems.is_empty() {
         return Err(LoadError::Sources(problems));
     }

@@ -27,7 +27,7 @@ mod values;
 mod worker_hook;
 
 pub use child::child_main;
-pub use language::sources::{Sources, sibling, locate, module_file};
+pub use language::sources::{Sources, locate, module_file, sibling};
 pub use language::test_file;
 pub(crate) use load::JsHandlers;
 pub use load::{LoadError, load, load_sources};

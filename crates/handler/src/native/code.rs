@@ -7,7 +7,8 @@ use crate::random::RandomKey;
 use crate::schema::Schema;
 use crate::{Description, Handlers, HandlersUnavailable, Ran};
 use async_trait::async_trait;
-use quokka_core::batch::{self, Decision, Execute, SchemaError};
+use quokka_core::execute;
+use quokka_core::execute::{Decision, Execute, SchemaError};
 use quokka_core::transaction::{Cursor, Entry, Progress, Uses};
 use quokka_core::unique::{UniqueChange, UniqueValue};
 use quokka_core::{
@@ -130,7 +131,7 @@ impl Code {
     fn call(
         &self,
         command: &Command,
-        call: batch::Call<'_>,
+        call: execute::Call<'_>,
         cursor: &mut Cursor<'_>,
     ) -> Result<Decision, Failure> {
         if let Some(schema) = &command.request {
@@ -207,7 +208,7 @@ impl Execute for Session<'_> {
         self.code.commands.get(command).map(|command| command.creates)
     }
 
-    fn execute(&mut self, call: batch::Call<'_>) -> Result<Decision, Failure> {
+    fn execute(&mut self, call: execute::Call<'_>) -> Result<Decision, Failure> {
         let command = self.code.commands.get(call.command).ok_or(Failure::UnknownCommand)?;
         self.code.call(command, call, &mut self.cursor)
     }

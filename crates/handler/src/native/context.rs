@@ -5,7 +5,7 @@ use super::tasks::{Call, Fields, Fired, Timer};
 use crate::random::{Dice, RandomBytes, RandomKey, uuid};
 use quokka_core::tasks::{Firing, Requested};
 use quokka_core::transaction::Request;
-use quokka_core::{CommandId, CommandName, EntityId, EntityType, Json, Version, batch};
+use quokka_core::{CommandId, CommandName, EntityId, EntityType, Json, Version, execute};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
@@ -18,7 +18,7 @@ type Results<'a> = &'a dyn Fn(Request) -> Option<Result<Json, Json>>;
 /// Timers, calls and deletion take effect only if the command is accepted, and are committed
 /// atomically with its event.
 pub struct Context<'a> {
-    pub(super) call: batch::Call<'a>,
+    pub(super) call: execute::Call<'a>,
     entity_type: &'a EntityType,
     random: &'a RandomKey,
     dice: RefCell<Option<Dice>>,
@@ -35,7 +35,7 @@ pub struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub(super) fn new(
-        call: batch::Call<'a>,
+        call: execute::Call<'a>,
         entity_type: &'a EntityType,
         random: &'a RandomKey,
         results: Option<Results<'a>>,

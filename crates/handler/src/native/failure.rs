@@ -1,6 +1,6 @@
 //! Constructors for the failures of Rust handlers.
 
-use quokka_core::batch::{HandlerFaultKind, SchemaError};
+use quokka_core::execute::{HandlerFaultKind, SchemaError};
 use quokka_core::{Failure, HandlerFault};
 
 pub(super) fn invalid(

@@ -12,7 +12,7 @@ use serde_json::Value;
 ///
 /// Returns `after` unmerged if the type cannot deserialize the result (`is_readable`), for example
 /// because of a renamed field with an alias.
-pub fn keep_unknown(
+pub(super) fn keep_unknown(
     stored: &Json,
     known: &Json,
     after: Json,

@@ -17,16 +17,16 @@ impl Fields {
     }
 
     /// Sets a task, or cancels it.
-    pub fn change(&mut self, name: &str, options: Option<Fields>) {
+    pub(super) fn change(&mut self, name: &str, options: Option<Fields>) {
         let options = options.map_or(Ok(Json::null()), |options| options.object());
         self.0.insert(name.to_owned(), options);
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn object(&self) -> Result<Json, String> {
+    pub(super) fn object(&self) -> Result<Json, String> {
         let mut fields = Vec::new();
         for (name, value) in &self.0 {
             let value = value.as_ref().map_err(|error| format!("{name}: {error}"))?;

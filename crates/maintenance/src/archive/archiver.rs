@@ -85,12 +85,12 @@ pub(super) struct Throttle<'l> {
 
 impl Throttle<'_> {
     /// Begins a step.
-    pub fn start(log: &Log) -> Throttle<'_> {
+    pub(super) fn start(log: &Log) -> Throttle<'_> {
         Throttle { log, began: Instant::now(), commits: log.published().commits() }
     }
 
     /// Pauses after the step, if commands were committed during it.
-    pub async fn pause(self) {
+    pub(super) async fn pause(self) {
         if self.log.published().commits() != self.commits {
             sleep(self.began.elapsed() * PAUSE_FACTOR).await;
         }

@@ -4,8 +4,8 @@
 use super::archiver::{Archiver, Stopped};
 use bytes::Bytes;
 use quokka_core::{Partition, StoredEvent};
-use quokka_storage::log::archive::file::{self, Encoded, Filter};
 use quokka_storage::log::archive::directory::Directory;
+use quokka_storage::log::archive::file::{self, Encoded, Filter};
 
 /// The directory of a partition's files, in the Hive-style layout that data tools read as columns.
 pub(crate) fn directory_of(partition: &Partition) -> String {

@@ -1,7 +1,7 @@
 //! The steps of an erasure.
 
 use crate::archive::Archiver;
-use quokka_core::{EntityId, EntityKey, Partition, EventPosition, Version};
+use quokka_core::{EntityId, EntityKey, EventPosition, Partition, Version};
 use quokka_engine::partition::Partitions;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::{Log, Tail};

@@ -7,7 +7,7 @@ use std::collections::hash_map::Entry;
 
 /// The bundles whose events have not all been seen yet.
 #[derive(Default)]
-pub struct Bundles(HashMap<BundleId, Open>);
+pub(super) struct Bundles(HashMap<BundleId, Open>);
 
 struct Open {
     size: u32,
@@ -17,13 +17,13 @@ struct Open {
 }
 
 impl Bundles {
-    pub fn meet(&mut self, partition: &Partition, event: &Event) {
+    pub(super) fn meet(&mut self, partition: &Partition, event: &Event) {
         let Some(part) = event.bundle.as_ref().filter(|part| part.size > 1) else { return };
         let position = (partition.clone(), event.event_id, event.entity_id.clone());
         self.add(part.id.clone(), Open { size: part.size, met: 1, location: position });
     }
 
-    pub fn join(&mut self, others: Bundles) {
+    pub(super) fn join(&mut self, others: Bundles) {
         others.0.into_iter().for_each(|(id, open)| self.add(id, open));
     }
 
@@ -39,9 +39,10 @@ impl Bundles {
 
     /// Returns the number of missing events, and a line for each incomplete bundle. Only bundles up
     /// to `heads` count, which were taken before any partition was read.
-    pub fn unfinished(self, heads: &HashMap<Partition, u64>) -> (u64, Vec<String>) {
+    pub(super) fn unfinished(self, heads: &HashMap<Partition, u64>) -> (u64, Vec<String>) {
         let (mut missing, mut lines) = (0, Vec::new());
-        for (BundleId(id), Open { size, met, location: (partition, event_id, entity_id) }) in self.0 {
+        for (BundleId(id), Open { size, met, location: (partition, event_id, entity_id) }) in self.0
+        {
             if heads.get(&partition).is_some_and(|head| event_id <= *head) {
                 missing += u64::from(size.saturating_sub(met));
                 lines.push(format!(

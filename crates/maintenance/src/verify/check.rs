@@ -11,11 +11,11 @@ use std::time::Duration;
 
 /// A mismatch may come from reading two tables at different times, so it is rechecked up to this
 /// many times. The pause before each recheck lets a two-phase commit reach all its shards.
-pub const RECHECKS_MAX: usize = 6;
-pub const RECHECK_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const RECHECKS_MAX: usize = 6;
+pub(super) const RECHECK_PAUSE: Duration = Duration::from_millis(500);
 
 /// A database whose log has no holes, so that [`Log`] can read it.
-pub struct Context {
+pub(super) struct Context {
     pub store: Arc<dyn Store>,
     pub log: Log,
     pub js: js::Options,
@@ -23,14 +23,14 @@ pub struct Context {
 
 /// What the checks have found, as lines for the operator.
 #[derive(Default)]
-pub struct Findings {
+pub(super) struct Findings {
     pub faults: Vec<String>,
     /// What could not be checked, and why.
     pub notes: Vec<String>,
 }
 
 impl Context {
-    pub fn new(Source { store, archive, .. }: &Source, js: &js::Options) -> Context {
+    pub(super) fn new(Source { store, archive, .. }: &Source, js: &js::Options) -> Context {
         let log = match archive {
             Some(archive) => Log::with_archive(store.clone(), archive.clone()),
             None => Log::new(store.clone()),
@@ -40,7 +40,7 @@ impl Context {
     }
 
     /// The types whose tables have the current format. [`Log`] cannot read the others.
-    pub async fn readable_types(&self) -> Result<Vec<EntityType>, StoreError> {
+    pub(super) async fn readable_types(&self) -> Result<Vec<EntityType>, StoreError> {
         let mut types = Vec::new();
         for entity_type in self.store.tables().await? {
             if !Table::of(&*self.store, &entity_type).await?.is_outdated {

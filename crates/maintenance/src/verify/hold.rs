@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How many entities or tasks are repaired under one hold.
-pub const BATCH: usize = 200;
+pub(super) const BATCH: usize = 200;
 /// Lets waiting commands run between two holds.
 const PAUSE: Duration = Duration::from_millis(100);
 /// After this time a hold of another process counts as abandoned. Servers wait less.
@@ -19,7 +19,7 @@ const ATTEMPTS_MAX: usize = 5;
 
 /// Runs `repair` while no event of the type can be appended. If a server has ended the hold early,
 /// runs it again, so `repair` must read what it corrects.
-pub async fn while_held(
+pub(super) async fn while_held(
     store: &dyn Store,
     entity_type: &EntityType,
     mut repair: impl AsyncFnMut(&Rules) -> Result<(), StoreError>,
@@ -42,7 +42,7 @@ pub async fn while_held(
     }
     Err(StoreError::Unavailable(format!(
         "the commands of {entity_type} could not be paused for long enough to repair it; \
-         stop the servers, and run --mend again"
+         stop the servers, and run --repair again"
     )))
 }
 

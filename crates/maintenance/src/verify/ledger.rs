@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// The command of events that replace lost ones. No other command can have this name.
-pub const LOST: &str = "LOST";
+pub(super) const LOST: &str = "LOST";
 
 /// A task that an event has set, and that no event has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Expected {
+pub(super) struct Expected {
     /// The version and the id of that event.
     pub version: Version,
     pub event_id: u64,
@@ -41,7 +41,7 @@ enum Kind {
 
 /// What a fired command id records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Run {
+pub(super) struct Run {
     pub version: Version,
     pub planned: i64,
     pub next: Option<i64>,
@@ -50,7 +50,7 @@ pub struct Run {
 
 /// How the row of a task, or its absence, compares with the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub(super) enum Verdict {
     Consistent,
     /// The log allows the task to be pending or to have ended.
     Undecidable,
@@ -65,7 +65,7 @@ pub enum Verdict {
 
 impl Verdict {
     /// Describes the fault, if there is one.
-    pub fn fault(&self) -> Option<String> {
+    pub(super) fn fault(&self) -> Option<String> {
         Some(match self {
             Verdict::Consistent | Verdict::Undecidable => return None,
             Verdict::Missing(Expected { version, .. }) => {
@@ -86,7 +86,7 @@ impl Verdict {
 
 /// What the events that were added say about tasks.
 #[derive(Debug, Default)]
-pub struct Ledger {
+pub(super) struct Ledger {
     /// The last event that was read of each partition.
     pub ends: HashMap<Partition, u64>,
     set: BTreeMap<TaskKey, Expected>,
@@ -101,7 +101,7 @@ pub struct Ledger {
 
 impl Ledger {
     /// Adds the next event of a partition. Returns the tasks that it names.
-    pub fn add(&mut self, partition: &Partition, event: &Event) -> Vec<TaskKey> {
+    pub(super) fn add(&mut self, partition: &Partition, event: &Event) -> Vec<TaskKey> {
         let entity = || EntityKey {
             entity_type: partition.entity_type.clone(),
             entity_id: event.entity_id.clone(),
@@ -149,7 +149,7 @@ impl Ledger {
     }
 
     /// Adds the ledger of other partitions.
-    pub fn join(&mut self, other: Ledger) {
+    pub(super) fn join(&mut self, other: Ledger) {
         self.ends.extend(other.ends);
         self.set.extend(other.set);
         other.remote_runs.into_iter().for_each(|(task, run)| self.add_remote_run(task, run));
@@ -159,11 +159,11 @@ impl Ledger {
     }
 
     /// All tasks that may be pending.
-    pub fn tasks(&self) -> impl Iterator<Item = &TaskKey> {
+    pub(super) fn tasks(&self) -> impl Iterator<Item = &TaskKey> {
         self.set.keys()
     }
 
-    pub fn compare(&self, task: &TaskKey, row: Option<&Row>, shards: ShardCount) -> Verdict {
+    pub(super) fn compare(&self, task: &TaskKey, row: Option<&Row>, shards: ShardCount) -> Verdict {
         let mut expected = self.set.get(task).cloned();
         if let Some(run) = self.remote_runs.get(task) {
             expected = expected.and_then(|expected| expected.after(*run));

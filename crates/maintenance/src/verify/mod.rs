@@ -8,14 +8,15 @@
 //! Neither writes anything. [`mend`] fills holes in the log, and [`repair_derived`] repairs unique
 //! values and tasks.
 
-mod blocks;
 mod bundles;
 mod check;
 mod derived;
+mod events;
+mod hashes;
 mod hold;
+mod holes;
 mod ledger;
 mod repair;
-mod plan;
 mod run;
 mod saved;
 mod source;
@@ -23,10 +24,9 @@ mod state;
 mod tasks;
 mod unique;
 mod views;
-mod walk;
 
 pub use derived::{DerivedOptions, DerivedReport, repair_derived, verify_all};
+pub use holes::Plan;
 pub use repair::repair;
-pub use plan::Plan;
 pub use run::{Options, Report, VerifyError, verify};
 pub use saved::Saved;

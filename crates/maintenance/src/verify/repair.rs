@@ -1,6 +1,6 @@
 //! Fills holes in the log according to a plan. If it is interrupted, the next plan covers the rest.
 
-use super::plan::Plan;
+use super::holes::Plan;
 use super::run::{Options, VerifyError, open, plan};
 use super::source::Source;
 use quokka_storage::store::scan::Table;

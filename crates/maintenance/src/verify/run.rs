@@ -1,12 +1,12 @@
 //! Verifies all partitions, a few at a time.
 
-use super::blocks::{Block, Blocks};
 use super::bundles::Bundles;
+use super::events::{Walk, numbered};
+use super::hashes::{Block, Blocks};
+use super::holes::Plan;
 use super::ledger::Ledger;
-use super::plan::Plan;
 use super::saved::Saved;
 use super::source::Source;
-use super::walk::{Walk, numbered};
 use futures_util::{StreamExt, stream};
 use quokka_core::{EntityType, Partition, ShardId};
 use quokka_storage::log::archive::Archive;
@@ -80,7 +80,7 @@ pub enum VerifyError {
     #[error("the --against file was saved from a different database")]
     OtherLog,
     /// The confirmed plan is out of date.
-    #[error("{0} has changed since it was read, and was not repaired: run --mend again")]
+    #[error("{0} has changed since it was read, and was not repaired: run --repair again")]
     Changed(Partition),
     /// An internal error.
     #[error(transparent)]

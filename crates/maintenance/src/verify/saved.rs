@@ -1,6 +1,6 @@
 //! The file format of `--save` and `--against`: a header, one line per block, and a trailer.
 
-use super::blocks::Block;
+use super::hashes::Block;
 use quokka_core::{EntityType, LogIdentity, Partition, ShardId};
 use quokka_platform::text_file;
 use std::collections::BTreeMap;
@@ -77,5 +77,8 @@ fn block(line: &str) -> Option<(Partition, Block)> {
     let partition =
         Partition { entity_type: EntityType::new(name).ok()?, shard: ShardId(shard.parse().ok()?) };
     let (last, erased) = (last.parse().ok()?, erased.parse().ok()?);
-    Some((partition, Block { last, root: root.into(), positions: positions.into(), erased, anonymous }))
+    Some((
+        partition,
+        Block { last, root: root.into(), positions: positions.into(), erased, anonymous },
+    ))
 }

@@ -1,8 +1,8 @@
 //! Reads a partition's events from files and its table, while servers may be archiving them.
 
-use super::blocks::Blocks;
+use super::events::{Scanned, Walk};
+use super::hashes::Blocks;
 use super::ledger::Ledger;
-use super::walk::{Scanned, Walk};
 use crate::archive::directory_of;
 use quokka_core::{EntityId, Partition};
 use quokka_storage::log::Catalog;
@@ -21,7 +21,7 @@ const ROWS_MAX: usize = 4096;
 /// How long to wait for an erasure in progress.
 const SETTLED_WITHIN: Duration = Duration::from_secs(3);
 
-pub struct Source {
+pub(super) struct Source {
     pub store: Arc<dyn Store>,
     /// None in formats that have no archive.
     pub archive: Option<Arc<Archive>>,
@@ -37,7 +37,7 @@ fn next_limit(limit: usize, came: usize) -> usize {
 }
 
 impl Source {
-    pub async fn files(&self) -> Result<Arc<Catalog>, StoreError> {
+    pub(super) async fn files(&self) -> Result<Arc<Catalog>, StoreError> {
         match &self.archive {
             Some(archive) => archive.refresh().await,
             None => Ok(Arc::default()),
@@ -46,7 +46,7 @@ impl Source {
 
     /// Checks a partition. Reads it a second time if the first pass finds possibly transient
     /// faults.
-    pub async fn walk(
+    pub(super) async fn walk(
         &self,
         table: &Table,
         partition: &Partition,
@@ -163,8 +163,12 @@ impl Source {
     }
 
     /// The files of a partition in the archive, whether or not they are in the catalog.
-    pub async fn files_in_directory(&self, partition: &Partition) -> Result<Vec<File>, StoreError> {
-        let Some(directory) = self.archive.as_ref().and_then(|archive| archive.folder.as_ref()) else {
+    pub(super) async fn files_in_directory(
+        &self,
+        partition: &Partition,
+    ) -> Result<Vec<File>, StoreError> {
+        let Some(directory) = self.archive.as_ref().and_then(|archive| archive.folder.as_ref())
+        else {
             return Ok(Vec::new());
         };
         let names = directory.list(&directory_of(partition)).await;

@@ -5,7 +5,7 @@ use quokka_core::patch::{Draft, PatchError};
 use serde_json::value::RawValue;
 
 #[derive(Default)]
-pub enum State {
+pub(super) enum State {
     /// The entity does not exist.
     #[default]
     None,
@@ -16,11 +16,11 @@ pub enum State {
 }
 
 impl State {
-    pub fn of(full: Option<Json>) -> State {
+    pub(super) fn of(full: Option<Json>) -> State {
         full.map_or(State::None, State::Full)
     }
 
-    pub fn text(&self) -> Option<Json> {
+    pub(super) fn text(&self) -> Option<Json> {
         match self {
             State::None | State::Unknown => None,
             State::Full(text) => Some(text.clone()),
@@ -29,7 +29,7 @@ impl State {
     }
 
     /// Applies a patch. On error, the state becomes unknown.
-    pub fn apply(&mut self, patch: &Json) -> Result<(), String> {
+    pub(super) fn apply(&mut self, patch: &Json) -> Result<(), String> {
         let message = |error: PatchError| error.to_string();
         let mut draft = match std::mem::replace(self, State::Unknown) {
             State::Unknown => return Ok(()),
@@ -44,7 +44,7 @@ impl State {
 
     /// Applies as much as possible of a patch that was made for a different state. If the patch as
     /// a whole does not apply, returns the skipped operations.
-    pub fn apply_what_fits(&mut self, patch: &Json) -> Option<Vec<String>> {
+    pub(super) fn apply_what_fits(&mut self, patch: &Json) -> Option<Vec<String>> {
         let mut text = self.text().unwrap_or_else(Json::empty_object);
         self.apply(patch).err()?;
         let mut left_out = Vec::new();
@@ -61,7 +61,7 @@ impl State {
 }
 
 /// The state after a patch, or `None` if the patch does not apply.
-pub fn patched(before: Option<Json>, patch: &Json) -> Option<Json> {
+pub(super) fn patched(before: Option<Json>, patch: &Json) -> Option<Json> {
     let mut state = State::of(before);
     state.apply(patch).ok()?;
     state.text()

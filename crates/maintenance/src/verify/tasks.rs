@@ -17,7 +17,7 @@ const EVENTS_MAX: usize = 2000;
 const BYTES_MAX: usize = 4 << 20;
 
 /// Returns the faulty tasks, in order.
-pub async fn check(
+pub(super) async fn check(
     context: &Context,
     ledger: &mut Ledger,
     findings: &mut Findings,
@@ -111,7 +111,7 @@ async fn read_row(context: &Context, task: &TaskKey) -> Result<Option<Row>, Stor
 }
 
 /// Corrects those of these tasks that are still wrong. They must be in order.
-pub async fn repair(
+pub(super) async fn repair(
     context: &Context,
     ledger: &mut Ledger,
     faulty: &[TaskKey],

@@ -22,7 +22,7 @@ const BYTES_MAX: usize = 4 << 20;
 
 /// The entities of one index whose rows can be repaired.
 #[derive(Debug)]
-pub struct Repair {
+pub(super) struct Repair {
     index: UniqueIndex,
     pub ids: Vec<EntityId>,
 }
@@ -57,7 +57,10 @@ enum Holder {
     Duplicate(EntityId),
 }
 
-pub async fn check(context: &Context, findings: &mut Findings) -> Result<Vec<Repair>, StoreError> {
+pub(super) async fn check(
+    context: &Context,
+    findings: &mut Findings,
+) -> Result<Vec<Repair>, StoreError> {
     let (store, mut repairs) = (&*context.store, Vec::new());
     let readable = context.readable_types().await?;
     for (entity_type, rules) in rules::read(store).await? {
@@ -124,7 +127,10 @@ fn describe(
 }
 
 /// Corrects the rows that are still wrong. If two documents have one value, the first gets its row.
-pub async fn repair(context: &Context, Repair { index, ids }: &Repair) -> Result<(), StoreError> {
+pub(super) async fn repair(
+    context: &Context,
+    Repair { index, ids }: &Repair,
+) -> Result<(), StoreError> {
     let (store, entity_type) = (&*context.store, &index.entity_type);
     if ids.is_empty() {
         return Ok(());

@@ -8,12 +8,12 @@ use quokka_handler::js::Sources;
 use quokka_storage::store::{StoreError, rules, table};
 use quokka_views::audit::{Audit, Outcome};
 use quokka_views::catalog::{Catalog, Generation, GenerationStatus};
+use quokka_views::code::{generated, module};
+use quokka_views::collection::documents;
 use quokka_views::definition::DATABASE;
 use quokka_views::sink::Sink;
 use quokka_views::sink::database::Database;
 use quokka_views::{Module, Sinks, Stopped};
-use quokka_views::collection::documents;
-use quokka_views::code::{generated, module};
 use std::sync::Arc;
 
 /// What is needed to check a generation.
@@ -24,7 +24,7 @@ struct Loaded {
     migrators: HandlerSet,
 }
 
-pub async fn check(
+pub(super) async fn check(
     context: &Context,
     sinks: &Sinks,
     findings: &mut Findings,

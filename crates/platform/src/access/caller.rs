@@ -1,7 +1,7 @@
 //! An authenticated caller, and authorization decisions.
 
-use super::bound::Bound;
 use super::claims::{self, Claim, Claims};
+use super::entity_patterns::Bound;
 use super::role::Grant;
 use super::rule::Right;
 use quokka_core::Json;

@@ -289,7 +289,11 @@ mod tests {
             assert!(access.allows_on(READ, "anybody") && !access.allows(Right::Erase("account")));
         }
         for header in ["", "Bearer", "Bearer ", "Bearer on", "Basic one", "one", "Bearer one two"] {
-            assert_eq!(authenticate(&callers, header).err(), Some(Unrecognised::Unknown), "{header}");
+            assert_eq!(
+                authenticate(&callers, header).err(),
+                Some(Unrecognised::Unknown),
+                "{header}"
+            );
         }
         assert!(callers.recognise(Credentials::default()).is_err());
         let bob = authenticate(&callers, "Bearer two").unwrap();
@@ -307,8 +311,8 @@ mod tests {
     fn a_reload_revokes_only_callers_whose_permissions_changed() {
         let before = [("shop", "one", "service"), ("bob", "two", "own"), ("eve", "three", "own")];
         let callers = Callers::new(&auth(&before)).unwrap();
-        let known =
-            ["one", "two", "three"].map(|token| authenticate(&callers, &format!("Bearer {token}")).unwrap());
+        let known = ["one", "two", "three"]
+            .map(|token| authenticate(&callers, &format!("Bearer {token}")).unwrap());
         callers.replace(&auth(&[("shop", "one", "service"), ("bob", "two", "service")])).unwrap();
         assert_eq!(known.map(|access| access.has_ended()), [false, true, true]);
         assert!(authenticate(&callers, "Bearer three").is_err());

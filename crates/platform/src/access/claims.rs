@@ -17,7 +17,7 @@ pub(super) enum Claim {
 
 impl Claim {
     /// Numbers and booleans become strings. Objects, `null` and nested lists are dropped.
-    pub fn from_json(value: &Value) -> Option<Claim> {
+    pub(super) fn from_json(value: &Value) -> Option<Claim> {
         let scalar = |value: &Value| match value {
             Value::String(text) => Some(text.clone()),
             Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
@@ -29,7 +29,7 @@ impl Claim {
         }
     }
 
-    pub fn values(&self) -> &[String] {
+    pub(super) fn values(&self) -> &[String] {
         match self {
             Claim::One(value) => std::slice::from_ref(value),
             Claim::List(values) => values,

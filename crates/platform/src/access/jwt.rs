@@ -11,9 +11,9 @@ mod tests;
 mod validate;
 mod verify;
 
-use super::bound::Gap;
 use super::caller::{Access, Caller, SUBJECT};
 use super::claims::{self, Claim, Claims};
+use super::entity_patterns::Gap;
 use super::refusal::{Reason, Refusal};
 use super::role::Roles;
 use super::settings::Jwt;

@@ -1,7 +1,7 @@
 //! Authentication and authorization.
 //!
 //! - [`rule`]: permissions, and the access rules that grant them
-//! - [`bound`]: the entities that a role is bound to, such as a customer's own
+//! - [`entity_patterns`]: the entities that a role is bound to, such as a customer's own
 //! - [`role`]: named sets of access rules
 //! - [`caller`]: an authenticated caller, and authorization decisions
 //! - [`callers`]: the configured callers, and how credentials are matched to them
@@ -11,10 +11,10 @@
 //! - `claims`: the attributes of a caller
 //! - `refusal`, `warnings`: why authentication failed, or why a role matches no entity
 
-pub mod bound;
 pub mod caller;
 pub mod callers;
 mod claims;
+pub mod entity_patterns;
 pub mod jwt;
 mod refusal;
 pub mod role;

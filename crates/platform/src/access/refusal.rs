@@ -80,7 +80,7 @@ impl Reason {
 
 /// A reason, with evidence for the log.
 #[derive(Debug)]
-pub struct Refusal {
+pub(super) struct Refusal {
     pub reason: Reason,
     /// Untrusted: log it as a field, which is escaped, and never send it back.
     pub found: Option<String>,

@@ -1,7 +1,7 @@
 //! Roles: named sets of access rules.
 
-use super::bound::{Bound, Gap, Template};
 use super::claims::{self, Claims};
+use super::entity_patterns::{Bound, Gap, Template};
 use super::rule::Rule;
 use super::settings;
 use quokka_core::EntityId;

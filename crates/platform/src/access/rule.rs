@@ -156,8 +156,9 @@ impl Rule {
     /// Whether it grants a permission, on the entities that it applies to.
     pub fn allows<'a>(&self, right: impl Into<Right<'a>>) -> bool {
         let right = right.into();
-        let is =
-            |known: &Option<String>, requested: &str| known.as_ref().is_none_or(|known| known == requested);
+        let is = |known: &Option<String>, requested: &str| {
+            known.as_ref().is_none_or(|known| known == requested)
+        };
         let (kind, name) = match right {
             Right::Command { entity_type, .. } | Right::SomeCommand(entity_type) => {
                 ("command", entity_type)

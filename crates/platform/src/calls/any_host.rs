@@ -4,7 +4,7 @@
 //! prevents DNS rebinding. No proxy is used, because it would resolve the host again. Each call has
 //! its own connection.
 
-use super::public::is_public;
+use super::public_addresses::is_public;
 use super::reply::{self, Reply, cause};
 use super::request::Request;
 use crate::tls::{Address, Connector};

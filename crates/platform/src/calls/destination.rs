@@ -1,11 +1,11 @@
 //! A destination (`[calls.NAME]`), and one attempt of a call to it.
 
+use super::allowed_urls;
 use super::any_host::{self, Network, System};
 use super::encode::{encode, form};
 use super::reply::{self, Reply, cause};
 use super::request::Request;
 use super::signature::Keys;
-use super::target;
 use crate::proxy;
 use crate::tls::{Connector, pem};
 use bytes::Bytes;
@@ -114,9 +114,9 @@ impl Destination {
     /// The URL of a call, or the reason why it is not allowed.
     pub fn url_of(&self, call: &Call<'_>) -> Result<Url, &'static str> {
         match (&self.options.url, call.url, call.path) {
-            (Some(base), None, path) => target::below(base, path.unwrap_or_default()),
+            (Some(base), None, path) => allowed_urls::below(base, path.unwrap_or_default()),
             (Some(_), Some(_), _) => Err("the call has a url, which takes any = true"),
-            (None, Some(url), None) => target::anywhere(url),
+            (None, Some(url), None) => allowed_urls::anywhere(url),
             (None, _, _) => Err("with any = true, a call has a url and no path"),
         }
     }
@@ -129,7 +129,7 @@ impl Destination {
         let mut url = self.url_of(call)?;
         if let Some(query) = &options.query {
             // Not every server reads a `+` in a query as a space.
-            target::append_query(&mut url, &form(query)?.replace('+', "%20"));
+            allowed_urls::append_query(&mut url, &form(query)?.replace('+', "%20"));
             if url.as_str().len() > URL_BYTES_MAX {
                 return Err("the query is too long");
             }

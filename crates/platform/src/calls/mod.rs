@@ -8,16 +8,16 @@
 //!
 //! Redirects are not followed, and a failure reason never quotes a body, a secret or a path.
 
+mod allowed_urls;
 mod any_host;
 mod decode;
 mod destination;
 mod encode;
 mod exposed;
-mod public;
+mod public_addresses;
 mod reply;
 mod request;
 mod signature;
-mod target;
 #[cfg(test)]
 mod tests;
 

@@ -8,7 +8,7 @@ const KEY_BYTES_MIN: usize = 16;
 
 /// The signing keys of a destination: one, or several during a key rotation.
 #[derive(Clone)]
-pub struct Keys(pub(super) Vec<hmac::Key>);
+pub struct Keys(pub(crate) Vec<hmac::Key>);
 
 impl Keys {
     /// Parses whitespace-separated secrets. Each must be `whsec_` followed by a key in Base64.
@@ -26,7 +26,7 @@ impl Keys {
     }
 
     /// The value of `webhook-signature`: one signature for each key.
-    pub(super) fn sign(&self, id: &str, seconds: u64, body: &[u8]) -> String {
+    pub(crate) fn sign(&self, id: &str, seconds: u64, body: &[u8]) -> String {
         let mut signatures = Vec::new();
         for key in &self.0 {
             let mut signer = hmac::Context::with_key(key);

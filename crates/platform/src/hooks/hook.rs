@@ -1,8 +1,8 @@
 //! Turns an incoming webhook into a command. Each delivery has an entity of its own, so the unique
 //! keys of the log detect repeated deliveries.
 
-use crate::calls::exposed;
 use super::verify::{Scheme, Verifier};
+use crate::calls::exposed;
 use arc_swap::ArcSwap;
 use data_encoding::HEXLOWER;
 use hyper::header::{CONTENT_TYPE, HeaderMap};

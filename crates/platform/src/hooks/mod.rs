@@ -1,8 +1,8 @@
 //! Incoming webhooks. A [`Hook`] is one `[hooks.NAME]` section: it verifies the signature of a
 //! request, and turns it into a command.
 
-mod verify;
 mod hook;
+mod verify;
 
 pub use hook::{Delivery, Hook, Hooks};
 pub use verify::{Claim, Scheme, Unverified, Verifier};

@@ -13,24 +13,24 @@ pub(crate) struct SpanMetrics {
 
 impl SpanMetrics {
     /// Registers the counters at 0.
-    pub fn new() -> SpanMetrics {
+    pub(crate) fn new() -> SpanMetrics {
         let [queue_full, not_taken] =
             ["queue_full", "not_taken"].map(|reason| counter!(SPANS_DROPPED, "reason" => reason));
         SpanMetrics { sent: counter!(SPANS_SENT), queue_full, not_taken }
     }
 
     /// Counts spans that the collector accepted.
-    pub fn sent(&self, count: usize) {
+    pub(crate) fn sent(&self, count: usize) {
         self.sent.increment(count as u64);
     }
 
     /// Counts spans dropped because the queue was full.
-    pub fn dropped_on_full_queue(&self, count: usize) {
+    pub(crate) fn dropped_on_full_queue(&self, count: usize) {
         self.queue_full.increment(count as u64);
     }
 
     /// Counts spans dropped because the collector was unreachable or rejected them.
-    pub fn not_taken(&self, count: usize) {
+    pub(crate) fn not_taken(&self, count: usize) {
         self.not_taken.increment(count as u64);
     }
 }

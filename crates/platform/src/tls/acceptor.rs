@@ -58,7 +58,7 @@ pub(super) struct ServerSide {
 impl ServerSide {
     /// Presents one certificate to clients and one to nodes. A peer's certificate is optional, but
     /// the handshake fails unless it is signed by one of these CAs.
-    pub fn new(
+    pub(super) fn new(
         for_clients: Arc<CertifiedKey>,
         for_nodes: Arc<CertifiedKey>,
         clients: Option<RootCertStore>,

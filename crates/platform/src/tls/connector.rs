@@ -221,7 +221,9 @@ impl Identity {
 impl ResolvesClientCert for Identity {
     fn resolve(&self, authorities: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let is_wanted = authorities.is_empty()
-            || authorities.iter().any(|requested| self.issuers.iter().any(|issuer| issuer == requested));
+            || authorities
+                .iter()
+                .any(|requested| self.issuers.iter().any(|issuer| issuer == requested));
         is_wanted.then(|| self.own.clone())
     }
 

@@ -163,7 +163,9 @@ mod tests {
             assert_eq!(std::fs::metadata(at(name)).unwrap().permissions().mode() & 0o777, 0o600);
         }
         let before = std::fs::read(at("n1-key.pem")).unwrap();
-        for again in [authority(directory.path()), certificate(directory.path(), "n1", &Holder::Client)] {
+        for again in
+            [authority(directory.path()), certificate(directory.path(), "n1", &Holder::Client)]
+        {
             assert!(again.unwrap_err().reason.contains("not overwritten"));
         }
         std::fs::remove_file(at("n1.pem")).unwrap();

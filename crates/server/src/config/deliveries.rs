@@ -34,6 +34,7 @@ pub enum Start {
 
 impl Delivery {
     /// Validates the section. An error has the key and what is wrong.
+    #[doc(hidden)]
     pub fn build(
         &self,
         calls: &BTreeMap<String, Call>,

@@ -66,6 +66,7 @@ pub(super) fn target(run: &str) -> Option<(EntityType, CommandName)> {
 
 impl Hook {
     /// Validates the section. An error has the key and what is wrong, but never a secret.
+    #[doc(hidden)]
     pub fn build(&self, name: &str) -> Result<hooks::Hook, (&'static str, String)> {
         let wrong = |key, message: &str| Err((key, message.to_owned()));
         let scheme = match (self.verify, &self.header) {

@@ -8,7 +8,7 @@ mod calls;
 mod certificates;
 mod cluster;
 pub(super) mod misleading;
-mod rules;
+mod ranges;
 mod traces;
 
 use super::units::has_secret_path;
@@ -21,8 +21,8 @@ use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 use quokka_platform::access::Callers;
 use quokka_platform::text_file;
-pub(super) use rules::{RULES, SECTION_RULES};
-use rules::{Rule, is_storage_url};
+pub(super) use ranges::{RULES, SECTION_RULES};
+use ranges::{Rule, is_storage_url};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use traces::finish_traces;
@@ -422,7 +422,7 @@ fn finish(mut config: Settings, layers: &[Layer]) -> Result<Settings, ConfigErro
     {
         storage.url = url;
     }
-    let allowed = (rules::is_replica_url as fn(&str) -> bool, rules::REPLICA_URL);
+    let allowed = (ranges::is_replica_url as fn(&str) -> bool, ranges::REPLICA_URL);
     if let Some(url) =
         url_of_file("replica_url", &mut storage.replica_url_file, allowed, layers, &mut refuse)
     {
@@ -485,7 +485,7 @@ fn finish(mut config: Settings, layers: &[Layer]) -> Result<Settings, ConfigErro
             ),
             None => {}
         }
-        if sink.prefix.as_deref().is_some_and(|prefix| !rules::is_sink_prefix(prefix)) {
+        if sink.prefix.as_deref().is_some_and(|prefix| !ranges::is_sink_prefix(prefix)) {
             refuse(
                 &format!("sinks.{name}.prefix"),
                 "all layers together",

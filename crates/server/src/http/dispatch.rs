@@ -34,7 +34,7 @@ use std::time::Instant;
 use tracing::Instrument;
 
 /// Handles one request. This never fails: an error becomes a problem response.
-pub async fn respond(
+pub(super) async fn respond(
     shared: &Arc<Shared>,
     address: &ListenAddress,
     request: Request<impl RequestBody>,

@@ -19,14 +19,14 @@ const METHODS: [&str; 9] =
 
 /// Ends when it is dropped, even if the client has disconnected. It is a request extension, so it
 /// lasts as long as any task that keeps the request's head.
-pub struct RequestSpan {
+pub(super) struct RequestSpan {
     tracer: &'static Tracer,
     span: Mutex<Option<Span>>,
 }
 
 impl RequestSpan {
     /// Returns `None` if the request is not sampled. Otherwise `request_id` propagates this span.
-    pub fn begin(
+    pub(super) fn begin(
         tracer: &'static Tracer,
         parts: &Parts,
         route: Option<&Route>,
@@ -66,7 +66,7 @@ impl RequestSpan {
     }
 
     /// Records the status and headers of the response.
-    pub fn responded<B>(&self, response: &Response<B>) {
+    pub(super) fn responded<B>(&self, response: &Response<B>) {
         let mut span = self.span.lock();
         let Some(span) = span.as_mut() else { return };
         let status = response.status();

@@ -22,15 +22,15 @@ pub const ARCHIVE_PATH: &str = "/v1/cluster/archive";
 /// The path at which nodes query each other about their code.
 pub const CODE_PATH: &str = "/v1/cluster/code";
 /// An invalid name of a type, which only wildcard access rules match.
-pub const ALL_TYPES: &str = "*";
+pub(super) const ALL_TYPES: &str = "*";
 /// The metric label of requests that match no route.
-pub const UNKNOWN: &str = "unknown";
+pub(super) const UNKNOWN: &str = "unknown";
 
 /// The values of a template's placeholders, in order. Unused ones are empty.
 type Parameters<'p> = [&'p str; 3];
 
 /// One row of the table.
-pub struct Route {
+pub(super) struct Route {
     pub endpoint: Endpoint,
     pub methods: &'static [Method],
     /// The path, with a `{placeholder}` for each parameter. It is also the name of the span.
@@ -43,7 +43,7 @@ pub struct Route {
 
 /// An optional property of a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Flag {
+pub(super) enum Flag {
     /// The dispatcher returns 406 if `Accept` excludes JSON.
     Json,
     /// The last parameter takes the rest of the path, including slashes.
@@ -67,10 +67,10 @@ macro_rules! routes {
         $needs:expr;)*) => {
         /// What handles a request. There is one variant per row of [`ROUTES`].
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub enum Endpoint { $($name),* }
+        pub(super) enum Endpoint { $($name),* }
 
         /// All routes, in the order in which they are matched and a 404 lists them.
-        pub static ROUTES: &[Route] = &[$(Route {
+        pub(super) static ROUTES: &[Route] = &[$(Route {
             endpoint: Endpoint::$name,
             methods: &[$(Method::$method),*],
             template: $template,
@@ -186,7 +186,7 @@ fn admin<'p>(area: Area) -> Needs<'p> {
 }
 
 impl Route {
-    pub fn has(&self, flag: Flag) -> bool {
+    pub(super) fn has(&self, flag: Flag) -> bool {
         self.flags.contains(&flag)
     }
 
@@ -219,7 +219,7 @@ impl Route {
 }
 
 /// The route of a request. Its parameters are decoded, but not validated.
-pub struct Match<'p> {
+pub(super) struct Match<'p> {
     pub route: &'static Route,
     /// The route's endpoint, or [`Endpoint::MethodNotAllowed`].
     pub endpoint: Endpoint,
@@ -231,7 +231,7 @@ impl<'p> Match<'p> {
     ///
     /// A request with an unsupported method is authorized and counted before it gets its 405. It
     /// takes the path's GET route for that, or else the path's first route.
-    pub fn find(method: &Method, path: &'p str) -> Option<Match<'p>> {
+    pub(super) fn find(method: &Method, path: &'p str) -> Option<Match<'p>> {
         let capture = |route: &'static Route| Some((route, route.capture(path)?));
         let found = ROUTES.iter().filter(|route| route.methods.contains(method)).find_map(capture);
         let endpoint = found.map_or(Endpoint::MethodNotAllowed, |(route, _)| route.endpoint);
@@ -247,23 +247,23 @@ impl<'p> Match<'p> {
         Some(Match { route, endpoint, parameters })
     }
 
-    pub fn parameters(&self) -> Parameters<'_> {
+    pub(super) fn parameters(&self) -> Parameters<'_> {
         self.parameters.each_ref().map(|value| &**value)
     }
 
     /// What the caller needs for this request.
-    pub fn needs(&self) -> Needs<'_> {
+    pub(super) fn needs(&self) -> Needs<'_> {
         (self.route.needs)(self.parameters())
     }
 }
 
 /// Whether a request only reads, so that it can safely fail, or end when its client leaves.
-pub fn is_read(method: &Method, path: &str) -> bool {
+pub(super) fn is_read(method: &Method, path: &str) -> bool {
     matches!(*method, Method::GET | Method::HEAD) || READ_ONLY_PATHS.contains(&path)
 }
 
 /// The methods that a path supports, as the value of `Allow`.
-pub fn allow(path: &str) -> String {
+pub(super) fn allow(path: &str) -> String {
     let of_path = ROUTES.iter().filter(|route| route.capture(path).is_some());
     let mut methods: Vec<&str> =
         of_path.flat_map(|route| route.methods).map(Method::as_str).collect();
@@ -272,7 +272,7 @@ pub fn allow(path: &str) -> String {
 }
 
 /// The templates that a 404 lists.
-pub fn resources() -> Vec<&'static str> {
+pub(super) fn resources() -> Vec<&'static str> {
     let listed = ROUTES.iter().filter(|route| !route.has(Flag::Unlisted));
     let mut templates: Vec<_> = listed.map(|route| route.template).collect();
     templates.dedup();
@@ -280,7 +280,7 @@ pub fn resources() -> Vec<&'static str> {
 }
 
 /// All values of `route` in the request metrics.
-pub fn labels() -> Vec<&'static str> {
+pub(super) fn labels() -> Vec<&'static str> {
     let labels = ROUTES.iter().map(|route| route.label).chain([UNKNOWN]);
     Vec::from_iter(BTreeSet::from_iter(labels))
 }

@@ -1,7 +1,7 @@
 //! Handlers of a small entity type, shared by the tests of this module.
 
 use async_trait::async_trait;
-use quokka_core::batch::{Call, Decision, Execute, HandlerFault, HandlerFaultKind, SchemaError};
+use quokka_core::execute::{Call, Decision, Execute, HandlerFault, HandlerFaultKind, SchemaError};
 use quokka_core::{CommandName, Creates, EntityType, Failure, HandlerVersion, Json, Work};
 use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ impl Handlers for Account {
     }
 }
 
-pub fn handlers() -> HandlerSet {
+pub(super) fn handlers() -> HandlerSet {
     let entity_type = EntityType::trusted("account");
     let commands = [
         ("open", Creates::Always),

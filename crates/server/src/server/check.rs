@@ -1,10 +1,10 @@
 //! `quokka check`: runs the checks of a startup without changing anything.
 
 use super::code::{faultless_views, in_directory, js_options, load, refuse_imports};
-use super::releases::{Code, Loader};
 use super::error::ServeError;
 use super::hooks;
 use super::options::{certificate_files, destinations};
+use super::releases::{Code, Loader};
 use super::replica::check_replica;
 use super::storage::store_options;
 use super::useless_rules::useless_rules;
@@ -13,7 +13,8 @@ use crate::config::Settings;
 use quokka_codegen::Declared;
 use quokka_codegen::changes::Described;
 use quokka_core::EntityType;
-use quokka_engine::rules::trial::{self, Report};
+use quokka_engine::rules::dry_run;
+use quokka_engine::rules::dry_run::Report;
 use quokka_engine::rules::{RulesError, active};
 use quokka_engine::tasks::check_pending;
 use quokka_handler::{HandlerSet, RandomKey, js};
@@ -178,7 +179,7 @@ pub async fn check_documents(config: &Settings) -> Result<(String, u64), ServeEr
             active::code(&*store, name, &rules, &options).await.map_err(RulesError::from)?;
         let warnings = active::compare(&**handlers, &rules, before.as_deref())?;
         let Report { documents, behind, misfits, named, values } =
-            trial::on_all(&*store, &log, &**handlers).await.map_err(RulesError::from)?;
+            dry_run::on_all(&*store, &log, &**handlers).await.map_err(RulesError::from)?;
         let verdict = if misfits == 0 { "all valid".into() } else { format!("{misfits} invalid:") };
         lines.push(format!(
             "{name}: {documents} documents, {behind} in an older schema version; {verdict}"
@@ -214,7 +215,7 @@ async fn check_database(
         for handlers in tables.iter().filter_map(|name| handlers.get(name)) {
             misfits.extend(active::preview(&*store, &**handlers, &options).await);
             if let Err(refused @ RulesError::Refused(..)) =
-                trial::on_newest(&*store, &log, &**handlers, None).await
+                dry_run::on_newest(&*store, &log, &**handlers, None).await
             {
                 misfits.push(refused.to_string());
             }

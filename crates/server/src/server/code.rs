@@ -7,10 +7,10 @@ use quokka_handler::js::{self, LoadError, Sources};
 use quokka_handler::retired::Retired;
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_storage::store::{self, Store, imports};
-use quokka_views::definition::KnownNames;
-use quokka_views::code::module::{self, read_sources};
 use quokka_views::Module;
 use quokka_views::code::generated;
+use quokka_views::code::module::{self, read_sources};
+use quokka_views::definition::KnownNames;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
@@ -132,7 +132,8 @@ pub(super) async fn refuse_imports(
     let unfinished =
         unfinished.map_err(|error| store::OpenError::Unavailable(error.to_string()))?;
     for name in unfinished.keys() {
-        let has_code = handlers.remove(name.as_str()).is_some_and(|one| !one.is_retired());
+        let removed = handlers.remove(name.as_str());
+        let has_code = removed.is_some_and(|one| !one.is_retired());
         if has_code || name == imports::ENTIRE_LOG {
             let what = if has_code { name } else { "its events" };
             return Err(store::OpenError::Unsuitable(format!(

@@ -19,7 +19,7 @@ pub(super) struct Watched {
 
 impl Watched {
     /// Returns `None` if no replica is configured. Does not wait for the replica.
-    pub fn start(
+    pub(super) fn start(
         config: &Settings,
         primary: &Arc<dyn Store>,
         log: &Log,
@@ -35,7 +35,7 @@ impl Watched {
     }
 
     /// Reconnects to the replica at this URL.
-    pub fn open_again(&self, url: &StorageUrl) {
+    pub(super) fn open_again(&self, url: &StorageUrl) {
         self.options.send_modify(|options| url.expose().clone_into(&mut options.url));
     }
 }

@@ -2,7 +2,6 @@
 
 use super::callers::{self, Reread, follow_keys, refuse_open};
 use super::code::{js_options, known};
-use super::releases::{self, Code, CodeError, Loader, Serving};
 use super::error::ServeError;
 use super::hooks;
 use super::local::{self, Ready};
@@ -10,8 +9,9 @@ use super::options::{
     certificate_files, destinations, feed_options, http_options, partition_options, sinks,
     trace_options,
 };
+use super::ownership::{ArchivePolicy, join_cluster, own_url, view_parts};
+use super::releases::{self, Code, CodeError, Loader, Serving};
 use super::replica::Watched;
-use super::roles::{ArchivePolicy, join_cluster, own_url, view_parts};
 use super::signals::{Reloader, wait_for_shutdown};
 use super::storage::{open_store, retry_within};
 use super::systemd::{extending_timeout, notify};
@@ -22,11 +22,11 @@ use quokka_engine::cluster::Cluster;
 use quokka_engine::delivery::Deliveries;
 use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
-use quokka_engine::rules::{RuleActivator, Occasion, Migrator, RulesError};
+use quokka_engine::rules::{Migrator, Occasion, RuleActivator, RulesError};
 use quokka_engine::tasks::{self, Tasks};
 use quokka_handler::js;
 use quokka_handler::native::{Entity, EntityError};
-use quokka_handler::uses;
+use quokka_handler::uses_graph;
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_maintenance::archive::{self, Archiver};
 use quokka_maintenance::erasure::{CallerEraser, Eraser};
@@ -42,8 +42,8 @@ use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::directory::Directory;
 use quokka_storage::store::releases::Pointer;
 use quokka_storage::store::{self, Store};
-use quokka_views::{Arrival, View, Views};
 use quokka_views::code::generated;
+use quokka_views::{Arrival, View, Views};
 use sd_notify::NotifyState;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -110,7 +110,7 @@ fn build_handlers(entities: Vec<Entity>, random: RandomKey) -> Result<HandlerSet
             return Err(ServeError::EntityTwice(other.entity_type().clone()));
         }
     }
-    if let Some(invalid) = uses::check(&handlers).first() {
+    if let Some(invalid) = uses_graph::check(&handlers).first() {
         let (entity_type, errors) = (invalid.entity_type.to_string(), vec![invalid.to_string()]);
         return Err(EntityError { entity_type, errors }.into());
     }
@@ -171,8 +171,13 @@ async fn open_archive(
     config: &Settings,
     store: &Arc<dyn Store>,
 ) -> Result<Arc<Archive>, ServeError> {
-    let directory =
-        config.archive.url.as_deref().map(Directory::new).transpose().map_err(ServeError::Archive)?;
+    let directory = config
+        .archive
+        .url
+        .as_deref()
+        .map(Directory::new)
+        .transpose()
+        .map_err(ServeError::Archive)?;
     let archive = Arc::new(Archive::new(store.clone(), directory));
     retry_within(config.storage.retry_for, is_transient, async || {
         archive.refresh_all().await.map(|_| ())

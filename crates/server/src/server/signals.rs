@@ -1,9 +1,9 @@
 //! Signal handling: reload on SIGHUP, and shutdown on SIGTERM or SIGINT.
 
 use super::callers::{self, Reread};
-use super::releases::Serving;
 use super::hooks;
 use super::options::destinations;
+use super::releases::Serving;
 use super::replica::Watched;
 use super::systemd::{extending_timeout, notify};
 use crate::config::Settings;

@@ -9,7 +9,7 @@
     reason = "a test suite fails by panicking"
 )]
 
-use super::{VersionLookup, Log, Order, Sequence, When};
+use super::{Log, Order, Sequence, VersionLookup, When};
 use crate::store::conformance::{account, event, id, partition, store};
 use crate::store::{Content, Store, StoreError};
 use quokka_core::patch::Draft;
@@ -580,7 +580,8 @@ pub async fn bounded_pages_count_what_is_held(url: &str) {
         while position > 0 {
             let page = log.entries_down_from(&sequence, position, 1000, bytes_max).await.unwrap();
             assert!((1..=10).contains(&page.len()), "{}", page.len());
-            (position, observed) = (page.last().unwrap().event().event_id - 1, observed + page.len());
+            (position, observed) =
+                (page.last().unwrap().event().event_id - 1, observed + page.len());
         }
         assert_eq!(observed, 1000);
     }

@@ -2,8 +2,8 @@
 
 use super::archive::Archive;
 use super::catalog::Catalog;
-use super::rollback_state::Memory;
 use super::published::Published;
+use super::rollback_state::Memory;
 use super::rows::Rows;
 use crate::store::rules::Rules;
 use crate::store::{EventStore, StoreError};

@@ -4,13 +4,13 @@
 //! steps for a million versions.
 
 use super::catalog::Catalog;
+use super::durable::{Log, ReadStart};
 use super::sequence::Sequence;
 use super::states::{Keep, reconstruct, reconstruct_newest};
-use super::durable::{Log, ReadStart};
 use crate::store::{Content, Heads, Listing, StoreError, unique};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
 use quokka_core::{
-    CommandId, EntityId, EntityKey, EntityType, Event, Head, Partition, EventPosition, StateRows,
+    CommandId, EntityId, EntityKey, EntityType, Event, EventPosition, Head, Partition, StateRows,
     StoredEvent, Version,
 };
 use std::collections::{HashMap, HashSet};
@@ -85,12 +85,10 @@ impl Log {
     ) -> Result<Vec<StoredEvent>, StoreError> {
         let mut events =
             Sequence::Partition(partition).rows(self.store(), after, limit, bytes_max).await?;
-        let (mut firsts, mut met) = (Vec::new(), HashSet::new());
+        let (mut firsts, mut entities) = (Vec::new(), HashSet::new());
         for (at, StoredEvent { event, .. }) in events.iter().enumerate() {
-            if !full.contains_key(&event.entity_id)
-                && met.insert(&event.entity_id)
-                && event.patch.is_some()
-            {
+            let is_first = entities.insert(&event.entity_id);
+            if is_first && event.patch.is_some() && !full.contains_key(&event.entity_id) {
                 firsts.push(at);
             }
         }
@@ -133,10 +131,16 @@ impl Log {
     }
 
     /// Reads the current or a past state of an entity.
-    pub async fn entity(&self, entity: &EntityKey, when: When) -> Result<VersionLookup, StoreError> {
+    pub async fn entity(
+        &self,
+        entity: &EntityKey,
+        when: When,
+    ) -> Result<VersionLookup, StoreError> {
         let partition = self.partition_of(entity);
         let is_known = |found: &VersionLookup| match found {
-            VersionLookup::Event(stored) => self.published().is_durable(&partition, stored.event.event_id),
+            VersionLookup::Event(stored) => {
+                self.published().is_durable(&partition, stored.event.event_id)
+            }
             VersionLookup::Absent(event_id) => self.published().is_durable(&partition, *event_id),
             VersionLookup::NotThen(_) | VersionLookup::Erased => false,
             VersionLookup::Nothing => true,
@@ -220,7 +224,9 @@ impl Log {
             Some(stored) if stored.event.state.is_none() && stored.event.version == 1 => {
                 VersionLookup::Nothing
             }
-            Some(stored) if stored.event.state.is_none() => VersionLookup::Absent(stored.event.event_id),
+            Some(stored) if stored.event.state.is_none() => {
+                VersionLookup::Absent(stored.event.event_id)
+            }
             Some(stored) if when == When::Now => VersionLookup::Event(Box::new(stored)),
             Some(stored) => VersionLookup::NotThen(stored.event.version),
             None => VersionLookup::Nothing,

@@ -223,7 +223,8 @@ impl Log {
     /// last two seconds. If not, requests another check.
     pub fn is_sure(&self) -> bool {
         let Memory { observed_at, checked, .. } = &self.0.memory;
-        let is_sure = observed_at.load(Ordering::Acquire) == self.store().table().connections_lost()
+        let is_sure = observed_at.load(Ordering::Acquire)
+            == self.store().table().connections_lost()
             && checked.elapsed() < CHECK_VALID_FOR;
         if !is_sure {
             self.0.memory.check_requested.notify_one();
@@ -252,9 +253,10 @@ impl Log {
     /// Checks for a rollback periodically and on request. Never returns.
     pub async fn watch(&self) {
         loop {
-            let is_requested = tokio::time::timeout(CHECK_INTERVAL, self.0.memory.check_requested.notified())
-                .await
-                .is_ok();
+            let is_requested =
+                tokio::time::timeout(CHECK_INTERVAL, self.0.memory.check_requested.notified())
+                    .await
+                    .is_ok();
             if (is_requested || self.is_check_due()) && self.look().await.is_err() {
                 // The database is unavailable. The operations that need it report the error.
                 tokio::time::sleep(CHECK_INTERVAL / 10).await;

@@ -27,7 +27,7 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    pub fn new(identity: &LogIdentity) -> Memory {
+    pub(super) fn new(identity: &LogIdentity) -> Memory {
         Memory {
             restored: AtomicU64::new(identity.times_restored()),
             is_unannounced: AtomicBool::new(false),
@@ -55,11 +55,11 @@ impl Moment {
         Moment { began: Instant::now(), last: AtomicU64::new(0) }
     }
 
-    pub fn set(&self) {
+    pub(super) fn set(&self) {
         self.last.store(self.began.elapsed().as_millis() as u64, Ordering::Release);
     }
 
-    pub fn elapsed(&self) -> Duration {
+    pub(super) fn elapsed(&self) -> Duration {
         self.began
             .elapsed()
             .saturating_sub(Duration::from_millis(self.last.load(Ordering::Acquire)))

@@ -7,7 +7,9 @@
 use super::archive::Archive;
 use super::catalog::Catalog;
 use crate::store::{Content, EventStore, KeptState, StoreError};
-use quokka_core::{CommandId, EntityId, EntityType, Event, Partition, EventPosition, StoredEvent, Version};
+use quokka_core::{
+    CommandId, EntityId, EntityType, Event, EventPosition, Partition, StoredEvent, Version,
+};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -18,16 +20,16 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    pub fn new(store: Arc<dyn EventStore>, archive: Option<Arc<Archive>>) -> Rows {
+    pub(super) fn new(store: Arc<dyn EventStore>, archive: Option<Arc<Archive>>) -> Rows {
         Rows { store, archive }
     }
 
     /// The table alone, for data that is always there: heads, newest versions and listings.
-    pub fn table(&self) -> &dyn EventStore {
+    pub(super) fn table(&self) -> &dyn EventStore {
         &*self.store
     }
 
-    pub fn archive(&self) -> Option<&Arc<Archive>> {
+    pub(super) fn archive(&self) -> Option<&Arc<Archive>> {
         self.archive.as_ref()
     }
 
@@ -52,7 +54,7 @@ impl Rows {
     }
 
     /// As [`EventStore::read`]. Reads from a file if the event that follows `after` is archived.
-    pub async fn read(
+    pub(super) async fn read(
         &self,
         partition: &Partition,
         after: u64,
@@ -94,7 +96,7 @@ impl Rows {
     }
 
     /// As [`EventStore::versions`].
-    pub async fn versions(
+    pub(super) async fn versions(
         &self,
         entity_type: &EntityType,
         id: &EntityId,
@@ -152,7 +154,7 @@ impl Rows {
     }
 
     /// As [`EventStore::states`].
-    pub async fn states(
+    pub(super) async fn states(
         &self,
         entity_type: &EntityType,
         wanted: &[(EntityId, RangeInclusive<Version>)],
@@ -220,7 +222,7 @@ impl Rows {
     }
 
     /// As [`EventStore::places`].
-    pub async fn positions(
+    pub(super) async fn positions(
         &self,
         entity_type: &EntityType,
         id: &EntityId,
@@ -252,7 +254,7 @@ impl Rows {
     }
 
     /// As [`EventStore::find`].
-    pub async fn find(
+    pub(super) async fn find(
         &self,
         entity_type: &EntityType,
         commands: &[(EntityId, CommandId)],

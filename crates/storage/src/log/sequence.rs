@@ -53,7 +53,9 @@ impl Sequence<'_> {
             .zip(&rows)
             .find(|(expected, stored)| *expected != self.position(&stored.event))
         {
-            Some((expected, stored)) => Err(self.hole(expected, Some(self.position(&stored.event)))),
+            Some((expected, stored)) => {
+                Err(self.hole(expected, Some(self.position(&stored.event))))
+            }
             None => Ok(rows),
         }
     }

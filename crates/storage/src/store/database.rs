@@ -3,7 +3,7 @@
 use super::error::{OpenError, StoreError};
 use super::events::EventStore;
 use super::lease::Lease;
-use super::pin::ServerPin;
+use super::server_pin::ServerPin;
 use super::sql::{Cells, Dialect, Sql};
 use async_trait::async_trait;
 use quokka_core::{EntityId, EntityType, ShardCount, ShardId};

@@ -49,9 +49,14 @@ pub async fn unfinished(store: &dyn SqlStore) -> Result<HashMap<String, u64>, St
 }
 
 /// As [`super::erasures::beat`].
-pub async fn beat(store: &dyn Store, subject: &str, expected: Option<u64>) -> Result<bool, StoreError> {
+pub async fn beat(
+    store: &dyn Store,
+    subject: &str,
+    expected: Option<u64>,
+) -> Result<bool, StoreError> {
     let values = vec![text(&digest(store, subject))];
-    let is_still = expected.map(|expected| format!(" AND heartbeat = {expected}")).unwrap_or_default();
+    let is_still =
+        expected.map(|expected| format!(" AND heartbeat = {expected}")).unwrap_or_default();
     let text = format!("UPDATE {TABLE} SET heartbeat = heartbeat + 1 WHERE digest = ?{is_still}");
     Ok(store.execute(vec![Sql { text, values }]).await? > 0)
 }

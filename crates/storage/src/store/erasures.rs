@@ -133,7 +133,8 @@ pub async fn beat(
     entity: &EntityKey,
     expected: Option<u64>,
 ) -> Result<bool, StoreError> {
-    let is_still = expected.map(|expected| format!(" AND heartbeat = {expected}")).unwrap_or_default();
+    let is_still =
+        expected.map(|expected| format!(" AND heartbeat = {expected}")).unwrap_or_default();
     let text = format!("UPDATE {TABLE} SET heartbeat = heartbeat + 1 WHERE {IS_ENTITY}{is_still}");
     Ok(store.execute(vec![Sql { text, values: key(entity) }]).await? > 0)
 }

@@ -97,38 +97,38 @@ impl StoreError {
 /// Error numbers of MySQL and MariaDB. Only the errors classified here prove that an `INSERT` had
 /// no effect.
 mod mysql_code {
-    pub const DUPLICATE_KEY: u16 = 1062;
-    pub const UNKNOWN_DATABASE: u16 = 1049;
+    pub(super) const DUPLICATE_KEY: u16 = 1062;
+    pub(super) const UNKNOWN_DATABASE: u16 = 1049;
     /// The connection limit of the server, and those of the user.
-    pub const SERVER_LIMIT: u16 = 1040;
-    pub const USER_LIMIT: [u16; 2] = [1203, 1226];
+    pub(super) const SERVER_LIMIT: u16 = 1040;
+    pub(super) const USER_LIMIT: [u16; 2] = [1203, 1226];
     /// The login was denied, or the server requires TLS for all connections.
-    pub const LOGIN_REFUSED: [u16; 2] = [1045, 3159];
+    pub(super) const LOGIN_REFUSED: [u16; 2] = [1045, 3159];
     /// The statement was aborted and may be retried immediately: record changed, lock wait timeout,
     /// deadlock, killed query.
-    pub const INTERRUPTED: [u16; 4] = [1020, 1205, 1213, 1317];
+    pub(super) const INTERRUPTED: [u16; 4] = [1020, 1205, 1213, 1317];
     /// The server or the transaction is read-only.
-    pub const READ_ONLY: [u16; 3] = [1290, 1792, 1836];
+    pub(super) const READ_ONLY: [u16; 3] = [1290, 1792, 1836];
     /// The statement failed before touching any row: a missing table or column privilege, a missing
     /// table, or statement-based binary logging, which forbids writes at READ COMMITTED.
-    pub const NO_ACCESS: [u16; 4] = [1142, 1143, 1146, 1665];
+    pub(super) const NO_ACCESS: [u16; 4] = [1142, 1143, 1146, 1665];
     /// A limit was reached before the statement ran: a user quota, or the server-wide number of
     /// prepared statements.
-    pub const EXHAUSTED: [u16; 2] = [1226, 1461];
+    pub(super) const EXHAUSTED: [u16; 2] = [1226, 1461];
     /// The table cannot grow because the disk is full. The statement is rolled back.
-    pub const FULL: u16 = 1114;
+    pub(super) const FULL: u16 = 1114;
     /// The procedure does not exist, or the user may not run it.
-    pub const UNKNOWN_PROCEDURE: u16 = 1305;
-    pub const PROCEDURE_DENIED: u16 = 1370;
+    pub(super) const UNKNOWN_PROCEDURE: u16 = 1305;
+    pub(super) const PROCEDURE_DENIED: u16 = 1370;
     /// The user lacks access to the database, or lacks a global privilege.
-    pub const DATABASE_DENIED: u16 = 1044;
-    pub const PRIVILEGE_DENIED: u16 = 1227;
+    pub(super) const DATABASE_DENIED: u16 = 1044;
+    pub(super) const PRIVILEGE_DENIED: u16 = 1227;
     /// The statement was killed.
-    pub const KILLED: u16 = 1317;
+    pub(super) const KILLED: u16 = 1317;
     /// NULL in a NOT NULL column.
-    pub const NULL: u16 = 1048;
+    pub(super) const NULL: u16 = 1048;
     /// Invalid row data: NULL, out of range, wrong value, too long, invalid JSON, failed CHECK.
-    pub const DATA: [u16; 6] = [NULL, 1264, 1366, 1406, 3140, 4025];
+    pub(super) const DATA: [u16; 6] = [NULL, 1264, 1366, 1406, 3140, 4025];
 }
 
 /// Describes a server error without its message, which may quote user data.

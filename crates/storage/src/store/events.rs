@@ -4,8 +4,8 @@ use super::error::{AppendError, StoreError};
 use async_trait::async_trait;
 use quokka_core::tasks::Firing;
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, Head, Json, LogIdentity, Partition, EventPosition, ShardCount,
-    ShardId, StatePatch, StoredEvent, Version,
+    CommandId, EntityId, EntityType, Event, EventPosition, Head, Json, LogIdentity, Partition,
+    ShardCount, ShardId, StatePatch, StoredEvent, Version,
 };
 use std::ops::RangeInclusive;
 
@@ -279,7 +279,8 @@ pub trait EventStore: Send + Sync + 'static {
     /// Also returns the state of the log at that time.
     async fn ends(&self, wanted: &[(Partition, u64)]) -> Result<(Vec<End>, LogNow), StoreError>;
 
-    /// Sets [`LogNow::restored`] to `next` if it still equals `expected`. Returns the resulting value.
+    /// Sets [`LogNow::restored`] to `next` if it still equals `expected`. Returns the resulting
+    /// value.
     async fn raise_restored(&self, expected: u64, next: u64) -> Result<u64, StoreError>;
 
     /// Events of a partition above an id, in the order of their ids, with the limits of

@@ -16,8 +16,8 @@ use parking_lot::{Mutex, MutexGuard};
 use quokka_core::patch::Draft;
 use quokka_core::tasks::{Effects, Firing, PendingTasks};
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, EventPosition, ShardCount, ShardId,
-    StoredEvent, Version,
+    CommandId, EntityId, EntityType, Event, EventPosition, LogIdentity, Partition, ShardCount,
+    ShardId, StoredEvent, Version,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -192,7 +192,7 @@ impl MemoryStore {
 
     /// Commits another node's command for an unrelated entity at this position.
     fn insert_rival(&self, partition: &Partition, event_id: u64) {
-        let event = super::conformance::event(event_id, &format!("rival-{event_id}"), 1, "1");
+        let event = super::samples::event(event_id, &format!("rival-{event_id}"), 1, "1");
         self.tables().insert_all(&[(partition.clone(), vec![event])]).unwrap();
     }
 

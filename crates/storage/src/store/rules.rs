@@ -165,12 +165,13 @@ pub async fn switch(store: &dyn SqlStore, switch: &Switch) -> Result<bool, Store
         let fence = Reader(cells.into_iter()).number("edition")?;
         let (all, pointer) = read_with_pointer(store).await?;
         // If the fence has not changed since the last attempt, the draft is gone.
-        if !switch.may_replace(&all, pointer) || refused_at.replace(fence) == Some(fence) {
+        if !switch.may_replace(&all, pointer) || refused_at == Some(fence) {
             return Ok(false);
         }
         if store.change_edition(switch.statements(store.dialect(), fence)).await? > 0 {
             return Ok(true);
         }
+        refused_at = Some(fence);
     }
     Err(StoreError::Unavailable("the catalog keeps changing".into()))
 }
@@ -183,7 +184,9 @@ impl Switch {
     fn may_replace(&self, all: &BTreeMap<EntityType, Rules>, pointer: Pointer) -> bool {
         let state = |rules: &Rules| (rules.revision, rules.held_by);
         let revision = |name| all.get(name).map_or(0, |rules: &Rules| rules.revision);
-        self.changes.iter().all(|(name, expected, _)| all.get(name).map(state) == Some(state(expected)))
+        self.changes
+            .iter()
+            .all(|(name, expected, _)| all.get(name).map(state) == Some(state(expected)))
             && self.unchanged.iter().all(|(name, expected)| revision(name) == *expected)
             && self.pointer.is_none_or(|(expected, _)| expected == pointer)
     }

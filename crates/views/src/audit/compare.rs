@@ -2,12 +2,12 @@
 
 use super::progress::Progress;
 use super::replay::{Expected, Replay, Stored, contributors};
-use crate::rows::document::Document;
-use crate::updating::error::Stopped;
 use crate::code::module::Module;
+use crate::definition::value::Value;
+use crate::rows::merge::Document;
 use crate::sink::query::{Field, Filter, Index, Ordering, Plan, Query};
 use crate::sink::{Read, Sink};
-use crate::definition::value::Value;
+use crate::updating::error::Stopped;
 use quokka_core::{Partition, ShardId};
 use quokka_handler::HandlerSet;
 use quokka_storage::log::Log;

@@ -1,7 +1,7 @@
 //! Which events a generation must contain.
 
-use crate::updating::error::Stopped;
 use crate::sink::{Offset, Sink};
+use crate::updating::error::Stopped;
 use quokka_core::{EntityType, Partition, Version};
 use quokka_storage::log::Entry;
 use quokka_storage::store::table::{number, text};
@@ -16,7 +16,7 @@ const SKIPPED: &str = "SELECT entity_type, entity_id, version FROM quokka_views_
     WHERE `view` = ? AND reason = ''";
 
 /// Entities are named `type/id`, as in the sources of a row.
-pub struct Progress {
+pub(super) struct Progress {
     pub offsets: HashMap<Partition, Offset>,
     /// The first dead letter of each entity.
     pub waiting: HashMap<String, Version>,
@@ -26,7 +26,7 @@ pub struct Progress {
 impl Progress {
     /// The order matters: a dead letter is written before the offset passes it, and is skipped or
     /// deleted later. Rows must be read afterwards.
-    pub async fn read(
+    pub(super) async fn read(
         store: &dyn SqlStore,
         sink: &dyn Sink,
         view: &EntityType,
@@ -40,17 +40,17 @@ impl Progress {
         Ok(Progress { offsets, waiting, skipped })
     }
 
-    pub fn offset(&self, partition: &Partition) -> u64 {
+    pub(super) fn offset(&self, partition: &Partition) -> u64 {
         self.offsets.get(partition).map_or(0, |offset| offset.event_id)
     }
 
     /// Whether the updater is done with this event of the source.
-    pub fn has_passed(&self, source: &str, entry: &Entry) -> bool {
+    pub(super) fn has_passed(&self, source: &str, entry: &Entry) -> bool {
         entry.event().event_id <= self.offset(&entry.partition)
             && self.waiting.get(source).is_none_or(|first| entry.event().version < *first)
     }
 
-    pub fn is_skipped(&self, source: &str, version: Version) -> bool {
+    pub(super) fn is_skipped(&self, source: &str, version: Version) -> bool {
         !self.skipped.is_empty() && self.skipped.contains(&(source.to_owned(), version))
     }
 }

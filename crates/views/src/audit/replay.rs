@@ -1,12 +1,12 @@
 //! Computes the rows of a view in memory, from the log.
 
 use super::progress::Progress;
-use crate::rows::change::Change;
-use crate::rows::document::{Document, Sourced};
-use crate::updating::error::Stopped;
 use crate::code::mapper::sourced;
 use crate::code::module::Mapped;
 use crate::code::module::Module;
+use crate::rows::change::Change;
+use crate::rows::merge::{Document, Sourced};
+use crate::updating::error::Stopped;
 use quokka_core::{Event, Partition, SystemCommand, Version};
 use quokka_handler::{HandlerSet, system_commands};
 use quokka_storage::log::{Entry, Log, Sequence};
@@ -18,11 +18,11 @@ const EVENTS_MAX: usize = 1000;
 const BYTES_MAX: usize = 8 << 20;
 
 /// The rows in the sink by key, with `None` for a missing row.
-pub type Stored = BTreeMap<String, Option<Document>>;
+pub(super) type Stored = BTreeMap<String, Option<Document>>;
 
 /// The rows that follow from the log.
 #[derive(Default)]
-pub struct Expected {
+pub(super) struct Expected {
     pub rows: BTreeMap<String, Document>,
     /// The keys and sources whose rows may legitimately differ. The log does not record whether the
     /// view applied a skipped event, in which schema version it saw an event, or how far an erasure
@@ -33,7 +33,7 @@ pub struct Expected {
     pub failures: BTreeMap<String, (Version, String)>,
 }
 
-pub struct Replay<'r> {
+pub(super) struct Replay<'r> {
     pub log: &'r Log,
     pub module: &'r Module,
     pub migrators: &'r HandlerSet,
@@ -57,7 +57,7 @@ fn source_of(entry: &Entry) -> String {
 
 impl Replay<'_> {
     /// Replays each partition up to the given event id.
-    pub async fn run(&self, ends: &[(Partition, u64)]) -> Result<Expected, Stopped> {
+    pub(super) async fn run(&self, ends: &[(Partition, u64)]) -> Result<Expected, Stopped> {
         let mut expected = Expected::default();
         for (partition, end) in ends {
             let (removals, mut after) = (self.removals(partition, *end).await?, 0);
@@ -206,7 +206,7 @@ impl Replay<'_> {
 }
 
 /// The sources that have contributed to a row.
-pub fn contributors(row: Option<&Document>) -> BTreeSet<&String> {
+pub(super) fn contributors(row: Option<&Document>) -> BTreeSet<&String> {
     let sources = row.into_iter().flat_map(|row| &row.origin.sources);
     sources.filter(|(_, (_, time))| *time > 0).map(|(source, _)| source).collect()
 }

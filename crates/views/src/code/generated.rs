@@ -4,15 +4,15 @@
 //! accepts every state: a value that does not fit its column is `null` there, and intact in the
 //! state.
 
-use crate::rows::change::{Change, INDEXED_MAX};
-use crate::definition::Total;
-use crate::definition::{COLUMN_MAX, DATABASE, Definition, KEY};
-use crate::collection::documents::{self, COMMITTED_AT, ID, METADATA, SHAPE, STATE, VERSION};
 use super::module::{Map, Mapped, Module};
-use crate::offload::offload;
+use crate::collection::documents::{self, COMMITTED_AT, ID, METADATA, SHAPE, STATE, VERSION};
 use crate::collection::paths::Paths;
 use crate::collection::state_schema::{Allowed, StateSchema};
+use crate::definition::Total;
 use crate::definition::value::{Kind, Value};
+use crate::definition::{COLUMN_MAX, DATABASE, Definition, KEY};
+use crate::offload::offload;
+use crate::rows::change::{Change, INDEXED_MAX};
 use async_trait::async_trait;
 use quokka_core::ids::NAME_MAX;
 use quokka_core::{EntityType, Json, StoredEvent};

@@ -7,7 +7,7 @@ use std::path::Path;
 ///
 /// All sources of a view are stored with it, so only files whose names are mentioned are added.
 /// Errors in that directory are reported when the entity types are loaded.
-pub fn add_imported(sources: &mut Sources, views: &Path, entities: &Path) {
+pub(crate) fn add_imported(sources: &mut Sources, views: &Path, entities: &Path) {
     let others = Sources::read_also(entities, &|path| is_mentioned(sources, path));
     let (Some(relative_path), Ok(others)) = (relative_path(views, entities), others) else {
         return;

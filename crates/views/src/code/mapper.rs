@@ -2,10 +2,10 @@
 //! its type. A hand-written one sees a deletion only with `retain`. Otherwise that removes all
 //! contributions of the entity.
 
-use crate::rows::change::Change;
-use crate::rows::document::{Document, Sourced};
 use super::migrations::Migrations;
 use super::module::{Mapped, Module};
+use crate::rows::change::Change;
+use crate::rows::merge::{Document, Sourced};
 use quokka_core::{EntityId, EntityKey, EntityType, Event, EventOutcome, SystemCommand, Version};
 use quokka_engine::partition::Partitions;
 use quokka_handler::{HandlersUnavailable, system_commands};
@@ -79,7 +79,7 @@ fn unavailable(error: HandlersUnavailable) -> StoreError {
 impl Mapper<'_> {
     /// Maps a prefix of these accepted events: at least one, and all of them unless their changes
     /// use too much memory.
-    pub async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, StoreError> {
+    pub(crate) async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, StoreError> {
         self.map_up_to(entries, u32::MAX).await
     }
 
@@ -142,7 +142,7 @@ impl Mapper<'_> {
     /// For a sink without a source index: the keys of the rows that an entity may have changed, up
     /// to a version. It is unknown in which schema version the view saw an event, so the event is
     /// mapped in each one since its own.
-    pub async fn keys(
+    pub(crate) async fn keys(
         &self,
         entity: &EntityKey,
         since: Since,
@@ -170,7 +170,7 @@ impl Mapper<'_> {
     /// The next revision of a row, with only these sources, each up to its version. Whatever was
     /// changed up to the time `removed_until` is rebuilt from their events. If `map` no longer
     /// returns a change, the row can lose it, but never keeps one of another source.
-    pub async fn rebuild(
+    pub(crate) async fn rebuild(
         &self,
         before: &Document,
         sources: BTreeMap<String, (Version, i64)>,

@@ -25,12 +25,16 @@ struct StoredCode {
 }
 
 impl Migrations {
-    pub fn new(store: Arc<dyn Store>, partitions: Partitions, js: js::Options) -> Migrations {
+    pub(crate) fn new(
+        store: Arc<dyn Store>,
+        partitions: Partitions,
+        js: js::Options,
+    ) -> Migrations {
         Migrations { store, partitions, js, retired: Mutex::default() }
     }
 
     /// The handlers that have the type's active migrations, if there are any.
-    pub async fn of(
+    pub(crate) async fn of(
         &self,
         entity_type: &EntityType,
     ) -> Result<Option<Arc<dyn Handlers>>, StoreError> {

@@ -6,18 +6,20 @@
 //! cheaper than one command each. Only if it fails are the events mapped one by one, to find the
 //! cause.
 
-use crate::catalog::Code;
-use crate::rows::change::{self, Change};
-use crate::definition::{Definition, FIELDS, KnownNames};
-use crate::collection::documents;
 use super::imports;
+use crate::catalog::Code;
+use crate::collection::documents;
+use crate::definition::{Definition, FIELDS, KnownNames};
+use crate::rows::change::{self, Change};
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use quokka_core::{
     AfterRefusal, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, Failure,
     Invocation, Json, LoadedEntity, Outcome, Work,
 };
-use quokka_handler::js::{self, LoadError, Options, Problem, Sources, VIEWS_DIRECTORY as DIRECTORY};
+use quokka_handler::js::{
+    self, LoadError, Options, Problem, Sources, VIEWS_DIRECTORY as DIRECTORY,
+};
 use quokka_handler::{HandlerSet, Handlers, HandlersUnavailable};
 use quokka_storage::log::Entry;
 use serde_json::value::RawValue;
@@ -154,12 +156,16 @@ function copy(value) {{
 /// Reads the view modules in a directory, and what they import from the entities directory.
 pub async fn read_sources(directory: &Path, entities: Option<&Path>) -> Result<Sources, LoadError> {
     let (path, entities) = (directory.to_owned(), entities.map(Path::to_owned));
-    let read = tokio::task::spawn_blocking(move || read_with_imports(&path, entities.as_deref())).await;
+    let read =
+        tokio::task::spawn_blocking(move || read_with_imports(&path, entities.as_deref())).await;
     read.map_err(|error| LoadError::Process(error.to_string()))?.map_err(LoadError::Sources)
 }
 
 /// Like [`read_sources`], with blocking I/O.
-pub fn read_with_imports(directory: &Path, entities: Option<&Path>) -> Result<Sources, Vec<Problem>> {
+pub fn read_with_imports(
+    directory: &Path,
+    entities: Option<&Path>,
+) -> Result<Sources, Vec<Problem>> {
     let mut sources = Sources::read(directory)?;
     if let Some(entities) = entities {
         imports::add_imported(&mut sources, directory, entities);

@@ -1,9 +1,9 @@
 //! Views whose function is written in Rust. It runs in the server process, on blocking threads. A
 //! panic fails only that event.
 
-use crate::rows::change::{self, Change};
-use crate::definition::{Definition, KnownNames};
 use super::module::{Map, Mapped, Module, read_declaration};
+use crate::definition::{Definition, KnownNames};
+use crate::rows::change::{self, Change};
 use async_trait::async_trait;
 use quokka_core::{CommandName, EntityId, EntityType, Json, Version};
 use quokka_handler::HandlersUnavailable;

@@ -4,10 +4,10 @@
 //! metadata below, and fields of the state under their paths, such as `address.city`. The
 //! definition alone therefore says how to compute a row.
 
-use crate::definition::{Definition, KEY};
-use crate::rows::document::Document;
 use super::paths::Paths;
 use crate::definition::value::{Kind, Value};
+use crate::definition::{Definition, KEY};
+use crate::rows::merge::Document;
 use quokka_core::EntityType;
 
 /// Another name for the key in queries.

@@ -14,7 +14,7 @@ pub(crate) struct Paths {
 
 impl Paths {
     /// Each path is given by its keys.
-    pub fn new<'k>(paths: impl IntoIterator<Item = impl Iterator<Item = &'k str>>) -> Paths {
+    pub(crate) fn new<'k>(paths: impl IntoIterator<Item = impl Iterator<Item = &'k str>>) -> Paths {
         let mut children = vec![BTreeMap::new()];
         let mut child = |parent: usize, key: &str| {
             let next = children.len();
@@ -29,7 +29,7 @@ impl Paths {
     }
 
     /// The JSON of each field, in the order of the paths. A missing field is `null`.
-    pub fn extract<'s>(&self, state: &'s str) -> Vec<&'s str> {
+    pub(crate) fn extract<'s>(&self, state: &'s str) -> Vec<&'s str> {
         let mut values = vec!["null"; self.ends.len()];
         if !values.is_empty() {
             self.visit(0, state, 0, &mut values);

@@ -14,11 +14,11 @@ const VISITS_MAX: usize = 1000;
 const DEPTH_MAX: usize = 32;
 
 /// A parsed state schema.
-pub struct StateSchema(Value);
+pub(crate) struct StateSchema(Value);
 
 /// What a schema allows in a field, apart from `null`.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Allowed {
+pub(crate) enum Allowed {
     /// The field cannot exist. Holds the paths of those that are declared in its place.
     Nothing(BTreeSet<String>),
     /// Only `null`.
@@ -73,18 +73,18 @@ impl Allowed {
 
 impl StateSchema {
     /// Parses a schema. Without one, every field may hold anything.
-    pub fn new(schema: Option<&Json>) -> StateSchema {
+    pub(crate) fn new(schema: Option<&Json>) -> StateSchema {
         StateSchema(schema.and_then(|schema| schema.parse().ok()).unwrap_or(Value::Bool(true)))
     }
 
     /// What the field with this path may hold.
-    pub fn field(&self, name: &str) -> Allowed {
+    pub(crate) fn field(&self, name: &str) -> Allowed {
         let steps: Vec<&str> = documents::steps(name).collect();
         Lookup { root: &self.0, steps: &steps, visits: 0 }.visit(&self.0, 0, 0)
     }
 
     /// Whether the schema declares a top-level field of this name.
-    pub fn declares(&self, name: &str) -> bool {
+    pub(crate) fn declares(&self, name: &str) -> bool {
         self.0["properties"].get(name).is_some()
     }
 }

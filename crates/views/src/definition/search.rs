@@ -17,7 +17,7 @@ const BYTES_MAX: usize = 41;
 
 /// How search terms match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Matching {
+pub(crate) enum Matching {
     /// Whole words, with their accents.
     Words,
     /// Prefixes of words, ignoring accents.
@@ -31,7 +31,10 @@ enum Piece<'t> {
 }
 
 /// The tokens under which these strings are indexed.
-pub fn kept<'t>(texts: impl Iterator<Item = &'t str>, matching: Matching) -> BTreeSet<String> {
+pub(crate) fn kept<'t>(
+    texts: impl Iterator<Item = &'t str>,
+    matching: Matching,
+) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for text in texts.map(|text| folded(text, matching)) {
         for piece in pieces(&text) {
@@ -53,7 +56,7 @@ pub fn kept<'t>(texts: impl Iterator<Item = &'t str>, matching: Matching) -> BTr
 }
 
 /// The tokens that a row must have to match this search. A trailing `*` marks a prefix.
-pub fn wanted(text: &str, matching: Matching) -> Vec<String> {
+pub(crate) fn wanted(text: &str, matching: Matching) -> Vec<String> {
     let text = folded(text, matching);
     let words = pieces(&text).into_iter().flat_map(|piece| match piece {
         Piece::Word(word) if matching == Matching::Words => vec![plain(word)],

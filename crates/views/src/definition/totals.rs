@@ -1,7 +1,7 @@
 //! The `totals` of a view definition: aggregates that are stored with the rows.
 
-use super::{DATABASE, Definition, Fault, INDEX_COLUMNS_MAX, Total};
 use super::value::Kind;
+use super::{DATABASE, Definition, Fault, INDEX_COLUMNS_MAX, Total};
 use std::collections::BTreeSet;
 
 /// The most totals of a view, and the most sums of a total.

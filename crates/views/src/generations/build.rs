@@ -5,10 +5,10 @@
 //! data than before.
 
 use crate::catalog::{Generation, GenerationStatus};
-use crate::updating::error::Stopped;
 use crate::rows::journal::Journal;
-use crate::update_task::{PauseGuard, Progress, UpdateTask};
 use crate::sink::Sink;
+use crate::update_task::{PauseGuard, Progress, UpdateTask};
+use crate::updating::error::Stopped;
 use crate::updating::updater::{self, Updater};
 use crate::views::{LiveView, Views};
 use quokka_core::{EntityType, Partition};
@@ -61,7 +61,7 @@ enum Publication {
 
 /// Starts the task of a generation under the caller's `ServerPin`: after a change of the database
 /// server its writes fail, and the registry starts a new task.
-pub fn start(views: Views, view: EntityType, generation: Generation) -> UpdateTask {
+pub(crate) fn start(views: Views, view: EntityType, generation: Generation) -> UpdateTask {
     let (status, current_status) = watch::channel(generation.status);
     let (reason, stored_reason) = watch::channel(generation.reason.clone());
     let (reported, progress) = watch::channel(Progress::default());

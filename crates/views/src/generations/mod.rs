@@ -1,7 +1,7 @@
 //! Which generations of each view exist, which one readers see, and which this node updates.
 
-pub(crate) mod versions;
-pub(crate) mod stored_code;
-pub(crate) mod removal;
-pub(crate) mod registry;
 pub(crate) mod build;
+pub(crate) mod registry;
+pub(crate) mod removal;
+pub(crate) mod stored_code;
+pub(crate) mod versions;

@@ -1,12 +1,12 @@
 //! Tracks the generations of views: which exist, which are current, and which this node updates.
 
 use super::build;
+use super::versions::Arrival;
 use crate::catalog::{Catalog, Generation, GenerationStatus};
 use crate::code::migrations::Migrations;
 use crate::code::module::Module;
 use crate::query::slots::QuerySlots;
 use crate::sink::SinkError;
-use super::versions::Arrival;
 use crate::views::{Inner, LiveView, Modules, Parts, Views};
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;

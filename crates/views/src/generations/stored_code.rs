@@ -1,11 +1,11 @@
 //! Finds the code of a generation: this node's own, or the code that another node has stored.
 
 use crate::catalog::Generation;
-use crate::updating::error::Stopped;
-use crate::code::module::{Module, load};
-use crate::views::Views;
-use crate::collection::documents;
 use crate::code::generated;
+use crate::code::module::{Module, load};
+use crate::collection::documents;
+use crate::updating::error::Stopped;
+use crate::views::Views;
 use quokka_core::EntityType;
 use quokka_handler::js::Sources;
 use std::sync::Arc;

@@ -5,8 +5,8 @@
 //! The node then runs the code in the catalog.
 
 use crate::catalog::{Code, Generation, GenerationStatus};
-use crate::collection::documents;
 use crate::code::module::Module;
+use crate::collection::documents;
 use crate::views::{Modules, Views};
 use quokka_core::{EntityType, HandlerVersion};
 use quokka_handler::HandlerSet;

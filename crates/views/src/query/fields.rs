@@ -4,14 +4,14 @@
 //! path in the state. Such a path becomes a virtual column after the stored ones, which only a scan
 //! can compute.
 
-use crate::rows::change::INDEXED_MAX;
-use crate::definition::{Definition, KEY};
-use crate::rows::document::Document;
 use crate::collection::documents;
 use crate::collection::paths::Paths;
-use crate::sink::query::Field;
 use crate::collection::state_schema::{Allowed, StateSchema};
 use crate::definition::value::{Kind, Value};
+use crate::definition::{Definition, KEY};
+use crate::rows::change::INDEXED_MAX;
+use crate::rows::merge::Document;
+use crate::sink::query::Field;
 use quokka_core::Json;
 use std::sync::{Arc, OnceLock};
 
@@ -187,7 +187,7 @@ pub(crate) struct VirtualColumns {
 impl VirtualColumns {
     /// Appends them to a row, and returns the size of their JSON. Nested fields overlap, so that
     /// can be many times the size of the state. Returns `None` if it would exceed `bytes_max`.
-    pub fn append(&self, row: &mut Document, bytes_max: usize) -> Option<usize> {
+    pub(crate) fn append(&self, row: &mut Document, bytes_max: usize) -> Option<usize> {
         let state = self.state.map(|column| &row.values[column]);
         let state = if let Some(Value::Json(state)) = state { state } else { "null" };
         let mut fields = self.paths.extract(state);

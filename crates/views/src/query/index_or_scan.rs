@@ -1,12 +1,14 @@
 //! Runs a query: in the sink if it can serve all of it, and otherwise as a bounded scan.
 
-use crate::rows::document::Document;
 use super::fields::Fields;
+use super::scan::{self, Budget, Scan, ScanPage};
 use super::slots::Reads;
-use crate::sink::query::{self, Field, Filter, Group, GroupField, GroupOrdering, GroupQuery, Ordering, Plan, Query, Test};
-use super::scan::{self, Budget, ScanPage, Scan};
-use crate::sink::{Sink, SinkError};
 use crate::definition::value::{Kind, Value};
+use crate::rows::merge::Document;
+use crate::sink::query::{
+    self, Field, Filter, Group, GroupField, GroupOrdering, GroupQuery, Ordering, Plan, Query, Test,
+};
+use crate::sink::{Sink, SinkError};
 use std::sync::Arc;
 
 /// What a query selects, and how its result is arranged.

@@ -2,8 +2,8 @@
 //!
 //! The queries that a sink runs, and the choice of their index, are in [`crate::sink::query`].
 
-pub(crate) mod slots;
-pub mod scan;
-pub(crate) mod relevance;
-pub mod index_or_scan;
 pub mod fields;
+pub mod index_or_scan;
+pub(crate) mod relevance;
+pub mod scan;
+pub(crate) mod slots;

@@ -1,9 +1,9 @@
 //! Decides whether changed rows can affect a live query. If in doubt, they can.
 
 use crate::definition::Definition;
+use crate::definition::value::{Kind, Value};
 use crate::rows::journal::{Cell, Row};
 use crate::sink::query::{Field, Test};
-use crate::definition::value::{Kind, Value};
 use std::collections::HashMap;
 use std::ops::{Bound, RangeBounds};
 use tokio::sync::watch;
@@ -24,7 +24,11 @@ pub(crate) struct Relevance {
 
 impl Relevance {
     /// Ignores the tests that it cannot evaluate exactly as a sink does.
-    pub fn new(generation: u32, definition: &Definition, tests: &[(Field, Test)]) -> Relevance {
+    pub(crate) fn new(
+        generation: u32,
+        definition: &Definition,
+        tests: &[(Field, Test)],
+    ) -> Relevance {
         let mut relevance = Relevance { generation, ..Relevance::default() };
         for (field, test) in tests {
             let (at, kind) = match field {
@@ -83,11 +87,11 @@ pub(crate) struct ChangedRows<'r> {
 }
 
 impl<'r> ChangedRows<'r> {
-    pub fn new(generation: u32, rows: &'r [Row]) -> ChangedRows<'r> {
+    pub(crate) fn new(generation: u32, rows: &'r [Row]) -> ChangedRows<'r> {
         ChangedRows { generation, rows, by_column: HashMap::new() }
     }
 
-    pub fn may_affect(&mut self, query: &Relevance) -> bool {
+    pub(crate) fn may_affect(&mut self, query: &Relevance) -> bool {
         if query.generation != self.generation {
             return !self.rows.is_empty();
         }
@@ -111,8 +115,8 @@ const UNKNOWN: &Cell = &Cell::UNKNOWN;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rows::document::{Document, Sourced};
     use crate::rows::journal::Journal;
+    use crate::rows::merge::{Document, Sourced};
     use serde_json::json;
 
     fn document(name: Value, price: f64) -> Document {

@@ -10,12 +10,12 @@ mod compare;
 mod groups;
 mod plan;
 
-use crate::rows::document::Document;
 use super::fields::Fields;
+use crate::definition::value::Value;
 use crate::offload::offload;
+use crate::rows::merge::Document;
 use crate::sink::query::{Field, Filter, Group, GroupQuery, Index, Ordering, Plan, Query, Test};
 use crate::sink::{Sink, SinkError};
-use crate::definition::value::Value;
 use compare::{Condition, SortKey};
 use quokka_engine::partition::Partitions;
 use std::collections::{BTreeMap, HashSet};
@@ -100,7 +100,7 @@ fn weight_of(values: &[Value]) -> usize {
 
 impl Scan {
     /// Plans a scan. For groups, `order` has the grouping columns.
-    pub fn new(
+    pub(crate) fn new(
         fields: &Fields,
         filter: Filter,
         excluded: Vec<(Field, Value)>,
@@ -119,12 +119,12 @@ impl Scan {
         Scan { source: (filter, plan), conditions, sorted, keys, advice }
     }
 
-    pub fn order(&self) -> &[Ordering] {
+    pub(crate) fn order(&self) -> &[Ordering] {
         self.sorted.as_ref().unwrap_or(&self.source.1.order)
     }
 
     /// Whether its candidates are at most one page of rows with listed keys.
-    pub fn is_by_keys(&self) -> bool {
+    pub(crate) fn is_by_keys(&self) -> bool {
         let (filter, plan) = &self.source;
         let lists = |test: &_| match test {
             (Field::Key, Test::OneOf(keys)) => keys.len() <= PAGE,
@@ -134,11 +134,11 @@ impl Scan {
     }
 
     /// What would make the scan unnecessary, or smaller.
-    pub fn advice(&self) -> &str {
+    pub(crate) fn advice(&self) -> &str {
         &self.advice
     }
 
-    pub async fn rows(
+    pub(crate) async fn rows(
         &self,
         fields: &Fields,
         sink: &dyn Sink,
@@ -178,7 +178,7 @@ impl Scan {
         Ok(first.finish(scanned))
     }
 
-    pub async fn groups(
+    pub(crate) async fn groups(
         &self,
         fields: &Fields,
         sink: &dyn Sink,

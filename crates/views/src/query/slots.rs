@@ -21,7 +21,7 @@ pub enum Reads {
 }
 
 /// The query slots of a node.
-pub struct QuerySlots {
+pub(crate) struct QuerySlots {
     all: Semaphore,
     large: Semaphore,
 }
@@ -40,7 +40,7 @@ impl Default for QuerySlots {
 
 impl QuerySlots {
     /// Waits for a slot. Returns `None` on timeout.
-    pub async fn take(&self, reads: Reads) -> Option<QuerySlot<'_>> {
+    pub(crate) async fn take(&self, reads: Reads) -> Option<QuerySlot<'_>> {
         let take = async {
             let among_large = match reads {
                 Reads::Page => None,

@@ -4,7 +4,7 @@
 //! The journal is kept in memory, and only while it has readers. It may have gaps, but each reader
 //! learns of them, and must then assume that every row has changed.
 
-use super::document::Document;
+use super::merge::Document;
 use crate::definition::value::Value;
 use parking_lot::Mutex;
 use quokka_core::EntityType;
@@ -31,9 +31,9 @@ pub(crate) enum Cell {
 }
 
 impl Cell {
-    pub const UNKNOWN: Cell = Cell::Unknown([]);
+    pub(crate) const UNKNOWN: Cell = Cell::Unknown([]);
 
-    pub fn of(value: &Value) -> Cell {
+    pub(crate) fn of(value: &Value) -> Cell {
         match value {
             Value::Null => Cell::Null,
             Value::Integer(number) | Value::Time(number) => Cell::Integer(*number),
@@ -92,12 +92,12 @@ struct State {
 }
 
 impl Journal {
-    pub fn new() -> Journal {
+    pub(crate) fn new() -> Journal {
         let end = Cursor { journal: rand::random(), next: 0 };
         Journal(Mutex::new(State { end, rows: VecDeque::new(), bytes: 0, read_at: None }))
     }
 
-    pub fn since(&self, cursor: Option<Cursor>) -> Changes {
+    pub(crate) fn since(&self, cursor: Option<Cursor>) -> Changes {
         let mut state = self.0.lock();
         state.read_at = Some(Instant::now());
         let rows = cursor.filter(|it| it.journal == state.end.journal).and_then(|cursor| {
@@ -109,14 +109,14 @@ impl Journal {
     }
 
     /// Records that unknown rows have changed.
-    pub fn add_gap(&self) {
+    pub(crate) fn add_gap(&self) {
         let mut state = self.0.lock();
         (state.rows, state.bytes) = Default::default();
         state.end.next += 1;
     }
 
     /// Drops old rows, which may belong to an entity that is erased by now.
-    pub fn trim(&self) {
+    pub(crate) fn trim(&self) {
         let state = &mut *self.0.lock();
         while let Some((at, row)) = state.rows.front()
             && (state.bytes > BYTES_MAX || at.elapsed() > KEPT_FOR)
@@ -127,7 +127,7 @@ impl Journal {
     }
 
     /// Begins to record a write.
-    pub fn record(&self) -> Recording<'_> {
+    pub(crate) fn record(&self) -> Recording<'_> {
         let has_readers = self.0.lock().read_at.is_some_and(|at| at.elapsed() < KEPT_FOR);
         Recording {
             journal: Some(self),
@@ -150,7 +150,7 @@ pub(crate) struct Recording<'j> {
 }
 
 impl Recording<'_> {
-    pub fn add(&mut self, document: &Document) {
+    pub(crate) fn add(&mut self, document: &Document) {
         self.is_used = true;
         if let Some(rows) = self.rows.as_mut().filter(|_| document.exists()) {
             let key = Cell::Text(document.key.clone());
@@ -164,7 +164,7 @@ impl Recording<'_> {
     }
 
     /// Call this if another writer has already made a change, so that the old values are unknown.
-    pub fn add_gap(&mut self) {
+    pub(crate) fn add_gap(&mut self) {
         (self.rows, self.is_used) = (None, true);
     }
 }

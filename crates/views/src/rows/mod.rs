@@ -1,5 +1,5 @@
-//! The rows of a view: the changes that `map` returns, how they are merged, and which changed lately.
+//! The rows of a view: the changes that `map` returns, how they are merged, and a journal.
 
-pub(crate) mod journal;
-pub mod document;
 pub mod change;
+pub(crate) mod journal;
+pub mod merge;

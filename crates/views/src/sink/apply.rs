@@ -1,8 +1,8 @@
 //! Applies changes to any sink: read the rows, merge, and write them back with optimistic locking.
 
 use super::contract::{Contribution, Read, Sink, SinkError, Written};
-use crate::rows::document::{Document, Origin, Sourced};
 use crate::rows::journal::Recording;
+use crate::rows::merge::{Document, Origin, Sourced};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 /// The most rows that are written at once.

@@ -19,19 +19,19 @@ pub use extremes::{
     the_smallest_number_is_not_nothing,
 };
 pub use groups::{
-    a_restriction_hides_other_documents, groups_are_ordered_by_their_figures, groups_have_aggregates,
-    sums_do_not_overflow,
+    a_restriction_hides_other_documents, groups_are_ordered_by_their_figures,
+    groups_have_aggregates, sums_do_not_overflow,
 };
 pub use sources::the_source_index_finds_the_rows_of_an_entity;
 
 use super::database::Database;
 use super::{Documents, Offset, Sink, SinkFactory, apply};
 use crate::catalog::Catalog;
-use crate::rows::change::Change;
 use crate::definition::Definition;
-use crate::rows::document::{Document, Sourced};
-use crate::sink::query::{Field, Filter, Ordering, Query, Test, plan, words};
 use crate::definition::value::Value;
+use crate::rows::change::Change;
+use crate::rows::merge::{Document, Sourced};
+use crate::sink::query::{Field, Filter, Ordering, Query, Test, plan, words};
 use futures_util::future::BoxFuture;
 use quokka_core::{EntityType, Partition, ShardId};
 use quokka_storage::store::Store;
@@ -440,11 +440,7 @@ pub async fn documents_are_found_by_what_they_hold(make: Make) {
         (vec![("name", Test::Equal(text("bob")))], vec!["-size"], "1 7 2"),
         (vec![("name", Test::Equal(text("bob"))), ("size", above(all(10), false))], vec![], "1"),
         (vec![("name", Test::Equal(text("bob "))), ("size", above(all(0), true))], vec![], ""),
-        (
-            vec![("size", above(all(10), true)), ("size", below(all(20), true))],
-            vec![],
-            "2 4 7 3",
-        ),
+        (vec![("size", above(all(10), true)), ("size", below(all(20), true))], vec![], "2 4 7 3"),
         (vec![("size", below(all(10), false))], vec!["-size"], "6 5"),
         (
             vec![("name", Test::OneOf(vec![text("alice"), text("bobby"), text("nobody")]))],

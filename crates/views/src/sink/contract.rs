@@ -1,7 +1,7 @@
 //! The `Sink` trait and its contract.
 
 use crate::definition::Definition;
-use crate::rows::document::Document;
+use crate::rows::merge::Document;
 use crate::sink::query::{Field, Group, GroupQuery, Query, Test};
 use async_trait::async_trait;
 use quokka_core::{EntityType, Partition, ShardId};

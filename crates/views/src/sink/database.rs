@@ -15,12 +15,12 @@ mod writes;
 pub(crate) use source_index::drop_orphaned_indexes;
 
 use super::{Documents, Groups, Offset, Read, Sink, SinkError, SourceIndex, Written};
-use crate::definition::{Definition, KEY};
-use crate::rows::document::Document;
 use crate::collection::documents;
-use crate::offload::offload;
-use crate::sink::query::{Field, Filter, GroupQuery, Index, Ordering, Plan, Query, Test};
 use crate::definition::value::{Kind, Value};
+use crate::definition::{Definition, KEY};
+use crate::offload::offload;
+use crate::rows::merge::Document;
+use crate::sink::query::{Field, Filter, GroupQuery, Index, Ordering, Plan, Query, Test};
 use async_trait::async_trait;
 use pagination::CursorKey;
 use quokka_core::{EntityType, Partition, ShardId};

@@ -17,7 +17,7 @@ use super::{
     Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, SourceIndex, Written,
 };
 use crate::definition::Definition;
-use crate::rows::document::Document;
+use crate::rows::merge::Document;
 use crate::sink::query::{Field, GroupQuery, Ordering, Query, Test};
 use async_trait::async_trait;
 use documents::Hit;

@@ -27,7 +27,7 @@ pub(crate) struct Fence {
 }
 
 impl Fence {
-    pub async fn load(store: &dyn SqlStore) -> Result<Fence, StoreError> {
+    pub(crate) async fn load(store: &dyn SqlStore) -> Result<Fence, StoreError> {
         // In this order, because an erasure stores its step before it raises the number.
         let number = number(store).await?;
         let unfinished = erasures::unfinished(store).await?.into_iter();

@@ -2,16 +2,16 @@
 //!
 //! A sink stores rows with their sources and revisions, and accepts a write only if the revision
 //! that was read is current. [`apply`] does the rest, so all sinks share one merge rule
-//! ([`super::rows::document`]). A sink also stores the view's offsets next to the rows, so if it loses
+//! ([`super::rows::merge`]). A sink also stores the view's offsets next to the rows, so if it loses
 //! its newest writes in a crash, it loses the offsets that cover them too.
 
-pub(crate) mod fence;
-pub mod query;
 mod apply;
 pub mod conformance;
 mod contract;
 pub mod database;
 pub mod elasticsearch;
+pub(crate) mod fence;
+pub mod query;
 pub mod redis;
 mod source_index;
 

@@ -1,8 +1,8 @@
 //! Queries on the rows of a view, and the planner that chooses an index.
 
-use crate::definition::{Definition, INDEX_COLUMNS_MAX, INDEXES_MAX, KEY};
 use crate::definition::search;
 use crate::definition::value::{Kind, Value};
+use crate::definition::{Definition, INDEX_COLUMNS_MAX, INDEXES_MAX, KEY};
 use std::collections::BTreeMap;
 
 /// A field of a row that a query refers to.

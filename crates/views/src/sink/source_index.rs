@@ -9,7 +9,7 @@
 //! view, an updater fills it from the origins of the rows, and an erasure searches those origins.
 
 use super::contract::{Contribution, Scanned, SinkError, SourceIndex};
-use crate::rows::document::{Document, Origin};
+use crate::rows::merge::{Document, Origin};
 use quokka_core::Partition;
 use std::collections::BTreeSet;
 

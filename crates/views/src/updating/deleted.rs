@@ -3,9 +3,9 @@
 //! Each row that such an entity has changed is rebuilt from its other sources, and from the
 //! entity's events since it was recreated. This is idempotent, and may run after later events.
 
-use crate::rows::document::Document;
-use crate::rows::journal::Recording;
 use crate::code::mapper::{Mapper, Since};
+use crate::rows::journal::Recording;
+use crate::rows::merge::Document;
 use crate::sink::{Read, Sink};
 use futures_util::future::try_join_all;
 use quokka_core::{EntityKey, Version};

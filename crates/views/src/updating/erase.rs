@@ -4,14 +4,14 @@
 //! row that only this entity contributed to is removed. A row with other sources is rebuilt from
 //! their events.
 
-use crate::catalog::{Generation, GenerationStatus};
 use super::error::Stopped;
-use crate::sink::fence;
+use super::remove_source::{remove_entries, remove_source};
+use crate::catalog::{Generation, GenerationStatus};
 use crate::code::mapper::{Mapper, Since};
 use crate::code::module::Module;
-use super::remove_source::{remove_entries, remove_source};
 use crate::sink::Sink;
 use crate::sink::database::drop_orphaned_indexes;
+use crate::sink::fence;
 use crate::views::Views;
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, Version};
 use quokka_storage::store::StoreError;

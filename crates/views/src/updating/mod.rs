@@ -1,8 +1,8 @@
 //! Applies events to the rows of one generation, and removes deleted and erased entities.
 
-pub(crate) mod updater;
-pub(crate) mod remove_source;
-pub(crate) mod error;
-pub(crate) mod erase;
-pub(crate) mod deleted;
 pub(crate) mod dead_letters;
+pub(crate) mod deleted;
+pub(crate) mod erase;
+pub(crate) mod error;
+pub(crate) mod remove_source;
+pub(crate) mod updater;

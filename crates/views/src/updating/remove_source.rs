@@ -1,8 +1,8 @@
 //! Rebuilds rows without an entity that is being erased.
 
 use super::error::Stopped;
-use crate::sink::fence::Fence;
 use crate::code::mapper::Mapper;
+use crate::sink::fence::Fence;
 use crate::sink::{Read, Sink};
 use quokka_core::EntityKey;
 use quokka_storage::store::SqlStore;

@@ -1,26 +1,27 @@
 //! Brings one generation of a view up to date by reading the log from its offsets.
 //!
 //! Events are applied at least once: offsets are saved after the rows that they cover, and applying
-//! an event is idempotent ([`crate::rows::document`]). An event that fails becomes a dead letter,
+//! an event is idempotent ([`crate::rows::merge`]). An event that fails becomes a dead letter,
 //! together with all later events of its entity, before the offset passes it. Every event is
 //! therefore applied, a dead letter, or beyond the offset. Correctness does not depend on a single
 //! updater: a second one only duplicates work.
 
 mod erasures;
 mod indexing;
+mod reading;
 mod retries;
 mod seed;
 
-use crate::catalog::{Catalog, DeadLetter};
-use crate::definition::Definition;
 use super::deleted;
-use crate::rows::document::{CROWDED, Sourced};
 use super::error::{STUCK_MAX, Stopped};
-use crate::sink::fence::Fence;
-use crate::rows::journal::Journal;
+use crate::catalog::{Catalog, DeadLetter};
 use crate::code::mapper::{Mapper, sourced};
 use crate::code::migrations::Migrations;
 use crate::code::module::Module;
+use crate::definition::Definition;
+use crate::rows::journal::Journal;
+use crate::rows::merge::{CROWDED, Sourced};
+use crate::sink::fence::Fence;
 use crate::sink::{self, Offset, Sink};
 use crate::views::LiveView;
 use indexing::Indexing;
@@ -29,6 +30,7 @@ use quokka_engine::partition::Partitions;
 use quokka_platform::clock::now_micros;
 use quokka_storage::log::{self, Entry, Tail};
 use quokka_storage::store::{Store, StoreError};
+use reading::{Batch, check_length};
 use retries::RetryScan;
 use seed::Seed;
 use sha2::{Digest, Sha256};
@@ -49,7 +51,7 @@ const WAITING_MAX: usize = 250_000;
 const FAILOVER_MIN: Duration = Duration::from_millis(100);
 
 /// The dependencies of an updater.
-pub struct Parts {
+pub(crate) struct Parts {
     pub module: Arc<Module>,
     pub generation: u32,
     pub sink: Arc<dyn Sink>,
@@ -64,7 +66,7 @@ pub struct Parts {
 }
 
 /// Updates one generation of a view.
-pub struct Updater {
+pub(crate) struct Updater {
     parts: Parts,
     types: Vec<EntityType>,
     offsets: HashMap<Partition, Offset>,
@@ -95,6 +97,8 @@ pub struct Updater {
     applied: HashMap<(EntityKey, Version), Instant>,
     /// The partition at which the next step starts, so that a busy one cannot starve the others.
     turn: usize,
+    /// The events after the offsets, if they were read during the previous write.
+    ahead: Option<Batch>,
     /// Taken before anything was compared with the log.
     read_start: log::ReadStart,
     /// Changes whenever the log has lost events: see [`fingerprint`].
@@ -126,7 +130,7 @@ fn fingerprint(StoredEvent { event, committed_at }: &StoredEvent, restored: u64)
 
 impl Updater {
     /// Resumes from the saved offsets. The tail must already follow the source types.
-    pub async fn new(parts: Parts) -> Result<Updater, Stopped> {
+    pub(crate) async fn new(parts: Parts) -> Result<Updater, Stopped> {
         parts.sink.prepare().await?;
         let fence = Fence::load(&*parts.store).await?;
         let mut offsets = parts.sink.offsets().await?;
@@ -194,6 +198,7 @@ impl Updater {
             skipped,
             applied: HashMap::new(),
             turn: 0,
+            ahead: None,
             read_start,
             restored,
             seed,
@@ -202,7 +207,7 @@ impl Updater {
     }
 
     /// The number of unapplied events, and their approximate age.
-    pub fn lag(&self) -> (u64, Duration) {
+    pub(crate) fn lag(&self) -> (u64, Duration) {
         let events = self.behind().iter().map(|(_, after, head)| head - after).sum();
         let age =
             Duration::from_micros(u64::try_from(now_micros() - self.newest_at).unwrap_or_default());
@@ -210,22 +215,22 @@ impl Updater {
     }
 
     /// How many events failed, or are blocked by one that failed.
-    pub fn dead_letters(&self) -> u64 {
+    pub(crate) fn dead_letters(&self) -> u64 {
         self.dead_letters
     }
 
     /// Whether it is still copying the newest states, so that rows are missing.
-    pub fn is_seeding(&self) -> bool {
+    pub(crate) fn is_seeding(&self) -> bool {
         self.seed.is_some()
     }
 
     /// The entities with dead letters.
-    pub fn waiting(&self) -> &HashSet<EntityKey> {
+    pub(crate) fn waiting(&self) -> &HashSet<EntityKey> {
         &self.waiting
     }
 
     /// The last applied event of each partition.
-    pub fn reached(&self) -> HashMap<Partition, u64> {
+    pub(crate) fn reached(&self) -> HashMap<Partition, u64> {
         self.offsets
             .iter()
             .map(|(partition, offset)| (partition.clone(), offset.event_id))
@@ -234,7 +239,7 @@ impl Updater {
 
     /// Applies the next events. Returns 0 if it is idle. Fails if the log has lost events, so that
     /// a new updater can revalidate the offsets.
-    pub async fn step(&mut self) -> Result<usize, Stopped> {
+    pub(crate) async fn step(&mut self) -> Result<usize, Stopped> {
         let mut stepped = self.apply_next().await;
         while stepped.is_err() && matches!(self.reload_fence().await, Ok(true)) {
             stepped = self.apply_next().await;
@@ -258,20 +263,21 @@ impl Updater {
         if self.is_seeding() {
             return self.seed_next().await;
         }
-        let (before, started) = (self.parts.tail.log().read_start(), Instant::now());
-        let entries = self.read().await?;
+        let Batch { entries, read_start: before, started, .. } = self.read().await?;
         let is_deletion = |entry: &Arc<Entry>| self.parts.module.is_undone_by(entry.event());
         if is_indexing && (entries.is_empty() || entries.iter().any(is_deletion)) {
             return Ok(1);
         }
         if !entries.is_empty() {
-            let letters = self.apply(self.to_apply(&entries)).await?;
+            let newest: HashMap<&Partition, &Arc<Entry>> =
+                entries.iter().map(|entry| (&entry.partition, entry)).collect();
+            let (letters, ahead) =
+                tokio::join!(self.apply(self.to_apply(&entries)), self.read_ahead(&newest));
+            let letters = letters?;
             self.retry_superseded(&entries).await?;
             self.add_dead_letters(&letters).await?;
             self.newest_at =
                 entries.iter().map(|entry| entry.stored.committed_at).max().unwrap_or_default();
-            let newest: HashMap<&Partition, &Arc<Entry>> =
-                entries.iter().map(|entry| (&entry.partition, entry)).collect();
             for (partition, entry) in newest {
                 self.offsets.insert(
                     partition.clone(),
@@ -282,6 +288,7 @@ impl Updater {
                 );
                 self.unsaved.insert(partition.clone());
             }
+            self.ahead = ahead;
             if started.elapsed() >= FAILOVER_MIN || self.parts.tail.log().read_start() != before {
                 self.check_log(&entries).await?;
             }
@@ -309,7 +316,7 @@ impl Updater {
 
     /// Saves the offsets. Fails if the sink has lost earlier offsets, because the new ones would
     /// cover rows that are gone.
-    pub async fn save(&mut self) -> Result<(), Stopped> {
+    pub(crate) async fn save(&mut self) -> Result<(), Stopped> {
         if self.parts.sink.can_lose_writes() {
             let stored = self.parts.sink.offsets().await?;
             let is_lost = |(partition, saved): (&Partition, &Offset)| {
@@ -339,86 +346,16 @@ impl Updater {
         Ok(())
     }
 
-    /// Reads the next events. For a sync view, the events of a bundle are read together, provided
-    /// that they are at the end of the log.
-    async fn read(&mut self) -> Result<Vec<Arc<Entry>>, Stopped> {
-        let entries = self.read_next().await?;
-        if !self.parts.module.definition.sync
-            || entries.len() >= EVENTS_MAX
-            || !has_part_of_bundle(&entries)
-        {
-            return Ok(entries);
-        }
-        // The rest may have been committed after this node last polled its partition.
-        self.parts.tail.refresh().await?;
-        self.read_next().await
-    }
-
-    /// Reads the next events of all partitions, in order within each. An unreadable partition does
-    /// not block the others.
-    async fn read_next(&mut self) -> Result<Vec<Arc<Entry>>, Stopped> {
-        check_length(&self.parts.tail, &self.offsets)?;
-        let mut behind = self.behind();
-        if behind.is_empty() {
-            return Ok(Vec::new());
-        }
-        self.turn = (self.turn + 1) % behind.len();
-        behind.rotate_left(self.turn);
-        let (mut entries, mut bytes) = (Vec::new(), 0);
-        for (partition, after, head) in behind {
-            if entries.len() >= EVENTS_MAX || bytes >= BYTES_MAX {
-                break;
-            }
-            match self
-                .parts
-                .tail
-                .read(&partition, (after, head), EVENTS_MAX - entries.len(), BYTES_MAX - bytes)
-                .await
-            {
-                Ok(read) => {
-                    self.unreadable.remove(&partition);
-                    bytes += read.iter().map(|entry| entry.weight()).sum::<usize>();
-                    entries.extend(read);
-                }
-                Err(StoreError::Corrupt(reason)) => {
-                    if self.unreadable.insert(partition.clone()) {
-                        tracing::error!(%partition, reason, view = %self.parts.module.name, "a view cannot follow a partition");
-                    }
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(entries)
-    }
-
-    /// The partitions with unapplied events, each with its offset and its last event id.
-    fn behind(&self) -> Vec<(Partition, u64, u64)> {
-        let tail = &self.parts.tail;
-        let shards = usize::from(tail.log().shards().get());
-        let mut behind = Vec::new();
-        for entity_type in &self.types {
-            for (shard, head) in tail.recent().heads(entity_type, shards).into_iter().enumerate() {
-                let partition =
-                    Partition { entity_type: entity_type.clone(), shard: ShardId(shard as u16) };
-                let after = self.offsets.get(&partition).map_or(0, |offset| offset.event_id);
-                if after < head {
-                    behind.push((partition, after, head));
-                }
-            }
-        }
-        behind
-    }
-
     /// The events that change the view. For a generated view, only the last one of each entity.
     fn to_apply(&self, entries: &[Arc<Entry>]) -> Vec<Arc<Entry>> {
-        let (module, mut met) = (&self.parts.module, HashSet::new());
-        let newest_first = entries.iter().rev().filter(|entry| {
-            module.applies(entry.event())
-                && (!module.is_generated() || met.insert(&entry.event().entity_id))
-        });
-        let mut found: Vec<Arc<Entry>> = newest_first.cloned().collect();
-        found.reverse();
-        found
+        let module = &self.parts.module;
+        let newest_first = entries.iter().rev().filter(|entry| module.applies(entry.event()));
+        let mut found: Vec<&Arc<Entry>> = newest_first.collect();
+        if module.is_generated() {
+            let mut entities = HashSet::new();
+            found.retain(|entry| entities.insert(&entry.event().entity_id));
+        }
+        found.into_iter().rev().cloned().collect()
     }
 
     /// Applies events, except those that wait for a dead letter; returns the new dead letters.
@@ -598,19 +535,8 @@ impl Updater {
     }
 }
 
-/// Whether the entries contain only part of some bundle.
-fn has_part_of_bundle(entries: &[Arc<Entry>]) -> bool {
-    let mut counts: HashMap<&str, (u32, u32)> = HashMap::new();
-    for part in entries.iter().filter_map(|entry| entry.event().bundle.as_ref()) {
-        let (count, size) = counts.entry(&part.id.0).or_default();
-        *count += 1;
-        *size = part.size;
-    }
-    counts.values().any(|(count, size)| count < size)
-}
-
 /// The source types of a view.
-pub fn types_of(definition: &Definition) -> Vec<EntityType> {
+pub(crate) fn types_of(definition: &Definition) -> Vec<EntityType> {
     definition
         .from
         .iter()
@@ -618,17 +544,6 @@ pub fn types_of(definition: &Definition) -> Vec<EntityType> {
         .collect::<BTreeSet<_>>()
         .into_iter()
         .collect()
-}
-
-/// Fails if the log ends before an offset, which means that it was replaced.
-fn check_length(tail: &Tail, offsets: &HashMap<Partition, Offset>) -> Result<(), Stopped> {
-    let recent = tail.recent();
-    match offsets.iter().find(|(partition, offset)| recent.head(partition) < offset.event_id) {
-        Some((partition, offset)) => {
-            Err(Stopped::OtherLog(format!("{partition}, event {}", offset.event_id)))
-        }
-        None => Ok(()),
-    }
 }
 
 fn entity_of(entry: &Entry) -> EntityKey {

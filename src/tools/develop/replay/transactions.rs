@@ -12,7 +12,7 @@ use anyhow::Context;
 use quokka_core::origin::Via;
 use quokka_core::transaction::{Finished, Root};
 use quokka_core::{CommandId, EntityKey, Event, EventOutcome, EventPosition, StoredEvent, Version};
-use quokka_storage::log::{BundleMember, VersionLookup, Sequence, When};
+use quokka_storage::log::{BundleMember, Sequence, VersionLookup, When};
 use quokka_storage::store::Content;
 use std::sync::atomic::{AtomicI64, Ordering};
 

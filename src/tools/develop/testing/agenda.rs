@@ -14,7 +14,7 @@ const LINKS_MAX: u32 = 1000;
 const RUNS_MAX: u32 = 10_000;
 
 #[derive(Default)]
-pub struct Agenda {
+pub(super) struct Agenda {
     pending: PendingTasks,
     /// For each call, the number of failed attempts and the reason for the last failure.
     failures: HashMap<TaskKey, (u32, String)>,
@@ -27,7 +27,7 @@ pub struct Agenda {
 
 impl Agenda {
     /// Applies the effects of a committed event.
-    pub fn receive(&mut self, entity: &EntityKey, event: &Event) {
+    pub(super) fn receive(&mut self, entity: &EntityKey, event: &Event) {
         let partition = Partition { entity_type: entity.entity_type.clone(), shard: ShardId(0) };
         let effects = Effects::of(&partition, std::slice::from_ref(event));
         effects.apply(&mut self.pending, event.handled_at);
@@ -47,13 +47,13 @@ impl Agenda {
     }
 
     /// Resets the counters that detect loops.
-    pub fn begin(&mut self) {
+    pub(super) fn begin(&mut self) {
         self.links.clear();
         self.runs.clear();
     }
 
     /// Returns the first task that is due by `end`. Fails if it is part of a loop.
-    pub fn next(&mut self, end: i64) -> anyhow::Result<Option<(TaskKey, Pending)>> {
+    pub(super) fn next(&mut self, end: i64) -> anyhow::Result<Option<(TaskKey, Pending)>> {
         let first = self.pending.iter().min_by_key(|(_, pending)| pending.due);
         let Some((task, pending)) = first.filter(|(_, pending)| pending.due <= end) else {
             return Ok(None);
@@ -75,21 +75,21 @@ impl Agenda {
     }
 
     /// Whether the task is still pending and has not been replaced.
-    pub fn has(&self, task: &TaskKey, expected: &Pending) -> bool {
+    pub(super) fn has(&self, task: &TaskKey, expected: &Pending) -> bool {
         self.pending.get(task) == Some(expected)
     }
 
-    pub fn attempts(&self, task: &TaskKey) -> u32 {
+    pub(super) fn attempts(&self, task: &TaskKey) -> u32 {
         self.failures.get(task).map_or(0, |(attempts, _)| *attempts)
     }
 
     /// Why the last attempt failed, or `None` before the first attempt.
-    pub fn reason(&self, task: &TaskKey) -> Option<&str> {
+    pub(super) fn reason(&self, task: &TaskKey) -> Option<&str> {
         self.failures.get(task).map(|(_, reason)| reason.as_str())
     }
 
     /// Schedules the retry of a call. If `due` is `None`, the call is stuck.
-    pub fn retry(&mut self, task: &TaskKey, failures: (u32, String), due: Option<i64>) {
+    pub(super) fn retry(&mut self, task: &TaskKey, failures: (u32, String), due: Option<i64>) {
         self.forget(task);
         self.failures.insert(task.clone(), failures);
         if let Some(pending) = self.pending.get_mut(task) {
@@ -98,13 +98,13 @@ impl Agenda {
     }
 
     /// Ends a task without an event.
-    pub fn remove(&mut self, task: &TaskKey) {
+    pub(super) fn remove(&mut self, task: &TaskKey) {
         self.forget(task);
         self.pending.remove(task);
     }
 
     /// Returns the pending tasks of an entity, by name.
-    pub fn of(&self, entity: &EntityKey) -> anyhow::Result<Value> {
+    pub(super) fn of(&self, entity: &EntityKey) -> anyhow::Result<Value> {
         let mut found = Map::new();
         for (task, pending) in self.pending.iter().filter(|(task, _)| task.entity == *entity) {
             let shown = json!({

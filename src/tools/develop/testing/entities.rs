@@ -17,7 +17,7 @@ struct Stored {
 }
 
 #[derive(Default)]
-pub struct Entities {
+pub(super) struct Entities {
     stored: HashMap<EntityKey, Stored>,
     holders: BTreeMap<EntityType, Holders>,
     /// The recorded events, without their states.
@@ -33,29 +33,29 @@ impl Entities {
         self.stored.get(key).cloned().unwrap_or_else(new)
     }
 
-    pub fn get(&self, key: &EntityKey) -> LoadedEntity {
+    pub(super) fn get(&self, key: &EntityKey) -> LoadedEntity {
         self.stored(key).entity
     }
 
     /// Whether the entity existed and was deleted.
-    pub fn is_deleted(&self, key: &EntityKey) -> bool {
+    pub(super) fn is_deleted(&self, key: &EntityKey) -> bool {
         let is_accepted = |((of, _), event): (&(EntityKey, _), &Event)| {
             of == key && event.outcome == EventOutcome::Accepted
         };
         self.get(key).state.is_none() && self.recorded.iter().any(is_accepted)
     }
 
-    pub fn recorded(&self, key: &EntityKey, command_id: &CommandId) -> Option<&Event> {
+    pub(super) fn recorded(&self, key: &EntityKey, command_id: &CommandId) -> Option<&Event> {
         self.recorded.get(&(key.clone(), command_id.clone()))
     }
 
     /// Whether another entity of its type holds a value.
-    pub fn is_taken(&self, key: &EntityKey, value: ValueHash) -> bool {
+    pub(super) fn is_taken(&self, key: &EntityKey, value: ValueHash) -> bool {
         let holder = self.holders.get(&key.entity_type).and_then(|holders| holders.get(&value));
         holder.is_some_and(|holder| *holder != key.entity_id)
     }
 
-    pub fn holders(&self) -> &BTreeMap<EntityType, Holders> {
+    pub(super) fn holders(&self) -> &BTreeMap<EntityType, Holders> {
         &self.holders
     }
 
@@ -68,7 +68,7 @@ impl Entities {
     }
 
     /// Appends the next version of an entity, and replaces its unique values if `values` is given.
-    pub fn append(
+    pub(super) fn append(
         &mut self,
         key: &EntityKey,
         code: &Description,
@@ -104,7 +104,10 @@ impl Entities {
     }
 
     /// Commits the uncommitted events, as a bundle if `bundle` is given.
-    pub fn commit(&mut self, bundle: Option<BundleId>) -> impl Iterator<Item = (EntityKey, Event)> {
+    pub(super) fn commit(
+        &mut self,
+        bundle: Option<BundleId>,
+    ) -> impl Iterator<Item = (EntityKey, Event)> {
         let size = self.open.len() as u32;
         (0..).zip(self.open.drain(..)).map(move |(index, (key, event, _))| {
             (
@@ -115,7 +118,7 @@ impl Entities {
     }
 
     /// Rolls back the uncommitted events.
-    pub fn take_back(&mut self) {
+    pub(super) fn take_back(&mut self) {
         while let Some((key, event, before)) = self.open.pop() {
             self.put(&key, before);
             self.recorded.remove(&(key, event.command_id));

@@ -7,5 +7,5 @@ mod runner;
 mod stage;
 mod views;
 
-pub use report::Report;
-pub use runner::{DIRECTORY, run};
+pub(crate) use report::Report;
+pub(crate) use runner::{DIRECTORY, run};

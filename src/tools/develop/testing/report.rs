@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 /// One test, or a file that could not be loaded.
-pub struct Case {
+pub(crate) struct Case {
     pub file: String,
     pub name: String,
     pub time: Duration,
@@ -15,7 +15,7 @@ pub struct Case {
 
 /// All results, grouped by file. Displays as the numbers of passed and failed tests.
 #[derive(Default)]
-pub struct Report {
+pub(crate) struct Report {
     pub cases: Vec<Case>,
     pub commands: u64,
 }
@@ -26,25 +26,25 @@ fn failed(cases: &[Case]) -> usize {
 
 impl Report {
     /// A report for an error that prevented all tests from running.
-    pub fn of_error(error: &anyhow::Error) -> Report {
+    pub(crate) fn of_error(error: &anyhow::Error) -> Report {
         let (file, name, failure) =
             ("modules".into(), "loading".into(), Some(format!("{error:#}")));
         Report { cases: vec![Case { file, name, time: Duration::ZERO, failure }], commands: 0 }
     }
 
-    pub fn failed(&self) -> usize {
+    pub(crate) fn failed(&self) -> usize {
         failed(&self.cases)
     }
 
     /// A paragraph for each test that failed.
-    pub fn failures(&self) -> String {
+    pub(crate) fn failures(&self) -> String {
         let paragraph = |Case { file, name, failure, .. }: &Case| {
             Some(format!("FAILED {file}: {name}\n  {}\n\n", failure.as_ref()?))
         };
         self.cases.iter().filter_map(paragraph).collect()
     }
 
-    pub fn junit(&self) -> String {
+    pub(crate) fn junit(&self) -> String {
         let totals = |cases: &[Case]| {
             let time: f64 = cases.iter().map(|case| case.time.as_secs_f64()).sum();
             format!(r#"tests="{}" failures="{}" time="{time:.3}""#, cases.len(), failed(cases))

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// The directory of tests, relative to that of the entity modules.
-pub const DIRECTORY: &str = "tests/";
+pub(crate) const DIRECTORY: &str = "tests/";
 /// The stack size for JavaScript and the native code that runs it.
 const THREAD_STACK: usize = 16 << 20;
 /// The maximum number of stack frames shown for a failure.
@@ -23,7 +23,7 @@ const LOCATIONS_MAX: usize = 4;
 
 /// Runs the tests whose names contain one of the filters, or all tests if there are no filters.
 /// Fails if the modules cannot be loaded.
-pub async fn run(
+pub(crate) async fn run(
     config: &Settings,
     filters: &[String],
     time_limit: Duration,

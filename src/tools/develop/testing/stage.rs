@@ -40,7 +40,7 @@ const UNSETTLED_MAX: usize = 2 << 20;
 const COMMAND_OVERHEAD: usize = 4 << 10;
 
 /// The code under test, and the state of the current test.
-pub struct World {
+pub(super) struct World {
     /// The number of commands sent by all tests.
     pub commands: u64,
     config: Settings,
@@ -129,7 +129,7 @@ impl Stage for World {
 }
 
 impl World {
-    pub fn load(config: &Settings) -> anyhow::Result<(World, Declared)> {
+    pub(super) fn load(config: &Settings) -> anyhow::Result<(World, Declared)> {
         let runtime = Rc::new(tokio::runtime::Builder::new_current_thread().enable_all().build()?);
         let options = again::with_more_time(project::options(config));
         let both =
@@ -309,7 +309,8 @@ impl World {
     /// Tasks and views see events only here, so a bundle that is rolled back does not affect them.
     fn commit(&mut self, bundle: Option<BundleId>) {
         let Test { entities, agenda, .. } = &mut self.test;
-        self.views.receive(entities.commit(bundle).inspect(|(key, event)| agenda.receive(key, event)));
+        self.views
+            .receive(entities.commit(bundle).inspect(|(key, event)| agenda.receive(key, event)));
     }
 
     /// Validates a command against the constraints of the open bundle, if there is one.

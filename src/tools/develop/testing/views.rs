@@ -9,8 +9,8 @@ use quokka_server::http::page_of;
 use quokka_server::server::store_options;
 use quokka_storage::log::Entry;
 use quokka_storage::store::{self, Store};
-use quokka_views::rows::document::{CROWDED, Sourced};
 use quokka_views::collection::documents::type_of;
+use quokka_views::rows::merge::{CROWDED, Sourced};
 use quokka_views::sink::database::Database;
 use quokka_views::sink::{Sink, apply};
 use quokka_views::{LiveView, Module};
@@ -18,7 +18,7 @@ use serde_json::value::RawValue;
 use std::sync::Arc;
 use tempfile::TempDir;
 
-pub struct Views {
+pub(super) struct Views {
     views: Vec<View>,
     /// Events that were not mapped yet.
     pending: Vec<Arc<Entry>>,
@@ -42,7 +42,7 @@ struct Page {
 }
 
 impl Views {
-    pub fn new(modules: Vec<Module>) -> Views {
+    pub(super) fn new(modules: Vec<Module>) -> Views {
         let view = |module| View { module, changes: Vec::new(), applied: None };
         Views {
             views: modules.into_iter().map(view).collect(),
@@ -52,12 +52,12 @@ impl Views {
         }
     }
 
-    pub fn forget(&mut self) {
+    pub(super) fn forget(&mut self) {
         self.pending.clear();
         self.views.iter_mut().for_each(|view| (view.changes, view.applied) = (Vec::new(), None));
     }
 
-    pub fn receive(&mut self, events: impl Iterator<Item = (EntityKey, Event)>) {
+    pub(super) fn receive(&mut self, events: impl Iterator<Item = (EntityKey, Event)>) {
         for (key, event) in events {
             let partition = Partition { entity_type: key.entity_type, shard: ShardId(0) };
             let stored = StoredEvent { committed_at: event.handled_at * 1000, event };
@@ -66,7 +66,7 @@ impl Views {
     }
 
     /// Maps all pending events. Fails on one that would be a dead letter on a server.
-    pub async fn follow(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn follow(&mut self) -> anyhow::Result<()> {
         let pending = std::mem::take(&mut self.pending);
         for View { module, changes, applied } in &mut self.views {
             let own = pending
@@ -107,7 +107,7 @@ impl Views {
 
     /// Returns all rows or groups that match a query, unless it has a `limit`. `schema` is the
     /// state schema, if the view is that of a type.
-    pub async fn find(
+    pub(super) async fn find(
         &mut self,
         config: &Settings,
         name: &str,

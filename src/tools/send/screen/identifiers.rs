@@ -26,7 +26,7 @@ static DATE: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// Fails on an id in scientific notation, because many numbers are rounded to the same string.
-pub fn check_id(id: &str) -> anyhow::Result<()> {
+pub(crate) fn check_id(id: &str) -> anyhow::Result<()> {
     ensure!(
         !SCIENTIFIC.is_match(id),
         "the id {id:?} is a number in scientific notation, so digits may be lost; export the ids \
@@ -42,7 +42,7 @@ struct Example {
 
 /// The evidence collected from the ids of one column.
 #[derive(Default)]
-pub struct IdColumn {
+pub(super) struct IdColumn {
     is_selection: bool,
     /// Among ids that are all digits, the shortest with a leading zero and the shortest without.
     padded: Option<Example>,
@@ -64,11 +64,11 @@ struct Tally {
 }
 
 impl IdColumn {
-    pub fn new(is_selection: bool) -> IdColumn {
+    pub(super) fn new(is_selection: bool) -> IdColumn {
         IdColumn { is_selection, ..IdColumn::default() }
     }
 
-    pub fn add(&mut self, line: u64, cell: &Cell) -> anyhow::Result<()> {
+    pub(super) fn add(&mut self, line: u64, cell: &Cell) -> anyhow::Result<()> {
         let id = cell.text.trim();
         check_id(id)?;
         if id.is_empty() || self.is_selection {
@@ -99,7 +99,7 @@ impl IdColumn {
         Ok(())
     }
 
-    pub fn finish(&self, name: &str) -> anyhow::Result<()> {
+    pub(super) fn finish(&self, name: &str) -> anyhow::Result<()> {
         let (Example { line, id }, cause) = if let (Some(short), Some(padded)) =
             (&self.unpadded, &self.padded)
             && short.id.len() < padded.id.len()

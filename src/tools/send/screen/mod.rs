@@ -10,5 +10,5 @@ mod pattern;
 mod rows;
 mod totals;
 
-pub use identifiers::check_id;
-pub use rows::Screen;
+pub(super) use identifiers::check_id;
+pub(super) use rows::Screen;

@@ -14,7 +14,7 @@ static DECIMAL_COMMA: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"^[+-]?[0-9]*,[0-9]+([eE][+-]?[0-9]+)?$"));
 
 /// One program writes all columns of a file in one locale, so they are compared with each other.
-pub struct Numbers {
+pub(super) struct Numbers {
     /// Spreadsheets use semicolons in the locales that have a decimal comma.
     has_semicolons: bool,
     /// The first number with a decimal comma, and its line.
@@ -27,12 +27,12 @@ pub struct Numbers {
 }
 
 impl Numbers {
-    pub fn new(delimiter: char) -> Numbers {
+    pub(super) fn new(delimiter: char) -> Numbers {
         let (comma, point, doubtful, has_points) = Default::default();
         Numbers { has_semicolons: delimiter == ';', comma, point, doubtful, has_points }
     }
 
-    pub fn add(&mut self, line: u64, text: &str, has_fractions: bool) -> anyhow::Result<()> {
+    pub(super) fn add(&mut self, line: u64, text: &str, has_fractions: bool) -> anyhow::Result<()> {
         self.has_points |= text.contains('.');
         if GROUPED.is_match(text) {
             let digits = text.replacen(['.', ','], "", 1);
@@ -56,7 +56,7 @@ impl Numbers {
         Ok(())
     }
 
-    pub fn finish(&self) -> anyhow::Result<()> {
+    pub(super) fn finish(&self) -> anyhow::Result<()> {
         match &self.doubtful {
             Some((line, text)) if self.comma.is_none() || self.has_points => {
                 bail!("line {line}: {}", ambiguous(text))

@@ -18,7 +18,7 @@ static ISO_DATE: LazyLock<Regex> = LazyLock::new(|| pattern("^[0-9]{4}-[0-9]{2}-
 static ROUNDED: LazyLock<Regex> = LazyLock::new(|| pattern(r"^[1-9]([.,][0-9]+)?E\+[1-9][0-9]$"));
 
 /// Checks the rows of one file in order, in constant memory.
-pub struct Screen {
+pub(crate) struct Screen {
     /// The columns that are sent, with their positions and names.
     columns: Vec<(usize, String, Kind)>,
     numbers: Numbers,
@@ -36,7 +36,7 @@ enum Kind {
 
 impl Screen {
     /// `ids` are the positions of the entity id and the command id.
-    pub fn new(
+    pub(crate) fn new(
         header: &Header,
         columns: &[Option<Column>],
         ids: [Option<usize>; 2],
@@ -59,7 +59,7 @@ impl Screen {
         Screen { columns: kinds, numbers: Numbers::new(header.delimiter), totals }
     }
 
-    pub fn add(&mut self, line: u64, cells: &[Cell]) -> anyhow::Result<()> {
+    pub(crate) fn add(&mut self, line: u64, cells: &[Cell]) -> anyhow::Result<()> {
         if let Some(totals) = &mut self.totals {
             totals.add(line, cells)?;
         }
@@ -85,7 +85,7 @@ impl Screen {
     }
 
     /// Runs the checks that need the whole file.
-    pub fn finish(&self) -> anyhow::Result<()> {
+    pub(crate) fn finish(&self) -> anyhow::Result<()> {
         self.totals.as_ref().map_or(Ok(()), Totals::finish)?;
         self.numbers.finish()?;
         self.columns.iter().try_for_each(|(_, name, kind)| match kind {

@@ -20,7 +20,7 @@ const ADDENDS_CERTAIN: u64 = 5;
 /// The rounding error allowed per row in a labelled total, because amounts are shown in cents.
 const ROUNDING: f64 = 0.0051;
 
-pub struct Totals {
+pub(super) struct Totals {
     /// The column of the entity id, or else the first one.
     key: usize,
     /// Whether all text is quoted, so that quotes around a label mean nothing.
@@ -49,7 +49,7 @@ struct Row {
 }
 
 impl Totals {
-    pub fn new(header: &Header, ids: [Option<usize>; 2]) -> Totals {
+    pub(super) fn new(header: &Header, ids: [Option<usize>; 2]) -> Totals {
         let sum = |at| Sum {
             is_id: ids.contains(&Some(at)),
             value: 0.0,
@@ -67,7 +67,7 @@ impl Totals {
         }
     }
 
-    pub fn add(&mut self, line: u64, cells: &[Cell]) -> anyhow::Result<()> {
+    pub(super) fn add(&mut self, line: u64, cells: &[Cell]) -> anyhow::Result<()> {
         let columns = cells.iter().zip(&self.columns);
         let numbers: Vec<_> =
             columns.map(|(cell, sum)| number(cell).filter(|_| !sum.is_id)).collect();
@@ -123,7 +123,7 @@ impl Totals {
         Ok(())
     }
 
-    pub fn finish(&self) -> anyhow::Result<()> {
+    pub(super) fn finish(&self) -> anyhow::Result<()> {
         let top = self.top.as_ref().filter(|(_, numbers)| {
             // The sums include the top row itself.
             let mut columns = self.columns.iter().zip(numbers);

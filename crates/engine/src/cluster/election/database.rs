@@ -50,8 +50,8 @@ impl DatabaseElection {
         candidacy: Candidacy,
     ) -> Result<Leadership, StoreError> {
         let now = Instant::now();
-        if let Some(ObservedLease { lease: Some(held), .. }) =
-            observed.take_if(|observed| observed.lease.as_ref().is_some_and(|lease| self.is_mine(lease)))
+        if let Some(ObservedLease { lease: Some(held), .. }) = observed
+            .take_if(|observed| observed.lease.as_ref().is_some_and(|lease| self.is_mine(lease)))
         {
             let next = Lease { beat: held.beat.wrapping_add(1), ..held.clone() };
             if self.store.swap_lease(Some(&held), &next).await? {

@@ -23,12 +23,12 @@ pub(super) struct ForwardedBundle {
 
 impl ForwardedBundle {
     /// The time by which the owner has timed out too.
-    pub fn owner_deadline(&self) -> Instant {
+    pub(super) fn owner_deadline(&self) -> Instant {
         self.deadline + BUNDLE_LATE_MAX
     }
 
     /// The approximate size in bytes.
-    pub fn weight(&self) -> usize {
+    pub(super) fn weight(&self) -> usize {
         self.request
             .commands
             .iter()
@@ -37,7 +37,7 @@ impl ForwardedBundle {
     }
 
     /// Passes the owner's result to the caller.
-    pub fn complete(
+    pub(super) fn complete(
         self,
         context: &Arc<LinkContext>,
         owner: &NodeId,
@@ -52,13 +52,13 @@ impl ForwardedBundle {
             return self.run_here(context, WasSent::No);
         }
         context.metrics.forwarded();
-        let result =
-            result.map(|(responses, replay)| (responses.into_iter().map(Arc::new).collect(), replay));
+        let result = result
+            .map(|(responses, replay)| (responses.into_iter().map(Arc::new).collect(), replay));
         let _ = self.reply.send(Handled { result, by: Some(owner.clone()) });
     }
 
     /// Runs the bundle locally because the owner did not respond.
-    pub fn run_here(self, context: &Arc<LinkContext>, was_sent: WasSent) {
+    pub(super) fn run_here(self, context: &Arc<LinkContext>, was_sent: WasSent) {
         context.metrics.fell_back(Fallback::HandedBack);
         let partitions = context.partitions.clone();
         let sampled = Sampled::here(self.request.trace_id.as_deref());

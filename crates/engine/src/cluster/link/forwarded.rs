@@ -7,7 +7,7 @@ use super::outcome::{Handled, WasSent, certain_result};
 use super::wire::{CommandRequest, ToOwner, write};
 use crate::partition::{CommandError, HeldUntilResponse, Sampled};
 use bytes::BytesMut;
-use quokka_core::{CommandResponse, CommandId, EntityKey, ShardCount, ShardId};
+use quokka_core::{CommandId, CommandResponse, EntityKey, ShardCount, ShardId};
 use quokka_platform::metrics::Fallback;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(super) enum Forwarded {
 
 impl Forwarded {
     /// Returns `None` for a bundle, which may span several shards.
-    pub fn shard(&self, shards: ShardCount) -> Option<ShardId> {
+    pub(super) fn shard(&self, shards: ShardCount) -> Option<ShardId> {
         match self {
             Forwarded::Command { request, .. } => Some(shards.shard_of(&request.command.entity_id)),
             Forwarded::LookUp { entity, .. } => Some(shards.shard_of(&entity.entity_id)),
@@ -48,7 +48,7 @@ impl Forwarded {
     }
 
     /// The deadline for the owner's response.
-    pub fn deadline(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         match self {
             Forwarded::Command { deadline, .. } | Forwarded::LookUp { deadline, .. } => *deadline,
             Forwarded::Bundle(bundle) => bundle.owner_deadline(),
@@ -56,7 +56,7 @@ impl Forwarded {
     }
 
     /// The approximate size in bytes.
-    pub fn weight(&self) -> usize {
+    pub(super) fn weight(&self) -> usize {
         match self {
             Forwarded::Command { request, .. } => {
                 let command = &request.command;
@@ -70,7 +70,11 @@ impl Forwarded {
     }
 
     /// Appends the request to a chunk as message `number`.
-    pub fn write(&mut self, number: u64, chunk: &mut BytesMut) -> Result<(), postcard::Error> {
+    pub(super) fn write(
+        &mut self,
+        number: u64,
+        chunk: &mut BytesMut,
+    ) -> Result<(), postcard::Error> {
         match self {
             Forwarded::Command { request, .. } => {
                 request.number = number;
@@ -96,7 +100,7 @@ impl Forwarded {
 
     /// Handles the request locally because the owner did not respond. For a command, returns once
     /// it is queued.
-    pub async fn handle_here(self, context: &Arc<LinkContext>, was_sent: WasSent) {
+    pub(super) async fn handle_here(self, context: &Arc<LinkContext>, was_sent: WasSent) {
         match self {
             Forwarded::Command { request, deadline, reply, kept } => {
                 context.metrics.fell_back(Fallback::HandedBack);

@@ -247,12 +247,16 @@ struct Traced {
 }
 
 /// Waits for a command's response and logs the cause of a failure.
-fn response_frame(number: u64, pending: Pending, traced: Option<Traced>) -> BoxFuture<'static, FromOwner> {
+fn response_frame(
+    number: u64,
+    pending: Pending,
+    traced: Option<Traced>,
+) -> BoxFuture<'static, FromOwner> {
     Box::pin(async move {
-        let result = pending
-            .answer()
-            .await
-            .map(|(response, replay): (Arc<CommandResponse>, Replay)| (Arc::unwrap_or_clone(response), replay));
+        let result =
+            pending.answer().await.map(|(response, replay): (Arc<CommandResponse>, Replay)| {
+                (Arc::unwrap_or_clone(response), replay)
+            });
         if let (Some(Traced { trace_id, entity, command_id }), Err(error)) = (traced, &result)
             && let Some(cause) = fault(error)
         {

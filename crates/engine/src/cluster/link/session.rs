@@ -51,7 +51,7 @@ pub(super) struct LinkSession<'a> {
 }
 
 impl<'a> LinkSession<'a> {
-    pub fn new(
+    pub(super) fn new(
         owner: &'a NodeId,
         context: &'a Arc<LinkContext>,
         requests: mpsc::Receiver<Forwarded>,
@@ -74,7 +74,7 @@ impl<'a> LinkSession<'a> {
     }
 
     /// Writes requests and reads responses until the session ends.
-    pub async fn run(&mut self, stop: &CancellationToken) -> Ended {
+    pub(super) async fn run(&mut self, stop: &CancellationToken) -> Ended {
         let (silence_max, out) = (self.context.silence_max, self.out.clone());
         let mut ticks = tokio::time::interval(silence_max / 4);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -229,7 +229,7 @@ impl<'a> LinkSession<'a> {
 
     /// Handles all remaining requests locally, in arrival order per shard. A shard with a full
     /// queue does not delay the others.
-    pub async fn drain(&mut self) {
+    pub(super) async fn drain(&mut self) {
         self.requests.close();
         let shards = self.context.partitions.log().shards();
         let mut left: BTreeMap<Option<ShardId>, Vec<(Forwarded, WasSent)>> = BTreeMap::new();

@@ -211,7 +211,8 @@ async fn keys_decide_a_resumed_owner_contradicts_no_response() {
     for _ in 0..5 {
         requests.push(session.command().await);
     }
-    let responses_here: Vec<String> = responses(sent).await.into_iter().map(|(text, _)| text).collect();
+    let responses_here: Vec<String> =
+        responses(sent).await.into_iter().map(|(text, _)| text).collect();
     assert_eq!(
         responses_here,
         [
@@ -390,7 +391,7 @@ async fn bundles_that_come_late_are_not_run() {
 /// nodes of other versions would return the wrong failure.
 #[test]
 fn failures_keep_their_wire_numbers() {
-    use quokka_core::batch::{Failure, HandlerFault, HandlerFaultKind};
+    use quokka_core::execute::{Failure, HandlerFault, HandlerFaultKind};
     let all = [
         Failure::Erased,
         Failure::UnknownCommand,

@@ -3,7 +3,7 @@
 
 use crate::partition::{BundleError, Bundled, Command, CommandError, WhenFull};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quokka_core::{CommandResponse, CommandId, EntityId, EntityType, Json, Replay};
+use quokka_core::{CommandId, CommandResponse, EntityId, EntityType, Json, Replay};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
@@ -15,7 +15,7 @@ const LENGTH: usize = size_of::<u32>();
 
 /// A message to an owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
-pub enum ToOwner<'a> {
+pub(crate) enum ToOwner<'a> {
     /// Run a command.
     Command(Cow<'a, CommandRequest>),
     /// Look up the recorded response of a command.
@@ -42,7 +42,7 @@ pub enum ToOwner<'a> {
 
 /// A bundle for its owner to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
-pub struct BundleRequest {
+pub(crate) struct BundleRequest {
     /// Identifies the request. The response repeats it.
     pub number: u64,
     /// How long the sender waits for the response.
@@ -55,7 +55,7 @@ pub struct BundleRequest {
 
 impl BundleRequest {
     /// Returns the wire message, which carries the callers separately.
-    pub fn message(&self) -> ToOwner<'_> {
+    pub(crate) fn message(&self) -> ToOwner<'_> {
         if !have_callers(&self.commands) {
             return ToOwner::Bundle(Cow::Borrowed(self));
         }
@@ -64,7 +64,7 @@ impl BundleRequest {
     }
 
     /// Attaches the separately sent callers to the commands.
-    pub fn with_callers(mut self, callers: Vec<Option<Json>>) -> BundleRequest {
+    pub(crate) fn with_callers(mut self, callers: Vec<Option<Json>>) -> BundleRequest {
         for (bundled, caller) in self.commands.iter_mut().zip(callers) {
             bundled.command.caller = caller;
         }
@@ -73,13 +73,13 @@ impl BundleRequest {
 }
 
 /// Whether any command of a bundle has a caller.
-pub fn have_callers(commands: &[Bundled]) -> bool {
+pub(crate) fn have_callers(commands: &[Bundled]) -> bool {
     commands.iter().any(|bundled| bundled.command.caller.is_some())
 }
 
 /// A command for its owner to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
-pub struct CommandRequest {
+pub(crate) struct CommandRequest {
     /// Identifies the request. The response repeats it.
     pub number: u64,
     /// How long the sender waits for the response.
@@ -95,7 +95,7 @@ pub struct CommandRequest {
 
 impl CommandRequest {
     /// Returns the wire message, which carries the caller separately.
-    pub fn message(&self) -> ToOwner<'_> {
+    pub(crate) fn message(&self) -> ToOwner<'_> {
         match &self.command.caller {
             None => ToOwner::Command(Cow::Borrowed(self)),
             Some(caller) => ToOwner::CommandOf(caller.clone(), Cow::Borrowed(self)),
@@ -103,7 +103,7 @@ impl CommandRequest {
     }
 
     /// Attaches the separately sent caller to the command.
-    pub fn with_caller(mut self, caller: Json) -> CommandRequest {
+    pub(crate) fn with_caller(mut self, caller: Json) -> CommandRequest {
         self.command.caller = Some(caller);
         self
     }
@@ -111,7 +111,7 @@ impl CommandRequest {
 
 /// A message from an owner. A response carries the number of its request.
 #[derive(Debug, Serialize, serde::Deserialize)]
-pub enum FromOwner {
+pub(crate) enum FromOwner {
     /// The result of a command.
     Answer { number: u64, result: Result<(CommandResponse, Replay), CommandError> },
     /// The result of a lookup.
@@ -127,7 +127,10 @@ pub enum FromOwner {
 }
 
 /// Appends a message to a chunk.
-pub fn write<T: Serialize>(chunk: &mut BytesMut, message: &T) -> Result<(), postcard::Error> {
+pub(crate) fn write<T: Serialize>(
+    chunk: &mut BytesMut,
+    message: &T,
+) -> Result<(), postcard::Error> {
     let start = chunk.len();
     chunk.put_u32(0);
     let writer = postcard::to_io(message, chunk.writer())?;
@@ -140,21 +143,21 @@ pub fn write<T: Serialize>(chunk: &mut BytesMut, message: &T) -> Result<(), post
 
 /// Reassembles messages from chunks.
 #[derive(Default)]
-pub struct Reader(BytesMut);
+pub(crate) struct Reader(BytesMut);
 
 /// The received bytes are not a message that this version understands.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot decode a link message")]
-pub struct Unreadable;
+pub(crate) struct Unreadable;
 
 impl Reader {
     /// Appends a received chunk.
-    pub fn take(&mut self, chunk: &Bytes) {
+    pub(crate) fn take(&mut self, chunk: &Bytes) {
         self.0.extend_from_slice(chunk);
     }
 
     /// Returns the next complete message.
-    pub fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Unreadable> {
+    pub(crate) fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Unreadable> {
         let Some(length) = self.0.first_chunk::<LENGTH>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;
         if length > MESSAGE_MAX {

@@ -29,13 +29,13 @@ pub(super) enum Admission {
 
 impl BlockedPartitions {
     /// Marks partitions as blocked.
-    pub fn hold(&self, partitions: impl IntoIterator<Item = Partition>) {
+    pub(super) fn hold(&self, partitions: impl IntoIterator<Item = Partition>) {
         let until = Instant::now() + PROBE_INTERVAL;
         self.0.lock().extend(partitions.into_iter().map(|partition| (partition, until)));
     }
 
     /// Unblocks partitions after a commit to them.
-    pub fn release<'p>(&self, partitions: impl IntoIterator<Item = &'p Partition>) {
+    pub(super) fn release<'p>(&self, partitions: impl IntoIterator<Item = &'p Partition>) {
         let mut held = self.0.lock();
         if !held.is_empty() {
             for partition in partitions {
@@ -44,16 +44,16 @@ impl BlockedPartitions {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
     }
 
-    pub fn holds(&self, partition: &Partition) -> bool {
+    pub(super) fn holds(&self, partition: &Partition) -> bool {
         self.0.lock().contains_key(partition)
     }
 
     /// Decides whether a bundle that needs these partitions may be attempted now.
-    pub fn admit(&self, partitions: &[Partition]) -> Admission {
+    pub(super) fn admit(&self, partitions: &[Partition]) -> Admission {
         let (mut held, now) = (self.0.lock(), Instant::now());
         match partitions.iter().filter_map(|partition| held.get(partition).copied()).max() {
             None => Admission::Free,

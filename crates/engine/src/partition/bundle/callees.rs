@@ -42,7 +42,7 @@ fn score(before: u8, counts: bool) -> u8 {
 
 impl Callees {
     /// Records the existing entities that one run has used, each with whether it wrote it.
-    pub fn note(&self, command: (EntityType, CommandName), used: &[(&EntityKey, bool)]) {
+    pub(super) fn note(&self, command: (EntityType, CommandName), used: &[(&EntityKey, bool)]) {
         let (mut all, updated_at) = (self.0.lock(), Instant::now());
         let recent = all.entry(command).or_insert(Recent { callees: Vec::new(), updated_at });
         recent.updated_at = updated_at;
@@ -61,19 +61,19 @@ impl Callees {
         });
     }
 
-    pub fn forget(&self, command: &(EntityType, CommandName)) {
+    pub(super) fn forget(&self, command: &(EntityType, CommandName)) {
         self.0.lock().remove(command);
     }
 
     /// The entities that a command will probably use, each with whether it may write it.
-    pub fn expected(&self, command: &(EntityType, CommandName)) -> Vec<(EntityKey, bool)> {
+    pub(super) fn expected(&self, command: &(EntityType, CommandName)) -> Vec<(EntityKey, bool)> {
         let all = self.0.lock();
         let callees = all.get(command).into_iter().flat_map(|recent| &recent.callees);
         callees.filter(|it| it.used >= HOT_MIN).map(|it| (it.key.clone(), it.written > 0)).collect()
     }
 
     /// A hot entity that a command writes. If there are several, all nodes choose the same.
-    pub fn hot(&self, command: &(EntityType, CommandName)) -> Option<EntityKey> {
+    pub(super) fn hot(&self, command: &(EntityType, CommandName)) -> Option<EntityKey> {
         let all = self.0.lock();
         let recent = all.get(command).filter(|recent| recent.updated_at.elapsed() < ROUTE_FOR)?;
         recent.callees.iter().filter(|it| it.written >= HOT_MIN).map(|it| &it.key).max().cloned()

@@ -242,7 +242,10 @@ impl Group {
                 continue;
             }
             let response = Arc::new(CommandResponse::of(partition, event));
-            self.context.shared.caches.cache_response(self.snapshot.read_start.beginning, &response);
+            self.context
+                .shared
+                .caches
+                .cache_response(self.snapshot.read_start.beginning, &response);
             responses.entry(*bundle).or_default().insert(part.index, response);
         }
         for (bundle, responses) in responses {

@@ -31,7 +31,7 @@ pub(in crate::partition) struct BundleContext {
 }
 
 impl BundleContext {
-    pub fn new(shared: Arc<Shared>, registry: Arc<Registry>) -> BundleContext {
+    pub(crate) fn new(shared: Arc<Shared>, registry: Arc<Registry>) -> BundleContext {
         let [groups, alone] = [GROUPS_MAX, ALONE_MAX].map(|most| Arc::new(Semaphore::new(most)));
         let (queue, latest_ahead, blocked, callees, turns_gate) = Default::default();
         BundleContext {

@@ -19,7 +19,7 @@ use super::request::{Bundle, Recorded};
 use super::run::BundleRun;
 use super::run_ahead::Ahead;
 use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError, Refusal};
-use crate::partition::refusal::{Basis, ReadEntity, changed};
+use crate::partition::confirm_unrecorded::{Basis, ReadEntity, changed};
 use crate::partition::snapshot::{Accept, HandlersByType, Snapshot};
 use crate::partition::trace::{Phase, Step};
 use crate::partition::turns::Turns;
@@ -87,7 +87,7 @@ enum Prepared {
 }
 
 impl Group {
-    pub fn new(context: Arc<BundleContext>, bundles: Vec<Bundle>) -> Group {
+    pub(super) fn new(context: Arc<BundleContext>, bundles: Vec<Bundle>) -> Group {
         let shards = context.shared.log.shards();
         let plan = Plan::new(&bundles, |entity_type, id| Partition {
             entity_type: entity_type.clone(),
@@ -141,7 +141,7 @@ impl Group {
 
     /// Attempts to run and commit the bundles, and responds to those that get a result. A deadline
     /// ends an attempt only before its append is sent; after that, only a definite outcome does.
-    pub async fn attempt(&mut self) -> Result<AttemptResult, StoreError> {
+    pub(super) async fn attempt(&mut self) -> Result<AttemptResult, StoreError> {
         for entity_type in &self.types() {
             let active = || self.context.registry.handlers_of(entity_type);
             if let Err(error) = self.context.shared.wait_for_rules(active, self.limit()).await {
@@ -185,7 +185,10 @@ impl Group {
         }
         let began = Instant::now();
         let Some(mut run) = self.execute(found, left_out, true).await? else {
-            let is_certain = !self.has_transactions() || self.stop_guessing();
+            let is_certain = match self.has_transactions() {
+                true => self.stop_guessing(),
+                false => true,
+            };
             let result =
                 if is_certain { self.blame(BundleError::TooLarge) } else { AttemptResult::TooMany };
             return Ok(Prepared::Ended(result));
@@ -208,8 +211,9 @@ impl Group {
         };
         // The previous group held the turns of the entities that both touch, so it has finished by
         // now, unless its outcome is unknown.
-        let is_ahead_valid = self.ahead.take().is_none_or(|ahead| ahead.is_committed());
-        let is_unchanged = is_ahead_valid && (are_own || self.is_unchanged(&run).await?);
+        let previous = self.ahead.take();
+        let is_base_committed = previous.is_none_or(|previous| previous.is_committed());
+        let is_unchanged = is_base_committed && (are_own || self.is_unchanged(&run).await?);
         if run.has_events() && is_unchanged && !self.has_moved(&run) {
             return Ok(Prepared::Ready { run: Box::new(run), heads, turns });
         }
@@ -220,7 +224,8 @@ impl Group {
     }
 
     fn held_run_max(&self) -> Duration {
-        let may_hold_longer = self.has_transactions() && self.is_alone() && self.bundles[0].goes_alone;
+        let may_hold_longer =
+            self.has_transactions() && self.is_alone() && self.bundles[0].goes_alone;
         if may_hold_longer { HELD_ALONE_MAX } else { HELD_RUN_MAX }
     }
 
@@ -457,10 +462,9 @@ impl Group {
 
     /// Evicts the entities from the cache, because another node may have written them.
     pub(super) fn forget(&self) {
-        self.plan
-            .entities
-            .iter()
-            .for_each(|address| self.context.shared.caches.evict_state(&address.partition, &address.id));
+        self.plan.entities.iter().for_each(|address| {
+            self.context.shared.caches.evict_state(&address.partition, &address.id)
+        });
     }
 
     /// Responds to bundles that were rejected or only read, if their results can be confirmed (see

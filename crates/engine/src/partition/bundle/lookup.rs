@@ -12,8 +12,8 @@ use super::request::Recorded;
 use crate::partition::command::{BundleError, Bundled, CommandError, Refusal};
 use crate::partition::shared::RECORDED_BYTES_MAX;
 use quokka_core::{
-    CommandResponse, CommandId, EntityId, EntityType, EventOutcome, Failure, Json, LoadedEntity, Partition,
-    StoredEvent,
+    CommandId, CommandResponse, EntityId, EntityType, EventOutcome, Failure, Json, LoadedEntity,
+    Partition, StoredEvent,
 };
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -263,8 +263,10 @@ impl Group {
                         Err(BundleError::Whole(CommandError::Internal(reason.into())))
                     }
                     None => {
-                        let response =
-                            CommandResponse::of(self.partition_of(commands.start + index), &event.event);
+                        let response = CommandResponse::of(
+                            self.partition_of(commands.start + index),
+                            &event.event,
+                        );
                         Err(BundleError::Refused {
                             index,
                             reason: Refusal::Recorded(Box::new(response)),

@@ -55,18 +55,18 @@ pub(super) enum LeftOut {
 
 impl GroupRun {
     /// Returns whether any bundle can commit.
-    pub fn has_events(&self) -> bool {
+    pub(super) fn has_events(&self) -> bool {
         !self.writes.is_empty()
     }
 
     /// Returns whether a bundle that can commit changes the entity.
-    pub fn is_written(&self, entity: usize) -> bool {
+    pub(super) fn is_written(&self, entity: usize) -> bool {
         let EntityChange { before, after, .. } = &self.entities[entity];
         after.version > before.version
     }
 
     /// Builds the events in partition order, numbered from each partition's head.
-    pub fn events(
+    pub(super) fn events(
         &mut self,
         plan: &Plan,
         bundles: &[Bundle],

@@ -36,12 +36,12 @@ pub(super) struct Address {
 }
 
 impl Address {
-    pub fn new(log: &Log, key: &EntityKey, is_condition: bool) -> Address {
+    pub(super) fn new(log: &Log, key: &EntityKey, is_condition: bool) -> Address {
         let (partition, id) = (log.partition_of(key), key.entity_id.clone());
         Address { partition, id, is_shared: false, is_condition }
     }
 
-    pub fn key(&self) -> EntityKey {
+    pub(super) fn key(&self) -> EntityKey {
         EntityKey { entity_type: self.partition.entity_type.clone(), entity_id: self.id.clone() }
     }
 }
@@ -57,7 +57,7 @@ pub(super) struct Part {
 }
 
 impl Plan {
-    pub fn new(
+    pub(super) fn new(
         bundles: &[Bundle],
         partition_of: impl Fn(&EntityType, &EntityId) -> Partition,
     ) -> Plan {
@@ -100,17 +100,17 @@ impl Plan {
     }
 
     /// The numbers of a bundle's commands.
-    pub fn of_bundle(&self, bundle: usize) -> Range<usize> {
+    pub(super) fn of_bundle(&self, bundle: usize) -> Range<usize> {
         self.firsts[bundle]..self.firsts[bundle + 1]
     }
 
     /// The numbers of a bundle's commands that write events.
-    pub fn writing(&self, bundle: usize) -> impl Iterator<Item = usize> {
+    pub(super) fn writing(&self, bundle: usize) -> impl Iterator<Item = usize> {
         self.of_bundle(bundle).filter(|number| !self.commands[*number].reads)
     }
 
     /// Marks the read-only commands.
-    pub fn note_reads(&mut self, bundles: &[Bundle], reads: impl Fn(&Bundled) -> bool) {
+    pub(super) fn note_reads(&mut self, bundles: &[Bundle], reads: impl Fn(&Bundled) -> bool) {
         for part in &mut self.commands {
             part.reads = reads(&bundles[part.bundle].commands[part.index]);
             self.entities[part.entity].is_condition |= part.reads;
@@ -118,12 +118,12 @@ impl Plan {
     }
 
     /// The number of entities that the commands name. They come first.
-    pub fn named(&self) -> usize {
+    pub(super) fn named(&self) -> usize {
         self.commands.iter().map(|part| part.entity + 1).max().unwrap_or(0)
     }
 
     /// Replaces the entities. The named ones must keep their numbers.
-    pub fn replace_entities(&mut self, entities: Vec<Address>) {
+    pub(super) fn replace_entities(&mut self, entities: Vec<Address>) {
         self.partitions = entities.iter().map(|address| address.partition.clone()).collect();
         self.entities = entities;
     }

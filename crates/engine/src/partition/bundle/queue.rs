@@ -47,7 +47,7 @@ pub(super) struct Taken {
 impl BundleQueue {
     /// Inserts new or retried bundles in deadline order, so that they precede those that arrived
     /// later at any node. Returns whether the caller must start a task to serve the queue.
-    pub fn put(&self, bundles: Vec<Bundle>) -> bool {
+    pub(super) fn put(&self, bundles: Vec<Bundle>) -> bool {
         let mut waiting = self.0.lock();
         for bundle in bundles {
             waiting.commands += bundle.commands.len();
@@ -60,7 +60,7 @@ impl BundleQueue {
     }
 
     /// Records the result of an attempt. Returns the number of consecutive failures.
-    pub fn note(&self, is_done: bool, failure: Option<String>) -> u32 {
+    pub(super) fn note(&self, is_done: bool, failure: Option<String>) -> u32 {
         let mut waiting = self.0.lock();
         waiting.failures = if is_done { 0 } else { waiting.failures.saturating_add(1) };
         waiting.outage = failure;
@@ -68,17 +68,17 @@ impl BundleQueue {
     }
 
     /// Why the last group could not be attempted.
-    pub fn outage(&self) -> Option<String> {
+    pub(super) fn outage(&self) -> Option<String> {
         self.0.lock().outage.clone()
     }
 
     /// Records that an append conflicted on a key, which suggests that more retries will arrive.
-    pub fn note_taken(&self) {
+    pub(super) fn note_taken(&self) {
         self.0.lock().eager_lookups = EAGER_LOOKUPS;
     }
 
     /// Returns whether the next group looks up its command ids first.
-    pub fn lookup_first(&self) -> bool {
+    pub(super) fn lookup_first(&self) -> bool {
         let mut waiting = self.0.lock();
         let before = waiting.eager_lookups;
         waiting.eager_lookups = before.saturating_sub(1);
@@ -86,7 +86,7 @@ impl BundleQueue {
     }
 
     /// Removes the bundles that are past their deadline.
-    pub fn take_late(&self) -> Vec<Bundle> {
+    pub(super) fn take_late(&self) -> Vec<Bundle> {
         let (mut late, now) = (Vec::new(), Instant::now());
         let mut waiting = self.0.lock();
         // The queue is sorted by deadline.
@@ -102,7 +102,7 @@ impl BundleQueue {
     /// Takes the next group from the front. If the queue is empty, returns `None` and marks it as
     /// not served. `weigh` estimates the size of a bundle's states, or returns `None` if the bundle
     /// must run alone.
-    pub fn take(&self, weigh: impl Fn(&Bundle) -> Option<usize>) -> Option<Taken> {
+    pub(super) fn take(&self, weigh: impl Fn(&Bundle) -> Option<usize>) -> Option<Taken> {
         let mut waiting = self.0.lock();
         if waiting.bundles.is_empty() {
             waiting.is_served = false;
@@ -144,7 +144,7 @@ impl BundleQueue {
     }
 
     /// The number of queued commands.
-    pub fn commands(&self) -> usize {
+    pub(super) fn commands(&self) -> usize {
         self.0.lock().commands
     }
 }

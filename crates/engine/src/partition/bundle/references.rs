@@ -5,7 +5,7 @@
 
 use crate::partition::command::Reference;
 use quokka_core::Json;
-use quokka_core::batch::SchemaError;
+use quokka_core::execute::SchemaError;
 use quokka_core::json::write_string;
 use quokka_core::patch::{Draft, PatchError};
 use quokka_core::pointer::Finder;
@@ -37,7 +37,7 @@ pub(super) struct Filler {
 }
 
 impl Filler {
-    pub fn new(request_bytes_max: usize, total_bytes_max: usize) -> Filler {
+    pub(super) fn new(request_bytes_max: usize, total_bytes_max: usize) -> Filler {
         Filler {
             request_bytes_max,
             bytes_left: total_bytes_max,
@@ -47,7 +47,7 @@ impl Filler {
     }
 
     /// Returns the request with all references resolved.
-    pub fn fill<'r>(
+    pub(super) fn fill<'r>(
         &mut self,
         request: &Json,
         references: &[Reference],

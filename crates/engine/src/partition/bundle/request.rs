@@ -15,10 +15,10 @@ use crate::partition::metrics;
 use crate::partition::queue::{Envelope, RETRY_AFTER};
 use crate::partition::shared::Shared;
 use crate::partition::trace::Trace;
-use quokka_core::batch::HandlerFaultKind;
+use quokka_core::execute::HandlerFaultKind;
 use quokka_core::{
-    CommandResponse, BundleId, CommandId, EntityKey, EntityType, EventOutcome, Failure, HandlerFault,
-    Replay, StoredEvent,
+    BundleId, CommandId, CommandResponse, EntityKey, EntityType, EventOutcome, Failure,
+    HandlerFault, Replay, StoredEvent,
 };
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -86,7 +86,7 @@ pub(super) enum Recorded {
 
 impl Recorded {
     /// Classifies the lookup results of the commands that write events, each with its index.
-    pub fn of(found: Vec<(usize, Option<StoredEvent>)>) -> Recorded {
+    pub(super) fn of(found: Vec<(usize, Option<StoredEvent>)>) -> Recorded {
         if !found.is_empty() && found.iter().all(|(_, event)| event.is_some()) {
             return Recorded::All(found.into_iter().filter_map(|(_, event)| event).collect());
         }
@@ -96,7 +96,7 @@ impl Recorded {
 }
 
 impl Bundle {
-    pub fn new(commands: Vec<Bundled>, limit: Duration, caller: Caller) -> Bundle {
+    pub(super) fn new(commands: Vec<Bundled>, limit: Duration, caller: Caller) -> Bundle {
         let began = Instant::now();
         Bundle {
             id: id::new(&commands),
@@ -127,17 +127,17 @@ impl Bundle {
     }
 
     /// Returns whether its only command is the root of a transaction.
-    pub fn is_transaction(&self) -> bool {
+    pub(super) fn is_transaction(&self) -> bool {
         self.is_transaction
     }
 
     /// Returns whether the response has been sent.
-    pub fn has_responded(&self) -> bool {
+    pub(super) fn has_responded(&self) -> bool {
         self.caller.is_none()
     }
 
     /// Returns whether the caller has stopped waiting.
-    pub fn is_abandoned(&self) -> bool {
+    pub(super) fn is_abandoned(&self) -> bool {
         self.caller.as_ref().is_some_and(|caller| match caller {
             Caller::Bundle(sender) => sender.is_closed(),
             Caller::Transaction(envelope) => envelope.is_unwanted(),
@@ -145,7 +145,7 @@ impl Bundle {
     }
 
     /// Sends the result to the caller and counts each command's outcome.
-    pub fn respond(
+    pub(super) fn respond(
         &mut self,
         handlers_of: impl Fn(&EntityType) -> Option<Arc<ActiveHandlers>>,
         result: BundleResult,
@@ -196,7 +196,7 @@ impl Bundle {
     }
 
     /// The error to return if the deadline passes before the bundle commits.
-    pub fn given_up(&self, limit: Duration) -> BundleError {
+    pub(super) fn given_up(&self, limit: Duration) -> BundleError {
         match &self.outage {
             _ if self.is_unknown => BundleError::Whole(CommandError::OutcomeUnknown),
             // This attempt had no effect, but an earlier one may be recorded.
@@ -210,7 +210,7 @@ impl Bundle {
     }
 
     /// The result of a bundle that is already recorded with these events and responses.
-    pub fn replay(
+    pub(super) fn replay(
         &self,
         shared: &Shared,
         beginning: u64,
@@ -218,7 +218,8 @@ impl Bundle {
         responses: Vec<Arc<CommandResponse>>,
     ) -> BundleResult {
         // Only a transaction records its rejection.
-        let rejected = responses.iter().position(|response| response.outcome == EventOutcome::Rejected);
+        let rejected =
+            responses.iter().position(|response| response.outcome == EventOutcome::Rejected);
         if let Some(index) = rejected.filter(|_| !self.is_transaction) {
             return Err(BundleError::Refused {
                 index,
@@ -252,9 +253,9 @@ impl Bundle {
                     Some(&responses.get(source)?.response)
                 }
             });
-            if request
-                .is_ok_and(|request| response.replay_for(&command.name, &request) != Replay::Mismatch)
-            {
+            if request.is_ok_and(|request| {
+                response.replay_for(&command.name, &request) != Replay::Mismatch
+            }) {
                 continue;
             }
             if shared.options.refuse_reuse {
@@ -285,7 +286,9 @@ fn result_of_root(result: BundleResult) -> CommandResult {
         Err(BundleError::Refused { reason, .. }) => match reason {
             Refusal::Failed(failure) => CommandError::Failed(failure),
             Refusal::UnknownEntityType => CommandError::UnknownEntityType,
-            Refusal::Reused(response) | Refusal::Recorded(response) => CommandError::Reused(response),
+            Refusal::Reused(response) | Refusal::Recorded(response) => {
+                CommandError::Reused(response)
+            }
             Refusal::Rejected(_) => CommandError::Internal("a rejection was not recorded".into()),
         },
     })

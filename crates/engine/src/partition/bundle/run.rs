@@ -51,7 +51,7 @@ pub(super) struct BundleRun {
 
 impl BundleRun {
     /// Runs the handlers on the loaded entities.
-    pub async fn run(
+    pub(super) async fn run(
         plan: &Plan,
         bundles: &[Bundle],
         found: Vec<LoadedEntity>,
@@ -223,7 +223,8 @@ impl BundleRun {
                 touched.push(entity);
                 touched.len() - 1
             });
-            let task = task(position, &bundles[bundle].commands[index].command, bundles[bundle].now);
+            let task =
+                task(position, &bundles[bundle].commands[index].command, bundles[bundle].now);
             Invocation {
                 bundle,
                 request: self.filled.get(number).cloned().unwrap_or(task.request),

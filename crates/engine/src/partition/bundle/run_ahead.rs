@@ -16,16 +16,16 @@ pub(super) struct Ahead {
 }
 
 impl Ahead {
-    pub fn new(states: impl Iterator<Item = ((Partition, EntityId), CachedState)>) -> Ahead {
+    pub(super) fn new(states: impl Iterator<Item = ((Partition, EntityId), CachedState)>) -> Ahead {
         Ahead { states: states.collect(), is_committed: AtomicBool::new(false) }
     }
 
-    pub fn holds(&self, partition: &Partition, id: &EntityId) -> bool {
+    pub(super) fn holds(&self, partition: &Partition, id: &EntityId) -> bool {
         self.states.contains_key(&(partition.clone(), id.clone()))
     }
 
     /// The entity, if the group writes it and a run with this snapshot can build on it.
-    pub fn state<H>(
+    pub(super) fn state<H>(
         &self,
         partition: &Partition,
         id: &EntityId,
@@ -36,14 +36,14 @@ impl Ahead {
 
     /// Caches the states and marks them as committed. A group that built on them sees this before
     /// it gets its turns.
-    pub fn commit(&self, caches: &Caches) {
+    pub(super) fn commit(&self, caches: &Caches) {
         for ((partition, id), state) in &self.states {
             caches.cache_state(partition, id, state.clone());
         }
         self.is_committed.store(true, Ordering::Release);
     }
 
-    pub fn is_committed(&self) -> bool {
+    pub(super) fn is_committed(&self) -> bool {
         self.is_committed.load(Ordering::Acquire)
     }
 }
@@ -56,11 +56,11 @@ pub(super) struct LatestAhead(ArcSwapOption<Ahead>);
 pub(super) struct UntilDropped<'s>(&'s LatestAhead, Arc<Ahead>);
 
 impl LatestAhead {
-    pub fn get(&self) -> Option<Arc<Ahead>> {
+    pub(super) fn get(&self) -> Option<Arc<Ahead>> {
         self.0.load_full()
     }
 
-    pub fn show(&self, ahead: &Arc<Ahead>) -> UntilDropped<'_> {
+    pub(super) fn show(&self, ahead: &Arc<Ahead>) -> UntilDropped<'_> {
         self.0.store(Some(ahead.clone()));
         UntilDropped(self, ahead.clone())
     }

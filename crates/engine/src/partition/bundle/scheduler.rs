@@ -39,7 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl BundleContext {
     /// Queues a bundle and waits for its result.
-    pub async fn submit(
+    pub(crate) async fn submit(
         self: &Arc<Self>,
         commands: Vec<Bundled>,
         timeout: Duration,
@@ -70,7 +70,7 @@ impl BundleContext {
     }
 
     /// Queues the root of a transaction.
-    pub fn submit_transaction(
+    pub(crate) fn submit_transaction(
         self: &Arc<Self>,
         entity_type: EntityType,
         envelope: Envelope,
@@ -80,7 +80,7 @@ impl BundleContext {
 
     /// Like `submit_transaction`, for a command that was already accepted. Its caller gets any
     /// error.
-    pub fn adopt_transaction(self: &Arc<Self>, entity_type: EntityType, envelope: Envelope) {
+    pub(crate) fn adopt_transaction(self: &Arc<Self>, entity_type: EntityType, envelope: Envelope) {
         match self.check_room() {
             Ok(()) => self.queue_transaction(entity_type, envelope),
             Err(error) => envelope.respond(Err(error)),
@@ -111,12 +111,16 @@ impl BundleContext {
     }
 
     /// Whether the queue has no room.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.queue.commands() >= self.shared.options.queue_max
     }
 
     /// A hot entity that recent runs of a transaction have written.
-    pub fn hot_callee(&self, entity_type: &EntityType, command: &CommandName) -> Option<EntityKey> {
+    pub(crate) fn hot_callee(
+        &self,
+        entity_type: &EntityType,
+        command: &CommandName,
+    ) -> Option<EntityKey> {
         self.callees.hot(&(entity_type.clone(), command.clone()))
     }
 
@@ -177,7 +181,7 @@ impl BundleContext {
     }
 
     /// The number of queued bundle commands.
-    pub fn queue_depth(&self) -> usize {
+    pub(crate) fn queue_depth(&self) -> usize {
         self.queue.commands()
     }
 

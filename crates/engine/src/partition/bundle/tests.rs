@@ -9,7 +9,7 @@ use crate::partition::{
 };
 use async_trait::async_trait;
 use metrics_exporter_prometheus::PrometheusBuilder;
-use quokka_core::batch::{Call, Decision, Execute};
+use quokka_core::execute::{Call, Decision, Execute};
 use quokka_core::{
     BundleId, BundlePart, CommandId, CommandName, Creates, EntityId, Failure, HandlerVersion, Json,
     Replay, StoredEvent, Work,
@@ -38,7 +38,11 @@ pub(super) fn summary(result: &BundleResult) -> String {
     match result {
         Ok((responses, replay)) => format!(
             "{replay:?} {}",
-            responses.iter().map(|recorded| recorded.response.to_string()).collect::<Vec<_>>().join(" ")
+            responses
+                .iter()
+                .map(|recorded| recorded.response.to_string())
+                .collect::<Vec<_>>()
+                .join(" ")
         ),
         Err(BundleError::Refused { index, reason }) => {
             format!(

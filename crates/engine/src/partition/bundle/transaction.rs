@@ -5,8 +5,8 @@ use super::group::Group;
 use super::outcome::{GroupRun, Write};
 use super::plan::Address;
 use super::request::Bundle;
+use crate::partition::cancelled_tasks::TASK_IS_GONE;
 use crate::partition::command::{BundleError, Bundled, CommandError};
-use crate::partition::fired::TASK_IS_GONE;
 use crate::partition::shared::RECORDED_BYTES_MAX;
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::origin::Via;
@@ -24,7 +24,7 @@ const GUESS_BYTES_MAX: usize = 2048;
 
 impl Bundle {
     /// The type and name of a transaction's root.
-    pub fn root_command(&self) -> (EntityType, CommandName) {
+    pub(super) fn root_command(&self) -> (EntityType, CommandName) {
         let Bundled { entity_type, command, .. } = &self.commands[0];
         (entity_type.clone(), command.name.clone())
     }

@@ -18,7 +18,7 @@ use quokka_core::transaction::{Finished, Limits, Revisions, Root, Setup};
 use quokka_core::unique::{Holders, Ledger, UniqueIndex, ValueHash};
 use quokka_core::{EntityKey, EntityType, Failure, LoadedEntity, Outcome, Replay, State};
 use quokka_handler::transactions::{self, Sequence, Transacted};
-use quokka_handler::{HandlerSet, uses};
+use quokka_handler::{HandlerSet, uses_graph};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -95,8 +95,12 @@ impl Tainted {
 }
 
 /// The unique values that a transaction tried to claim, each with whether it was taken.
-fn wanted(Finished { wanted, used: used_key, .. }: &Finished) -> impl Iterator<Item = (Value, bool)> {
-    wanted.iter().map(|(at, hash, is_taken)| ((used_key[*at].entity_type.clone(), *hash), *is_taken))
+fn wanted(
+    Finished { wanted, used: used_key, .. }: &Finished,
+) -> impl Iterator<Item = (Value, bool)> {
+    wanted
+        .iter()
+        .map(|(at, hash, is_taken)| ((used_key[*at].entity_type.clone(), *hash), *is_taken))
 }
 
 impl Group {
@@ -225,7 +229,7 @@ impl<'g> Rounds<'g> {
             entities.push((address.partition.entity_type.clone(), entity.full()?));
         }
         let interfaces =
-            self.handlers.iter().map(|(name, it)| (name.clone(), uses::interface(&**it)));
+            self.handlers.iter().map(|(name, it)| (name.clone(), uses_graph::interface(&**it)));
         let holders = self.ledgers().map(|(index, ledger)| (index.entity_type, ledger.holders()));
         let append_bytes_max = shared.store.append_bytes_max();
         let limits = Limits {
@@ -419,8 +423,12 @@ impl<'g> Rounds<'g> {
         for (entity_type, found) in self.look_up(&taken).await? {
             let known = self.holders.entry(entity_type.clone()).or_default();
             for (_, hash) in taken.iter().filter(|(name, _)| *name == entity_type) {
-                is_unchanged &= known.remove(hash).as_ref() == found.get(hash);
-                known.extend(found.get(hash).map(|holder| (*hash, holder.clone())));
+                let holder = found.get(hash);
+                is_unchanged &= known.get(hash) == holder;
+                match holder {
+                    Some(holder) => known.insert(*hash, holder.clone()),
+                    None => known.remove(hash),
+                };
             }
         }
         Ok(is_unchanged)

@@ -181,7 +181,11 @@ fn check(seed: u64, store: &MemoryStore, observed: &Observed) -> Vec<Event> {
     let number = |reply: &Arc<CommandResponse>| {
         let at = numbers.get(&(&reply.entity_id, &reply.command_id));
         let at = *at.unwrap_or_else(|| panic!("seed {seed}: {reply:?} is not recorded"));
-        assert_eq!(**reply, CommandResponse::of(&reply.position.partition, &events[at]), "seed {seed}");
+        assert_eq!(
+            **reply,
+            CommandResponse::of(&reply.position.partition, &events[at]),
+            "seed {seed}"
+        );
         at
     };
     let acknowledged: Vec<usize> = observed.recorded.iter().map(number).collect();

@@ -1,6 +1,6 @@
 //! Loads modules, and runs batches on them.
 
-use super::recorded;
+use super::resident_commands;
 use super::schema_cache::SchemaCache;
 use super::session::{Limits, Session, Stop};
 use crate::js::language::context::LoadContext;
@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The CPU time limit for loading one module.
-pub const LOAD_TIME_LIMIT: Duration = Duration::from_secs(2);
+pub(super) const LOAD_TIME_LIMIT: Duration = Duration::from_secs(2);
 
 /// All modules of a handler process.
-pub struct Engine {
+pub(crate) struct Engine {
     pub(super) shared: Arc<Shared>,
     pub(super) load: LoadContext,
     pub(super) modules: Vec<Option<Module>>,
@@ -27,7 +27,7 @@ pub struct Engine {
 
 impl Engine {
     /// Loads all modules, and sends the server a report for each.
-    pub fn load(load: Load, shared: &Arc<Shared>) -> Result<Engine, String> {
+    pub(crate) fn load(load: Load, shared: &Arc<Shared>) -> Result<Engine, String> {
         let mut engine = Engine {
             shared: shared.clone(),
             load: LoadContext::new(&load, shared),
@@ -65,7 +65,7 @@ impl Engine {
     }
 
     /// Runs a batch, and sends its outcomes to the server.
-    pub fn run(
+    pub(crate) fn run(
         &mut self,
         module: usize,
         flush: Flush,
@@ -74,7 +74,7 @@ impl Engine {
     ) -> Result<(), String> {
         let limits = Limits::new(&keep, &self.load);
         if let Some(loaded) = self.modules.get(module).and_then(Option::as_ref)
-            && !recorded::begin_batch(loaded, &keep, &mut work)
+            && !resident_commands::begin_batch(loaded, &keep, &mut work)
         {
             self.shared.output().flush(End::Missing);
             return Ok(());
@@ -90,7 +90,7 @@ impl Engine {
             }
         };
         if let (End::Done, Some(loaded)) = (end, &self.modules[module]) {
-            recorded::end_batch(loaded, &keep, limits, &work);
+            resident_commands::end_batch(loaded, &keep, limits, &work);
         }
         self.shared.idle();
         self.shared.output().flush(end);
@@ -142,7 +142,7 @@ impl Engine {
 }
 
 /// The problem reported for a module that exceeds [`LOAD_TIME_LIMIT`].
-pub fn too_slow(file: String) -> Problem {
+pub(crate) fn too_slow(file: String) -> Problem {
     let message = format!(
         "loading the module takes more than {} seconds of CPU time",
         LOAD_TIME_LIMIT.as_secs()

@@ -6,14 +6,14 @@
 //! command leaves something behind (a pending job, or the variables of a module that cannot be
 //! re-evaluated), the realm is recreated.
 //!
-//! Large states stay resident as objects; see [`recorded`]. A handler never gets direct access to
-//! those objects.
+//! Large states stay resident as objects; see [`resident_commands`]. A handler never gets direct
+//! access to those objects.
 
 mod batches;
 mod calls;
-mod recorded;
+mod resident_commands;
 mod schema_cache;
 mod session;
 mod transactions;
 
-pub use batches::{Engine, too_slow};
+pub(super) use batches::{Engine, too_slow};

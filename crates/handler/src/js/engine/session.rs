@@ -1,5 +1,5 @@
 //! Runs the commands of a batch in order, on one module. Resident states are handled in
-//! [`super::recorded`].
+//! [`super::resident_commands`].
 
 use super::schema_cache::SchemaCache;
 use crate::integers::Integers;
@@ -12,7 +12,7 @@ use crate::js::process::protocol::Keep;
 use crate::js::process::watchdog::Shared;
 use crate::js::values::{WriteError, Writer, to_js};
 use crate::schema::Schema;
-use quokka_core::batch::{Call, Decision, Execute, HandlerFaultKind, SchemaError};
+use quokka_core::execute::{Call, Decision, Execute, HandlerFaultKind, SchemaError};
 use quokka_core::json::write_string;
 use quokka_core::tasks::{Firing, Requested};
 use quokka_core::transaction::Cursor;
@@ -25,7 +25,7 @@ use rquickjs::{Array, Ctx, Error, Function, Object, Type, Value};
 
 /// Why a batch stopped running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stop {
+pub(super) enum Stop {
     /// All commands have run.
     Finished,
     /// The last command left something behind in the realm, which must be recreated.
@@ -38,7 +38,7 @@ pub enum Stop {
 
 /// Limits on resident states.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
+pub(super) struct Limits {
     /// The minimum serialized size of a resident state. `usize::MAX` disables them.
     pub(super) resident_min: usize,
     /// The maximum serialized size of all resident states together.
@@ -49,7 +49,7 @@ pub struct Limits {
 
 impl Limits {
     /// The limits for a batch.
-    pub fn new(keep: &Keep, load: &LoadContext) -> Limits {
+    pub(super) fn new(keep: &Keep, load: &LoadContext) -> Limits {
         let resident_min = if *keep == Keep::Nothing { usize::MAX } else { load.resident_min };
         Limits {
             resident_min,
@@ -60,7 +60,7 @@ impl Limits {
 }
 
 /// A batch that runs on one module.
-pub struct Session<'a, 'js> {
+pub(super) struct Session<'a, 'js> {
     pub(super) module: &'a Module,
     pub(super) ctx: &'a Ctx<'js>,
     pub(super) prelude: Prelude<'js>,
@@ -78,7 +78,7 @@ pub struct Session<'a, 'js> {
 }
 
 /// The result of a handler.
-pub enum HandlerResult<'js> {
+pub(super) enum HandlerResult<'js> {
     Accepted(Accepted<'js>),
     /// Code, message, details, and the last rejection created, as in [`Accepted::forgotten`].
     Rejected([Value<'js>; 4]),
@@ -87,7 +87,7 @@ pub enum HandlerResult<'js> {
 }
 
 /// The result of a handler that accepted its command.
-pub struct Accepted<'js> {
+pub(super) struct Accepted<'js> {
     pub response: Value<'js>,
     /// `None` if the handler deleted the entity.
     pub state: Option<Value<'js>>,
@@ -105,7 +105,7 @@ pub struct Accepted<'js> {
 
 /// The document that an error refers to.
 #[derive(Clone, Copy)]
-pub enum Document {
+pub(super) enum Document {
     State,
     Response,
     Details,
@@ -605,7 +605,7 @@ fn invalid_document(errors: &[SchemaError]) -> Json {
     ])
 }
 
-pub fn check(
+pub(super) fn check(
     schema: Option<&Schema>,
     document: &Json,
     failure: fn(Vec<SchemaError>) -> Failure,

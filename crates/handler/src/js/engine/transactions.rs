@@ -5,8 +5,8 @@
 
 use super::batches::Engine;
 use super::session::{Limits, Stop};
-use crate::js::process::slots::hangs;
 use crate::js::process::protocol::{End, Keep};
+use crate::js::process::slots::hangs;
 use crate::js::process::watchdog::cpu_time;
 use crate::sequence::{Sequence, TIME_SLICE};
 use quokka_core::transaction::{Entry, Finished, Progress, Transaction, World};
@@ -22,7 +22,12 @@ struct Began(Instant, Duration);
 
 impl Engine {
     /// Runs one step, and sends its result to the server.
-    pub fn step(&mut self, module: usize, work: Work, journal: &[Entry]) -> Result<(), String> {
+    pub(crate) fn step(
+        &mut self,
+        module: usize,
+        work: Work,
+        journal: &[Entry],
+    ) -> Result<(), String> {
         self.module(module)?.residents().clear();
         let limits = Limits::new(&Keep::Nothing, &self.load);
         let (progress, is_usable) = self.run_step(module, limits, work, journal)?;
@@ -34,7 +39,7 @@ impl Engine {
     }
 
     /// Runs transactions one after another, and sends their results to the server.
-    pub fn transact(
+    pub(crate) fn transact(
         &mut self,
         Sequence { setup, roots, bytes_max }: Sequence,
     ) -> Result<(), String> {

@@ -8,7 +8,7 @@
 use rquickjs::{Error, TypedArray, Value};
 
 /// Calls `read` with a string in UTF-8. A lone surrogate appears as three invalid bytes.
-pub fn with_utf8<T>(
+pub(super) fn with_utf8<T>(
     string: rquickjs::String<'_>,
     read: impl FnOnce(&[u8]) -> T,
 ) -> Result<T, Error> {
@@ -18,7 +18,7 @@ pub fn with_utf8<T>(
 }
 
 /// Calls `read` with a string in UTF-8, or with the contents of a `Uint8Array`.
-pub fn with_bytes<T>(value: Value<'_>, read: impl FnOnce(&[u8]) -> T) -> Result<T, Error> {
+pub(super) fn with_bytes<T>(value: Value<'_>, read: impl FnOnce(&[u8]) -> T) -> Result<T, Error> {
     if let Some(string) = value.as_string() {
         return with_utf8(string.clone(), read);
     }

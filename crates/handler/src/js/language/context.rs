@@ -12,11 +12,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// A module rewritten as functions, or the reason why that is not possible.
-pub type KnownForms = Rc<Result<Forms, Problem>>;
+pub(crate) type KnownForms = Rc<Result<Forms, Problem>>;
 
 /// The sources and settings that modules are loaded with.
 #[derive(Clone)]
-pub struct LoadContext {
+pub(crate) struct LoadContext {
     pub(super) scripts: Scripts,
     pub(super) memory_limit: usize,
     pub(super) random: RandomKey,
@@ -34,7 +34,7 @@ pub struct LoadContext {
 
 impl LoadContext {
     /// Creates the context from the server's message.
-    pub fn new(load: &Load, shared: &Arc<Shared>) -> LoadContext {
+    pub(crate) fn new(load: &Load, shared: &Arc<Shared>) -> LoadContext {
         LoadContext {
             scripts: Scripts::new(load.files.clone(), |file| shared.begin_file(file)),
             memory_limit: load.memory_limit,
@@ -49,12 +49,12 @@ impl LoadContext {
     }
 
     /// The source files, with TypeScript types stripped.
-    pub fn files(&self) -> &Rc<BTreeMap<String, String>> {
+    pub(crate) fn files(&self) -> &Rc<BTreeMap<String, String>> {
         &self.scripts.files
     }
 
     /// The JavaScript memory limit of a module, in bytes.
-    pub fn memory_limit(&self) -> usize {
+    pub(crate) fn memory_limit(&self) -> usize {
         self.memory_limit
     }
 }

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// A fully evaluated module.
-pub struct Evaluated<'js> {
+pub(super) struct Evaluated<'js> {
     /// Its exports.
     pub namespace: Object<'js>,
     /// The names exported by the module and by each of its imports.
@@ -43,7 +43,7 @@ fn slow(file: &str, message: &str) -> Problem {
 
 /// Compiles the functions that re-evaluate a module, if it may keep state between commands. The
 /// analysis is cached for the next realm.
-pub fn prepare<'js>(
+pub(super) fn prepare<'js>(
     evaluated: &Evaluated<'js>,
     entity_type: &EntityType,
     from: &LoadContext,
@@ -98,7 +98,7 @@ fn compile<'js>(
 }
 
 /// Evaluates a module to completion.
-pub fn evaluate<'js>(
+pub(super) fn evaluate<'js>(
     ctx: &Ctx<'js>,
     file: &str,
     imports: &Imports,
@@ -109,7 +109,8 @@ pub fn evaluate<'js>(
         if let Some(problem) = imports.refused.borrow_mut().take() {
             return vec![problem];
         }
-        let Explained { location: index, mut message, .. } = explain(error, &thrown, &imports.files);
+        let Explained { location: index, mut message, .. } =
+            explain(error, &thrown, &imports.files);
         if message.ends_with("object is not extensible") || message.ends_with("' is read-only") {
             message.push_str(" (the global object and all built-in objects are frozen)");
         }

@@ -1,7 +1,7 @@
 //! Reads and validates the exports of a module.
 
-use super::prelude::Prelude;
 use super::migration_names::duplicate_name;
+use super::prelude::Prelude;
 use super::sources::locate;
 use crate::CommandSchemas;
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
@@ -24,7 +24,7 @@ const DOCUMENT_MARK: &str = "quokka.document";
 const NO_FUNCTION: &str = "must be a function of the state, and not async or a generator";
 
 /// A command of a module.
-pub struct Command {
+pub(crate) struct Command {
     /// Whether it creates entities.
     pub creates: Creates,
     /// Whether it is read-only.
@@ -51,7 +51,7 @@ pub struct Command {
 
 impl Command {
     /// The command's schemas, as written.
-    pub fn schemas(&self) -> CommandSchemas {
+    pub(crate) fn schemas(&self) -> CommandSchemas {
         let texts = |all: &BTreeMap<String, Rc<Schema>>| {
             all.iter().map(|(code, details)| (code.clone(), details.text())).collect()
         };
@@ -63,7 +63,7 @@ impl Command {
     }
 
     /// Explains why a rejection does not match `rejects`, if it does not.
-    pub fn undeclared(&self, code: &str, details: &Json) -> Option<String> {
+    pub(crate) fn undeclared(&self, code: &str, details: &Json) -> Option<String> {
         let Some(schema) = self.rejects.as_ref()?.get(code) else {
             return Some(format!("\"{code}\" is not declared in `rejects`"));
         };
@@ -73,7 +73,7 @@ impl Command {
 }
 
 /// What a module exports.
-pub struct Exports {
+pub(crate) struct Exports {
     pub commands: BTreeMap<CommandName, Command>,
     pub state_schema: Option<Rc<Schema>>,
     pub entity_id_max: usize,
@@ -88,7 +88,7 @@ pub struct Exports {
 }
 
 /// Reads the exports of a module. On failure, returns all problems found.
-pub fn read<'js>(
+pub(crate) fn read<'js>(
     namespace: &Object<'js>,
     file: &str,
     files: &BTreeMap<String, String>,

@@ -1,6 +1,6 @@
 //! Converts what the engine throws into a fault kind, a source position and a message.
 
-use quokka_core::batch::HandlerFaultKind;
+use quokka_core::execute::HandlerFaultKind;
 use rquickjs::{Ctx, Error, Exception, Type, Value};
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ const MESSAGE_MAX: usize = 1000;
 const STACK_MAX: usize = 4000;
 
 /// A description of a thrown value.
-pub struct Explained {
+pub(super) struct Explained {
     /// The kind of fault.
     pub kind: HandlerFaultKind,
     /// File, line and column.
@@ -22,7 +22,11 @@ pub struct Explained {
 }
 
 /// Describes what the engine threw while running code from these files.
-pub fn explain(error: Error, thrown: &Value<'_>, files: &BTreeMap<String, String>) -> Explained {
+pub(super) fn explain(
+    error: Error,
+    thrown: &Value<'_>,
+    files: &BTreeMap<String, String>,
+) -> Explained {
     let stack = thrown.as_exception().and_then(Exception::stack);
     let stack = bounded(stack.unwrap_or_default(), STACK_MAX);
     let (position, message) = describe(error, thrown, files);
@@ -86,15 +90,19 @@ fn bounded(mut message: String, max: usize) -> String {
 }
 
 /// The innermost position of a stack trace that is in one of these files.
-pub fn location_in(stack: &str, files: &BTreeMap<String, String>) -> Option<(String, u32, u32)> {
+pub(super) fn location_in(
+    stack: &str,
+    files: &BTreeMap<String, String>,
+) -> Option<(String, u32, u32)> {
     stack.lines().find_map(|line| frame_location(line, files))
 }
 
 /// Parses the position of a stack frame: `at name (file:line:column)` or `at file:line:column`.
 fn frame_location(line: &str, files: &BTreeMap<String, String>) -> Option<(String, u32, u32)> {
     let location = line.trim().trim_end_matches(')');
-    let location =
-        location.rsplit_once('(').map_or_else(|| location.trim_start_matches("at "), |(_, location)| location);
+    let location = location
+        .rsplit_once('(')
+        .map_or_else(|| location.trim_start_matches("at "), |(_, location)| location);
     let (location, column) = location.rsplit_once(':')?;
     let (file, line) = location.rsplit_once(':')?;
     files

@@ -16,7 +16,7 @@ const LOG_LINES_MAX: u32 = 20;
 const COMPLAINTS_MAX: usize = 100;
 
 /// The state of the host functions of one module.
-pub struct Host {
+pub(crate) struct Host {
     entity_type: EntityType,
     random: RandomKey,
     command: RefCell<Option<(EntityId, CommandId)>>,
@@ -34,7 +34,7 @@ pub struct Host {
 }
 
 impl Host {
-    pub fn new(entity_type: &EntityType, random: RandomKey, is_view: bool) -> Host {
+    pub(crate) fn new(entity_type: &EntityType, random: RandomKey, is_view: bool) -> Host {
         let entity_type = entity_type.clone();
         let (command, dice, bytes, complaints, held) = Default::default();
         Host {
@@ -52,7 +52,7 @@ impl Host {
     }
 
     /// Runs a handler that may be suspended.
-    pub fn suspendable<T>(&self, handler: impl FnOnce() -> T) -> T {
+    pub(crate) fn suspendable<T>(&self, handler: impl FnOnce() -> T) -> T {
         self.suspension.set(Some(false));
         let result = handler();
         self.suspension.set(None);
@@ -60,28 +60,28 @@ impl Host {
     }
 
     /// Marks the running handler as suspended. Returns false if none is running.
-    pub fn suspend(&self) -> bool {
+    pub(crate) fn suspend(&self) -> bool {
         self.suspension.set(self.suspension.get().map(|_| true));
         self.is_suspended()
     }
 
     /// Whether the engine must interrupt the handler, which may have caught its suspension.
-    pub fn is_suspended(&self) -> bool {
+    pub(crate) fn is_suspended(&self) -> bool {
         self.suspension.get() == Some(true)
     }
 
     /// Starts buffering log lines.
-    pub fn hold_lines(&self) {
+    pub(crate) fn hold_lines(&self) {
         *self.held.borrow_mut() = Some(Vec::new());
     }
 
     /// Stops buffering, and returns the buffered lines.
-    pub fn take_lines(&self) -> Vec<String> {
+    pub(crate) fn take_lines(&self) -> Vec<String> {
         self.held.borrow_mut().take().unwrap_or_default()
     }
 
     /// Resets the state between commands. Random numbers are unavailable until the next one.
-    pub fn rest(&self) {
+    pub(crate) fn rest(&self) {
         *self.command.borrow_mut() = None;
         *self.dice.borrow_mut() = None;
         *self.bytes.borrow_mut() = None;
@@ -89,12 +89,12 @@ impl Host {
     }
 
     /// Marks the start of a command.
-    pub fn begin(&self, entity_id: &EntityId, command_id: &CommandId) {
+    pub(crate) fn begin(&self, entity_id: &EntityId, command_id: &CommandId) {
         *self.command.borrow_mut() = Some((entity_id.clone(), command_id.clone()));
     }
 
     /// The command's next random number in `[0, 1)`, or `None` if no command is running.
-    pub fn next_unit(&self) -> Option<f64> {
+    pub(crate) fn next_unit(&self) -> Option<f64> {
         let command = self.command.borrow();
         let (entity_id, command_id) = command.as_ref()?;
         let mut dice = self.dice.borrow_mut();
@@ -105,7 +105,7 @@ impl Host {
     }
 
     /// Logs a line, unless the command has reached its limit.
-    pub fn log(&self, level: &str, text: &str) {
+    pub(crate) fn log(&self, level: &str, text: &str) {
         if let Some(left) = self.lines_left.get().checked_sub(1) {
             self.lines_left.set(left);
             let line: String = text
@@ -119,7 +119,7 @@ impl Host {
     }
 
     /// Logs a handler error. Each distinct message is logged once while the module is loaded.
-    pub fn complain(&self, text: &str) {
+    pub(crate) fn complain(&self, text: &str) {
         let mut complaints = self.complaints.borrow_mut();
         if complaints.len() < COMPLAINTS_MAX && !complaints.contains(text) {
             complaints.insert(text.to_owned());

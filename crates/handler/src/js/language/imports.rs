@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 /// The source files, with TypeScript types stripped.
 #[derive(Clone)]
-pub struct Scripts {
+pub(super) struct Scripts {
     pub files: Rc<BTreeMap<String, String>>,
     /// Errors of files whose types cannot be stripped. They are reported only on import.
     problems: Rc<Vec<Problem>>,
@@ -21,7 +21,7 @@ pub struct Scripts {
 
 impl Scripts {
     /// Calls `begin` with the name of each file before it is parsed.
-    pub fn new(mut files: BTreeMap<String, String>, mut begin: impl FnMut(&str)) -> Scripts {
+    pub(super) fn new(mut files: BTreeMap<String, String>, mut begin: impl FnMut(&str)) -> Scripts {
         let mut problems = Vec::new();
         for (file, text) in files.iter_mut().filter(|(file, _)| file.ends_with(".ts")) {
             begin(file);
@@ -40,7 +40,7 @@ impl Scripts {
 
 /// The engine's module resolver and loader.
 #[derive(Clone)]
-pub struct Imports {
+pub(super) struct Imports {
     pub files: Rc<BTreeMap<String, String>>,
     problems: Rc<Vec<Problem>>,
     /// The files and built-in modules that were imported.
@@ -51,12 +51,12 @@ pub struct Imports {
 
 impl Imports {
     /// Creates a resolver for these files.
-    pub fn new(Scripts { files, problems }: Scripts) -> Imports {
+    pub(super) fn new(Scripts { files, problems }: Scripts) -> Imports {
         Imports { files, problems, found: Rc::default(), refused: Rc::default() }
     }
 
     /// The source of a file. Fails if it is missing or its types could not be stripped.
-    pub fn source(&self, file: &str) -> Result<&str, Error> {
+    pub(super) fn source(&self, file: &str) -> Result<&str, Error> {
         if let Some(problem) = self.problems.iter().find(|problem| problem.file == file) {
             *self.refused.borrow_mut() = Some(problem.clone());
             return Err(Error::new_loading(file));

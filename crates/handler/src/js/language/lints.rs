@@ -36,7 +36,7 @@ const NO_NUMBER: &str = "int64 fields are BigInts, and this operation requires a
 const NO_JSON: &str = "int64 fields are BigInts, which JSON.stringify cannot serialize";
 
 /// Lints all handlers of a module, including those defined in imported files.
-pub fn find(
+pub(crate) fn find(
     module: &Module,
     manifest: &Manifest,
     files: &BTreeMap<String, String>,
@@ -154,7 +154,9 @@ impl<'i> Uses<'i> {
             Expression::Identifier(it) => {
                 self.names.iter().rfind(|(name, _)| name == it.name.as_str())?.1.clone()
             }
-            Expression::LogicalExpression(it) if !it.operator.is_and() => self.schema_node(&it.left),
+            Expression::LogicalExpression(it) if !it.operator.is_and() => {
+                self.schema_node(&it.left)
+            }
             Expression::ChainExpression(it) => self.member(it.expression.as_member_expression()?),
             other => self.member(other.as_member_expression()?),
         }

@@ -32,7 +32,7 @@ fn unsupported(method: &str) -> String {
 }
 
 /// Makes calls with such arguments throw. Must run before the realm is frozen.
-pub fn throw_on_use<'js>(ctx: &Ctx<'js>) -> Result<(), Error> {
+pub(super) fn throw_on_use<'js>(ctx: &Ctx<'js>) -> Result<(), Error> {
     let report = |ctx: Ctx<'js>, method: String| {
         Err::<(), _>(Exception::throw_type(&ctx, &unsupported(&method)))
     };
@@ -40,13 +40,13 @@ pub fn throw_on_use<'js>(ctx: &Ctx<'js>) -> Result<(), Error> {
 }
 
 /// Passes a message to `log` at each such call, and leaves its result unchanged.
-pub fn log_on_use<'js>(ctx: &Ctx<'js>, log: impl Fn(&str) + 'js) -> Result<(), Error> {
+pub(super) fn log_on_use<'js>(ctx: &Ctx<'js>, log: impl Fn(&str) + 'js) -> Result<(), Error> {
     let report = move |method: String| log(&unsupported(&method));
     ctx.eval::<Function<'js>, _>(SCRIPT)?.call((Function::new(ctx.clone(), report)?,))
 }
 
 /// Finds calls with such arguments in a JavaScript source.
-pub fn find(file: &str, source: &str) -> Vec<Problem> {
+pub(super) fn find(file: &str, source: &str) -> Vec<Problem> {
     if !METHODS.iter().any(|(method, _)| source.contains(method)) {
         return Vec::new();
     }

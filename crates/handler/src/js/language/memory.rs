@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 /// The memory usage and limit of an engine.
-pub struct Memory {
+pub(crate) struct Memory {
     limit: usize,
     used: Cell<usize>,
     was_refused: Cell<bool>,
@@ -21,22 +21,22 @@ pub struct Memory {
 
 impl Memory {
     /// Creates a budget of `limit` bytes.
-    pub fn new(limit: usize) -> Rc<Memory> {
+    pub(crate) fn new(limit: usize) -> Rc<Memory> {
         Rc::new(Memory { limit, used: Cell::new(0), was_refused: Cell::new(false) })
     }
 
     /// The allocator to create the engine with.
-    pub fn allocator(self: &Rc<Memory>) -> Bounded {
+    pub(crate) fn allocator(self: &Rc<Memory>) -> Bounded {
         Bounded(self.clone())
     }
 
     /// Whether an allocation has failed since [`Memory::forget`].
-    pub fn was_refused(&self) -> bool {
+    pub(crate) fn was_refused(&self) -> bool {
         self.was_refused.get()
     }
 
     /// Clears the failure flag, at the start of a command.
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         self.was_refused.set(false);
     }
 
@@ -63,7 +63,7 @@ impl Memory {
 }
 
 /// An allocator that enforces a [`Memory`] limit.
-pub struct Bounded(Rc<Memory>);
+pub(crate) struct Bounded(Rc<Memory>);
 
 // SAFETY: all memory comes from `RustAllocator`, which upholds the trait's contract. This wrapper
 // only counts bytes, and returns null as the trait allows.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// A name that the object literal has twice, as a merge of two branches may leave it. JavaScript
 /// keeps only the later function, at the position of the earlier one.
-pub fn duplicate_name(source: &str) -> Option<String> {
+pub(super) fn duplicate_name(source: &str) -> Option<String> {
     let allocator = Allocator::default();
     let parsed = Parser::new(&allocator, source, SourceType::mjs()).parse();
     let declarations = parsed.program.body.iter().filter_map(|statement| match statement {

@@ -18,7 +18,7 @@ use crate::js::large::residents::Residents;
 use crate::js::process::protocol::{Manifest, Problem};
 use crate::schema::Schema;
 use crate::{Functions, Schemas};
-use quokka_core::batch::{HandlerFaultKind, Trace};
+use quokka_core::execute::{HandlerFaultKind, Trace};
 use quokka_core::{CommandName, EntityType, HandlerFault};
 use rquickjs::context::intrinsic;
 use rquickjs::{Array, Context, Ctx, Error, Function, Object, Persistent, Runtime, Value};
@@ -42,7 +42,7 @@ type Intrinsics = (
 );
 
 /// A loaded module. Fields are declared in drop order: values must be dropped before their engine.
-pub struct Module {
+pub(crate) struct Module {
     commands: BTreeMap<CommandName, Command>,
     state_schema: Option<Rc<Schema>>,
     reshape_names: Vec<String>,
@@ -71,7 +71,7 @@ pub struct Module {
 
 impl Module {
     /// Evaluates a module and its imports, reads its exports, and prepares its re-evaluation.
-    pub fn load(
+    pub(crate) fn load(
         entity_type: &EntityType,
         from: &LoadContext,
     ) -> Result<(Module, Manifest), Vec<Problem>> {
@@ -184,38 +184,38 @@ impl Module {
     }
 
     /// The entity type of the module.
-    pub fn entity_type(&self) -> &EntityType {
+    pub(crate) fn entity_type(&self) -> &EntityType {
         &self.entity_type
     }
 
     /// The module's file.
-    pub fn file(&self) -> &str {
+    pub(crate) fn file(&self) -> &str {
         &self.file
     }
 
     /// The context in which the module runs.
-    pub fn context(&self) -> &Context {
+    pub(crate) fn context(&self) -> &Context {
         &self.context
     }
 
     /// The memory budget of the module's engine.
-    pub fn memory(&self) -> &Memory {
+    pub(crate) fn memory(&self) -> &Memory {
         &self.memory
     }
 
     /// The state of the module's host functions.
-    pub fn host(&self) -> &Host {
+    pub(crate) fn host(&self) -> &Host {
         &self.host
     }
 
     /// Looks up a command.
-    pub fn command(&self, name: &CommandName) -> Option<&Command> {
+    pub(crate) fn command(&self, name: &CommandName) -> Option<&Command> {
         self.commands.get(name)
     }
 
     /// A command's handler, its definition object and the module's exports, from an instance that
     /// no other command has modified.
-    pub fn handler<'js>(
+    pub(crate) fn handler<'js>(
         &self,
         ctx: &Ctx<'js>,
         renew: &Function<'js>,
@@ -234,7 +234,7 @@ impl Module {
     }
 
     /// The exports of an instance that no other command has modified.
-    pub fn exports<'js>(
+    pub(crate) fn exports<'js>(
         &self,
         ctx: &Ctx<'js>,
         renew: &Function<'js>,
@@ -249,27 +249,27 @@ impl Module {
     }
 
     /// The property of `reshape` that migrates a state of this schema version: a name or an index.
-    pub fn reshape_key(&self, shape: u32) -> String {
+    pub(crate) fn reshape_key(&self, shape: u32) -> String {
         self.reshape_names.get(shape as usize).cloned().unwrap_or_else(|| shape.to_string())
     }
 
     /// The names of the functions of `unique`.
-    pub fn unique(&self) -> &[String] {
+    pub(crate) fn unique(&self) -> &[String] {
         &self.unique
     }
 
     /// Whether this realm can run more than one command.
-    pub fn is_lasting(&self) -> bool {
+    pub(crate) fn is_lasting(&self) -> bool {
         self.forms.is_ok()
     }
 
     /// The realm's resident states.
-    pub fn residents(&self) -> std::cell::RefMut<'_, Residents> {
+    pub(crate) fn residents(&self) -> std::cell::RefMut<'_, Residents> {
         self.residents.borrow_mut()
     }
 
     /// The change recorder, created on first use.
-    pub fn recorder<'js>(&self, ctx: &Ctx<'js>) -> Result<Recorder<'js>, Error> {
+    pub(crate) fn recorder<'js>(&self, ctx: &Ctx<'js>) -> Result<Recorder<'js>, Error> {
         let mut saved = self.recorder.borrow_mut();
         if saved.is_none() {
             *saved = Some(Recorder::new(ctx)?.save(ctx));
@@ -278,24 +278,24 @@ impl Module {
     }
 
     /// The state schema.
-    pub fn state_schema(&self) -> Option<&Schema> {
+    pub(crate) fn state_schema(&self) -> Option<&Schema> {
         self.state_schema.as_deref()
     }
 
     /// The `BigInt` fields of the state, or `None` if the schema declares none.
-    pub fn integers(&self) -> Option<&Integers> {
+    pub(crate) fn integers(&self) -> Option<&Integers> {
         self.state_schema.as_deref().and_then(Schema::integers)
     }
 
     /// Whether a command has left something behind, so that the realm must be recreated. Commands
     /// never run the jobs of promises, which would otherwise accumulate.
-    pub fn is_stained(&self, ctx: &Ctx<'_>) -> bool {
+    pub(crate) fn is_stained(&self, ctx: &Ctx<'_>) -> bool {
         self.is_used_up.get() || jobs::are_pending(ctx)
     }
 
     /// Frees what a command has left on the scratch global, so that the next one has that memory
     /// when its state is parsed. Isolation does not depend on this.
-    pub fn free_scratch(&self, ctx: &Ctx<'_>) {
+    pub(crate) fn free_scratch(&self, ctx: &Ctx<'_>) {
         if self.functions.is_some() {
             // Overwriting an existing property allocates nothing, and so cannot fail.
             _ = self.scratch.clone().restore(ctx).and_then(|holder| Scratch(holder).clear());
@@ -303,20 +303,21 @@ impl Module {
     }
 
     /// A number that grows whenever script creates a promise.
-    pub fn promises(&self) -> u64 {
+    pub(crate) fn promises(&self) -> u64 {
         self.promises.get()
     }
 
     /// The prelude functions of this realm.
-    pub fn prelude<'js>(&self, ctx: &Ctx<'js>) -> Result<Prelude<'js>, Error> {
+    pub(crate) fn prelude<'js>(&self, ctx: &Ctx<'js>) -> Result<Prelude<'js>, Error> {
         self.prelude.restore(ctx)
     }
 
     /// Converts an engine error into a fault with file and line.
-    pub fn describe(&self, error: Error, thrown: &Value<'_>) -> HandlerFault {
+    pub(crate) fn describe(&self, error: Error, thrown: &Value<'_>) -> HandlerFault {
         // Check this first, because inspecting the thrown value also allocates.
         let was_refused = self.memory.was_refused();
-        let Explained { kind, location: position, message, stack } = fault::explain(error, thrown, &self.files);
+        let Explained { kind, location: position, message, stack } =
+            fault::explain(error, thrown, &self.files);
         if was_refused {
             let message = "the handler used more memory than allowed";
             return self.fault(HandlerFaultKind::MemoryLimit, position, message, stack);
@@ -325,13 +326,18 @@ impl Module {
     }
 
     /// The line of source code at which a fault occurred.
-    pub fn line_of(&self, fault: &HandlerFault) -> Option<&str> {
+    pub(crate) fn line_of(&self, fault: &HandlerFault) -> Option<&str> {
         let Trace { file, line, .. } = fault.trace.as_deref()?;
         self.files.get(file)?.lines().nth((*line as usize).checked_sub(1)?)
     }
 
     /// Creates a fault at the position given by a stack trace.
-    pub fn fault_at(&self, kind: HandlerFaultKind, message: &str, stack: &str) -> HandlerFault {
+    pub(crate) fn fault_at(
+        &self,
+        kind: HandlerFaultKind,
+        message: &str,
+        stack: &str,
+    ) -> HandlerFault {
         self.fault(kind, fault::location_in(stack, &self.files), message, stack.to_owned())
     }
 
@@ -355,7 +361,7 @@ impl Module {
     }
 
     /// `handlers.dev`: whether a rejection that is not thrown fails the command.
-    pub fn is_dev(&self) -> bool {
+    pub(crate) fn is_dev(&self) -> bool {
         self.is_dev
     }
 }

@@ -19,7 +19,7 @@ const DEPTH_MAX: usize = 4;
 const NAMES_MAX: usize = 5;
 
 /// The warning, if the module has the `patch` of `quokka:documents` and such fields.
-pub fn find(
+pub(super) fn find(
     module: &Module,
     manifest: &Manifest,
     files: &BTreeMap<String, String>,

@@ -10,7 +10,7 @@ use std::rc::Rc;
 const PRELUDE: &str = include_str!("prelude.js");
 
 /// The prelude's functions, in their realm.
-pub struct Prelude<'js> {
+pub(crate) struct Prelude<'js> {
     /// Re-evaluates a module.
     pub renew: Function<'js>,
     /// Runs a handler, and returns one of two arrays. Throwing anything but a rejection is a
@@ -35,7 +35,7 @@ pub struct Prelude<'js> {
 
 impl<'js> Prelude<'js> {
     /// Runs the script. With `is_dev`, rejections record their stack and locale arguments throw.
-    pub fn run(
+    pub(crate) fn run(
         ctx: &Ctx<'js>,
         host: &Rc<Host>,
         scratch: &Scratch<'js>,
@@ -89,7 +89,7 @@ fn may_extend_date(source: &str) -> bool {
 }
 
 /// A [`Prelude`] saved between batches.
-pub struct SavedPrelude {
+pub(crate) struct SavedPrelude {
     renew: Persistent<Function<'static>>,
     invoke: Persistent<Function<'static>>,
     reshape: Persistent<Function<'static>>,
@@ -99,7 +99,7 @@ pub struct SavedPrelude {
 }
 
 impl SavedPrelude {
-    pub fn new<'js>(ctx: &Ctx<'js>, prelude: Prelude<'js>) -> SavedPrelude {
+    pub(crate) fn new<'js>(ctx: &Ctx<'js>, prelude: Prelude<'js>) -> SavedPrelude {
         SavedPrelude {
             renew: Persistent::save(ctx, prelude.renew),
             invoke: Persistent::save(ctx, prelude.invoke),
@@ -110,7 +110,7 @@ impl SavedPrelude {
         }
     }
 
-    pub fn restore<'js>(&self, ctx: &Ctx<'js>) -> Result<Prelude<'js>, Error> {
+    pub(crate) fn restore<'js>(&self, ctx: &Ctx<'js>) -> Result<Prelude<'js>, Error> {
         Ok(Prelude {
             renew: self.renew.clone().restore(ctx)?,
             invoke: self.invoke.clone().restore(ctx)?,

@@ -7,15 +7,15 @@ use super::script;
 use rquickjs::{Ctx, Error, Function, Object, Undefined, Value};
 
 /// The names of the scratch global.
-pub const NAMES: [&str; 3] = ["globalThis", "self", "global"];
+pub(super) const NAMES: [&str; 3] = ["globalThis", "self", "global"];
 
 /// The object that holds the scratch global of a realm.
-pub struct Scratch<'js>(pub Object<'js>);
+pub(crate) struct Scratch<'js>(pub Object<'js>);
 
 impl<'js> Scratch<'js> {
     /// Creates the holder. The prelude defines the names, unless no source contains one: script has
     /// no other way to reach a global object, and the accessors cost memory in each realm.
-    pub fn new(ctx: &Ctx<'js>, sources: &[&String]) -> Result<Scratch<'js>, Error> {
+    pub(crate) fn new(ctx: &Ctx<'js>, sources: &[&String]) -> Result<Scratch<'js>, Error> {
         // An identifier can be spelled with escapes.
         let may_name = |text: &str| NAMES.iter().chain(&["\\u"]).any(|name| text.contains(name));
         if !sources.iter().any(|text| may_name(text)) {
@@ -29,17 +29,17 @@ impl<'js> Scratch<'js> {
     }
 
     /// What the names refer to. It is undefined until one of them is used.
-    pub fn get(&self) -> Result<Value<'js>, Error> {
+    pub(crate) fn get(&self) -> Result<Value<'js>, Error> {
         self.0.get("current")
     }
 
     /// Makes the names refer to another object.
-    pub fn set(&self, global: Value<'js>) -> Result<(), Error> {
+    pub(crate) fn set(&self, global: Value<'js>) -> Result<(), Error> {
         self.0.set("current", global)
     }
 
     /// Drops the scratch global.
-    pub fn clear(&self) -> Result<(), Error> {
+    pub(crate) fn clear(&self) -> Result<(), Error> {
         self.0.set("current", Undefined)
     }
 }

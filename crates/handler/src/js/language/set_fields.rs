@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 const DEPTH_MAX: usize = 500;
 
 /// The names in all changes of a JavaScript source. Spread and computed fields are skipped.
-pub fn find(source: &str) -> BTreeSet<String> {
+pub(crate) fn find(source: &str) -> BTreeSet<String> {
     let allocator = Allocator::default();
     let options = ParseOptions { preserve_parens: false, ..ParseOptions::default() };
     let module = Parser::new(&allocator, source, SourceType::mjs()).with_options(options).parse();

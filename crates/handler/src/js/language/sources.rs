@@ -180,7 +180,10 @@ fn reachable(files: &BTreeMap<String, String>, mut open: Vec<String>) -> BTreeSe
 }
 
 /// The sources that the realm of `file` may come to evaluate.
-pub fn reachable_texts<'f>(files: &'f BTreeMap<String, String>, file: &str) -> Vec<&'f String> {
+pub(crate) fn reachable_texts<'f>(
+    files: &'f BTreeMap<String, String>,
+    file: &str,
+) -> Vec<&'f String> {
     let reached = reachable(files, vec![file.to_owned()]);
     let texts: Vec<&String> = reached.iter().filter_map(|file| files.get(file)).collect();
     // The argument of a dynamic import can be computed.
@@ -255,8 +258,11 @@ impl Reading {
         let entries = match entries {
             Ok(entries) => entries,
             Err(error) => {
-                let what =
-                    if below.is_empty() { &directory.display().to_string() } else { "the directory" };
+                let what = if below.is_empty() {
+                    &directory.display().to_string()
+                } else {
+                    "the directory"
+                };
                 return self
                     .problems
                     .push(problem(below, format!("{what} cannot be read: {error}")));
@@ -381,7 +387,11 @@ pub fn module_file(files: &BTreeMap<String, String>, name: &str) -> String {
 }
 
 /// Resolves an import in the file `base`.
-pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Result<String, String> {
+pub(crate) fn resolve(
+    files: &BTreeMap<String, String>,
+    base: &str,
+    name: &str,
+) -> Result<String, String> {
     if BuiltIn::named(name).is_some() || name.starts_with("quokka:") && files.contains_key(name) {
         return Ok(name.to_owned());
     }
@@ -453,7 +463,7 @@ pub fn locate(source: &str, words: &[&str]) -> Option<(u32, u32)> {
 }
 
 /// Converts a byte offset into a line and column.
-pub fn location_of(source: &str, at: usize) -> Option<(u32, u32)> {
+pub(crate) fn location_of(source: &str, at: usize) -> Option<(u32, u32)> {
     let before = source.get(..at)?;
     let line = before.matches('\n').count() + 1;
     let column = before.rsplit('\n').next().map_or(0, |line| line.chars().count()) + 1;

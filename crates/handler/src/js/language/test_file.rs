@@ -127,10 +127,12 @@ impl TestFile {
         self.context.with(|ctx| {
             let run = runner(&ctx).and_then(|runner| runner.get::<_, Function<'_>>("run"));
             let Err(error) = run.and_then(|run| run.call::<_, ()>((test,))) else { return Ok(()) };
-            let is_late = self.began.replace(Instant::now()).elapsed() > self.time_limit;
+            let is_late = self.began.get().elapsed() > self.time_limit;
+            self.began.set(Instant::now());
             let explained = explain(error, &ctx.catch(), &self.imports.files);
             let frames = explained.stack.lines().filter(|line| !line.contains(MODULE));
-            let positions = frames.filter_map(|line| location_in(line, &self.imports.files)).collect();
+            let positions =
+                frames.filter_map(|line| location_in(line, &self.imports.files)).collect();
             let message = match is_late {
                 true => format!("the test took more than {:?} (--timeout)", self.time_limit),
                 false => explained.message.trim_start_matches("Error: ").to_owned(),

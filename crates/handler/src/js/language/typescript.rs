@@ -35,7 +35,7 @@ const PRECEDENCE: &str = "stripping the type would change the order of operation
     parentheses, as in `(a + b as Type) * c`";
 
 /// Strips the types from a TypeScript module. An error has a byte offset and a message.
-pub fn strip(source: &str) -> Result<String, (usize, String)> {
+pub(super) fn strip(source: &str) -> Result<String, (usize, String)> {
     let allocator = Allocator::default();
     let module = Parser::new(&allocator, source, SourceType::ts().with_module(true)).parse();
     if let Some(error) = module.errors.first() {

@@ -11,7 +11,7 @@ const COUNT_MAX: usize = 32;
 
 /// The resident states of a process, most recently used last.
 #[derive(Default)]
-pub struct Held(Vec<HeldState>);
+pub(crate) struct Held(Vec<HeldState>);
 
 struct HeldState {
     module: usize,
@@ -22,7 +22,7 @@ struct HeldState {
 
 impl Held {
     /// The name under which the process holds exactly this buffer, if it does.
-    pub fn name(&self, module: usize, entity: &EntityId, text: &Json) -> Option<u64> {
+    pub(crate) fn name(&self, module: usize, entity: &EntityId, text: &Json) -> Option<u64> {
         let is_it = |held: &&HeldState| {
             held.module == module && held.entity == *entity && held.text.is_same_buffer(text)
         };
@@ -30,7 +30,7 @@ impl Held {
     }
 
     /// Records an entity's resident state, and evicts others to stay within `bytes_max` per module.
-    pub fn keep(
+    pub(crate) fn keep(
         &mut self,
         module: usize,
         entity: &EntityId,
@@ -53,12 +53,12 @@ impl Held {
     }
 
     /// Removes an entity's entry.
-    pub fn forget(&mut self, module: usize, entity: &EntityId) {
+    pub(crate) fn forget(&mut self, module: usize, entity: &EntityId) {
         self.0.retain(|held| held.module != module || held.entity != *entity);
     }
 
     /// Whether no state is resident.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }

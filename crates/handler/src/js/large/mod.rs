@@ -3,7 +3,7 @@
 //!
 //! `residents` and `record` run in the handler process. `held` and `states` run in the server.
 
-pub mod held;
-pub mod record;
-pub mod residents;
-pub mod states;
+pub(super) mod held;
+pub(super) mod record;
+pub(super) mod residents;
+pub(super) mod states;

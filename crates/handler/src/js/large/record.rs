@@ -18,14 +18,14 @@ const EDIT_OVERHEAD: usize = 48;
 const RECORD: &str = include_str!("record.js");
 
 /// The functions of `record.js`, in their realm.
-pub struct Recorder<'js> {
+pub(crate) struct Recorder<'js> {
     record: Function<'js>,
     count: Function<'js>,
     apply: Function<'js>,
 }
 
 /// A [`Recorder`] saved between commands.
-pub struct SavedRecorder {
+pub(crate) struct SavedRecorder {
     record: Persistent<Function<'static>>,
     count: Persistent<Function<'static>>,
     apply: Persistent<Function<'static>>,
@@ -33,7 +33,7 @@ pub struct SavedRecorder {
 
 impl<'js> Recorder<'js> {
     /// Evaluates `record.js`. The realm must already be hardened.
-    pub fn new(ctx: &Ctx<'js>) -> Result<Recorder<'js>, Error> {
+    pub(crate) fn new(ctx: &Ctx<'js>) -> Result<Recorder<'js>, Error> {
         let mut options = EvalOptions::default();
         options.filename = Some("record".to_owned());
         let make: Function<'js> = ctx.eval_with_options(RECORD, options)?;
@@ -46,7 +46,7 @@ impl<'js> Recorder<'js> {
     }
 
     /// Saves the functions for later commands.
-    pub fn save(self, ctx: &Ctx<'js>) -> SavedRecorder {
+    pub(crate) fn save(self, ctx: &Ctx<'js>) -> SavedRecorder {
         let save = |function| Persistent::save(ctx, function);
         SavedRecorder {
             record: save(self.record),
@@ -56,7 +56,7 @@ impl<'js> Recorder<'js> {
     }
 
     /// Starts recording a command on a document.
-    pub fn record(&self, root: Object<'js>) -> Result<Recording<'js>, Error> {
+    pub(crate) fn record(&self, root: Object<'js>) -> Result<Recording<'js>, Error> {
         let session: Object<'js> = self.record.call((root.clone(),))?;
         Ok(Recording {
             root,
@@ -69,7 +69,7 @@ impl<'js> Recorder<'js> {
 
 impl SavedRecorder {
     /// Restores the saved functions.
-    pub fn restore<'js>(&self, ctx: &Ctx<'js>) -> Result<Recorder<'js>, Error> {
+    pub(crate) fn restore<'js>(&self, ctx: &Ctx<'js>) -> Result<Recorder<'js>, Error> {
         Ok(Recorder {
             record: self.record.clone().restore(ctx)?,
             count: self.count.clone().restore(ctx)?,
@@ -79,7 +79,7 @@ impl SavedRecorder {
 }
 
 /// The recording of one command on one document.
-pub struct Recording<'js> {
+pub(crate) struct Recording<'js> {
     /// The document itself, which is never passed to a handler.
     pub root: Object<'js>,
     /// The proxy that the handler gets instead.
@@ -118,10 +118,10 @@ enum Kind {
 }
 
 /// All changes of a command, with the new values as JSON.
-pub struct Changes<'js>(Vec<Container<'js>>);
+pub(crate) struct Changes<'js>(Vec<Container<'js>>);
 
 /// Changes that are ready to apply. The document must be as it was before the command.
-pub struct Prepared<'js> {
+pub(crate) struct Prepared<'js> {
     /// A JSON Patch (RFC 6902).
     pub patch: String,
     /// The serialized size of the document after the changes.
@@ -130,34 +130,34 @@ pub struct Prepared<'js> {
 }
 
 /// Serializes a value at a given key and depth. Returns false if JSON omits it.
-pub type Write<'a, 'js> =
+pub(crate) type Write<'a, 'js> =
     &'a mut dyn FnMut(&mut String, Value<'js>, Key<'_>, usize) -> Written<bool>;
 
 impl<'js> Recording<'js> {
     /// Whether the handler did something that cannot be recorded.
-    pub fn is_exotic(&self) -> Result<bool, Error> {
+    pub(crate) fn is_exotic(&self) -> Result<bool, Error> {
         self.session.get::<_, Function<'js>>("isExotic")?.call(())
     }
 
     /// The number of recorded changes.
-    pub fn changes_made(&self) -> Result<f64, Error> {
+    pub(crate) fn changes_made(&self) -> Result<f64, Error> {
         self.session.get::<_, Function<'js>>("changesMade")?.call(())
     }
 
     /// The number of property reads by the handler.
-    pub fn reads(&self) -> Result<f64, Error> {
+    pub(crate) fn reads(&self) -> Result<f64, Error> {
         self.session.get::<_, Function<'js>>("reads")?.call(())
     }
 
     /// Reverts all changes.
-    pub fn undo(&self) -> Result<(), Error> {
+    pub(crate) fn undo(&self) -> Result<(), Error> {
         self.session.get::<_, Function<'js>>("undo")?.call(())
     }
 
     /// Replaces the handler's values, which may serialize differently each time, with parsed
     /// copies. After this, serializing the document runs no script. `integers` locates the `BigInt`
     /// fields.
-    pub fn settle(
+    pub(crate) fn settle(
         &self,
         ctx: &Ctx<'js>,
         changes: &Changes<'js>,
@@ -192,7 +192,7 @@ impl<'js> Recording<'js> {
 
     /// The changes, or `None` if writing the full document is cheaper or the patch would exceed
     /// `bytes_max`.
-    pub fn changes(
+    pub(crate) fn changes(
         &self,
         write: Write<'_, 'js>,
         bytes_max: usize,
@@ -233,7 +233,8 @@ impl<'js> Container<'js> {
                 _ => Kind::Remove,
             };
             let mut text = String::new();
-            if kind != Kind::Remove && !write(&mut text, edit.get(2)?, key_of(&key), path.len() + 1)?
+            if kind != Kind::Remove
+                && !write(&mut text, edit.get(2)?, key_of(&key), path.len() + 1)?
             {
                 match kind {
                     _ if is_array => text.push_str("null"),
@@ -298,7 +299,7 @@ fn step(key: &Value<'_>) -> Result<Step, Error> {
 
 impl<'js> Changes<'js> {
     /// Every change with the path of its container.
-    pub fn edits(&self) -> impl Iterator<Item = (&[Step], Edit<'_>)> {
+    pub(crate) fn edits(&self) -> impl Iterator<Item = (&[Step], Edit<'_>)> {
         self.0.iter().flat_map(|container| {
             container.edits.iter().map(|edit| {
                 let edit = match edit.kind {
@@ -311,14 +312,14 @@ impl<'js> Changes<'js> {
     }
 
     /// The approximate size of the patch.
-    pub fn patch_bytes(&self) -> usize {
+    pub(crate) fn patch_bytes(&self) -> usize {
         let bytes = |edit: &Changed<'js>| EDIT_OVERHEAD + edit.text.len();
         self.0.iter().map(|container| container.edits.iter().map(bytes).sum::<usize>()).sum()
     }
 
     /// Builds the patch for a document of `len` bytes whose changes have been undone. `integers`
     /// locates the `BigInt` fields.
-    pub fn prepare(
+    pub(crate) fn prepare(
         self,
         ctx: &Ctx<'js>,
         recorder: &Recorder<'js>,
@@ -405,7 +406,7 @@ impl<'js> Changes<'js> {
 
 impl<'js> Prepared<'js> {
     /// Applies the changes to the document.
-    pub fn apply(self, recorder: &Recorder<'js>) -> Result<(), Error> {
+    pub(crate) fn apply(self, recorder: &Recorder<'js>) -> Result<(), Error> {
         if self.edits.is_empty() { Ok(()) } else { recorder.apply.call((self.edits,)) }
     }
 }

@@ -4,18 +4,18 @@ use quokka_core::EntityId;
 use rquickjs::{Object, Persistent};
 
 /// The maximum number of resident states per realm.
-pub const COUNT_MAX: usize = 32;
+pub(crate) const COUNT_MAX: usize = 32;
 /// An upper bound on a state's memory use, including a command's working memory, as a multiple of
 /// its serialized size.
 const OBJECTS_PER_TEXT: usize = 24;
 
 /// The maximum serialized size of all resident states in a realm.
-pub fn bytes_max(memory_limit: usize) -> usize {
+pub(crate) fn bytes_max(memory_limit: usize) -> usize {
     memory_limit / OBJECTS_PER_TEXT
 }
 
 /// A resident state.
-pub struct Resident {
+pub(crate) struct Resident {
     /// The entity that it belongs to.
     pub entity: EntityId,
     /// The server's name for this exact state. `None` while a batch is changing it.
@@ -32,11 +32,11 @@ pub struct Resident {
 
 /// The resident states of a realm, most recently used last.
 #[derive(Default)]
-pub struct Residents(Vec<Resident>);
+pub(crate) struct Residents(Vec<Resident>);
 
 impl Residents {
     /// Looks up an entity's state, and marks it as used.
-    pub fn get(&mut self, entity: &EntityId) -> Option<&mut Resident> {
+    pub(crate) fn get(&mut self, entity: &EntityId) -> Option<&mut Resident> {
         let at = self.0.iter().position(|resident| resident.entity == *entity)?;
         let resident = self.0.remove(at);
         self.0.push(resident);
@@ -44,18 +44,18 @@ impl Residents {
     }
 
     /// Inserts a state, replacing the entity's previous one.
-    pub fn keep(&mut self, resident: Resident) {
+    pub(crate) fn keep(&mut self, resident: Resident) {
         self.forget(&resident.entity);
         self.0.push(resident);
     }
 
     /// Evicts an entity's state.
-    pub fn forget(&mut self, entity: &EntityId) {
+    pub(crate) fn forget(&mut self, entity: &EntityId) {
         self.0.retain(|resident| resident.entity != *entity);
     }
 
     /// Evicts states until `len` more bytes fit. Returns false if the rest cannot be evicted.
-    pub fn make_room(&mut self, len: usize, bytes_max: usize) -> bool {
+    pub(crate) fn make_room(&mut self, len: usize, bytes_max: usize) -> bool {
         while self.0.len() >= COUNT_MAX || self.bytes() + len > bytes_max {
             let Some(at) = self.0.iter().position(|resident| !resident.is_only_copy) else {
                 return false;
@@ -66,22 +66,22 @@ impl Residents {
     }
 
     /// Marks all states as having another copy.
-    pub fn allow_eviction(&mut self) {
+    pub(crate) fn allow_eviction(&mut self) {
         self.0.iter_mut().for_each(|resident| resident.is_only_copy = false);
     }
 
     /// Evicts all states.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.0.clear();
     }
 
     /// Evicts states without a name, which the server cannot refer to.
-    pub fn forget_unnamed(&mut self) {
+    pub(crate) fn forget_unnamed(&mut self) {
         self.0.retain(|resident| resident.token.is_some());
     }
 
     /// Whether no state is resident.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

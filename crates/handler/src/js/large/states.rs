@@ -5,7 +5,7 @@ use quokka_core::patch::{Draft, PatchError};
 use quokka_core::{Change, Json, LoadedEntity, Outcome, State};
 
 /// The states after the outcomes applied so far.
-pub struct States(Vec<Followed>);
+pub(crate) struct States(Vec<Followed>);
 
 /// One state: absent, serialized, a patched document, or both of the last two if they are equal.
 #[derive(Default)]
@@ -18,7 +18,7 @@ struct Followed {
 
 impl States {
     /// Starts from the states before the batch.
-    pub fn new(entities: &[LoadedEntity]) -> States {
+    pub(crate) fn new(entities: &[LoadedEntity]) -> States {
         let text = |entity: &LoadedEntity| entity.state.as_ref().and_then(State::text).cloned();
         States(
             entities
@@ -29,7 +29,7 @@ impl States {
     }
 
     /// Applies one outcome.
-    pub fn follow(&mut self, entity: usize, outcome: &Outcome) -> Result<(), PatchError> {
+    pub(crate) fn follow(&mut self, entity: usize, outcome: &Outcome) -> Result<(), PatchError> {
         let Outcome::Accepted { state, .. } = outcome else { return Ok(()) };
         let followed = &mut self.0[entity];
         match state {
@@ -50,7 +50,7 @@ impl States {
     }
 
     /// The full states as JSON.
-    pub fn texts(&mut self) -> Result<Vec<Option<Json>>, PatchError> {
+    pub(crate) fn texts(&mut self) -> Result<Vec<Option<Json>>, PatchError> {
         self.0.iter_mut().map(Followed::text).collect()
     }
 }

@@ -1,9 +1,9 @@
 //! Handler processes: the pool, its scheduling, the wire protocol, the watchdog and the sandbox.
 
-pub mod slots;
-pub mod pool;
-pub mod protocol;
-pub mod sandbox;
+pub(super) mod pool;
+pub(super) mod protocol;
+pub(super) mod sandbox;
 mod shared_calls;
+pub(super) mod slots;
 mod transactions;
-pub mod watchdog;
+pub(super) mod watchdog;

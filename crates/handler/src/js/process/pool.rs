@@ -11,17 +11,17 @@
 //! holds its states, and refers to them by name instead of sending them. If the process has evicted
 //! one, it says so and receives the full state.
 
-use super::slots::{Slot, Slots};
 use super::protocol::{
     ERROR_PREFIX, End, Flush, HEADER, Keep, LOG_PREFIX, Loading, Message, Named, Report,
     SUBCOMMAND, frame,
 };
 use super::shared_calls::{CALL_MAX, SharedCalls};
+use super::slots::{Slot, Slots};
 use crate::js::large::held::Held;
 use crate::js::large::states::States;
 use crate::{HandlersUnavailable, Ran};
 use parking_lot::Mutex;
-use quokka_core::batch::HandlerFaultKind;
+use quokka_core::execute::HandlerFaultKind;
 use quokka_core::patch::PatchError;
 use quokka_core::{CommandName, EntityId, Failure, HandlerFault, Json, Outcome, State, Work};
 use serde::de::DeserializeOwned;
@@ -47,7 +47,7 @@ const MESSAGE_MAX: usize = 256 << 20;
 const LINE_MAX: u64 = 64 << 10;
 
 /// How processes are started.
-pub struct Start {
+pub(crate) struct Start {
     /// The binary. It must call `child_main` if its first argument is [`SUBCOMMAND`].
     pub program: PathBuf,
     /// Identifies the processes in `ps` output: the source directory.
@@ -67,7 +67,7 @@ pub struct Start {
 }
 
 /// A process, ready for batches. Dropping it kills it.
-pub struct Worker {
+pub(crate) struct Worker {
     process: Child,
     input: ChildStdin,
     output: BufReader<ChildStdout>,
@@ -83,7 +83,7 @@ pub(super) enum Ended {
 }
 
 /// Why a process has not loaded its modules.
-pub struct StartError {
+pub(crate) struct StartError {
     /// The file that it was loading when it died, if it got that far.
     pub file: Option<String>,
     pub reason: String,
@@ -97,7 +97,7 @@ impl From<String> for StartError {
 
 impl Worker {
     /// Starts a process and loads the modules. Returns its reports and how loading ended.
-    pub async fn start(start: &Start) -> Result<(Worker, Vec<Report>, End), StartError> {
+    pub(crate) async fn start(start: &Start) -> Result<(Worker, Vec<Report>, End), StartError> {
         let mut command = Command::new(&start.program);
         command
             .arg(SUBCOMMAND)
@@ -243,7 +243,7 @@ async fn log(errors: ChildStderr, is_quiet: bool) {
 }
 
 /// A pool of handler processes.
-pub struct Pool {
+pub(crate) struct Pool {
     start: Start,
     idle: Mutex<Vec<Worker>>,
     pub(super) slots: Arc<Slots>,
@@ -254,7 +254,7 @@ pub struct Pool {
 
 impl Pool {
     /// Creates a pool of at most `processes`, with `first` already running.
-    pub fn new(start: Start, processes: usize, first: Worker) -> Arc<Pool> {
+    pub(crate) fn new(start: Start, processes: usize, first: Worker) -> Arc<Pool> {
         Arc::new(Pool {
             start,
             idle: Mutex::new(vec![first]),
@@ -306,12 +306,17 @@ impl Pool {
     }
 
     /// Whether a command of a module is likely to hang on an entity.
-    pub fn is_suspect(&self, module: usize, entity_id: &EntityId, command: &CommandName) -> bool {
+    pub(crate) fn is_suspect(
+        &self,
+        module: usize,
+        entity_id: &EntityId,
+        command: &CommandName,
+    ) -> bool {
         self.slots.is_suspect(module, entity_id, command)
     }
 
     /// Runs a batch on one module, alone or in a call shared with other batches.
-    pub async fn run(
+    pub(crate) async fn run(
         self: &Arc<Self>,
         module: usize,
         work: Work,

@@ -22,13 +22,13 @@ pub const SUBCOMMAND: &str = "handler-process";
 pub const VIEWS_DIRECTORY: &str = "views/";
 
 /// The prefix of each line of a handler's console output.
-pub const LOG_PREFIX: &str = "console";
+pub(crate) const LOG_PREFIX: &str = "console";
 /// The prefix of each line that reports a handler error.
-pub const ERROR_PREFIX: &str = "handler-error";
+pub(crate) const ERROR_PREFIX: &str = "handler-error";
 
 /// A message from the server.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Message<'a> {
+pub(crate) enum Message<'a> {
     /// Load the modules. This is the first message, and is sent only once.
     Load(Load),
     /// Run a batch.
@@ -57,7 +57,7 @@ pub enum Message<'a> {
 
 /// When a process reports outcomes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Flush {
+pub(crate) enum Flush {
     /// At the end of the batch, and every second.
     AtEnd,
     /// After each command, so that a crash shows which command caused it.
@@ -66,7 +66,7 @@ pub enum Flush {
 
 /// Which states a process keeps resident as JavaScript objects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Keep {
+pub(crate) enum Keep {
     /// None. Every command parses its state.
     Nothing,
     /// Large states, under names that the server assigns.
@@ -75,7 +75,7 @@ pub enum Keep {
 
 /// The names of one entity's resident state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Named {
+pub(crate) struct Named {
     /// Its index in [`Work::entities`].
     pub entity: usize,
     /// The name of the state before the batch. If set, the state is not sent, and a process that
@@ -87,7 +87,7 @@ pub struct Named {
 
 /// The sources and settings of a process.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Load {
+pub(crate) struct Load {
     /// The process id of the server.
     pub parent: u32,
     /// The contents of every source file, by its path relative to the directory.
@@ -114,14 +114,14 @@ pub struct Load {
 
 impl Load {
     /// The number of items in a complete response.
-    pub fn steps(&self) -> usize {
+    pub(crate) fn steps(&self) -> usize {
         self.files.keys().filter(|file| file.ends_with(".ts")).count() + 2 * self.modules.len()
     }
 }
 
 /// An item of the response to [`Message::Load`].
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Loading {
+pub(crate) enum Loading {
     /// The process begins to strip the types of this file, or to load it as a module.
     Begins(String),
     /// The next module was loaded.
@@ -129,11 +129,11 @@ pub enum Loading {
 }
 
 /// The result of loading a module.
-pub type Report = Result<Manifest, Vec<Problem>>;
+pub(crate) type Report = Result<Manifest, Vec<Problem>>;
 
 /// The description of a loaded module.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Manifest {
+pub(crate) struct Manifest {
     /// Its commands.
     pub commands: BTreeMap<CommandName, Creates>,
     /// The maximum length of an entity id.
@@ -192,7 +192,7 @@ impl std::fmt::Display for Problem {
 
 /// What follows a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub(crate) enum End {
     /// More frames follow.
     More,
     /// The response is complete, and the process waits for the next message.
@@ -212,11 +212,11 @@ pub enum End {
 }
 
 /// The size of a frame header: the length of the rest, the [`End`], and the number of items.
-pub const HEADER: usize = 9;
+pub(crate) const HEADER: usize = 9;
 
 impl End {
     /// Encodes a frame header.
-    pub fn header(self, items: u32, bytes: usize) -> [u8; HEADER] {
+    pub(crate) fn header(self, items: u32, bytes: usize) -> [u8; HEADER] {
         let mut header = [0; HEADER];
         header[..4].copy_from_slice(&(bytes as u32).to_le_bytes());
         header[4] = match self {
@@ -234,7 +234,7 @@ impl End {
 
     /// Decodes a header into the end, the number of items and the remaining length. `None` if
     /// invalid.
-    pub fn read(header: [u8; HEADER]) -> Option<(End, u32, usize)> {
+    pub(crate) fn read(header: [u8; HEADER]) -> Option<(End, u32, usize)> {
         let [a, b, c, d, end, e, f, g, h] = header;
         let end = match end {
             0 => End::More,
@@ -251,7 +251,7 @@ impl End {
 }
 
 /// Encodes a message with a length prefix.
-pub fn frame(message: &Message<'_>) -> Result<Vec<u8>, postcard::Error> {
+pub(crate) fn frame(message: &Message<'_>) -> Result<Vec<u8>, postcard::Error> {
     let mut bytes = postcard::to_extend(message, vec![0; 4])?;
     let length =
         u32::try_from(bytes.len() - 4).map_err(|_| postcard::Error::SerializeBufferFull)?;

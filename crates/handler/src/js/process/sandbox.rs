@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 const ADDRESS_SPACE: u64 = 1 << 30;
 
 /// Limits the address space and disables core dumps.
-pub fn limit_memory(memory_limit: usize) {
+pub(crate) fn limit_memory(memory_limit: usize) {
     let both = |limit: u64| Rlimit { current: Some(limit), maximum: Some(limit) };
     // These fail if a lower limit is already set, which is fine.
     let _ = setrlimit(Resource::Core, both(0));
@@ -26,7 +26,7 @@ pub fn limit_memory(memory_limit: usize) {
 ///
 /// Blocked calls fail with `EPERM` instead of killing the process, because a C library may probe
 /// some and fall back.
-pub fn enter() -> Result<(), String> {
+pub(crate) fn enter() -> Result<(), String> {
     let Ok(architecture) = TargetArch::try_from(std::env::consts::ARCH) else {
         return Err(format!("no system call filter for {}", std::env::consts::ARCH));
     };

@@ -26,7 +26,7 @@ const ROOM_MIN: usize = 1 << 20;
 const BATCHES_MAX: usize = 16;
 /// The timeout of a shared call. A slower call has a hanging command, and its process is killed so
 /// that the other batches do not wait for each such command.
-pub const CALL_MAX: Duration = Duration::from_millis(200);
+pub(super) const CALL_MAX: Duration = Duration::from_millis(200);
 /// If a call takes longer than `SLOW`, its commands are excluded from shared calls for `SLOW_FOR`,
 /// or until they run alone within `QUICK`.
 const SLOW: Duration = Duration::from_millis(8);
@@ -37,7 +37,7 @@ type Reply = oneshot::Sender<Result<Ran, HandlersUnavailable>>;
 
 /// The waiting batches, and the commands that are excluded from shared calls.
 #[derive(Default)]
-pub struct SharedCalls {
+pub(super) struct SharedCalls {
     /// By module.
     waiting: Mutex<HashMap<usize, Vec<(Work, Reply)>>>,
     slow: Mutex<HashMap<(usize, CommandName), Instant>>,
@@ -45,7 +45,7 @@ pub struct SharedCalls {
 }
 
 /// Batches that run together.
-pub struct Call {
+pub(super) struct Call {
     /// The entities and commands of all of them.
     pub work: Work,
     parts: Vec<Part>,
@@ -61,7 +61,7 @@ struct Part {
 
 impl SharedCalls {
     /// Whether a batch may share a call.
-    pub fn admits(&self, module: usize, work: &Work) -> bool {
+    pub(super) fn admits(&self, module: usize, work: &Work) -> bool {
         let states = work.entities.iter().filter_map(|entity| entity.state.as_ref());
         let requests = work.tasks.iter().map(|task| task.request.len());
         work.after_refusal == AfterRefusal::GoOn
@@ -79,7 +79,7 @@ impl SharedCalls {
     }
 
     /// Records how long a process took to run these commands.
-    pub fn note(&self, module: usize, work: &Work, took: Duration) {
+    pub(super) fn note(&self, module: usize, work: &Work, took: Duration) {
         if took <= SLOW && !self.has_slow.load(Relaxed) {
             return;
         }
@@ -99,7 +99,7 @@ impl SharedCalls {
     }
 
     /// Queues a batch. Returns true if it is the first, in which case the caller must start a call.
-    pub fn wait(
+    pub(super) fn wait(
         &self,
         module: usize,
         work: Work,
@@ -112,7 +112,7 @@ impl SharedCalls {
     }
 
     /// Returns the next call, or `None` if all its callers are gone, and whether more batches wait.
-    pub fn next(&self, module: usize) -> (Option<Call>, bool) {
+    pub(super) fn next(&self, module: usize) -> (Option<Call>, bool) {
         let (batches, has_more) = {
             let mut waiting = self.waiting.lock();
             let waiting = waiting.entry(module).or_default();
@@ -150,7 +150,7 @@ impl Call {
     }
 
     /// Sends each batch its part of the result.
-    pub fn respond(self, ran: Ran) {
+    pub(super) fn respond(self, ran: Ran) {
         let (mut outcomes, mut states) = (ran.outcomes.into_iter(), ran.states.into_iter());
         for Part { entities, tasks, reply, .. } in self.parts {
             let ran = Ran {
@@ -162,7 +162,7 @@ impl Call {
     }
 
     /// Splits the call into its original batches.
-    pub fn into_batches(self) -> Vec<(Work, Reply)> {
+    pub(super) fn into_batches(self) -> Vec<(Work, Reply)> {
         let Work { entities, tasks, done, row_bytes_max, after_refusal, ended, shape, .. } =
             self.work;
         let (mut entities, mut tasks, mut first) = (entities.into_iter(), tasks.into_iter(), 0);
@@ -187,12 +187,12 @@ impl Call {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(super) mod tests {
     use super::*;
     use quokka_core::{CommandId, EntityId, Json, LoadedEntity, Outcome};
 
     /// A batch with a command for each entity.
-    pub fn batch(command: &str, entities: &[&str]) -> Work {
+    pub(crate) fn batch(command: &str, entities: &[&str]) -> Work {
         let loaded = |id: &&str| LoadedEntity::read(EntityId::trusted(id), None);
         let task = |entity: usize| Invocation {
             taken: Vec::new(),

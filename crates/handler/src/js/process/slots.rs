@@ -13,7 +13,7 @@
 //! arrive together, the first failures move the rest behind healthy commands that arrived later.
 
 use parking_lot::Mutex;
-use quokka_core::batch::HandlerFaultKind;
+use quokka_core::execute::HandlerFaultKind;
 use quokka_core::{CommandName, EntityId, Failure, HandlerFault, Outcome, Work};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ const SUCCESSES_PER_FAILURE: usize = 10;
 const SUSPECT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The slots of a pool.
-pub struct Slots {
+pub(crate) struct Slots {
     state: Mutex<State>,
     /// Whether any command is suspect. Read on paths where locking would be too expensive.
     has_suspects: AtomicBool,
@@ -52,7 +52,7 @@ struct State {
 }
 
 /// A permit to use one process. Dropping it passes the slot to the next waiting batch.
-pub struct Slot {
+pub(crate) struct Slot {
     slots: Arc<Slots>,
     is_suspect: bool,
 }
@@ -99,7 +99,7 @@ struct History {
 
 impl Slots {
     /// Creates one slot per process.
-    pub fn new(processes: usize) -> Arc<Slots> {
+    pub(crate) fn new(processes: usize) -> Arc<Slots> {
         let (suspects, waiting, history) = Default::default();
         let state = State {
             free: processes,
@@ -112,7 +112,7 @@ impl Slots {
     }
 
     /// Takes a free slot, unless a batch is waiting or a command is suspect.
-    pub fn take_free(self: &Arc<Self>) -> Option<Slot> {
+    pub(crate) fn take_free(self: &Arc<Self>) -> Option<Slot> {
         let mut state = self.state.lock();
         if state.free == 0 || !state.waiting.is_empty() || !state.history.commands.is_empty() {
             return None;
@@ -122,7 +122,7 @@ impl Slots {
     }
 
     /// Waits for a slot for the batch. Returns `None` if the pool was dropped.
-    pub async fn take(self: &Arc<Self>, module: usize, work: &Work) -> Option<Slot> {
+    pub(crate) async fn take(self: &Arc<Self>, module: usize, work: &Work) -> Option<Slot> {
         match self.take_free() {
             Some(slot) => Some(slot),
             None => self.wait(calls(module, work)).await,
@@ -130,7 +130,7 @@ impl Slots {
     }
 
     /// Waits for a slot for a batch without suspect commands.
-    pub async fn take_healthy(self: &Arc<Self>) -> Option<Slot> {
+    pub(crate) async fn take_healthy(self: &Arc<Self>) -> Option<Slot> {
         self.wait(Vec::new()).await
     }
 
@@ -152,12 +152,17 @@ impl Slots {
     }
 
     /// Whether any command is likely to hang.
-    pub fn has_suspects(&self) -> bool {
+    pub(crate) fn has_suspects(&self) -> bool {
         self.has_suspects.load(Relaxed)
     }
 
     /// Whether a command is likely to hang on an entity.
-    pub fn is_suspect(&self, module: usize, entity_id: &EntityId, command: &CommandName) -> bool {
+    pub(crate) fn is_suspect(
+        &self,
+        module: usize,
+        entity_id: &EntityId,
+        command: &CommandName,
+    ) -> bool {
         if !self.has_suspects() {
             return false;
         }
@@ -169,14 +174,14 @@ impl Slots {
     }
 
     /// Records that a command has tied up a process on an entity.
-    pub fn note_failure(&self, module: usize, entity_id: &EntityId, command: &CommandName) {
+    pub(crate) fn note_failure(&self, module: usize, entity_id: &EntityId, command: &CommandName) {
         let call = Call { module, command: command.clone(), entity: entity_id.clone() };
         self.state.lock().history.note(call, true, Instant::now());
         self.has_suspects.store(true, Relaxed);
     }
 
     /// Records the outcomes of a batch's commands, starting at index `first`.
-    pub fn note(&self, module: usize, work: &Work, first: usize, outcomes: &[Outcome]) {
+    pub(crate) fn note(&self, module: usize, work: &Work, first: usize, outcomes: &[Outcome]) {
         let mut state = self.state.lock();
         if state.history.commands.is_empty() && !outcomes.iter().any(hangs) {
             return;
@@ -306,7 +311,7 @@ impl History {
 }
 
 /// Whether a command with this outcome has tied up a process.
-pub fn hangs(outcome: &Outcome) -> bool {
+pub(crate) fn hangs(outcome: &Outcome) -> bool {
     let Outcome::Failed(Failure::HandlerFailed(HandlerFault { kind, .. })) = outcome else {
         return false;
     };
@@ -361,12 +366,8 @@ mod tests {
         let (done, mut order) = tokio::sync::mpsc::unbounded_channel();
         let mut takers = Vec::new();
         for (entity, command) in waiting {
-            let (slots, done, work, name) = (
-                slots.clone(),
-                done.clone(),
-                work(entity, command),
-                format!("{entity} {command}"),
-            );
+            let (slots, done, work, name) =
+                (slots.clone(), done.clone(), work(entity, command), format!("{entity} {command}"));
             let mut taker = Box::pin(async move {
                 let _slot = slots.take(0, &work).await;
                 let _ = done.send(name);

@@ -4,7 +4,7 @@ use super::pool::{Ended, Pool, failed, gone, overran};
 use super::protocol::{End, Message, frame};
 use crate::HandlersUnavailable;
 use crate::sequence::{Sequence, Transacted};
-use quokka_core::batch::HandlerFaultKind;
+use quokka_core::execute::HandlerFaultKind;
 use quokka_core::transaction::{Entry, Progress, Root};
 use quokka_core::{EntityType, Work};
 use std::borrow::Cow;
@@ -21,7 +21,7 @@ fn encode(message: &Message<'_>) -> Result<Vec<u8>, HandlersUnavailable> {
 
 impl Pool {
     /// Runs transactions in one process. The root of one that gets stuck becomes suspect.
-    pub async fn transact(
+    pub(crate) async fn transact(
         self: &Arc<Self>,
         sequence: Sequence,
         module_of: impl Fn(&EntityType) -> Option<usize>,
@@ -56,7 +56,7 @@ impl Pool {
     }
 
     /// Runs one step of a transaction on a module.
-    pub async fn step(
+    pub(crate) async fn step(
         self: &Arc<Self>,
         module: usize,
         work: Work,

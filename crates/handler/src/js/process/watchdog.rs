@@ -21,7 +21,7 @@ const IDLE_POLLS_MAX: u32 = 50;
 const IDLE: u64 = 0;
 
 /// The state shared by the JavaScript thread and the watchdog.
-pub struct Shared {
+pub(crate) struct Shared {
     /// The sequence number of the running command, or [`IDLE`].
     current: AtomicU64,
     /// The sequence number of the last command that exceeded its time limit.
@@ -36,7 +36,7 @@ pub struct Shared {
 
 impl Shared {
     /// Must be called on the thread that will run [`watch`]. Items are written to `pipe`.
-    pub fn new(pipe: File) -> Shared {
+    pub(crate) fn new(pipe: File) -> Shared {
         Shared {
             current: AtomicU64::new(IDLE),
             overrun: AtomicU64::new(IDLE),
@@ -49,12 +49,12 @@ impl Shared {
     }
 
     /// Sets the CPU time limit for subsequent commands.
-    pub fn limit(&self, limit: Duration) {
+    pub(crate) fn limit(&self, limit: Duration) {
         self.limit_ns.store(u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX), SeqCst);
     }
 
     /// Starts timing a command, until the next call or [`Shared::idle`].
-    pub fn begin(&self) {
+    pub(crate) fn begin(&self) {
         self.current.store(self.started.fetch_add(1, SeqCst) + 1, SeqCst);
         if self.is_watcher_asleep.load(SeqCst) && self.is_watcher_asleep.swap(false, SeqCst) {
             self.watcher.unpark();
@@ -62,18 +62,18 @@ impl Shared {
     }
 
     /// Whether the running command has exceeded its time limit.
-    pub fn is_overrun(&self) -> bool {
+    pub(crate) fn is_overrun(&self) -> bool {
         let current = self.current.load(SeqCst);
         current != IDLE && self.overrun.load(SeqCst) == current
     }
 
     /// Stops timing.
-    pub fn idle(&self) {
+    pub(crate) fn idle(&self) {
         self.current.store(IDLE, SeqCst);
     }
 
     /// Notifies the server that a file is loaded next, so that it knows the cause of a crash.
-    pub fn begin_file(&self, file: &str) {
+    pub(crate) fn begin_file(&self, file: &str) {
         let mut output = self.output();
         if output.push(&Loading::Begins(file.to_owned())).is_err() {
             end_process();
@@ -82,13 +82,13 @@ impl Shared {
     }
 
     /// Locks the buffer of outcomes.
-    pub fn output(&self) -> MutexGuard<'_, Output> {
+    pub(crate) fn output(&self) -> MutexGuard<'_, Output> {
         self.output.lock()
     }
 }
 
 /// Items that have not been sent to the server yet.
-pub struct Output {
+pub(crate) struct Output {
     frame: Vec<u8>,
     items: u32,
     pipe: File,
@@ -96,7 +96,7 @@ pub struct Output {
 
 impl Output {
     /// Adds one item.
-    pub fn push(&mut self, item: &impl Serialize) -> Result<(), String> {
+    pub(crate) fn push(&mut self, item: &impl Serialize) -> Result<(), String> {
         let frame = std::mem::take(&mut self.frame);
         self.frame = postcard::to_extend(item, frame).map_err(|error| error.to_string())?;
         self.items += 1;
@@ -104,7 +104,7 @@ impl Output {
     }
 
     /// Sends all items to the server. Exits the process if the server has closed the pipe.
-    pub fn flush(&mut self, end: End) {
+    pub(crate) fn flush(&mut self, end: End) {
         let header = end.header(self.items, self.frame.len() - 4);
         self.frame[..HEADER].copy_from_slice(&header);
         if self.pipe.write_all(&self.frame).is_err() {
@@ -117,7 +117,7 @@ impl Output {
 }
 
 /// Runs the watchdog loop.
-pub fn watch(shared: &Shared) -> ! {
+pub(crate) fn watch(shared: &Shared) -> ! {
     let parent = getppid();
     let mut observed = IDLE;
     let mut since = Duration::ZERO;
@@ -173,7 +173,7 @@ fn end_if_still_running(shared: &Shared, command: u64) {
 }
 
 /// The CPU time that the process has used.
-pub fn cpu_time() -> Duration {
+pub(crate) fn cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(
         u64::try_from(time.tv_sec).unwrap_or_default(),
@@ -182,7 +182,7 @@ pub fn cpu_time() -> Duration {
 }
 
 /// Kills the process immediately.
-pub fn end_process() -> ! {
+pub(crate) fn end_process() -> ! {
     let _ = kill_process(getpid(), Signal::KILL);
     std::process::abort()
 }

@@ -10,8 +10,8 @@
 mod read;
 mod write;
 
-pub use read::to_js;
-pub use write::{Key, WriteError, Writer, Written};
+pub(super) use read::to_js;
+pub(super) use write::{Key, WriteError, Writer, Written};
 
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,7 @@ use std::fmt;
 ///
 /// `node` determines which integers are always `BigInt`. Integers that a Number cannot represent
 /// become `BigInt` anywhere.
-pub fn to_js<'js>(
+pub(crate) fn to_js<'js>(
     ctx: &Ctx<'js>,
     json: &Json,
     location: Option<SchemaNode<'_>>,
@@ -22,7 +22,9 @@ pub fn to_js<'js>(
     let location = location.filter(|location| !location.is_empty());
     if location.is_some() || has_long_number(text.as_bytes()) {
         let mut reader = serde_json::Deserializer::from_str(text);
-        return Build { ctx, node: location }.deserialize(&mut reader).map_err(|_| Error::Exception);
+        return Build { ctx, node: location }
+            .deserialize(&mut reader)
+            .map_err(|_| Error::Exception);
     }
     // One extra byte for the terminator that the engine requires.
     let mut bytes = Vec::with_capacity(text.len() + 1);
@@ -52,10 +54,7 @@ struct Build<'a, 'js> {
 
 impl<'a, 'js> Build<'a, 'js> {
     fn below(&self, step: impl FnOnce(&SchemaNode<'a>) -> SchemaNode<'a>) -> Build<'a, 'js> {
-        Build {
-            ctx: self.ctx,
-            node: self.node.as_ref().map(step).filter(|node| !node.is_empty()),
-        }
+        Build { ctx: self.ctx, node: self.node.as_ref().map(step).filter(|node| !node.is_empty()) }
     }
 
     fn is_big(&self) -> bool {

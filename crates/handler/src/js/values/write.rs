@@ -1,6 +1,6 @@
 //! Serializes JavaScript values as canonical JSON.
 
-use quokka_core::batch::SchemaError;
+use quokka_core::execute::SchemaError;
 use quokka_core::json::{DEPTH_MAX, write_f64, write_string};
 use rquickjs::atom::PredefinedAtom;
 use rquickjs::object::Filter;
@@ -14,7 +14,7 @@ const LAST_STRING_END_MAX: usize = 8 << 20;
 
 /// Why a value could not be serialized.
 #[derive(Debug)]
-pub enum WriteError {
+pub(crate) enum WriteError {
     /// The value is not valid JSON.
     Invalid(SchemaError),
     /// Script threw during serialization, or the engine failed. The context has the exception.
@@ -32,7 +32,7 @@ impl From<Error> for WriteError {
 }
 
 /// The result of serialization.
-pub type Written<T> = Result<T, WriteError>;
+pub(crate) type Written<T> = Result<T, WriteError>;
 
 fn invalid<T>(message: impl Into<String>) -> Written<T> {
     Err(WriteError::Invalid(SchemaError { pointer: String::new(), message: message.into() }))
@@ -50,7 +50,7 @@ fn under<T>(written: Written<T>, step: impl fmt::Display) -> Written<T> {
 }
 
 /// Serializes JavaScript values as canonical JSON.
-pub struct Writer<'a, 'js> {
+pub(crate) struct Writer<'a, 'js> {
     /// The prelude function that extracts the primitive from a wrapper object.
     pub unbox: &'a Function<'js>,
     /// `Object.prototype`, which identifies plain objects.
@@ -68,7 +68,7 @@ pub struct Writer<'a, 'js> {
 
 impl<'js> Writer<'_, 'js> {
     /// Serializes a document. Fails for `undefined`, functions and symbols.
-    pub fn document(&mut self, value: Value<'js>) -> Written<()> {
+    pub(crate) fn document(&mut self, value: Value<'js>) -> Written<()> {
         if self.value(value, Key::None, 0)? {
             Ok(())
         } else {
@@ -78,7 +78,7 @@ impl<'js> Writer<'_, 'js> {
 
     /// Serializes the value at `key`, `depth` levels below the root. Returns false and writes
     /// nothing if JSON omits the value.
-    pub fn value(&mut self, value: Value<'js>, key: Key<'_>, depth: usize) -> Written<bool> {
+    pub(crate) fn value(&mut self, value: Value<'js>, key: Key<'_>, depth: usize) -> Written<bool> {
         if (self.is_overrun)() {
             return Err(WriteError::Overrun);
         }
@@ -271,7 +271,7 @@ pub(super) fn text(value: &Value<'_>) -> Written<String> {
 
 /// The key of a value, as passed to `toJSON`.
 #[derive(Clone, Copy)]
-pub enum Key<'a> {
+pub(crate) enum Key<'a> {
     /// The value has no key.
     None,
     /// An array index.

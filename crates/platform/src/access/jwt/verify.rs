@@ -14,7 +14,7 @@ static PROVIDER: CryptoProvider = CryptoProvider {
 
 /// Installs this verifier. If an application that embeds quokka has already installed another one,
 /// that is used instead.
-pub fn install() {
+pub(super) fn install() {
     let _ = PROVIDER.install_default();
 }
 

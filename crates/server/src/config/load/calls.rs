@@ -1,6 +1,6 @@
 //! Validates the `[calls.NAME]` and `[hooks.NAME]` sections and reads their secrets from files.
 
-use super::rules::{
+use super::ranges::{
     HEADERS, Rule, Rules, SECRETS, SECTION_RULES, are_headers, are_secrets, is_given,
 };
 use crate::config::{Call, Hook, Secret};

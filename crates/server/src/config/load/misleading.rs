@@ -29,7 +29,7 @@ pub(super) fn in_setting(key: &str, text: &str) -> Option<String> {
         return unless_there(path);
     }
     match key.rsplit('.').next()? {
-        "level" if super::rules::is_log_level(text) => None,
+        "level" if super::ranges::is_log_level(text) => None,
         "sha256" => None,
         "etcd_password" => invisible_character(text),
         "url" if has_secret_path(key) && text.ends_with(&format!("/{MASK}")) => Some(format!(

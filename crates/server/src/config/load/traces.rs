@@ -1,6 +1,6 @@
 //! Reads the headers for the trace collector from their file.
 
-use super::rules::{HEADERS, are_headers};
+use super::ranges::{HEADERS, are_headers};
 use crate::config::{Secret, Traces};
 use quokka_platform::text_file;
 

@@ -7,7 +7,7 @@ use quokka_maintenance::archive::{Archiver, Stopped};
 use std::sync::Arc;
 
 /// `GET /v1/admin/archive`.
-pub async fn status(app: &App, query: Option<&str>) -> HttpResult {
+pub(crate) async fn status(app: &App, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let known = app.archive.refresh().await.map_err(Problem::store)?;
     let job = app.archiver.as_ref().map(|archiver| archiver.job()).unwrap_or_default();
@@ -15,14 +15,14 @@ pub async fn status(app: &App, query: Option<&str>) -> HttpResult {
 }
 
 /// `GET /v1/admin/archive/files`.
-pub async fn files(app: &App, query: Option<&str>) -> HttpResult {
+pub(crate) async fn files(app: &App, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     json::respond(&Files::new(&*app.archive.refresh().await.map_err(Problem::store)?))
 }
 
 /// `POST /v1/admin/archive/run`, `/verify` and `/restore`. The job has no timeout and continues if
 /// the caller disconnects. Requests that arrive before it starts share one run.
-pub async fn act(shared: &Shared, task: Task, query: Option<&str>) -> HttpResult {
+pub(crate) async fn act(shared: &Shared, task: Task, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let lacking = || Problem::new(Code::NotFound, "this server has no archive; set archive.url");
     let archiver: Arc<Archiver> = shared.app.archiver.clone().ok_or_else(lacking)?;

@@ -25,13 +25,13 @@ enum Move {
 }
 
 /// `GET /v1/admin/clock`.
-pub fn show(query: Option<&str>) -> HttpResult {
+pub(crate) fn show(query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     Ok(uncached(body::response(format!(r#"{{"now":"{}"}}"#, shown(clock::now_micros())))))
 }
 
 /// `POST /v1/admin/clock`.
-pub async fn change(shared: &Shared, parts: &Parts, body: impl RequestBody) -> HttpResult {
+pub(crate) async fn change(shared: &Shared, parts: &Parts, body: impl RequestBody) -> HttpResult {
     request::parameters(parts.uri.query(), [])?;
     request::check_content(&parts.headers, Media::Json)?;
     let text = shared.read_body(body, shared.app.options.body_max).await?;
@@ -67,7 +67,7 @@ pub async fn change(shared: &Shared, parts: &Parts, body: impl RequestBody) -> H
 
 /// Moves a movable clock past the newest event, which an earlier run may have recorded in the
 /// future.
-pub async fn catch_up(app: &App) {
+pub(crate) async fn catch_up(app: &App) {
     if clock::is_movable()
         && let Ok(Some(newest)) = newest_event(app).await
         && newest >= clock::now_micros()

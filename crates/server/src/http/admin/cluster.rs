@@ -3,7 +3,7 @@
 //! The latter accept only nodes of the same cluster. A node proves that it knows the database's
 //! secret or, if `cluster.ca` is set, presents a certificate signed by it.
 
-use super::releases::deployment;
+use super::releases::release_service;
 use crate::http::protocol::{
     Chunk, Code, HttpResult, Problem, RequestBody, json, request, streamed,
 };
@@ -25,11 +25,11 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 const CHUNKS: usize = 4;
 
 /// `GET /v1/cluster`.
-pub async fn status(shared: &Shared, query: Option<&str>) -> HttpResult {
+pub(crate) async fn status(shared: &Shared, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let code = async {
-        let deployment = shared.app.releases.as_ref()?;
-        Some((deployment.served().0, deployment.others().await))
+        let service = shared.app.releases.as_ref()?;
+        Some((service.served().0, service.others().await))
     };
     let (status, code) = tokio::join!(shared.app.cluster.status_with_programs(), code);
     let code = code.map(|(own, mut all)| {
@@ -63,7 +63,11 @@ async fn read_node_request<T: DeserializeOwned>(
 }
 
 /// `POST /v1/cluster/heartbeat`: receives a heartbeat, or returns this process's identity.
-pub async fn heartbeat(shared: &Shared, parts: &Parts, body: impl RequestBody) -> HttpResult {
+pub(crate) async fn heartbeat(
+    shared: &Shared,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> HttpResult {
     let cluster = &shared.app.cluster;
     match read_node_request(shared, parts, body).await? {
         // A refusal is returned as data, because the sender needs to know its kind.
@@ -78,7 +82,7 @@ pub async fn heartbeat(shared: &Shared, parts: &Parts, body: impl RequestBody) -
 
 /// `POST /v1/cluster/view`: whether a view that this node updates has progressed as far as another
 /// node needs.
-pub async fn confirm_view(
+pub(crate) async fn confirm_view(
     shared: &Shared,
     parts: &Parts,
     body: impl RequestBody,
@@ -88,7 +92,7 @@ pub async fn confirm_view(
 }
 
 /// `POST /v1/cluster/changes`: the rows that this node has changed in a view, if it updates it.
-pub async fn report_changes(
+pub(crate) async fn report_changes(
     shared: &Shared,
     parts: &Parts,
     body: impl RequestBody,
@@ -97,7 +101,7 @@ pub async fn report_changes(
 }
 
 /// `POST /v1/cluster/archive`: whether this node can see a file that another node wrote.
-pub async fn confirm_archive(
+pub(crate) async fn confirm_archive(
     shared: &Shared,
     parts: &Parts,
     body: impl RequestBody,
@@ -110,20 +114,21 @@ pub async fn confirm_archive(
 }
 
 /// `POST /v1/cluster/code`: reports this node's code, or takes part in a deploy.
-pub async fn report_code(
+pub(crate) async fn report_code(
     shared: &Shared,
     parts: &Parts,
     body: impl RequestBody,
 ) -> HttpResult {
-    let (request, deployment) = (read_node_request(shared, parts, body).await?, deployment(shared)?);
+    let (request, service) =
+        (read_node_request(shared, parts, body).await?, release_service(shared)?);
     // Spawned, so that loading continues if the other node stops waiting.
-    let response = tokio::spawn(async move { deployment.respond(request).await }).await;
+    let response = tokio::spawn(async move { service.respond(request).await }).await;
     json::respond(&response.map_err(|error| Problem::internal(error.to_string()))?)
 }
 
 /// `POST /v1/cluster/link`: streams frames in the request and response bodies until either side
 /// closes.
-pub async fn link(app: &App, parts: &Parts, body: impl RequestBody) -> HttpResult {
+pub(crate) async fn link(app: &App, parts: &Parts, body: impl RequestBody) -> HttpResult {
     check_peer(app, parts)?;
     if parts.headers.get(CONTENT_TYPE).is_none_or(|given| given.as_bytes() != MEDIA_TYPE.as_bytes())
         || !app.cluster.is_understood_by(parts).await
@@ -143,7 +148,8 @@ pub async fn link(app: &App, parts: &Parts, body: impl RequestBody) -> HttpResul
     let task = tokio::spawn(async move {
         let (frames, taken) = mpsc::channel(CHUNKS);
         let (responses, given) = mpsc::channel(CHUNKS);
-        let talk = async { tokio::join!(cluster.serve_link(taken, responses), write(given, chunks)) };
+        let talk =
+            async { tokio::join!(cluster.serve_link(taken, responses), write(given, chunks)) };
         let read = async {
             read(body, frames).await;
             // The other half ends once it sees that the channel is closed.

@@ -15,7 +15,7 @@ fn problem(error: DeliveryError) -> Problem {
 }
 
 /// `GET /v1/admin/deliveries`.
-pub async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
+pub(crate) async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let all = match &shared.app.deliveries {
         Some(deliveries) => deliveries.status().await.map_err(problem)?,
@@ -25,7 +25,7 @@ pub async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
 }
 
 /// `POST /v1/admin/deliveries/{name}/reset`.
-pub async fn reset(shared: &Shared, name: &str, query: Option<&str>) -> HttpResult {
+pub(crate) async fn reset(shared: &Shared, name: &str, query: Option<&str>) -> HttpResult {
     let [since] = request::parameters(query, ["since"])?;
     let invalid = || {
         let detail = "since must be beginning, now, stored, or a valid token of this database's \

@@ -20,7 +20,7 @@ struct LoadedType {
 }
 
 /// `GET` and `POST /v1/admin/reshape`.
-pub async fn migrate(app: &App, parts: &Parts) -> HttpResult {
+pub(crate) async fn migrate(app: &App, parts: &Parts) -> HttpResult {
     request::parameters(parts.uri.query(), [])?;
     if parts.method == hyper::Method::POST {
         app.migrator.try_again().await.map_err(Problem::store)?;
@@ -29,7 +29,7 @@ pub async fn migrate(app: &App, parts: &Parts) -> HttpResult {
 }
 
 /// `POST /v1/admin/handlers/reload`.
-pub async fn reload(shared: &Shared, query: Option<&str>) -> HttpResult {
+pub(crate) async fn reload(shared: &Shared, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let Some(reload) = &shared.app.reload else {
         return Err(Problem::new(Code::NotFound, "this server has no handler directory to reload"));

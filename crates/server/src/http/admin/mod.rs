@@ -1,11 +1,11 @@
 //! The endpoints for operators, monitors and the other nodes of a cluster.
 
-pub mod archive;
-pub mod clock;
-pub mod cluster;
-pub mod deliveries;
-pub mod handlers;
-pub mod monitoring;
-pub mod releases;
-pub mod tasks;
-pub mod views;
+pub(super) mod archive;
+pub(super) mod clock;
+pub(super) mod cluster;
+pub(super) mod deliveries;
+pub(super) mod handlers;
+pub(super) mod monitoring;
+pub(super) mod releases;
+pub(super) mod tasks;
+pub(super) mod views;

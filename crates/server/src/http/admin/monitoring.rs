@@ -2,7 +2,7 @@
 
 use crate::http::protocol::{Body, Code, HttpResult, NOT_READY, body, json, with_headers};
 use crate::http::state::Shared;
-use crate::http::state::releases::{ReleaseService, OwnFiles, ServedCode};
+use crate::http::state::releases::{OwnFiles, ReleaseService, ServedCode};
 use hyper::Response;
 use hyper::header::CONTENT_TYPE;
 use quokka_core::EntityType;
@@ -42,7 +42,7 @@ struct StoppedView {
 const LINKS: &str = r#"{"entities":"/v1/entities/{type}","commands":"/v1/commands","bundles":"/v1/bundles","feed":"/v1/feed","views":"/v1/views","cluster":"/v1/cluster","ready":"/health/ready","metrics":"/metrics","openapi":"/v1/openapi.json"}"#;
 
 /// `GET /`.
-pub fn index(access: &Access) -> Response<Body> {
+pub(crate) fn index(access: &Access) -> Response<Body> {
     let version = match access {
         // The version would reveal which vulnerabilities the server may have.
         Access::Nobody => String::new(),
@@ -55,12 +55,12 @@ pub fn index(access: &Access) -> Response<Body> {
 }
 
 /// `GET /health/live`.
-pub fn live() -> Response<Body> {
+pub(crate) fn live() -> Response<Body> {
     body::response(r#"{"status":"live"}"#)
 }
 
 /// `GET /health/ready`.
-pub async fn ready(shared: &Shared, access: &Access) -> HttpResult {
+pub(crate) async fn ready(shared: &Shared, access: &Access) -> HttpResult {
     let mut reasons = Vec::new();
     let mut add = |code: Code, detail: &'static str| {
         reasons.push(Reason { code: code.as_str(), detail: detail.into() })
@@ -69,9 +69,8 @@ pub async fn ready(shared: &Shared, access: &Access) -> HttpResult {
         add(Code::ShuttingDown, "the node is shutting down");
     }
     let code = async {
-        let deployment =
-            shared.app.releases.as_ref().filter(|_| !matches!(access, Access::Nobody))?;
-        Some(code_with_warnings(&**deployment).await)
+        let service = shared.app.releases.as_ref().filter(|_| !matches!(access, Access::Nobody))?;
+        Some(code_with_warnings(&**service).await)
     };
     let (is_storage_ready, code) = tokio::join!(shared.app.health.is_storage_ready(), code);
     if !is_storage_ready {
@@ -109,8 +108,8 @@ fn report_jobs(failures: &[Failure], reasons: &mut Vec<Reason>, warnings: &mut V
     }
 }
 
-async fn code_with_warnings(deployment: &dyn ReleaseService) -> (ServedCode, Vec<Reason>) {
-    let (others, (code, files)) = (deployment.others().await, deployment.served());
+async fn code_with_warnings(service: &dyn ReleaseService) -> (ServedCode, Vec<Reason>) {
+    let (others, (code, files)) = (service.others().await, service.served());
     let differs = others.values().any(|other| other.digest != code.digest).then_some(Reason {
         code: "code-differs",
         detail: "another node serves different code; `quokka cluster` shows which".into(),
@@ -157,7 +156,7 @@ fn readiness(
 }
 
 /// `GET /metrics`.
-pub async fn metrics(shared: &Shared) -> Response<Body> {
+pub(crate) async fn metrics(shared: &Shared) -> Response<Body> {
     let app = &shared.app;
     app.health.measure().await;
     metrics::node::measure_process();
@@ -165,7 +164,7 @@ pub async fn metrics(shared: &Shared) -> Response<Body> {
     metrics::queue_depth().set(app.partitions.queue_depth() as f64);
     metrics::oldest_append().set(app.partitions.oldest_append().as_secs_f64());
     let mut text = metrics::render(&app.metrics);
-    if let Some((code, _)) = shared.app.releases.as_ref().map(|deployment| deployment.served()) {
+    if let Some((code, _)) = shared.app.releases.as_ref().map(|service| service.served()) {
         text += &metrics::node::code_info(code.release, &code.digest);
     }
     let response = body::response(text);

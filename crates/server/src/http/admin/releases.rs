@@ -2,7 +2,7 @@
 
 use crate::http::policy::ListenAddress;
 use crate::http::protocol::{Code, HttpResult, Media, Problem, RequestBody, json, request};
-use crate::http::state::releases::{Deployed, ReleaseService, ReleaseRequest};
+use crate::http::state::releases::{Deployed, ReleaseRequest, ReleaseService};
 use crate::http::state::{ReloadError, Shared};
 use crate::http::transport::Client;
 use hyper::http::request::Parts;
@@ -19,14 +19,14 @@ const SMALL_BYTES_MAX: u64 = 16 << 10;
 const NOTE_MAX: usize = 500;
 
 /// `GET /v1/admin/releases`.
-pub async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
+pub(crate) async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
     let [limit] = request::parameters(query, ["limit"])?;
     let limit = request::limit(limit.as_deref())?;
-    json::respond(&deployment(shared)?.list(limit).await.map_err(Problem::store)?)
+    json::respond(&release_service(shared)?.list(limit).await.map_err(Problem::store)?)
 }
 
 /// `POST /v1/admin/releases`.
-pub async fn deploy(
+pub(crate) async fn deploy(
     shared: &Shared,
     address: &ListenAddress,
     access: &Access,
@@ -34,7 +34,7 @@ pub async fn deploy(
     body: impl RequestBody,
 ) -> HttpResult {
     request::parameters(parts.uri.query(), [])?;
-    let deployment = enabled(shared, address, access)?;
+    let service = enabled(shared, address, access)?;
     request::check_content(&parts.headers, Media::Json)?;
     let is_small = body.size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BYTES_MAX);
     let upload = if is_small { None } else { Some(shared.deploys.upload.lock().await) };
@@ -44,19 +44,19 @@ pub async fn deploy(
     let caller = access.name().map(str::to_owned);
     if request.dry_run {
         drop(upload);
-        return run_dry(shared, parts, bytes, deployment.publish(request, caller.as_deref())).await;
+        return run_dry(shared, parts, bytes, service.publish(request, caller.as_deref())).await;
     }
     let turn = shared.deploys.change.clone().lock_owned().await;
     drop(upload);
     respond(tokio::spawn(async move {
         let _turn = turn;
-        deployment.publish(request, caller.as_deref()).await
+        service.publish(request, caller.as_deref()).await
     }))
     .await
 }
 
 /// `DELETE /v1/admin/releases`.
-pub async fn turn_off(
+pub(crate) async fn turn_off(
     shared: &Shared,
     address: &ListenAddress,
     access: &Access,
@@ -67,19 +67,19 @@ pub async fn turn_off(
         Some("true") => true,
         Some(_) => return Err(Problem::invalid_query("dry_run", "dry_run must be true or false")),
     };
-    let deployment = enabled(shared, address, access)?;
+    let service = enabled(shared, address, access)?;
     if dry_run {
-        return run_dry(shared, parts, 0, deployment.turn_off(true)).await;
+        return run_dry(shared, parts, 0, service.turn_off(true)).await;
     }
     let turn = shared.deploys.change.clone().lock_owned().await;
     respond(tokio::spawn(async move {
         let _turn = turn;
-        deployment.turn_off(false).await
+        service.turn_off(false).await
     }))
     .await
 }
 
-pub(super) fn deployment(shared: &Shared) -> Result<Arc<dyn ReleaseService>, Problem> {
+pub(super) fn release_service(shared: &Shared) -> Result<Arc<dyn ReleaseService>, Problem> {
     shared
         .app
         .releases
@@ -93,14 +93,14 @@ fn enabled(
     address: &ListenAddress,
     access: &Access,
 ) -> Result<Arc<dyn ReleaseService>, Problem> {
-    let deployment = deployment(shared)?;
-    let detail = if !deployment.is_enabled() {
+    let service = release_service(shared)?;
+    let detail = if !service.is_enabled() {
         "deploys are disabled on this node: set handlers.deploy = true, and restart it"
     } else if access.name().is_none() && !address.is_local {
         "without [auth], only a loopback address accepts deploys: create a token with \
          `quokka token new`, or set admin.listen to an address such as 127.0.0.1:9866"
     } else {
-        return Ok(deployment);
+        return Ok(service);
     };
     Err(Problem::new(Code::Forbidden, detail))
 }

@@ -15,13 +15,13 @@ use quokka_engine::cluster::RequestSender;
 use quokka_engine::partition::CommandError;
 use quokka_engine::tasks::status::{ListedTask, TaskList};
 use quokka_platform::access::{Access, Area, Right};
-use quokka_storage::store::tasks::{Filter, TaskPosition, State, TIMERS};
+use quokka_storage::store::tasks::{Filter, State, TIMERS, TaskPosition};
 use serde_json::{Value, json};
 
 const OPERATOR: Right<'static> = Right::Admin(Area::Tasks);
 
 /// `GET /v1/entities/{type}/{id}/tasks`.
-pub async fn of_entity(
+pub(crate) async fn of_entity(
     shared: &Shared,
     access: &Access,
     entity: EntityKey,
@@ -34,7 +34,7 @@ pub async fn of_entity(
 }
 
 /// `GET /v1/tasks`.
-pub async fn list(app: &App, access: &Access, query: Option<&str>) -> HttpResult {
+pub(crate) async fn list(app: &App, access: &Access, query: Option<&str>) -> HttpResult {
     let [state, entity_type, entity, before, cursor, limit] =
         request::parameters(query, ["state", "type", "entity", "before", "cursor", "limit"])?;
     let mut filter = Filter::default();
@@ -106,7 +106,7 @@ fn named(
 }
 
 /// `DELETE /v1/entities/{type}/{id}/tasks/{name}`.
-pub async fn cancel(
+pub(crate) async fn cancel(
     app: &App,
     access: &Access,
     task: [&str; 3],
@@ -122,7 +122,12 @@ pub async fn cancel(
 }
 
 /// `POST /v1/entities/{type}/{id}/tasks/{name}/run`.
-pub async fn run(app: &App, access: &Access, task: [&str; 3], query: Option<&str>) -> HttpResult {
+pub(crate) async fn run(
+    app: &App,
+    access: &Access,
+    task: [&str; 3],
+    query: Option<&str>,
+) -> HttpResult {
     let task = named(app, access, task, query)?;
     // Read this first, so that nothing can fail after the task has been triggered.
     let are_calls_held = app.tasks.are_calls_held().await.map_err(Problem::store)?;
@@ -133,7 +138,7 @@ pub async fn run(app: &App, access: &Access, task: [&str; 3], query: Option<&str
 }
 
 /// `POST /v1/admin/tasks/release`.
-pub async fn release(app: &App, query: Option<&str>) -> HttpResult {
+pub(crate) async fn release(app: &App, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let were_held = app.tasks.release_calls().await.map_err(Problem::store)?;
     json::respond(&json!({ "released": were_held })).map(uncached)

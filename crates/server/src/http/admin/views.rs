@@ -20,7 +20,7 @@ const LETTERS_MAX: usize = 1000;
 const REQUEST_MAX: Duration = Duration::from_secs(3);
 
 /// `GET /v1/views`.
-pub async fn list(app: &App, query: Option<&str>) -> HttpResult {
+pub(crate) async fn list(app: &App, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let views = app.views.status().await.map_err(Problem::store)?;
     json::respond(&ViewsStatus { views }).map(uncached)
@@ -41,7 +41,7 @@ struct DeadLetter<'a> {
 }
 
 /// `GET /v1/admin/views/{view}/dead-letters`.
-pub async fn dead_letters(
+pub(crate) async fn dead_letters(
     app: &App,
     access: &Access,
     name: &str,
@@ -62,7 +62,7 @@ pub async fn dead_letters(
 }
 
 /// `POST /v1/admin/views/{view}/dead-letters/retry`, and `…/skip`.
-pub async fn settle(
+pub(crate) async fn settle(
     app: &App,
     access: &Access,
     name: &str,
@@ -84,7 +84,12 @@ pub async fn settle(
 }
 
 /// `POST /v1/admin/views/{view}/rebuild`.
-pub async fn rebuild(app: &App, access: &Access, name: &str, query: Option<&str>) -> HttpResult {
+pub(crate) async fn rebuild(
+    app: &App,
+    access: &Access,
+    name: &str,
+    query: Option<&str>,
+) -> HttpResult {
     let view = find_view(app, access, name).await?;
     request::parameters(query, [])?;
     let generation = app.views.rebuild(&view).await.map_err(Problem::store)?;
@@ -93,7 +98,7 @@ pub async fn rebuild(app: &App, access: &Access, name: &str, query: Option<&str>
 }
 
 /// `DELETE /v1/admin/views/{view}`.
-pub async fn drop(app: &App, name: &str, query: Option<&str>) -> HttpResult {
+pub(crate) async fn drop(app: &App, name: &str, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let unknown = || {
         let detail = "the database has no view of that name; that of a queryable type is _TYPE";

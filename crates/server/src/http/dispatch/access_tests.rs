@@ -129,7 +129,9 @@ async fn every_route_admits_only_authorized_callers() {
         for caller in CALLERS {
             let (status, body) = call(&server, caller, method, path, "").await;
             match status {
-                401 => assert!(caller == "stranger" || path.contains("/hooks/"), "{requested}: {body}"),
+                401 => {
+                    assert!(caller == "stranger" || path.contains("/hooks/"), "{requested}: {body}")
+                }
                 403 => assert!(caller != "stranger" || expected.is_empty(), "{requested}: {body}"),
                 _ => let_in.push(caller),
             }
@@ -259,7 +261,8 @@ async fn a_reused_command_id_does_not_leak_the_response_of_another_command() {
     assert_eq!(call(&server, "admin", "POST", &format!("{path}/open"), "secret").await.0, 200);
     let (status, body) = call(&server, "alice", "POST", &format!("{path}/add"), "secret").await;
     assert!(status == 422 && body.contains("command-id-reused") && !body.contains("sum"), "{body}");
-    let (status, body) = call(&server, "alice", "GET", &format!("{path}/commands/secret"), "").await;
+    let (status, body) =
+        call(&server, "alice", "GET", &format!("{path}/commands/secret"), "").await;
     let never = call(&server, "alice", "GET", &format!("{path}/commands/never"), "").await;
     assert_eq!((status, body.replace("secret", "never")), never);
     assert_eq!(never.0, 404);

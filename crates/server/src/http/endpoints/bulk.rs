@@ -21,7 +21,7 @@
 mod idle;
 mod lines;
 mod order;
-pub mod outbox;
+pub(crate) mod outbox;
 
 use super::commands;
 use crate::http::policy::{BulkThrottle, ClientAddress, SingleCommands, Types};
@@ -38,11 +38,11 @@ use hyper::header::{EXPECT, HeaderMap};
 use hyper::http::request::Parts;
 use idle::LastActivity;
 use lines::{Lines, parse_line};
-pub use lines::{ParsedCommand, parse_command};
+pub(crate) use lines::{ParsedCommand, parse_command};
 use order::Order;
 use outbox::Outbox;
 use quokka_core::{CommandId, CommandName, EntityId, EntityType};
-use quokka_engine::cluster::{RequestSender, Pending};
+use quokka_engine::cluster::{Pending, RequestSender};
 use quokka_engine::partition::{Command, WhenFull};
 use quokka_platform::access::{Access, Reason};
 use std::net::IpAddr;
@@ -70,7 +70,7 @@ const TRACED_LINES_MAX: u64 = 100;
 const CONFIRMED_FOR: Duration = Duration::from_secs(1);
 
 /// `POST /v1/commands`.
-pub async fn run(
+pub(crate) async fn run(
     shared: Arc<Shared>,
     access: Access,
     body: impl RequestBody,
@@ -388,7 +388,12 @@ impl Reader<'_> {
         prepared
     }
 
-    async fn submit(&self, entity_type: EntityType, command: Command, sender: RequestSender<'_>) -> Outcome {
+    async fn submit(
+        &self,
+        entity_type: EntityType,
+        command: Command,
+        sender: RequestSender<'_>,
+    ) -> Outcome {
         let (entity_id, command_id, name) =
             (command.entity_id.clone(), command.command_id.clone(), command.name.clone());
         match self
@@ -433,7 +438,10 @@ impl Writer<'_> {
         let _ = self.respond_to_all(&mut slots).await;
     }
 
-    async fn respond_to_all(&mut self, slots: &mut mpsc::UnboundedReceiver<Slot>) -> Result<(), Gone> {
+    async fn respond_to_all(
+        &mut self,
+        slots: &mut mpsc::UnboundedReceiver<Slot>,
+    ) -> Result<(), Gone> {
         loop {
             let Slot { line, outcome, _share } = match slots.try_recv() {
                 Ok(slot) => slot,

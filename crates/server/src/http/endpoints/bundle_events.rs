@@ -12,7 +12,7 @@ use quokka_storage::store::Content;
 use std::fmt::Write;
 
 /// Lists the events whose history the caller may read.
-pub async fn list(
+pub(crate) async fn list(
     shared: &Shared,
     access: &Access,
     entity: EntityKey,

@@ -34,7 +34,7 @@ struct Fields<'a> {
 }
 
 /// `POST /v1/bundles`.
-pub async fn run(
+pub(crate) async fn run(
     shared: &Shared,
     access: &Access,
     parts: &Parts,
@@ -94,7 +94,11 @@ fn results_json(responses: &[Arc<CommandResponse>], token: &str, identity: &LogI
     for (number, response) in responses.iter().enumerate() {
         out.push_str(if number > 0 { "," } else { "" });
         if is_recorded && !response.is_recorded() {
-            reads::write_name(&mut out, &response.position.partition.entity_type, &response.entity_id);
+            reads::write_name(
+                &mut out,
+                &response.position.partition.entity_type,
+                &response.entity_id,
+            );
         } else {
             out.push('{');
             command_response::write_members(&mut out, response, identity);
@@ -199,7 +203,9 @@ fn check_references(index: usize, request: &Json, from: &[Reference]) -> Result<
                  command {index}; indexes start at 0"
             )));
         }
-        if let Some(wrong) = [to, at].into_iter().find(|pointer_text| pointer::names(pointer_text).is_none()) {
+        if let Some(wrong) =
+            [to, at].into_iter().find(|pointer_text| pointer::names(pointer_text).is_none())
+        {
             return Err(Problem::invalid_request(format!(
                 "`from` takes {to:?} from {at:?}, but {wrong:?} is not a JSON pointer, such as \
                  \"/amount\""
@@ -284,7 +290,8 @@ fn refused(
         Refusal::Recorded(response) => {
             let detail = "this command id was already used outside this bundle";
             named(
-                Problem::new(Code::CommandIdReused, detail).with_number("version", response.version),
+                Problem::new(Code::CommandIdReused, detail)
+                    .with_number("version", response.version),
             )
         }
     };

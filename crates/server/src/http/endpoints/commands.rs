@@ -9,12 +9,12 @@ use crate::http::transport::CommandTurn;
 use hyper::header::{HeaderValue, LOCATION};
 use hyper::http::request::Parts;
 use quokka_core::{
-    CommandResponse, CommandId, CommandName, EntityId, EntityKey, EntityType, Failure, Json, LogIdentity,
-    Precondition, Replay,
+    CommandId, CommandName, CommandResponse, EntityId, EntityKey, EntityType, Failure, Json,
+    LogIdentity, Precondition, Replay,
 };
 use quokka_engine::cluster::link::Handled;
 use quokka_engine::partition::{Command, CommandError, WhenFull};
-use quokka_handler::uses;
+use quokka_handler::uses_graph;
 use quokka_platform::access::{Access, Right};
 use quokka_storage::log::{VersionLookup, When};
 use quokka_views::offload::offload;
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 /// The target of a command, as the caller sent it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Target<'a> {
+pub(crate) struct Target<'a> {
     /// The entity type.
     pub entity_type: &'a str,
     /// The entity id, or `None` to generate one.
@@ -34,7 +34,7 @@ pub struct Target<'a> {
 
 /// Checks a target against the active handlers and the caller's permissions, and generates missing
 /// ids. The returned command's request is `null`.
-pub fn prepare(
+pub(crate) fn prepare(
     types: &Types<'_>,
     identity: &LogIdentity,
     target: Target<'_>,
@@ -90,7 +90,7 @@ fn new_entity_id(
 }
 
 /// Runs the command of one request.
-pub async fn run(
+pub(crate) async fn run(
     shared: &Shared,
     access: &Access,
     target: Target<'_>,
@@ -148,12 +148,12 @@ pub async fn run(
 }
 
 /// Waits until the sync views have applied a command's event, and the others of its transaction.
-pub async fn wait_for_sync_views(app: &App, response: &CommandResponse) {
+pub(crate) async fn wait_for_sync_views(app: &App, response: &CommandResponse) {
     let (position, entity_type) = (&response.position, &response.position.partition.entity_type);
     let is_transaction = app.partitions.is_transaction(entity_type, &response.command);
     if is_transaction && response.is_recorded() {
         let callees =
-            uses::reach(&app.partitions.handlers(), entity_type, &response.command).commands;
+            uses_graph::reach(&app.partitions.handlers(), entity_type, &response.command).commands;
         let types: Vec<EntityType> = callees.into_iter().map(|(name, _)| name).collect();
         app.views.wait_for_sync_views_of(position, &types).await;
     } else {
@@ -185,7 +185,7 @@ async fn read_request(
 }
 
 /// `GET /v1/entities/{type}/{id}/commands/{command_id}`.
-pub async fn look_up(
+pub(crate) async fn look_up(
     app: &App,
     access: &Access,
     entity: EntityKey,
@@ -206,18 +206,19 @@ pub async fn look_up(
     let problem =
         match app.partitions.log().entity(entity, When::Now).await.map_err(Problem::store)? {
             VersionLookup::Erased => Problem::erased(),
-            VersionLookup::Event(_) | VersionLookup::Nothing | VersionLookup::Absent(_) | VersionLookup::NotThen(_) => {
-                Problem::new(
-                    Code::CommandNotFound,
-                    "the entity has no recorded command with this id",
-                )
-            }
+            VersionLookup::Event(_)
+            | VersionLookup::Nothing
+            | VersionLookup::Absent(_)
+            | VersionLookup::NotThen(_) => Problem::new(
+                Code::CommandNotFound,
+                "the entity has no recorded command with this id",
+            ),
         };
     Err(problem.with_entity(entity_type, entity_id).with_command(&command_id))
 }
 
 /// Whether a caller may see a recorded response: it may send the command or read the history.
-pub fn allows_response(access: &Access, response: &CommandResponse) -> bool {
+pub(crate) fn allows_response(access: &Access, response: &CommandResponse) -> bool {
     let entity_type = response.position.partition.entity_type.as_str();
     let command = Right::Command { entity_type, name: response.command.as_str() };
     [command, Right::History(entity_type)]
@@ -226,7 +227,7 @@ pub fn allows_response(access: &Access, response: &CommandResponse) -> bool {
 }
 
 /// Withholds the recorded response of a different command from a caller that may not see it.
-pub fn may_see(
+pub(crate) fn may_see(
     access: &Access,
     (response, replay): (Arc<CommandResponse>, Replay),
 ) -> Result<(Arc<CommandResponse>, Replay), CommandError> {
@@ -237,7 +238,7 @@ pub fn may_see(
 }
 
 /// The problem of a command that has no recorded response.
-pub fn failed(
+pub(crate) fn failed(
     error: CommandError,
     entity_type: &EntityType,
     entity_id: &EntityId,
@@ -247,7 +248,7 @@ pub fn failed(
 }
 
 /// Like [`failed`], but lists the available commands if `name` is unknown.
-pub fn failed_by_name(
+pub(crate) fn failed_by_name(
     error: CommandError,
     key: (&EntityType, &EntityId, &CommandId),
     name: &str,

@@ -62,7 +62,7 @@ fn without_comments(script: &str) -> String {
 }
 
 /// `GET /console` and `GET /console/{file}`.
-pub fn file(app: &App, name: Option<&str>, parts: &Parts) -> HttpResult {
+pub(crate) fn file(app: &App, name: Option<&str>, parts: &Parts) -> HttpResult {
     if !app.options.has_console {
         let detail = "the console is disabled; set console.enabled = true to enable it";
         return Err(Problem::new(Code::NotFound, detail));

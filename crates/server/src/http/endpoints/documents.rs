@@ -48,7 +48,7 @@ async fn newest(
 }
 
 /// `GET /v1/entities/{type}/{id}`.
-pub async fn one(app: &App, entity: EntityKey, parts: &Parts) -> HttpResult {
+pub(crate) async fn one(app: &App, entity: EntityKey, parts: &Parts) -> HttpResult {
     let (entity @ EntityKey { entity_type, entity_id }, query) = (&entity, parts.uri.query());
     let source = min_token::source(app, query, reads::OF_ENTITY)?;
     if shape_of(app, entity_type) == 0 || reads::when(query)? != When::Now {
@@ -68,7 +68,7 @@ pub async fn one(app: &App, entity: EntityKey, parts: &Parts) -> HttpResult {
 }
 
 /// `GET /v1/entities/{type}` without a query.
-pub async fn list(
+pub(crate) async fn list(
     shared: &Shared,
     access: &Access,
     entity_type: &str,
@@ -103,7 +103,7 @@ pub async fn list(
 }
 
 /// `POST /v1/reads`.
-pub async fn many(
+pub(crate) async fn many(
     shared: &Shared,
     access: &Access,
     parts: &Parts,
@@ -127,13 +127,10 @@ pub async fn many(
             break;
         }
         if !is_read {
-            let mut met = HashSet::new();
             let mut rest: Vec<&EntityKey> = wanted[index..].iter().collect();
-            rest.retain(|other| {
-                other.entity_type == *entity_type
-                    && !found.contains_key(other)
-                    && met.insert(*other)
-            });
+            rest.retain(|other| other.entity_type == *entity_type && !found.contains_key(other));
+            let mut distinct = HashSet::new();
+            rest.retain(|other| distinct.insert(*other));
             let ids: Vec<EntityId> = rest.iter().map(|other| other.entity_id.clone()).collect();
             let read = newest(app, &source, entity_type, &ids, PAGE_BYTES)
                 .await

@@ -10,7 +10,7 @@ use quokka_platform::access::caller::KNOWN_MAX;
 use quokka_platform::access::{Access, Reach, Right};
 
 /// `DELETE /v1/entities/{type}/{id}`: continues if the client disconnects.
-pub async fn run(
+pub(crate) async fn run(
     shared: &Shared,
     access: &Access,
     entity: EntityKey,
@@ -45,7 +45,7 @@ pub async fn run(
 }
 
 /// `DELETE /v1/callers/{name}`: continues if the client disconnects.
-pub async fn caller(
+pub(crate) async fn caller(
     shared: &Shared,
     access: &Access,
     name: &str,

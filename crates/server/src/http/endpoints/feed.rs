@@ -25,7 +25,7 @@ use quokka_engine::feed::{
     Delivered, EntityFilter, Feed, FeedError, Follower, Freshness, PAGE_BYTES, Rejected, Scope,
     Selection, Since, Tokens,
 };
-use quokka_platform::access::bound::Bound;
+use quokka_platform::access::entity_patterns::Bound;
 use quokka_platform::access::{Access, Reach, Reason, Right};
 use quokka_storage::log::Order;
 use quokka_storage::store::StoreError;
@@ -59,7 +59,7 @@ struct Query {
 }
 
 /// `GET /v1/feed`.
-pub async fn run(
+pub(crate) async fn run(
     shared: &Arc<Shared>,
     access: &Access,
     parts: &Parts,

@@ -58,7 +58,7 @@ impl From<Unverified> for Refusal {
 }
 
 /// Handles one delivery. The query is ignored, because it is not signed.
-pub async fn receive(
+pub(crate) async fn receive(
     shared: &Shared,
     name: &str,
     parts: &Parts,
@@ -159,11 +159,11 @@ async fn deliver(
         caller: None,
     };
     let sender = RequestSender::Client { trace_id: request_id.trace() };
-    let result = match app.cluster.router().submit(entity_type, sent, WhenFull::Refuse, sender).await
-    {
-        Ok(pending) => pending.answer().await.result,
-        Err(error) => Err(error),
-    };
+    let result =
+        match app.cluster.router().submit(entity_type, sent, WhenFull::Refuse, sender).await {
+            Ok(pending) => pending.answer().await.result,
+            Err(error) => Err(error),
+        };
     match result {
         Ok((response, _)) if !response.is_recorded() => {
             Err(misconfigured(format!("hooks.{name} runs a command that only reads")))

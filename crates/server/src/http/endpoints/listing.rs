@@ -5,9 +5,9 @@ use crate::http::policy::Types;
 use crate::http::protocol::{HttpResult, Problem, json, request};
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::{EntityId, EntityKey, EntityType, Version};
-use quokka_platform::access::bound::Bound;
+use quokka_platform::access::entity_patterns::Bound;
 use quokka_platform::access::{Access, Reach, Right};
-use quokka_storage::log::{VersionLookup, Source, When};
+use quokka_storage::log::{Source, VersionLookup, When};
 use quokka_storage::store::{Listing, StoreError};
 use serde::Serialize;
 
@@ -24,10 +24,10 @@ struct Listed<'a> {
 }
 
 /// `min` chooses the [`Source`].
-pub const PARAMETERS: [&str; 4] = ["after", "limit", "include", "min"];
+pub(super) const PARAMETERS: [&str; 4] = ["after", "limit", "include", "min"];
 
 /// Returns a page of the entities that the caller may read, and whether to include their states.
-pub async fn find(
+pub(super) async fn find(
     source: &Source,
     access: &Access,
     types: &Types<'_>,
@@ -49,7 +49,7 @@ pub async fn find(
 }
 
 /// A page without states.
-pub fn respond(listing: &Listing) -> HttpResult {
+pub(super) fn respond(listing: &Listing) -> HttpResult {
     let entities = listing.entities.iter();
     json::respond(&Page {
         entities: entities.map(|(entity_id, version)| Listed { entity_id, version }).collect(),

@@ -8,7 +8,7 @@ use quokka_core::{EntityKey, Partition, Position, ShardId};
 use quokka_storage::log::{Log, Source};
 
 /// Chooses the primary or the replica for a read. `known` lists the route's parameters.
-pub fn source<const N: usize>(
+pub(super) fn source<const N: usize>(
     app: &App,
     query: Option<&str>,
     known: [&'static str; N],
@@ -28,7 +28,7 @@ pub fn source<const N: usize>(
 }
 
 /// Parses a token of any kind.
-pub fn read(log: &Log, token: &str) -> Result<Cut, Problem> {
+pub(super) fn read(log: &Log, token: &str) -> Result<Cut, Problem> {
     let cut = Cut::read(token, &log.identity(), usize::from(log.shards().get()));
     cut.map_err(|_| {
         Problem::new(
@@ -40,7 +40,7 @@ pub fn read(log: &Log, token: &str) -> Result<Cut, Problem> {
 }
 
 /// The last event of each partition that a token covers.
-pub fn positions(log: &Log, cut: Cut) -> Vec<(Partition, u64)> {
+pub(super) fn positions(log: &Log, cut: Cut) -> Vec<(Partition, u64)> {
     match cut {
         Cut::Answer(Position { partition, event_id }) => vec![(partition, event_id)],
         Cut::Entity(cut) => {

@@ -25,7 +25,12 @@ use sha2::{Digest, Sha256};
 const ANY: &str = "*";
 
 /// `GET /v1/openapi.json`.
-pub async fn openapi(app: &App, audience: Audience, access: &Access, parts: &Parts) -> HttpResult {
+pub(crate) async fn openapi(
+    app: &App,
+    audience: Audience,
+    access: &Access,
+    parts: &Parts,
+) -> HttpResult {
     request::parameters(parts.uri.query(), [])?;
     let (declared, access) = (active_modules(app).declared, access.clone());
     let has_console = app.options.has_console;
@@ -38,7 +43,7 @@ pub async fn openapi(app: &App, audience: Audience, access: &Access, parts: &Par
 }
 
 /// `GET /v1/schemas`. Never filtered, because in a comparison hidden modules would look new.
-pub fn schemas(app: &App, access: &Access, parts: &Parts) -> HttpResult {
+pub(crate) fn schemas(app: &App, access: &Access, parts: &Parts) -> HttpResult {
     if !knows_all(access) {
         let detail =
             "this endpoint describes all modules, so it requires command:*, read:* and view:*";
@@ -100,7 +105,7 @@ fn text(document: &impl Serialize) -> Result<Vec<u8>, Problem> {
 }
 
 /// Responds with a document and its hash as the `ETag`, or with 304 if the caller has it.
-pub fn tagged(text: Vec<u8>, parts: &Parts) -> Response<Body> {
+pub(crate) fn tagged(text: Vec<u8>, parts: &Parts) -> Response<Body> {
     let tag = HEXLOWER.encode(&Sha256::digest(&text)[..16]);
     let mut response = body::response(text);
     if request::has_tag(&parts.headers, &tag) {

@@ -39,7 +39,7 @@ pub fn explain(code: Option<&str>) -> Result<String, String> {
 }
 
 /// `GET /problems/{code}`.
-pub fn page(app: &App, access: &Access, name: &str, headers: &HeaderMap) -> HttpResult {
+pub(crate) fn page(app: &App, access: &Access, name: &str, headers: &HeaderMap) -> HttpResult {
     let code = find(name).ok_or_else(|| {
         Problem::new(Code::NotFound, "unknown error code")
             .with_available(name, Code::ALL.iter().map(|code| code.as_str()))

@@ -19,22 +19,22 @@ use jiff::fmt::temporal::Pieces;
 use quokka_core::json::write_string;
 use quokka_core::{EntityId, EntityKey, EntityType, Json, StoredEvent, Version, event_json};
 use quokka_platform::access::Right;
-use quokka_storage::log::{VersionLookup, History, Order, Source, When};
+use quokka_storage::log::{History, Order, Source, VersionLookup, When};
 use quokka_storage::store::Content;
 use quokka_views::offload::offload;
 use std::fmt::Write;
 
 /// A page of history ends with the event that reaches this many bytes.
-pub const PAGE_BYTES: usize = 8 * 1024 * 1024;
+pub(crate) const PAGE_BYTES: usize = 8 * 1024 * 1024;
 
 /// The parameters of an entity, and of its history. `min` chooses the [`Source`].
-pub const OF_ENTITY: [&str; 3] = ["version", "at", "min"];
+pub(crate) const OF_ENTITY: [&str; 3] = ["version", "at", "min"];
 const OF_HISTORY: [&str; 6] = ["after", "limit", "order", "include", "command", "min"];
 /// How many events are searched for one page of a history that is filtered by command.
 const SEARCHED_MAX: usize = 1000;
 
 /// Parses a `type/id` parameter, and checks that the caller has the permission on that entity.
-pub fn entity_parameter<'t>(
+pub(crate) fn entity_parameter<'t>(
     types: &Types<'_>,
     text: &'t str,
     right: impl Fn(&'t str) -> Right<'t>,
@@ -46,7 +46,7 @@ pub fn entity_parameter<'t>(
 }
 
 /// The version or time that a query selects.
-pub fn when(query: Option<&str>) -> Result<When, Problem> {
+pub(crate) fn when(query: Option<&str>) -> Result<When, Problem> {
     let [version, at, _] = request::parameters(query, OF_ENTITY)?;
     match (version, at) {
         (None, None) => Ok(When::Now),
@@ -70,7 +70,7 @@ pub fn when(query: Option<&str>) -> Result<When, Problem> {
 
 /// Parses a timestamp with an offset into microseconds since 1970. Covers all four-digit years, as
 /// RFC 3339 does.
-pub fn microseconds(text: &str) -> Option<i64> {
+pub(crate) fn microseconds(text: &str) -> Option<i64> {
     let pieces = Pieces::parse(text).ok()?;
     let offset = pieces.to_numeric_offset()?;
     let local = pieces.date().to_datetime(pieces.time()?);
@@ -78,13 +78,13 @@ pub fn microseconds(text: &str) -> Option<i64> {
     i64::try_from((since - SignedDuration::from_secs(offset.seconds().into())).as_micros()).ok()
 }
 
-pub fn entity_not_found(EntityKey { entity_type, entity_id }: &EntityKey) -> Problem {
+pub(crate) fn entity_not_found(EntityKey { entity_type, entity_id }: &EntityKey) -> Problem {
     Problem::new(Code::EntityNotFound, "no entity has this type and id")
         .with_entity(entity_type, entity_id)
 }
 
 /// Reads an entity as stored, at its current or an earlier version.
-pub async fn entity(
+pub(crate) async fn entity(
     source: &Source,
     entity: &EntityKey,
     query: Option<&str>,
@@ -111,7 +111,7 @@ pub async fn entity(
 }
 
 /// Responds with the entity's state after this event.
-pub fn respond(
+pub(crate) fn respond(
     entity_type: &EntityType,
     stored: &StoredEvent,
     headers: &HeaderMap,
@@ -129,7 +129,7 @@ pub fn respond(
 }
 
 /// Starts the JSON object of an entity, and leaves it open.
-pub fn write_name(out: &mut String, entity_type: &EntityType, entity_id: &EntityId) {
+pub(crate) fn write_name(out: &mut String, entity_type: &EntityType, entity_id: &EntityId) {
     out.push_str("{\"entity_type\":");
     write_string(out, entity_type.as_str());
     out.push_str(",\"entity_id\":");
@@ -137,7 +137,7 @@ pub fn write_name(out: &mut String, entity_type: &EntityType, entity_id: &Entity
 }
 
 /// Appends the entity's state after this event.
-pub fn write_entity(out: &mut String, entity_type: &EntityType, stored: &StoredEvent) {
+pub(crate) fn write_entity(out: &mut String, entity_type: &EntityType, stored: &StoredEvent) {
     let StoredEvent { event, committed_at } = stored;
     let state = event.state.as_ref().map_or("null", Json::as_str);
     out.reserve(160 + state.len());
@@ -162,7 +162,7 @@ struct Page {
 }
 
 /// Reads the parameter `include`.
-pub fn includes_state(include: Option<&str>) -> Result<bool, Problem> {
+pub(crate) fn includes_state(include: Option<&str>) -> Result<bool, Problem> {
     match include {
         None => Ok(false),
         Some("state") => Ok(true),
@@ -171,7 +171,7 @@ pub fn includes_state(include: Option<&str>) -> Result<bool, Problem> {
 }
 
 /// Reads the parameter `order`.
-pub fn parse_order(order: Option<&str>) -> Result<Order, Problem> {
+pub(crate) fn parse_order(order: Option<&str>) -> Result<Order, Problem> {
     match order {
         None | Some("asc") => Ok(Order::Ascending),
         Some("desc") => Ok(Order::Descending),
@@ -200,14 +200,18 @@ fn page(query: Option<&str>) -> Result<Page, Problem> {
 }
 
 /// `GET /v1/entities/{type}/{id}/events`.
-pub async fn events(shared: &Shared, entity: EntityKey, parts: &Parts) -> HttpResult {
+pub(crate) async fn events(shared: &Shared, entity: EntityKey, parts: &Parts) -> HttpResult {
     let source = min_token::source(&shared.app, parts.uri.query(), OF_HISTORY)?;
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;
     Ok(turn.with(history(&source, &entity, parts.uri.query()).await?))
 }
 
 /// One page of an entity's history.
-pub async fn history(source: &Source, entity: &EntityKey, query: Option<&str>) -> HttpResult {
+pub(crate) async fn history(
+    source: &Source,
+    entity: &EntityKey,
+    query: Option<&str>,
+) -> HttpResult {
     let Page { order, after, limit, shows_state, command } = page(query)?;
     let searched = if command.is_some() { SEARCHED_MAX } else { limit };
     let content = if shows_state { Content::Whole } else { Content::WithoutState };

@@ -11,13 +11,13 @@ use quokka_platform::access::{Access, Right};
 use quokka_storage::store::StoreError;
 
 /// Precedes the name of a constraint in the query.
-pub const PREFIX: &str = "unique.";
+pub(super) const PREFIX: &str = "unique.";
 /// How often a lookup starts again because the value or the constraint changed during it.
 const ATTEMPTS_MAX: usize = 10;
 
 /// `GET /v1/entities/{type}?unique.NAME=VALUE`. An entity that the caller may not read is omitted,
 /// exactly as if the value were free.
-pub async fn look_up(
+pub(super) async fn look_up(
     app: &App,
     access: &Access,
     entity_type: &EntityType,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// What a route requires of its caller. It is checked before the rest of the request.
 #[derive(Debug, PartialEq)]
-pub enum Needs<'r> {
+pub(crate) enum Needs<'r> {
     /// The route is public.
     Nothing,
     /// The caller is a node of this cluster. The endpoint checks that.
@@ -29,12 +29,12 @@ pub enum Needs<'r> {
 
 impl Needs<'_> {
     /// Whether the caller must pass `[auth]`, and is then subject to the rate limit.
-    pub fn needs_caller(&self) -> bool {
+    pub(crate) fn needs_caller(&self) -> bool {
         !matches!(self, Needs::Nothing | Needs::Node | Needs::Signature)
     }
 
     /// Whether an authenticated caller has the permission.
-    pub fn is_met_by(&self, access: &Access) -> bool {
+    pub(crate) fn is_met_by(&self, access: &Access) -> bool {
         match *self {
             Needs::Nothing | Needs::Node | Needs::Signature | Needs::Caller | Needs::Reader => true,
             Needs::Right(right) => access.allows(right),
@@ -43,7 +43,7 @@ impl Needs<'_> {
     }
 
     /// Whether the request goes to the audit log: erasures and administrative changes do.
-    pub fn is_audited(&self, method: &Method) -> bool {
+    pub(crate) fn is_audited(&self, method: &Method) -> bool {
         let changes = !matches!(*method, Method::GET | Method::HEAD);
         changes
             && matches!(
@@ -55,14 +55,14 @@ impl Needs<'_> {
 
 /// A request extension: the client's TLS certificate, signed by an authority of `tls.client_ca`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClientCertificate {
+pub(crate) struct ClientCertificate {
     /// Its alternative names (hosts, addresses, e-mail addresses, URIs), or else its common name.
     pub names: Arc<[String]>,
 }
 
 /// Authenticates the caller and checks the requirement. Fails with 401 or 403, or with 503 if the
 /// keys for a JWT are unavailable.
-pub async fn authorize(
+pub(crate) async fn authorize(
     callers: &Callers,
     parts: &Parts,
     needs: Needs<'_>,

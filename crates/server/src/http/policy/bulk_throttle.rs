@@ -14,7 +14,7 @@ use tokio::time::timeout;
 const ACTIVE_FOR: Duration = Duration::from_secs(1);
 
 /// Tracks whether the node has recently received single commands.
-pub struct SingleCommands {
+pub(crate) struct SingleCommands {
     start: Instant,
     /// When the last one arrived, in milliseconds since the start plus one; 0 if none has.
     last: AtomicU64,
@@ -22,7 +22,7 @@ pub struct SingleCommands {
 
 /// The throttle of one bulk request.
 #[derive(Clone)]
-pub struct BulkThrottle(Arc<Semaphore>);
+pub(crate) struct BulkThrottle(Arc<Semaphore>);
 
 impl Default for SingleCommands {
     fn default() -> SingleCommands {
@@ -36,7 +36,7 @@ impl SingleCommands {
     }
 
     /// Records the arrival of one.
-    pub fn note(&self) {
+    pub(crate) fn note(&self) {
         self.last.store(self.now(), Ordering::Relaxed);
     }
 
@@ -48,12 +48,12 @@ impl SingleCommands {
 
 impl BulkThrottle {
     /// Allows `window` commands in flight while single commands are arriving.
-    pub fn new(window: usize) -> BulkThrottle {
+    pub(crate) fn new(window: usize) -> BulkThrottle {
         BulkThrottle(Arc::new(Semaphore::new(window)))
     }
 
     /// Waits until one more command may be in flight. Hold the permit until it completes.
-    pub async fn acquire(&self, singles: &SingleCommands) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn acquire(&self, singles: &SingleCommands) -> Option<OwnedSemaphorePermit> {
         loop {
             let permit = self.0.clone().try_acquire_owned().ok();
             if permit.is_some() || !singles.are_active() {

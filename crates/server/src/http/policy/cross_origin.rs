@@ -28,7 +28,7 @@ const OWN_ENDINGS: [&str; 2] = [".localhost", ".internal"];
 const FORWARDED_HOST: &str = "x-forwarded-host";
 
 /// Decides which browser requests are allowed.
-pub struct Browsers {
+pub(crate) struct Browsers {
     /// `http.origins` and `http.hosts`.
     origins: Vec<String>,
     hosts: Vec<String>,
@@ -39,7 +39,7 @@ pub struct Browsers {
 
 /// Why the server checks the `Host` header.
 #[derive(Clone, Copy, PartialEq)]
-pub enum HostCheck {
+pub(crate) enum HostCheck {
     /// Only this machine can connect.
     Loopback,
     /// The console is enabled, so browsers are expected to reach the server.
@@ -47,10 +47,10 @@ pub enum HostCheck {
 }
 
 /// An origin that may send cross-origin requests and read the responses.
-pub struct Page(HeaderValue);
+pub(crate) struct Page(HeaderValue);
 
 impl Browsers {
-    pub fn new(
+    pub(crate) fn new(
         origins: Vec<String>,
         hosts: Vec<String>,
         host_check: Option<HostCheck>,
@@ -60,7 +60,7 @@ impl Browsers {
 
     /// Fails for a cross-site request from an origin that is not allowed. Returns an allowed
     /// origin, whose responses need CORS headers ([`Page::allow`]).
-    pub fn check(&self, parts: &Parts) -> Result<Option<Page>, Problem> {
+    pub(crate) fn check(&self, parts: &Parts) -> Result<Option<Page>, Problem> {
         if self.host_check == Some(HostCheck::Loopback) {
             self.check_name(parts, HostCheck::Loopback)?;
         }
@@ -101,7 +101,7 @@ impl Browsers {
 
     /// Checks the host name after authentication, if the console is enabled. Authenticated callers
     /// and nodes may use any name, because a foreign page has no credentials.
-    pub fn check_caller(
+    pub(crate) fn check_caller(
         &self,
         parts: &Parts,
         access: &Access,
@@ -168,7 +168,7 @@ fn is_of(origin: &str, host: Option<&Authority>) -> bool {
 
 impl Page {
     /// The preflight response, if the request is a preflight.
-    pub fn preflight(&self, parts: &Parts) -> Option<Response<Body>> {
+    pub(crate) fn preflight(&self, parts: &Parts) -> Option<Response<Body>> {
         if parts.method != Method::OPTIONS
             || !parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
         {
@@ -184,7 +184,7 @@ impl Page {
     }
 
     /// Adds the CORS headers that let this origin read the response.
-    pub fn allow(&self, headers: &mut HeaderMap) {
+    pub(crate) fn allow(&self, headers: &mut HeaderMap) {
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, self.0.clone());
         headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
         headers.append(VARY, HeaderValue::from_static("origin"));
@@ -281,7 +281,9 @@ mod tests {
         }
         for host in ["evil.example:9865", "localhost.evil.example", "127.0.0.1.nip.io"] {
             assert!(
-                browsers(Some(HostCheck::Loopback)).check(&request_parts("GET", host, &[])).is_err(),
+                browsers(Some(HostCheck::Loopback))
+                    .check(&request_parts("GET", host, &[]))
+                    .is_err(),
                 "{host}"
             );
             assert!(browsers(None).check(&request_parts("GET", host, &[])).is_ok(), "{host}");

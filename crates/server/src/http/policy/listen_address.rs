@@ -11,7 +11,7 @@ use std::io;
 use tokio::net::TcpListener;
 
 /// The policy of one listen address.
-pub struct ListenAddress {
+pub(crate) struct ListenAddress {
     pub browsers: Browsers,
     pub audience: Audience,
     /// Whether only this machine can reach it.
@@ -20,7 +20,7 @@ pub struct ListenAddress {
 
 /// Whose requests an address serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Audience {
+pub(crate) enum Audience {
     /// Everybody, because the server has only one address.
     All,
     /// Clients and nodes.
@@ -30,7 +30,7 @@ pub enum Audience {
 }
 
 impl ListenAddress {
-    pub fn new(
+    pub(crate) fn new(
         listener: &TcpListener,
         options: &Options,
         audience: Audience,
@@ -46,7 +46,7 @@ impl ListenAddress {
 
 impl Audience {
     /// Whether a route with this requirement is served here.
-    pub fn serves(self, needs: &Needs<'_>) -> bool {
+    pub(crate) fn serves(self, needs: &Needs<'_>) -> bool {
         let is_for_operators = matches!(needs, Needs::Right(Right::Admin(_) | Right::Metrics));
         match self {
             Audience::All => true,

@@ -9,8 +9,9 @@ mod listen_address;
 mod rate_limit;
 mod visible_types;
 
-pub use authorization::{ClientCertificate, Needs, authorize};
-pub use bulk_throttle::{BulkThrottle, SingleCommands};
-pub use listen_address::{Audience, ListenAddress};
-pub use rate_limit::{ClientAddress, Rates};
-pub use visible_types::{LongIds, Types};
+pub(super) use authorization::{ClientCertificate, Needs, authorize};
+pub(super) use bulk_throttle::{BulkThrottle, SingleCommands};
+pub(super) use listen_address::{Audience, ListenAddress};
+pub(super) use rate_limit::{ClientAddress, Rates};
+pub(super) use visible_types::LongIds;
+pub use visible_types::Types;

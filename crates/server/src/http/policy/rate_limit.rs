@@ -19,17 +19,17 @@ const EVICT_EVERY: Duration = Duration::from_secs(60);
 
 /// A request extension: the client's IP address. It is set only if there is a rate limit.
 #[derive(Debug, Clone, Copy)]
-pub struct ClientAddress(pub IpAddr);
+pub(crate) struct ClientAddress(pub IpAddr);
 
 impl ClientAddress {
     /// The address of a request's client.
-    pub fn of(parts: &Parts) -> Option<IpAddr> {
+    pub(crate) fn of(parts: &Parts) -> Option<IpAddr> {
         parts.extensions.get::<ClientAddress>().map(|ClientAddress(address)| *address)
     }
 }
 
 /// The rate limiter of all callers.
-pub struct Rates(Option<Limit>);
+pub(crate) struct Rates(Option<Limit>);
 
 struct Limit {
     limiter: DefaultKeyedRateLimiter<Key>,
@@ -62,7 +62,7 @@ impl Key {
 
 impl Rates {
     /// Allows `per_second` per caller. `None` disables the limit.
-    pub fn new(per_second: Option<NonZeroU32>) -> Rates {
+    pub(crate) fn new(per_second: Option<NonZeroU32>) -> Rates {
         Rates(per_second.map(|burst| Limit {
             limiter: RateLimiter::keyed(Quota::per_second(burst)),
             clock: DefaultClock::default(),
@@ -72,7 +72,7 @@ impl Rates {
 
     /// Charges for the items in a request that has already been counted itself. The charge is
     /// capped so that request and items together fit into one burst.
-    pub fn take_content(
+    pub(crate) fn take_content(
         &self,
         access: &Access,
         address: Option<IpAddr>,
@@ -83,7 +83,7 @@ impl Rates {
     }
 
     /// Charges `count` at once, or fails with the time to wait.
-    pub fn take(
+    pub(crate) fn take(
         &self,
         access: &Access,
         address: Option<IpAddr>,
@@ -100,7 +100,7 @@ impl Rates {
     }
 
     /// Waits until one more is allowed.
-    pub async fn pace(&self, access: &Access, address: Option<IpAddr>) {
+    pub(crate) async fn pace(&self, access: &Access, address: Option<IpAddr>) {
         while let Some(wait) = self.wait_for(access, address, 1) {
             tokio::time::sleep(wait).await;
         }
@@ -118,7 +118,7 @@ impl Rates {
     }
 
     /// Periodically evicts inactive callers, until the future is dropped.
-    pub async fn forget(&self) {
+    pub(crate) async fn forget(&self) {
         let Some(limit) = &self.0 else { return };
         loop {
             tokio::time::sleep(EVICT_EVERY).await;

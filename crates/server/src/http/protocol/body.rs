@@ -118,7 +118,7 @@ impl From<Bytes> for Body {
 }
 
 /// A 200 response with a JSON body.
-pub fn response(content: impl Into<Bytes>) -> Response<Body> {
+pub(crate) fn response(content: impl Into<Bytes>) -> Response<Body> {
     let mut response = Response::new(Body::from(content.into()));
     response.headers_mut().reserve(8);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -126,7 +126,7 @@ pub fn response(content: impl Into<Bytes>) -> Response<Body> {
 }
 
 /// A 200 response whose body `task` streams.
-pub fn streamed(
+pub(crate) fn streamed(
     content_type: &'static str,
     chunks: mpsc::Receiver<Chunk>,
     task: tokio::task::JoinHandle<()>,
@@ -136,14 +136,14 @@ pub fn streamed(
 }
 
 /// A response without a body.
-pub fn status_only(status: StatusCode) -> Response<Body> {
+pub(crate) fn status_only(status: StatusCode) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
     response
 }
 
 /// Sets headers with fixed values.
-pub fn with_headers<const N: usize>(
+pub(crate) fn with_headers<const N: usize>(
     mut response: Response<Body>,
     headers: [(HeaderName, &'static str); N],
 ) -> Response<Body> {
@@ -154,7 +154,7 @@ pub fn with_headers<const N: usize>(
 }
 
 /// Forbids caching, for a response that may be outdated a moment later.
-pub fn uncached(response: Response<Body>) -> Response<Body> {
+pub(crate) fn uncached(response: Response<Body>) -> Response<Body> {
     with_headers(response, [(CACHE_CONTROL, "no-store")])
 }
 

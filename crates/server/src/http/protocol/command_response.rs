@@ -8,16 +8,16 @@ use hyper::Response;
 use hyper::header::{ETAG, HeaderName, HeaderValue};
 use quokka_core::event::EventOutcome;
 use quokka_core::json::write_string;
-use quokka_core::{CommandResponse, CommandId, LogIdentity, NodeId, Replay, Version};
+use quokka_core::{CommandId, CommandResponse, LogIdentity, NodeId, Replay, Version};
 use quokka_engine::cluster::peer::FORWARDED;
 
 /// The header that names the node that handled a request.
-pub const HANDLED_BY: HeaderName = HeaderName::from_static("quokka-handled-by");
+pub(crate) const HANDLED_BY: HeaderName = HeaderName::from_static("quokka-handled-by");
 const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
 const MISMATCH: HeaderName = HeaderName::from_static("idempotency-mismatch");
 
 /// A version as an entity tag.
-pub fn etag(version: Version) -> HeaderValue {
+pub(crate) fn etag(version: Version) -> HeaderValue {
     let mut buffer = itoa::Buffer::new();
     let digits = buffer.format(version);
     let mut tag = String::with_capacity(digits.len() + 2);
@@ -28,7 +28,7 @@ pub fn etag(version: Version) -> HeaderValue {
 }
 
 /// A command id as a header.
-pub fn idempotency_key(command_id: &CommandId) -> (HeaderName, HeaderValue) {
+pub(crate) fn idempotency_key(command_id: &CommandId) -> (HeaderName, HeaderValue) {
     // Command ids are printable ASCII, which is valid in a header.
     (
         IDEMPOTENCY_KEY,
@@ -37,7 +37,7 @@ pub fn idempotency_key(command_id: &CommandId) -> (HeaderName, HeaderValue) {
 }
 
 /// Adds the headers that name the forwarding node and the owner.
-pub fn mark_passed_on(response: &mut Response<Body>, by: &HeaderValue, owner: &NodeId) {
+pub(crate) fn mark_passed_on(response: &mut Response<Body>, by: &HeaderValue, owner: &NodeId) {
     let headers = response.headers_mut();
     headers.insert(FORWARDED, by.clone());
     // Node names contain only characters that are valid in a header.
@@ -48,7 +48,7 @@ pub fn mark_passed_on(response: &mut Response<Body>, by: &HeaderValue, owner: &N
 }
 
 /// Builds the HTTP response.
-pub fn respond(
+pub(crate) fn respond(
     recorded: &CommandResponse,
     replay: Replay,
     identity: &LogIdentity,
@@ -73,7 +73,7 @@ pub fn respond(
 }
 
 /// Adds the headers that mark a replay.
-pub fn mark_replay(response: &mut Response<Body>, replay: Replay) {
+pub(crate) fn mark_replay(response: &mut Response<Body>, replay: Replay) {
     let headers = response.headers_mut();
     if replay != Replay::First {
         headers.insert(REPLAYED, HeaderValue::from_static("true"));
@@ -85,7 +85,7 @@ pub fn mark_replay(response: &mut Response<Body>, replay: Replay) {
 
 /// Appends the result as a line of a bulk response, including the newline. A rejection includes the
 /// number of its request line.
-pub fn write_line(
+pub(crate) fn write_line(
     out: &mut String,
     response: &CommandResponse,
     replay: Replay,
@@ -110,7 +110,7 @@ pub fn write_line(
 }
 
 /// Appends the fields of an accepted command's response.
-pub fn write_members(out: &mut String, recorded: &CommandResponse, identity: &LogIdentity) {
+pub(crate) fn write_members(out: &mut String, recorded: &CommandResponse, identity: &LogIdentity) {
     out.push_str("\"entity_type\":");
     write_string(out, recorded.position.partition.entity_type.as_str());
     out.push_str(",\"entity_id\":");

@@ -9,14 +9,14 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// The interval between heartbeats on an idle stream.
-pub const HEARTBEAT: Duration = Duration::from_secs(10);
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(10);
 /// The maximum size of a chunk.
-pub const CHUNK_BYTES: usize = 64 * 1024;
+pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 /// The maximum number of chunks queued for the client.
 const CHUNKS: usize = 2;
 
 /// The stream to one client. Dropping it without [`EventStream::end`] truncates the response.
-pub struct EventStream {
+pub(crate) struct EventStream {
     chunks: mpsc::Sender<Chunk>,
     stop: CancellationToken,
     send_timeout: Duration,
@@ -24,12 +24,12 @@ pub struct EventStream {
 
 /// The client disconnected or timed out.
 #[derive(Debug)]
-pub struct Gone;
+pub(crate) struct Gone;
 
 impl EventStream {
     /// A response that `send_all` produces. A blocked send fails after `send_timeout`, or as soon
     /// as `stop` is cancelled.
-    pub fn respond<F: Future<Output = ()> + Send + 'static>(
+    pub(crate) fn respond<F: Future<Output = ()> + Send + 'static>(
         stop: CancellationToken,
         send_timeout: Duration,
         send_all: impl FnOnce(EventStream) -> F,
@@ -39,7 +39,7 @@ impl EventStream {
         uncached(streamed("text/event-stream", sent, task))
     }
 
-    pub async fn send(&self, events: impl Into<Bytes>) -> Result<(), Gone> {
+    pub(crate) async fn send(&self, events: impl Into<Bytes>) -> Result<(), Gone> {
         let mut rest = events.into();
         // Send a large event in slices that share its memory, so that only one such event is
         // queued.
@@ -55,7 +55,7 @@ impl EventStream {
         Ok(())
     }
 
-    pub async fn end(self) {
+    pub(crate) async fn end(self) {
         let _ = self.chunks.send(Chunk::End).await;
     }
 }

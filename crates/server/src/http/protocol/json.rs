@@ -6,7 +6,7 @@ use super::problem::{HttpResult, Problem};
 use serde::Serialize;
 
 /// A 200 response with a JSON document.
-pub fn respond(document: &impl Serialize) -> HttpResult {
+pub(crate) fn respond(document: &impl Serialize) -> HttpResult {
     serde_json::to_vec(document)
         .map(body::response)
         .map_err(|error| Problem::internal(error.to_string()))

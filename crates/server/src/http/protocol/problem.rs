@@ -10,8 +10,8 @@ mod tests;
 
 use super::body::{self, Body};
 use super::request_id::RequestId;
-pub use cases::{tls_expected, too_many_connections};
-pub use code::{Code, MOVED, NO_CONTENT, NOT_MODIFIED, NOT_READY};
+pub(crate) use cases::{tls_expected, too_many_connections};
+pub(crate) use code::{Code, MOVED, NO_CONTENT, NOT_MODIFIED, NOT_READY};
 use hyper::Response;
 use hyper::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use quokka_core::json::write_string;
@@ -22,7 +22,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 /// What an endpoint returns.
-pub type HttpResult = Result<Response<Body>, Problem>;
+pub(crate) type HttpResult = Result<Response<Body>, Problem>;
 
 /// An error response that has not been sent yet.
 #[derive(Debug)]

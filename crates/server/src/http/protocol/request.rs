@@ -12,13 +12,13 @@ use quokka_core::{CommandId, IdError, Precondition, Version};
 use std::borrow::Cow;
 
 /// The header that carries command ids.
-pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The largest version that a database can hold.
 const VERSION_MAX: Version = i64::MAX as Version;
 
 /// The command id that the caller gave, if any.
-pub fn command_id(headers: &HeaderMap) -> Result<Option<CommandId>, Problem> {
+pub(crate) fn command_id(headers: &HeaderMap) -> Result<Option<CommandId>, Problem> {
     let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
@@ -33,7 +33,7 @@ pub fn command_id(headers: &HeaderMap) -> Result<Option<CommandId>, Problem> {
 }
 
 /// The `If-Match` precondition, if any: `*` or one strong tag such as `"6"`.
-pub fn precondition(headers: &HeaderMap) -> Result<Option<Precondition>, Problem> {
+pub(crate) fn precondition(headers: &HeaderMap) -> Result<Option<Precondition>, Problem> {
     if headers.contains_key(IF_NONE_MATCH) {
         let detail = "If-None-Match is for reads; to run a command only on an entity that has no version yet, send If-Match: \"0\"";
         return Err(Problem::new(Code::InvalidQuery, detail).with_text("header", "If-None-Match"));
@@ -60,19 +60,19 @@ pub fn precondition(headers: &HeaderMap) -> Result<Option<Precondition>, Problem
 }
 
 /// Parses a version: decimal digits without leading zeros, at most `VERSION_MAX`.
-pub fn version(text: &str) -> Option<Version> {
+pub(crate) fn version(text: &str) -> Option<Version> {
     let is_plain =
         text.bytes().all(|byte| byte.is_ascii_digit()) && (text == "0" || !text.starts_with('0'));
     text.parse().ok().filter(|version| is_plain && *version <= VERSION_MAX)
 }
 
 /// Whether `If-None-Match` matches this version, using the weak comparison of RFC 9110.
-pub fn has_already(headers: &HeaderMap, version: Version) -> bool {
+pub(crate) fn has_already(headers: &HeaderMap, version: Version) -> bool {
     has_tag(headers, itoa::Buffer::new().format(version))
 }
 
 /// Whether `If-None-Match` matches a tag, which is given without its quotes.
-pub fn has_tag(headers: &HeaderMap, own: &str) -> bool {
+pub(crate) fn has_tag(headers: &HeaderMap, own: &str) -> bool {
     headers
         .get_all(IF_NONE_MATCH)
         .iter()
@@ -88,7 +88,7 @@ pub fn has_tag(headers: &HeaderMap, own: &str) -> bool {
 
 /// The supported media types of requests and responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Media {
+pub(crate) enum Media {
     /// `application/json`.
     Json,
     /// `application/x-ndjson`, also known as `application/ndjson` and `application/jsonl`.
@@ -126,7 +126,7 @@ impl Media {
 
 /// Fails if the URI and headers exceed about `max` bytes. The connection also stops reading at that
 /// size, but can overshoot if more data arrives at once.
-pub fn check_size(uri: &Uri, headers: &HeaderMap, max: usize) -> Result<(), Problem> {
+pub(crate) fn check_size(uri: &Uri, headers: &HeaderMap, max: usize) -> Result<(), Problem> {
     let uri = uri.path_and_query().map_or(0, |path| path.as_str().len());
     if uri > max {
         return Err(Problem::new(
@@ -149,7 +149,7 @@ pub fn check_size(uri: &Uri, headers: &HeaderMap, max: usize) -> Result<(), Prob
 
 /// Fails unless `Transfer-Encoding` is absent or a single `chunked`, because a proxy may interpret
 /// anything else differently.
-pub fn check_transfer(headers: &HeaderMap) -> Result<(), Problem> {
+pub(crate) fn check_transfer(headers: &HeaderMap) -> Result<(), Problem> {
     let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
     let coding = codings.next();
     if codings.next().is_some()
@@ -165,7 +165,7 @@ pub fn check_transfer(headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 /// Fails if the body is compressed.
-pub fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
+pub(crate) fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
     for encoding in headers.get_all(CONTENT_ENCODING) {
         if !encoding.as_bytes().eq_ignore_ascii_case(b"identity") {
             return Err(Problem::new(
@@ -178,7 +178,7 @@ pub fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 /// Fails if the body is compressed or its media type is not `media`.
-pub fn check_content(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
+pub(crate) fn check_content(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
     check_content_or(headers, media, None)
 }
 
@@ -278,7 +278,7 @@ fn acceptance(headers: &HeaderMap, media: Media) -> Acceptance {
 }
 
 /// Fails if the `Accept` header excludes `media`.
-pub fn check_accept(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
+pub(crate) fn check_accept(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
     if acceptance(headers, media).weight > 0.0 {
         return Ok(());
     }
@@ -290,26 +290,26 @@ pub fn check_accept(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
 
 /// Whether the caller wants server-sent events rather than JSON. With equal weights, events win
 /// only if they are listed explicitly.
-pub fn wants_events(headers: &HeaderMap) -> bool {
+pub(crate) fn wants_events(headers: &HeaderMap) -> bool {
     let (events, json) = (acceptance(headers, Media::Events), acceptance(headers, Media::Json));
     events.weight > json.weight
         || (events.weight > 0.0 && events.weight == json.weight && events.is_named)
 }
 
 /// Whether events have a higher weight than JSON. For compatibility, views return JSON on a tie.
-pub fn prefers_events(headers: &HeaderMap) -> bool {
+pub(crate) fn prefers_events(headers: &HeaderMap) -> bool {
     acceptance(headers, Media::Events).weight > acceptance(headers, Media::Json).weight
 }
 
 /// Whether the caller names CSV, and prefers it to JSON and to events.
-pub fn prefers_csv(headers: &HeaderMap) -> bool {
+pub(crate) fn prefers_csv(headers: &HeaderMap) -> bool {
     let [csv, json, events] =
         [Media::Csv, Media::Json, Media::Events].map(|it| acceptance(headers, it));
     csv.is_named && csv.weight > json.weight && (csv.weight > events.weight || !events.is_named)
 }
 
 /// Whether the caller prefers HTML to plain text, as browsers do.
-pub fn prefers_html(headers: &HeaderMap) -> bool {
+pub(crate) fn prefers_html(headers: &HeaderMap) -> bool {
     acceptance(headers, Media::Html).weight > acceptance(headers, Media::Text).weight
 }
 
@@ -317,7 +317,7 @@ pub fn prefers_html(headers: &HeaderMap) -> bool {
 /// undecodable parameter.
 ///
 /// `+` is literal, because no value contains spaces and time offsets contain plus signs.
-pub fn parameters<'q, const N: usize>(
+pub(crate) fn parameters<'q, const N: usize>(
     query: Option<&'q str>,
     known: [&'static str; N],
 ) -> Result<[Option<Cow<'q, str>>; N], Problem> {
@@ -351,7 +351,7 @@ pub fn parameters<'q, const N: usize>(
 /// Returns all parameters, in order, of a query whose parameter names are not fixed.
 ///
 /// The values are free text, so `+` is decoded as a space, as forms and most libraries expect.
-pub fn pairs(query: Option<&str>) -> Result<Vec<(String, String)>, Problem> {
+pub(crate) fn pairs(query: Option<&str>) -> Result<Vec<(String, String)>, Problem> {
     let decoded = |text: &str| {
         let spaced = text.replace('+', " ");
         percent_decode_str(&spaced).decode_utf8().map(Cow::into_owned)
@@ -371,7 +371,7 @@ pub fn pairs(query: Option<&str>) -> Result<Vec<(String, String)>, Problem> {
 }
 
 /// Parses `limit`: 1 to 1000, and 100 by default.
-pub fn limit(value: Option<&str>) -> Result<usize, Problem> {
+pub(crate) fn limit(value: Option<&str>) -> Result<usize, Problem> {
     let Some(text) = value else { return Ok(100) };
     let number = version(text).filter(|number| (1..=1000).contains(number));
     number.map(|number| number as usize).ok_or_else(|| {

@@ -12,13 +12,13 @@ use tokio_util::sync::CancellationToken;
 const STEP: usize = 1024;
 
 /// Strips the byte-order mark that Windows editors add.
-pub fn without_mark(text: Bytes) -> Bytes {
+pub(crate) fn without_mark(text: Bytes) -> Bytes {
     let mark = "\u{feff}".as_bytes();
     if text.starts_with(mark) { text.slice(mark.len()..) } else { text }
 }
 
 /// A request body, as delivered by the connection.
-pub trait RequestBody:
+pub(crate) trait RequestBody:
     hyper::body::Body<Data = Bytes, Error: Display + Send> + Unpin + Send + 'static
 {
 }
@@ -29,7 +29,7 @@ impl<B: hyper::body::Body<Data = Bytes, Error: Display + Send> + Unpin + Send + 
 }
 
 /// Like [`read_raw_body`], but without a byte-order mark.
-pub async fn read_body(
+pub(crate) async fn read_body(
     body: impl RequestBody,
     bytes_max: usize,
     timeout: Duration,
@@ -44,7 +44,7 @@ pub async fn read_body(
 /// If the declared length exceeds the limit, this fails before reading. Without a declared length,
 /// it fails as soon as the limit is exceeded. `admit` gets the length so far before each piece is
 /// kept.
-pub async fn read_raw_body(
+pub(crate) async fn read_raw_body(
     body: impl RequestBody,
     bytes_max: usize,
     timeout: Duration,

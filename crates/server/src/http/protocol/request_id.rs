@@ -4,7 +4,7 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use quokka_platform::traces::Traceparent;
 
 /// The header that carries request ids.
-pub const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
+pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
 /// The maximum length of a request id supplied by the caller.
@@ -73,7 +73,7 @@ impl RequestId {
 }
 
 /// The caller's `traceparent`, if it is well formed.
-pub fn traceparent(headers: &HeaderMap) -> Option<Traceparent<'_>> {
+pub(crate) fn traceparent(headers: &HeaderMap) -> Option<Traceparent<'_>> {
     Traceparent::parse(headers.get(TRACEPARENT)?.to_str().ok()?)
 }
 

@@ -29,7 +29,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-pub struct Server {
+pub(crate) struct Server {
     pub base: String,
     pub client: Client,
     shutdown: oneshot::Sender<()>,
@@ -56,7 +56,7 @@ async fn start() -> Server {
 }
 
 /// Starts a server with these access settings.
-pub async fn start_for(auth: &Auth) -> Server {
+pub(crate) async fn start_for(auth: &Auth) -> Server {
     let second = Duration::from_secs(1);
     let options = partition::Options {
         timeout: 10 * second,
@@ -209,7 +209,10 @@ async fn shown(request: RequestBuilder) -> (u16, Vec<String>, String) {
     let headers = names
         .iter()
         .filter_map(|name| {
-            response.headers().get(*name).map(|value| format!("{name}: {}", value.to_str().unwrap()))
+            response
+                .headers()
+                .get(*name)
+                .map(|value| format!("{name}: {}", value.to_str().unwrap()))
         })
         .collect();
     (response.status().as_u16(), headers, response.text().await.unwrap())

@@ -2,10 +2,10 @@
 
 use super::coalesced::Coalesced;
 use super::deploy_turns::DeployTurns;
-use super::releases::ReleaseService;
 use super::disk_budget::DiskBudget;
 use super::health::Health;
 use super::quotas::{CallerSlot, Quotas};
+use super::releases::ReleaseService;
 use super::reload::{Reload, Reloaded};
 use super::spaced_reads::SpacedReads;
 use super::subscriptions::Subscriptions;
@@ -18,7 +18,7 @@ use hyper::http::request::Parts;
 use metrics_exporter_prometheus::PrometheusHandle;
 use quokka_core::LogIdentity;
 use quokka_engine::cluster::peer::FORWARDED;
-use quokka_engine::cluster::{RequestSender, Cluster};
+use quokka_engine::cluster::{Cluster, RequestSender};
 use quokka_engine::delivery::Deliveries;
 use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
@@ -108,7 +108,7 @@ impl App {
 }
 
 /// The state that all requests share: the app, and the state that only HTTP needs.
-pub struct Shared {
+pub(crate) struct Shared {
     pub app: App,
     /// The name of this node, for `Quokka-Handled-By`.
     pub node: HeaderValue,
@@ -141,7 +141,7 @@ pub struct Shared {
 
 impl Shared {
     /// Fails if the node's name is not a valid header value.
-    pub fn new(
+    pub(crate) fn new(
         app: App,
         requests: RequestMetrics,
         stop: CancellationToken,
@@ -174,12 +174,12 @@ impl Shared {
     }
 
     /// Admits a feed request or live query, if its caller has not reached its share.
-    pub fn caller_slot(&self, access: &Access) -> Result<CallerSlot, Problem> {
+    pub(crate) fn caller_slot(&self, access: &Access) -> Result<CallerSlot, Problem> {
         self.quotas.slot(access, self.app.feed.free_slots())
     }
 
     /// Reads a whole body of at most `bytes_max` bytes.
-    pub async fn read_body(
+    pub(crate) async fn read_body(
         &self,
         body: impl RequestBody,
         bytes_max: usize,

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// One kind of job. At most one run is in progress, and at most one is waiting.
-pub struct Coalesced<T: Clone> {
+pub(crate) struct Coalesced<T: Clone> {
     turn: tokio::sync::Mutex<()>,
     /// The run that has not begun yet.
     next: Mutex<Option<Shared<BoxFuture<'static, Option<T>>>>>,
@@ -22,7 +22,7 @@ impl<T: Clone> Default for Coalesced<T> {
 impl<T: Clone + Send + Sync + 'static> Coalesced<T> {
     /// Runs `work` after the current run. Callers that arrive before it starts share it, so it sees
     /// everything that they did before calling. Returns `None` if it panicked or was cancelled.
-    pub async fn run(
+    pub(crate) async fn run(
         self: &Arc<Self>,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {

@@ -7,7 +7,7 @@ use tokio::sync::{Mutex, Semaphore};
 const DRY_RUNS_BYTES_MAX: usize = 40 << 20;
 
 /// The locks of `/v1/admin/releases`.
-pub struct DeployTurns {
+pub(crate) struct DeployTurns {
     /// Held while a large body is read, and until its deploy begins or its dry run is queued.
     pub upload: Mutex<()>,
     /// Held while the active release is changed.

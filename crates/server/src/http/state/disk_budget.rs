@@ -4,16 +4,16 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The remaining bytes that the node's temporary files may use.
-pub struct DiskBudget(pub(in crate::http) AtomicU64);
+pub(crate) struct DiskBudget(pub(in crate::http) AtomicU64);
 
 impl DiskBudget {
     /// A budget of `max` bytes.
-    pub fn new(max: u64) -> DiskBudget {
+    pub(crate) fn new(max: u64) -> DiskBudget {
         DiskBudget(AtomicU64::new(max))
     }
 
     /// Reserves the bytes, or returns false if they exceed the budget.
-    pub fn take(&self, bytes: usize) -> bool {
+    pub(crate) fn take(&self, bytes: usize) -> bool {
         self.0
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
                 left.checked_sub(bytes as u64)
@@ -22,7 +22,7 @@ impl DiskBudget {
     }
 
     /// Releases reserved bytes.
-    pub fn give_back(&self, bytes: u64) {
+    pub(crate) fn give_back(&self, bytes: u64) {
         self.0.fetch_add(bytes, Ordering::Relaxed);
     }
 }

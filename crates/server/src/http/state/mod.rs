@@ -3,21 +3,22 @@
 //! [`App`] holds the components that the server was built from. [`Shared`] adds the state that
 //! only HTTP needs.
 
-mod active_code;
 mod app;
 mod coalesced;
 mod deploy_turns;
-pub mod releases;
 mod disk_budget;
 mod health;
 mod quotas;
+pub mod releases;
 mod reload;
 mod spaced_reads;
 mod subscriptions;
+mod unknown_names;
 
-pub use app::{App, Shared};
-pub use disk_budget::DiskBudget;
+pub use app::App;
+pub(super) use app::Shared;
+pub(super) use disk_budget::DiskBudget;
 pub use health::Health;
-pub use quotas::{Account, CallerSlot, Charge, Purpose, RequestCharge};
+pub(super) use quotas::{Account, CallerSlot, Charge, Purpose, RequestCharge};
 pub use reload::{HandlerError, Reload, ReloadError};
-pub use subscriptions::{QueryResult, Signature, Turn};
+pub(super) use subscriptions::{QueryResult, Signature, Turn};

@@ -53,20 +53,20 @@ impl Usage {
 }
 
 /// The follower slots and subscription memory that callers hold on this node.
-pub struct Quotas {
+pub(crate) struct Quotas {
     slots: Mutex<Usage>,
     memory: Mutex<Usage>,
     bytes_max: usize,
 }
 
 /// Counts a follower toward its caller's share, until it is dropped.
-pub struct CallerSlot {
+pub(crate) struct CallerSlot {
     quotas: Arc<Quotas>,
     caller: Option<CompactString>,
 }
 
 /// The memory of the subscriptions that one request has started.
-pub struct Account {
+pub(crate) struct Account {
     quotas: Arc<Quotas>,
     caller: Option<CompactString>,
     /// Raised only under the lock of `quotas.memory`.
@@ -75,13 +75,13 @@ pub struct Account {
 
 /// What memory is needed for. New subscriptions leave some for the updates of existing ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub(crate) enum Purpose {
     Start,
     Update,
 }
 
 /// Memory that counts toward the limits of the node, a caller and a request, until it is dropped.
-pub struct Charge {
+pub(crate) struct Charge {
     account: Arc<Account>,
     purpose: Purpose,
     bytes: usize,
@@ -89,19 +89,23 @@ pub struct Charge {
 }
 
 /// The part of a [`Charge`] that counts toward the limit of the request.
-pub struct RequestCharge {
+pub(crate) struct RequestCharge {
     account: Arc<Account>,
     bytes: usize,
 }
 
 impl Quotas {
     /// Limits the memory of all subscriptions to `bytes_max`.
-    pub fn new(bytes_max: usize) -> Arc<Quotas> {
+    pub(crate) fn new(bytes_max: usize) -> Arc<Quotas> {
         Arc::new(Quotas { slots: Mutex::default(), memory: Mutex::default(), bytes_max })
     }
 
     /// Admits a follower that is about to take one of the node's `free` slots.
-    pub fn slot(self: &Arc<Quotas>, access: &Access, free: usize) -> Result<CallerSlot, Problem> {
+    pub(crate) fn slot(
+        self: &Arc<Quotas>,
+        access: &Access,
+        free: usize,
+    ) -> Result<CallerSlot, Problem> {
         let (caller, mut slots) = (access.name(), self.slots.lock());
         // If none is free, the feed reports the node's limit.
         if free > 0 && slots.of(caller).is_some_and(|held| held >= free * SLOTS_PER_FREE) {
@@ -115,7 +119,7 @@ impl Quotas {
     }
 
     /// Opens the account of a request.
-    pub fn account(self: &Arc<Quotas>, access: &Access) -> Arc<Account> {
+    pub(crate) fn account(self: &Arc<Quotas>, access: &Access) -> Arc<Account> {
         let caller = access.name().map(Into::into);
         Arc::new(Account { quotas: self.clone(), caller, bytes: AtomicUsize::new(0) })
     }
@@ -129,7 +133,11 @@ impl Drop for CallerSlot {
 
 impl Account {
     /// Charges for memory before it is allocated.
-    pub fn charge(self: &Arc<Account>, purpose: Purpose, bytes: usize) -> Result<Charge, Problem> {
+    pub(crate) fn charge(
+        self: &Arc<Account>,
+        purpose: Purpose,
+        bytes: usize,
+    ) -> Result<Charge, Problem> {
         let of_request = RequestCharge { account: self.clone(), bytes: 0 };
         let mut charge = Charge { account: self.clone(), purpose, bytes: 0, of_request };
         charge.raise_to(bytes)?;
@@ -139,7 +147,7 @@ impl Account {
 
 impl Charge {
     /// Makes it cover at least this many bytes.
-    pub fn raise_to(&mut self, bytes: usize) -> Result<(), Problem> {
+    pub(crate) fn raise_to(&mut self, bytes: usize) -> Result<(), Problem> {
         let Some(more) = bytes.checked_sub(self.bytes) else { return Ok(()) };
         let Account { quotas, caller, bytes: of_request } = &*self.account;
         let (caller, mut memory) = (caller.as_deref(), quotas.memory.lock());
@@ -177,7 +185,7 @@ impl Charge {
     }
 
     /// Separates the request's part, so that it can end earlier.
-    pub fn split(&mut self) -> RequestCharge {
+    pub(crate) fn split(&mut self) -> RequestCharge {
         let bytes = std::mem::take(&mut self.of_request.bytes);
         RequestCharge { account: self.account.clone(), bytes }
     }

@@ -26,7 +26,7 @@ pub enum ReloadError {
 }
 
 /// The active handler versions after a reload, and warnings about likely mistakes.
-pub type Reloaded = Result<(Vec<(EntityType, HandlerVersion)>, Vec<String>), ReloadError>;
+pub(super) type Reloaded = Result<(Vec<(EntityType, HandlerVersion)>, Vec<String>), ReloadError>;
 
 /// Reloads and activates all handlers.
 pub type Reload = Arc<dyn Fn() -> BoxFuture<'static, Reloaded> + Send + Sync>;

@@ -10,7 +10,7 @@ const READ_INTERVAL: Duration = Duration::from_millis(25);
 
 /// One kind of read. At most one is in progress.
 #[derive(Default)]
-pub struct SpacedReads(Mutex<Times>);
+pub(crate) struct SpacedReads(Mutex<Times>);
 
 #[derive(Default)]
 struct Times {
@@ -22,7 +22,7 @@ struct Times {
 
 impl SpacedReads {
     /// Runs `read`, unless a read that began after `since` has succeeded.
-    pub async fn after(
+    pub(crate) async fn after(
         &self,
         since: Instant,
         read: impl Future<Output = Result<(), StoreError>>,

@@ -12,22 +12,22 @@ use tokio::time::Instant;
 
 /// The view subscriptions of a node.
 #[derive(Default)]
-pub struct Subscriptions {
+pub(crate) struct Subscriptions {
     /// The latest result of each query.
     pub queries: Tasks<Option<QueryResult>>,
     turns: Mutex<HashMap<(String, Reads), Turn>>,
 }
 
 /// A cryptographic hash of everything that the results of a query depend on.
-pub type Signature = [u8; 32];
+pub(crate) type Signature = [u8; 32];
 
 /// Lets queries run one at a time, in order of arrival. It holds the time at which a query last
 /// failed after a long wait for the sink.
-pub type Turn = Arc<tokio::sync::Mutex<Option<Instant>>>;
+pub(crate) type Turn = Arc<tokio::sync::Mutex<Option<Instant>>>;
 
 /// The outcome of one run of a query.
 #[derive(Clone)]
-pub struct QueryResult {
+pub(crate) struct QueryResult {
     pub queried_at: Instant,
     /// The result as a server-sent event, or the error with which the query has ended.
     pub event: Result<Bytes, Arc<Problem>>,
@@ -36,24 +36,24 @@ pub struct QueryResult {
 impl Subscriptions {
     /// Each sink reruns one small and one large query at a time, so neither large queries nor a
     /// hung sink block the others.
-    pub fn turn(&self, sink: &str, reads: Reads) -> Turn {
+    pub(crate) fn turn(&self, sink: &str, reads: Reads) -> Turn {
         self.turns.lock().entry((sink.to_owned(), reads)).or_default().clone()
     }
 }
 
 /// Named tasks, each of which broadcasts values to its holders.
 #[derive(Default)]
-pub struct Tasks<V>(Arc<Mutex<HashMap<Signature, Weak<Task<V>>>>>);
+pub(crate) struct Tasks<V>(Arc<Mutex<HashMap<Signature, Weak<Task<V>>>>>);
 
 /// A handle to a task. Its channel closes when the last handle is dropped or the task ends.
-pub struct Task<V> {
+pub(crate) struct Task<V> {
     pub values: watch::Receiver<V>,
     joined: Arc<Notify>,
 }
 
 impl<V: Default + Send + Sync + 'static> Tasks<V> {
     /// Joins the task with this name, or starts it with `run`. The task is notified of later joins.
-    pub fn join<F: Future<Output = ()> + Send + 'static>(
+    pub(crate) fn join<F: Future<Output = ()> + Send + 'static>(
         &self,
         name: Signature,
         run: impl FnOnce(watch::Sender<V>, Arc<Notify>) -> F,

@@ -24,7 +24,7 @@ const CONNECTION_MAX: usize = 16 * 1024 * 1024;
 
 /// The kind of request that a response belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ResponseKind {
+pub(crate) enum ResponseKind {
     /// A read, which can safely fail and be retried.
     Read,
     /// A command, which may have been committed, so its response is always sent.
@@ -33,27 +33,27 @@ pub enum ResponseKind {
 
 impl ResponseKind {
     /// Classifies a request by its route.
-    pub fn of(method: &Method, path: &str) -> ResponseKind {
+    pub(crate) fn of(method: &Method, path: &str) -> ResponseKind {
         if routes::is_read(method, path) { ResponseKind::Read } else { ResponseKind::Command }
     }
 }
 
 /// The unread bytes of all connections.
-pub struct Unread {
+pub(crate) struct Unread {
     bytes: AtomicUsize,
     max: usize,
 }
 
 impl Unread {
     /// Reads fail if their response would raise the total above `max`.
-    pub fn new(max: usize) -> Arc<Unread> {
+    pub(crate) fn new(max: usize) -> Arc<Unread> {
         Arc::new(Unread { bytes: AtomicUsize::new(0), max })
     }
 }
 
 /// The large responses of one connection. Clones share the state.
 #[derive(Clone)]
-pub struct Outgoing(Arc<OfConnection>);
+pub(crate) struct Outgoing(Arc<OfConnection>);
 
 struct OfConnection {
     all: Arc<Unread>,
@@ -69,13 +69,13 @@ struct OfConnection {
 
 /// The permit to build a page. It travels with the response until that is counted.
 #[derive(Debug, Clone)]
-pub struct PageTurn {
+pub(crate) struct PageTurn {
     _permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 impl PageTurn {
     /// Holds the turn until the response is counted.
-    pub fn with(self, mut response: Response<Body>) -> Response<Body> {
+    pub(crate) fn with(self, mut response: Response<Body>) -> Response<Body> {
         response.extensions_mut().insert(self);
         response
     }
@@ -115,7 +115,7 @@ impl Drop for Left {
 impl Outgoing {
     /// Creates the accounting of a new connection. Pages wait at most `turn_timeout` for their
     /// turn. `on_taken` is called whenever the client has consumed part of a response.
-    pub fn new(
+    pub(crate) fn new(
         all: Arc<Unread>,
         turn_timeout: Duration,
         on_taken: impl Fn() + Send + Sync + 'static,
@@ -138,7 +138,7 @@ impl Outgoing {
     }
 
     /// Counts a response until it is sent, or replaces it with 503 if the limit is exceeded.
-    pub fn count(&self, mut response: Response<Body>, to: ResponseKind) -> Response<Body> {
+    pub(crate) fn count(&self, mut response: Response<Body>, to: ResponseKind) -> Response<Body> {
         // Hold the turn until this page is counted, or the next page would not see its size.
         let _turn = response.extensions_mut().remove::<PageTurn>();
         let Some(bytes) = response.body().len().filter(|length| *length >= COUNTED_MIN) else {
@@ -159,7 +159,10 @@ impl Outgoing {
 
     /// Waits until a page may be built for the request's connection. No other page is built until
     /// the turn is dropped. Attach it to the response with [`PageTurn::with`].
-    pub async fn page_turn(parts: &Parts, stop: &CancellationToken) -> Result<PageTurn, Problem> {
+    pub(crate) async fn page_turn(
+        parts: &Parts,
+        stop: &CancellationToken,
+    ) -> Result<PageTurn, Problem> {
         let Some(Outgoing(own)) = parts.extensions.get::<Outgoing>() else {
             return Ok(PageTurn { _permit: None });
         };

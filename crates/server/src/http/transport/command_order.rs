@@ -11,11 +11,11 @@ const TURNS_KEPT: usize = 256;
 
 /// Orders the commands of one HTTP/2 connection, whose requests otherwise run concurrently.
 #[derive(Default)]
-pub struct CommandTurns(Mutex<HashMap<String, CancellationToken>>);
+pub(super) struct CommandTurns(Mutex<HashMap<String, CancellationToken>>);
 
 /// A request extension: a command's turn among those for the same entity on its connection.
 #[derive(Clone)]
-pub struct CommandTurn(Arc<OrderSlot>);
+pub(crate) struct CommandTurn(Arc<OrderSlot>);
 
 struct OrderSlot {
     before: Option<CancellationToken>,
@@ -24,7 +24,7 @@ struct OrderSlot {
 
 impl CommandTurns {
     /// Assigns a command its turn. Must be called in the order in which requests arrive.
-    pub fn take<B>(&self, request: &mut Request<B>) {
+    pub(super) fn take<B>(&self, request: &mut Request<B>) {
         if request.version() != Version::HTTP_2 || request.method() != Method::POST {
             return;
         }
@@ -49,14 +49,14 @@ fn entity_of(path: &str) -> Option<&str> {
 
 impl CommandTurn {
     /// Waits until the previous command is queued or has failed.
-    pub async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         if let Some(before) = &self.0.before {
             before.cancelled().await;
         }
     }
 
     /// Marks the command as queued, which releases the next one.
-    pub fn finish(&self) {
+    pub(crate) fn finish(&self) {
         self.0.over.cancel();
     }
 }

@@ -27,7 +27,7 @@ use crate::http::options::Options;
 use crate::http::policy::ClientAddress;
 use crate::http::protocol::Body;
 use activity::{Activity, Refusal};
-pub use handshake::respond_and_close;
+pub(super) use handshake::respond_and_close;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -53,13 +53,13 @@ const H2_CONNECTION_WINDOW: u32 = 1024 * 1024;
 /// How many HTTP/2 requests a client may open and reset before it is disconnected.
 const H2_RESETS_MAX: usize = 20;
 /// How long a peer has to close its end after this one was closed.
-pub const LINGER: Duration = Duration::from_secs(1);
+pub(super) const LINGER: Duration = Duration::from_secs(1);
 /// How long after shutdown begins an idle connection may still start a request, and the rest of a
 /// body may still arrive.
 const STOP_LINGER: Duration = Duration::from_millis(500);
 
 /// [`STOP_LINGER`], or less if the grace period is short.
-pub fn stop_linger(grace: Duration) -> Duration {
+pub(crate) fn stop_linger(grace: Duration) -> Duration {
     STOP_LINGER.min(grace / 4)
 }
 
@@ -73,7 +73,7 @@ struct Limits {
 }
 
 /// What the connections of one listener have in common.
-pub struct Connections<S> {
+pub(super) struct Connections<S> {
     builder: Builder<TokioExecutor>,
     limits: Limits,
     unread: Arc<Unread>,
@@ -91,7 +91,7 @@ where
     F: Future<Output = Response<Body>> + Send + 'static,
 {
     /// Passes requests to `service`. `stop` is cancelled when shutdown begins.
-    pub fn new(options: &Options, service: S, stop: CancellationToken) -> Connections<S> {
+    pub(super) fn new(options: &Options, service: S, stop: CancellationToken) -> Connections<S> {
         let limits = Limits {
             header_timeout: options.header_timeout,
             header_bytes_max: options.header_bytes_max,
@@ -111,12 +111,12 @@ where
     }
 
     /// Whether clients must use TLS.
-    pub fn are_tls(&self) -> bool {
+    pub(super) fn are_tls(&self) -> bool {
         self.tls.is_some()
     }
 
     /// Serves one connection until it closes.
-    pub async fn serve(&self, stream: TcpStream) {
+    pub(super) async fn serve(&self, stream: TcpStream) {
         let address = stream.peer_addr().ok().filter(|_| self.needs_addresses);
         let (stream, shown) = match &self.tls {
             None => (Stream::Plain(stream), Shown::default()),

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 /// checks for one while a [`Watch`] exists. With HTTP/2, a disconnect drops the client's requests,
 /// so no watch is needed.
 #[derive(Clone, Default)]
-pub struct Client(Arc<Presence>);
+pub(crate) struct Client(Arc<Presence>);
 
 #[derive(Default)]
 struct Presence {
@@ -21,39 +21,39 @@ struct Presence {
 
 impl Client {
     /// The client of a request. Without the extension, it never reports a disconnect.
-    pub fn of(parts: &Parts) -> Client {
+    pub(crate) fn of(parts: &Parts) -> Client {
         parts.extensions.get::<Client>().cloned().unwrap_or_default()
     }
 
     /// Makes the connection check for a disconnect. Call it from the request's future, because the
     /// connection checks after each poll of that future.
-    pub fn watch(self) -> Watch {
+    pub(crate) fn watch(self) -> Watch {
         self.0.watches.fetch_add(1, Ordering::Relaxed);
         Watch(self)
     }
 
     /// Whether a request is watching for a disconnect.
-    pub fn is_watched(&self) -> bool {
+    pub(crate) fn is_watched(&self) -> bool {
         self.0.watches.load(Ordering::Relaxed) > 0
     }
 
     /// Records that the client has closed its end.
-    pub fn leaves(&self) {
+    pub(crate) fn leaves(&self) {
         self.0.left.cancel();
     }
 }
 
 /// Watches for a disconnect until it is dropped.
-pub struct Watch(Client);
+pub(crate) struct Watch(Client);
 
 impl Watch {
     /// Waits until the client has closed its end.
-    pub async fn left(&self) {
+    pub(crate) async fn left(&self) {
         self.0.0.left.cancelled().await;
     }
 
     /// Whether the client has closed its end.
-    pub fn has_left(&self) -> bool {
+    pub(crate) fn has_left(&self) -> bool {
         self.0.0.left.is_cancelled()
     }
 }

@@ -17,7 +17,7 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A request body. If it is dropped before its end, HTTP/1 must close the connection after the
 /// response, and HTTP/2 drains it for a while.
-pub struct IncomingBody {
+pub(crate) struct IncomingBody {
     body: Option<Incoming>,
     is_h2: bool,
     was_left: Arc<AtomicBool>,
@@ -25,7 +25,7 @@ pub struct IncomingBody {
 
 impl IncomingBody {
     /// Wraps a body. The returned flag is set if the body is dropped before its end.
-    pub fn new(body: Incoming, version: Version) -> (IncomingBody, Arc<AtomicBool>) {
+    pub(crate) fn new(body: Incoming, version: Version) -> (IncomingBody, Arc<AtomicBool>) {
         let was_left = Arc::new(AtomicBool::new(false));
         (
             IncomingBody {

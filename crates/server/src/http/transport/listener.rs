@@ -34,7 +34,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves connections until `shutdown` completes, then drains them for at most the grace period.
 /// Cancels `stop` when shutdown begins.
-pub async fn serve<S, F>(
+pub(crate) async fn serve<S, F>(
     listener: TcpListener,
     options: &Options,
     service: S,

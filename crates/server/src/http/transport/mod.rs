@@ -7,11 +7,12 @@ mod command_order;
 mod connection;
 mod disconnect;
 mod incoming_body;
-pub mod listener;
+pub(super) mod listener;
 mod open_files;
 
-pub use backpressure::Outgoing;
-pub use command_order::CommandTurn;
-pub use connection::stop_linger;
-pub use disconnect::{Client, Watch};
-pub use open_files::{connections_within, raise_open_files};
+pub(super) use backpressure::Outgoing;
+pub(super) use command_order::CommandTurn;
+pub(super) use connection::stop_linger;
+pub(super) use disconnect::{Client, Watch};
+pub(super) use open_files::connections_within;
+pub use open_files::raise_open_files;

@@ -19,7 +19,7 @@ pub fn raise_open_files() -> Option<u64> {
 
 /// The connection limit of a process that may open `files` files. `files_reserved`, but at most
 /// half, are left for the database, the handler processes and temporary files.
-pub fn connections_within(
+pub(crate) fn connections_within(
     connections_max: usize,
     files: Option<u64>,
     files_reserved: u64,

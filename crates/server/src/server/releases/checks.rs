@@ -2,19 +2,20 @@
 //! change nothing.
 
 use super::error::CodeError;
-use super::findings::{self, Finding};
 use super::loader::Code;
+use super::shared_checks;
+use super::shared_checks::Finding;
 use super::switch::Serving;
 use crate::http::releases::{Override, ReleaseRequest};
 use crate::server::code::refuse_imports;
 use quokka_core::EntityType;
-use quokka_engine::rules::{Checked, RulesError, trial};
+use quokka_engine::rules::{Checked, RulesError, dry_run};
 use quokka_engine::tasks::{Unrunnable, unrunnable};
 use quokka_storage::store::OpenError;
 use quokka_views::collection::documents;
 
 /// The directory of the entity types, as messages name it.
-pub const DIRECTORY: &str = "entities/";
+pub(super) const DIRECTORY: &str = "entities/";
 
 impl Serving {
     /// Runs all checks. The result has the warnings.
@@ -31,7 +32,8 @@ impl Serving {
         })?;
         let tables = store.tables().await?;
         let checked = self.parts.activator.check(handlers, &tables).await;
-        let mut checked = checked.map_err(|error| CodeError::of_rules(error, handlers, DIRECTORY))?;
+        let mut checked =
+            checked.map_err(|error| CodeError::of_rules(error, handlers, DIRECTORY))?;
         if request.documents {
             self.check_documents(code, &tables).await?;
         }
@@ -42,7 +44,7 @@ impl Serving {
         found.extend(reasons.into_iter().map(of_task).chain(unchecked.map(Finding::warning)));
         let is_rollback = request.rollback.is_some();
         let warnings =
-            findings::judge(found, &request.allow, is_rollback).map_err(|mut refusals| {
+            shared_checks::judge(found, &request.allow, is_rollback).map_err(|mut refusals| {
                 let is_written = |name: &EntityType| documents::type_of(name.as_str()).is_none();
                 let has_views = self.parts.views.versions().keys().any(is_written);
                 if has_views && !is_rollback && request.views.is_empty() {
@@ -51,7 +53,7 @@ impl Serving {
                 }
                 CodeError::refused(refusals)
             })?;
-        checked.warnings.extend(warnings.into_iter().chain(findings::lints(code)));
+        checked.warnings.extend(warnings.into_iter().chain(shared_checks::lints(code)));
         Ok(checked)
     }
 
@@ -66,8 +68,8 @@ impl Serving {
     async fn check_documents(&self, code: &Code, tables: &[EntityType]) -> Result<(), CodeError> {
         let (store, log) = (&*self.parts.loader.store, self.partitions().log());
         for (name, handlers) in code.handlers.iter().filter(|(name, _)| tables.contains(name)) {
-            let trial::Report { documents, misfits, named, .. } =
-                trial::on_all(store, log, &**handlers).await?;
+            let dry_run::Report { documents, misfits, named, .. } =
+                dry_run::on_all(store, log, &**handlers).await?;
             if misfits > 0 {
                 let named = named.iter().map(|(id, reason)| format!("{name}/{id}: {reason}"));
                 let total = format!("{misfits} of {documents} documents are invalid");

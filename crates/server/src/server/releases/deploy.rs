@@ -2,9 +2,9 @@
 
 use super::checks::DIRECTORY;
 use super::error::CodeError;
-use super::findings::messages;
 use super::loader::Code;
 use super::peers::{REPORT_WITHIN, Reply};
+use super::shared_checks::messages;
 use super::switch::Serving;
 use crate::http::releases::{CodeRequest, Deployed, ReleaseRequest};
 use futures_util::future::join_all;
@@ -56,7 +56,8 @@ impl Serving {
         caller: Option<&str>,
     ) -> Result<Deployed, CodeError> {
         let (loader, log) = (&self.parts.loader, self.partitions().log());
-        let (read_start, expected) = (log.read_start(), self.current_pointer(request.dry_run).await?);
+        let (read_start, expected) =
+            (log.read_start(), self.current_pointer(request.dry_run).await?);
         let code = async {
             match request.rollback {
                 Some(number) => {
@@ -70,8 +71,9 @@ impl Serving {
         let (code, reports) = tokio::join!(code, reports);
         let (code, served) = (code?, self.manifest());
         let changes = code.manifest().changes(&served);
-        let changed =
-            expected.id.is_none() || self.partitions().release() != expected.id || !changes.is_empty();
+        let changed = expected.id.is_none()
+            || self.partitions().release() != expected.id
+            || !changes.is_empty();
         let mut deployed =
             Deployed { release: expected.active(), changed, changes, ..Deployed::default() };
         if !changed {
@@ -148,7 +150,8 @@ impl Serving {
     }
 
     pub(super) async fn try_turn_off(&self, dry_run: bool) -> Result<Deployed, CodeError> {
-        let (expected, mut nodes) = (self.current_pointer(dry_run).await?, self.parts.cluster.others());
+        let (expected, mut nodes) =
+            (self.current_pointer(dry_run).await?, self.parts.cluster.others());
         let changed = expected.id.is_some();
         let mut deployed = Deployed { release: expected.active(), changed, ..Deployed::default() };
         if changed {

@@ -55,8 +55,8 @@ impl Serving {
         number: u64,
         expected: Pointer,
     ) -> Result<Manifest, CodeError> {
-        let numbers =
-            number.min(expected.number + 1)..=expected.number.min(number.saturating_add(SEARCHED_MAX));
+        let numbers = number.min(expected.number + 1)
+            ..=expected.number.min(number.saturating_add(SEARCHED_MAX));
         let found = releases::by_numbers(&*self.parts.loader.store, numbers).await?;
         let Some((target, later)) =
             found.split_first().filter(|(first, _)| first.number == Some(number))

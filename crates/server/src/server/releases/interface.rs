@@ -4,7 +4,7 @@ use super::error::CodeError;
 use super::switch::Serving;
 use crate::http::ReloadError;
 use crate::http::releases::{
-    CodeResponse, CodeRequest, DeployRequest, Deployed, ReleaseService, OwnFiles, ReleaseRequest,
+    CodeRequest, CodeResponse, DeployRequest, Deployed, OwnFiles, ReleaseRequest, ReleaseService,
     Releases, ServedCode,
 };
 use async_trait::async_trait;

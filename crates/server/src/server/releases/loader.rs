@@ -12,8 +12,8 @@ use quokka_storage::store::releases::{self, ReleaseId};
 use quokka_storage::store::sources::{self, Files};
 use quokka_storage::store::{Store, StoreError};
 use quokka_views::Module;
-use quokka_views::collection::documents;
 use quokka_views::code::{generated, module};
+use quokka_views::collection::documents;
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -29,13 +29,13 @@ const STATEMENTS_MAX: usize = 8;
 const STATEMENTS_BYTES_MAX: usize = 4 << 20;
 
 /// Loaded types and views.
-pub struct Code {
+pub(crate) struct Code {
     pub handlers: HandlerSet,
     pub views: Vec<Module>,
 }
 
 impl Code {
-    pub fn manifest(&self) -> Manifest {
+    pub(crate) fn manifest(&self) -> Manifest {
         let views = self.views.iter().map(|view| (view.name.clone(), view.version.clone()));
         let view_sources = self.view_files().map(|files| format!("view-{}", hash(files)));
         Manifest { view_sources, ..Manifest::of(&self.handlers, views) }
@@ -48,7 +48,7 @@ impl Code {
 
 /// What loading needs.
 #[derive(Clone)]
-pub struct Loader {
+pub(crate) struct Loader {
     pub config: Arc<Settings>,
     pub options: js::Options,
     pub store: Arc<dyn Store>,
@@ -60,7 +60,7 @@ impl Loader {
     /// Loads the node's own files. `compiled` replaces the entities directory. The example types
     /// stand in for a missing directory only `before_releases`: they must never run on the
     /// documents of a deployed type with the same name.
-    pub async fn files(
+    pub(crate) async fn files(
         &self,
         compiled: Option<HandlerSet>,
         before_releases: bool,
@@ -81,23 +81,28 @@ impl Loader {
     }
 
     /// Loads uploaded files.
-    pub async fn upload(&self, entities: Files, views: Files) -> Result<Code, CodeError> {
+    pub(crate) async fn upload(&self, entities: Files, views: Files) -> Result<Code, CodeError> {
         let read = |files, directory| {
-            Sources::uploaded(files, directory).map_err(|all| within(directory)(LoadError::Sources(all)))
+            Sources::uploaded(files, directory)
+                .map_err(|all| within(directory)(LoadError::Sources(all)))
         };
         let views = if views.is_empty() { Sources::default() } else { read(views, VIEWS)? };
         self.sources(read(entities, ENTITIES)?, views, true).await
     }
 
     /// Loads a stored release or draft. See [`Loader::manifest`] for `is_strict`.
-    pub async fn release(&self, id: ReleaseId, is_strict: bool) -> Result<Code, CodeError> {
+    pub(crate) async fn release(&self, id: ReleaseId, is_strict: bool) -> Result<Code, CodeError> {
         let release = releases::by_id(&*self.store, id).await?.ok_or_else(|| lost("its row"))?;
         self.manifest(&Manifest::stored(&release)?, is_strict).await
     }
 
     /// Loads the versions of a manifest. Unless `is_strict`, a view may name a sink that this node
     /// lacks: once the release is active, that must not stop commands.
-    pub async fn manifest(&self, manifest: &Manifest, is_strict: bool) -> Result<Code, CodeError> {
+    pub(crate) async fn manifest(
+        &self,
+        manifest: &Manifest,
+        is_strict: bool,
+    ) -> Result<Code, CodeError> {
         let read = async |name: &str, version: &str| {
             let (name, version) = (EntityType::trusted(name), HandlerVersion(version.into()));
             let files = sources::files(&*self.store, &name, &version).await?;
@@ -154,14 +159,14 @@ impl Loader {
     }
 
     /// Creates the tables of the types, and adds the retired types.
-    pub async fn with_tables(&self, mut code: Code) -> Result<Code, CodeError> {
+    pub(crate) async fn with_tables(&self, mut code: Code) -> Result<Code, CodeError> {
         prepare_types(&*self.store, &mut code.handlers).await?;
         refuse_imports(&*self.store, &mut code.handlers).await?;
         Ok(code)
     }
 
     /// The rows of `quokka_handlers` that the code needs. Fails if one would be too large.
-    pub fn rows<'c>(&self, code: &'c Code) -> Result<Vec<SourceRow<'c>>, CodeError> {
+    pub(crate) fn rows<'c>(&self, code: &'c Code) -> Result<Vec<SourceRow<'c>>, CodeError> {
         let of_views = code.manifest().view_sources.zip(code.view_files());
         let of_views = of_views.map(|(version, files)| {
             let texts = files.iter().map(|(file, text)| (file.as_str(), text.as_str())).collect();
@@ -191,7 +196,7 @@ impl Loader {
     }
 
     /// Stores the sources of the code.
-    pub async fn store_sources(&self, code: &Code) -> Result<(), CodeError> {
+    pub(crate) async fn store_sources(&self, code: &Code) -> Result<(), CodeError> {
         let rows = self.rows(code)?;
         let largest = rows.iter().map(|row| row.bytes).max().unwrap_or(1);
         for rows in rows.chunks((STATEMENTS_BYTES_MAX / largest).clamp(1, STATEMENTS_MAX)) {
@@ -202,7 +207,7 @@ impl Loader {
 }
 
 /// A row of `quokka_handlers`.
-pub struct SourceRow<'c> {
+pub(crate) struct SourceRow<'c> {
     name: EntityType,
     version: HandlerVersion,
     texts: Texts<'c>,

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 type Versions = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Manifest {
+pub(crate) struct Manifest {
     /// The handler version of each type that has code.
     pub entities: Versions,
     /// The version of each view, including those of queryable types.
@@ -24,13 +24,13 @@ pub struct Manifest {
 }
 
 /// 16 hexadecimal digits.
-pub fn hash(document: &impl Serialize) -> String {
+pub(super) fn hash(document: &impl Serialize) -> String {
     let text = serde_json::json!(document).to_string();
     data_encoding::HEXLOWER.encode(&Sha256::digest(text)[..8])
 }
 
 impl Manifest {
-    pub fn of(
+    pub(crate) fn of(
         handlers: &HandlerSet,
         views: impl IntoIterator<Item = (EntityType, String)>,
     ) -> Self {
@@ -47,18 +47,18 @@ impl Manifest {
         manifest
     }
 
-    pub fn stored(release: &Release) -> Result<Manifest, StoreError> {
+    pub(crate) fn stored(release: &Release) -> Result<Manifest, StoreError> {
         serde_json::from_str(&release.manifest)
             .map_err(|error| StoreError::Corrupt(format!("the manifest of a release: {error}")))
     }
 
     /// Equal for code that behaves alike, whether it comes from files or from a release.
-    pub fn digest(&self) -> String {
+    pub(crate) fn digest(&self) -> String {
         hash(&(&self.entities, &self.views))
     }
 
     /// Lists what differs from `before`, as in `changed account` or `added view totals`.
-    pub fn changes(&self, before: &Manifest) -> Vec<String> {
+    pub(crate) fn changes(&self, before: &Manifest) -> Vec<String> {
         let mut changes = Vec::new();
         let kinds = [("", &before.entities, &self.entities), ("view ", &before.views, &self.views)];
         for (kind, old, new) in kinds {

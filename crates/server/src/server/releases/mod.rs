@@ -9,15 +9,15 @@
 mod checks;
 mod deploy;
 mod error;
-mod findings;
 mod history;
 mod interface;
 mod loader;
 mod manifest;
 mod peers;
+mod shared_checks;
 mod switch;
 
 pub(super) use error::CodeError;
-pub(super) use findings::report_at_startup;
 pub(super) use loader::{Code, Loader};
+pub(super) use shared_checks::report_at_startup;
 pub(super) use switch::{Parts, Serving};

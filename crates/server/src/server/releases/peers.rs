@@ -1,7 +1,7 @@
 //! Requests to the other nodes about their code, and what they last reported.
 
 use crate::http::CODE_PATH;
-use crate::http::releases::{CodeResponse, CodeRequest, ServedCode};
+use crate::http::releases::{CodeRequest, CodeResponse, ServedCode};
 use futures_util::future::join_all;
 use hyper::StatusCode;
 use parking_lot::Mutex;
@@ -14,13 +14,13 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// How long a node may take to report its code.
-pub const REPORT_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const REPORT_WITHIN: Duration = Duration::from_secs(2);
 /// How long reports are reused, and how long a status request waits for new ones.
 const REUSED_FOR: Duration = Duration::from_millis(500);
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// The result of a request to a node.
-pub enum Reply {
+pub(super) enum Reply {
     Done,
     Refused(String),
     /// It runs a version without releases.
@@ -31,7 +31,7 @@ pub enum Reply {
 
 /// Clones share the reports.
 #[derive(Clone)]
-pub struct Peers {
+pub(super) struct Peers {
     cluster: Cluster,
     reports: Arc<Mutex<Reports>>,
 }
@@ -43,12 +43,17 @@ struct Reports {
 }
 
 impl Peers {
-    pub fn new(cluster: Cluster) -> Peers {
+    pub(super) fn new(cluster: Cluster) -> Peers {
         Peers { cluster, reports: Arc::default() }
     }
 
     /// Sends a request to a node, and remembers the code that it reports.
-    pub async fn request(&self, node: &Member, request: CodeRequest, limit: Duration) -> Reply {
+    pub(super) async fn request(
+        &self,
+        node: &Member,
+        request: CodeRequest,
+        limit: Duration,
+    ) -> Reply {
         let response = timeout(limit, self.cluster.request(node, CODE_PATH, &request)).await;
         let by_node = &mut self.reports.lock().by_node;
         by_node.remove(&node.id);
@@ -63,7 +68,7 @@ impl Peers {
     }
 
     /// Sends a request to several nodes concurrently.
-    pub async fn request_all(
+    pub(super) async fn request_all(
         &self,
         nodes: Vec<Member>,
         request: CodeRequest,
@@ -74,23 +79,28 @@ impl Peers {
     }
 
     /// Discards the reports, because the other nodes are probably switching too.
-    pub fn forget(&self) {
+    pub(super) fn forget(&self) {
         *self.reports.lock() = Reports::default();
     }
 
-    /// The code of the other nodes. The report of a slow node may be seconds old.
-    pub async fn reports(&self) -> BTreeMap<NodeId, ServedCode> {
-        let (others, now) = (self.cluster.others(), Instant::now());
-        let is_due = {
-            let requested_at = &mut self.reports.lock().requested_at;
-            requested_at.take_if(|at| now > *at + REUSED_FOR);
-            *requested_at.get_or_insert(now) == now
-        };
+    /// Whether the reports are too old. If so, the caller requests new ones, and others reuse them.
+    fn claim_refresh(&self) -> bool {
+        let (mut reports, now) = (self.reports.lock(), Instant::now());
+        let is_due = reports.requested_at.is_none_or(|at| now > at + REUSED_FOR);
         if is_due {
+            reports.requested_at = Some(now);
+        }
+        is_due
+    }
+
+    /// The code of the other nodes. The report of a slow node may be seconds old.
+    pub(super) async fn reports(&self) -> BTreeMap<NodeId, ServedCode> {
+        let others = self.cluster.others();
+        if self.claim_refresh() {
             let (peers, others) = (self.clone(), others.clone());
-            let response =
+            let requests =
                 async move { peers.request_all(others, CodeRequest::Report, REPORT_WITHIN).await };
-            let _ = timeout(WAIT_MAX, tokio::spawn(response)).await;
+            let _ = timeout(WAIT_MAX, tokio::spawn(requests)).await;
         }
         let by_node = &mut self.reports.lock().by_node;
         by_node.retain(|id, _| others.iter().any(|node| node.id == *id));

@@ -1,17 +1,18 @@
 //! Serves the code that the pointer names: a release, or else the node's own files.
 
 use super::error::CodeError;
-use super::findings::{self, Finding, Served};
 use super::loader::{Code, Loader};
 use super::manifest::Manifest;
 use super::peers::Peers;
+use super::shared_checks;
+use super::shared_checks::{Finding, Served};
 use crate::config::Settings;
 use crate::http::releases::{OwnFiles, ServedCode};
 use parking_lot::Mutex;
 use quokka_core::{EntityType, HandlerVersion};
 use quokka_engine::cluster::Cluster;
 use quokka_engine::partition::Partitions;
-use quokka_engine::rules::{RuleActivator, Occasion};
+use quokka_engine::rules::{Occasion, RuleActivator};
 use quokka_engine::tasks::{Tasks, check_pending};
 use quokka_handler::js::LoadError;
 use quokka_platform::backoff::Backoff;
@@ -31,7 +32,7 @@ const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// The components that code is loaded into.
-pub struct Parts {
+pub(crate) struct Parts {
     pub loader: Loader,
     pub activator: Arc<RuleActivator>,
     pub cluster: Cluster,
@@ -43,7 +44,7 @@ pub struct Parts {
 }
 
 /// The code of a node.
-pub struct Serving {
+pub(crate) struct Serving {
     pub(super) parts: Parts,
     pub(super) peers: Peers,
     /// Held while the node follows the pointer.
@@ -65,7 +66,7 @@ pub struct Serving {
 
 impl Serving {
     /// The parts already serve what `pointer` names. `digest` is that of their code.
-    pub fn new(parts: Parts, pointer: Pointer, digest: String) -> Serving {
+    pub(crate) fn new(parts: Parts, pointer: Pointer, digest: String) -> Serving {
         Serving {
             peers: Peers::new(parts.cluster.clone()),
             parts,
@@ -89,7 +90,7 @@ impl Serving {
     }
 
     /// The number of the release that this node serves.
-    pub fn release(&self) -> Option<u64> {
+    pub(crate) fn release(&self) -> Option<u64> {
         self.pointer.lock().active()
     }
 
@@ -114,7 +115,7 @@ impl Serving {
     }
 
     /// Follows the pointer. Never returns.
-    pub async fn follow(&self) {
+    pub(crate) async fn follow(&self) {
         if self.release().is_some() {
             self.compare_files().await;
         }
@@ -160,7 +161,7 @@ impl Serving {
                 let found = self.findings(&code);
                 activator.serve_release(code.handlers.clone(), id).await;
                 views.serve(code.views, &code.handlers, Arrival::Release(id));
-                findings::report(found);
+                shared_checks::report(found);
             } else if *self.requested_off.lock() == Some(pointer) {
                 self.serve_files(Occasion::Reload { old_nodes: vec![] }, Arrival::Reload).await?;
                 *self.requested_off.lock() = None;
@@ -191,7 +192,7 @@ impl Serving {
         let (handlers, views) = (self.partitions().handlers(), self.parts.views.live());
         let views = views.iter().map(|(name, view)| (name, &*view.definition)).collect();
         let served = Served { handlers: &handlers, views };
-        findings::find(&code.handlers, &code.views, &self.parts.hooks, Some(&served))
+        shared_checks::find(&code.handlers, &code.views, &self.parts.hooks, Some(&served))
     }
 
     /// Why this node cannot serve any release.
@@ -231,8 +232,8 @@ impl Serving {
         let code = loader.with_tables(self.load_files().await?).await?;
         // In `quokka dev`, most saves change what callers see, and lints are shown with the tests.
         let (found, lints) = match loader.options.dev {
-            true => (findings::find(&code.handlers, &[], &self.parts.hooks, None), Vec::new()),
-            false => (self.findings(&code), findings::lints(&code).collect()),
+            true => (shared_checks::find(&code.handlers, &[], &self.parts.hooks, None), Vec::new()),
+            false => (self.findings(&code), shared_checks::lints(&code).collect()),
         };
         // Boxed, or the futures that contain it would exceed the compiler's recursion limit.
         let served = Box::pin(activator.serve(&code.handlers, &occasion)).await;
@@ -240,12 +241,12 @@ impl Serving {
             served.map_err(|error| CodeError::of_rules(error, &code.handlers, ""))?;
         *self.files.lock() = Some(code.manifest().digest());
         views.serve(code.views, &code.handlers, arrival);
-        warnings.extend(findings::report(found).into_iter().chain(lints));
+        warnings.extend(shared_checks::report(found).into_iter().chain(lints));
         Ok(warnings)
     }
 
     /// Notes whether the node's files differ from the release that it serves.
-    pub async fn compare_files(&self) {
+    pub(crate) async fn compare_files(&self) {
         if self.has_files() {
             let digest = match self.load_files().await {
                 Ok(code) => code.manifest().digest(),
@@ -258,7 +259,7 @@ impl Serving {
 
     /// Reloads handlers and views, one reload at a time. On any error, the active ones remain.
     /// Returns the active versions, and warnings.
-    pub async fn reload(
+    pub(crate) async fn reload(
         &self,
     ) -> Result<(Vec<(EntityType, HandlerVersion)>, Vec<String>), CodeError> {
         let _reloading = self.reloading.lock().await;

@@ -106,8 +106,11 @@ impl Directory {
 
     /// Writes a file. It is durable when this returns.
     pub async fn write(&self, name: &str, bytes: Bytes) -> Result<(), DirectoryError> {
-        Directory::within(WRITE_MAX, self.store.put(&self.path(name), PutPayload::from_bytes(bytes)))
-            .await?;
+        Directory::within(
+            WRITE_MAX,
+            self.store.put(&self.path(name), PutPayload::from_bytes(bytes)),
+        )
+        .await?;
         self.sync(name).await
     }
 
@@ -126,8 +129,10 @@ impl Directory {
     pub async fn read_end(&self, name: &str, length: u64) -> Result<Bytes, DirectoryError> {
         let options = GetOptions { range: Some(GetRange::Suffix(length)), ..GetOptions::default() };
         let path = self.path(name);
-        Directory::within(READ_MAX, async { self.store.get_opts(&path, options).await?.bytes().await })
-            .await
+        Directory::within(READ_MAX, async {
+            self.store.get_opts(&path, options).await?.bytes().await
+        })
+        .await
     }
 
     /// Reads a whole file.
@@ -258,13 +263,17 @@ mod tests {
     #[tokio::test]
     async fn files_are_written_read_listed_and_removed() {
         let temporary = tempfile::tempdir().unwrap();
-        let directory = Directory::new(&format!("file://{}/archive", temporary.path().display())).unwrap();
+        let directory =
+            Directory::new(&format!("file://{}/archive", temporary.path().display())).unwrap();
         directory
             .write("entity_type=a/shard=1/x.jsonl.zst", Bytes::from_static(b"0123456789"))
             .await
             .unwrap();
         assert_eq!(directory.read("entity_type=a/shard=1/x.jsonl.zst", 2..5).await.unwrap(), "234");
-        assert_eq!(directory.read_end("entity_type=a/shard=1/x.jsonl.zst", 3).await.unwrap(), "789");
+        assert_eq!(
+            directory.read_end("entity_type=a/shard=1/x.jsonl.zst", 3).await.unwrap(),
+            "789"
+        );
         assert_eq!(
             directory.read_end("entity_type=a/shard=1/x.jsonl.zst", 30).await.unwrap(),
             "0123456789"

@@ -209,8 +209,8 @@ impl Index {
         positions.iter().map(at).collect()
     }
 
-    /// Returns the number of the block that holds the event at `position`, and the event's position in
-    /// that block.
+    /// Returns the number of the block that holds the event at `position`, and the event's position
+    /// in that block.
     pub fn block_of(&self, position: u32) -> Option<(usize, u32)> {
         let mut before = position;
         for (number, block) in self.blocks.iter().enumerate() {
@@ -455,7 +455,10 @@ mod tests {
         let positions: Vec<u32> = vec![0, 5, 6, 1999];
         assert_eq!(
             index.times(&positions),
-            positions.iter().map(|position| events[*position as usize].committed_at).collect::<Vec<_>>()
+            positions
+                .iter()
+                .map(|position| events[*position as usize].committed_at)
+                .collect::<Vec<_>>()
         );
         let filter = Filter::decode(&filter.encode()).unwrap();
         for (position, stored) in events.iter().enumerate() {
@@ -464,7 +467,10 @@ mod tests {
                 filter.may_hold(Key::of_entity(entity_id))
                     && filter.may_hold(Key::of_command(entity_id, command_id))
             );
-            assert_eq!(index.places_of(entity_id, command_id).collect::<Vec<_>>(), [position as u32]);
+            assert_eq!(
+                index.places_of(entity_id, command_id).collect::<Vec<_>>(),
+                [position as u32]
+            );
             let versions = index.versions(entity_id).unwrap();
             assert_eq!(versions.places[(version - versions.first) as usize] as usize, position);
             let (block, before) = index.block_of(position as u32).unwrap();

@@ -12,8 +12,8 @@
 //! Each file has a membership filter with 36 bits per command id. It is stored in the database and
 //! cached by the nodes that need it. A command therefore reads a file only if it is recorded there.
 
-pub mod file;
 pub mod directory;
+pub mod file;
 pub mod list;
 mod reader;
 

@@ -1,7 +1,7 @@
 //! Reads events from archived files.
 
-use super::file::{Compressed, Damage, Filter, Index, Key, Versions, read_line};
 use super::directory::Directory;
+use super::file::{Compressed, Damage, Filter, Index, Key, Versions, read_line};
 use super::list::{File, List};
 use crate::log::catalog::Catalog;
 use crate::store::{Content, Store, StoreError, rules};
@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
-use quokka_core::{CommandId, EntityId, Partition, EventPosition, StoredEvent, Version};
+use quokka_core::{CommandId, EntityId, EventPosition, Partition, StoredEvent, Version};
 use quokka_platform::metrics::ArchiveMetrics;
 use std::collections::HashMap;
 use std::sync::Arc;

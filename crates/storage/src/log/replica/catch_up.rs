@@ -3,7 +3,7 @@
 //! A page is dense, and each event was appended on top of its predecessor. If the primary has the
 //! last event of the page, it therefore has all of them, and one lookup confirms the whole page.
 
-use super::admitted::Replica;
+use super::cooldown::Replica;
 use crate::log::Sequence;
 use quokka_core::{Head, StoredEvent};
 

@@ -41,7 +41,7 @@ pub(super) struct Beats {
 
 impl Beats {
     /// Records a heartbeat that started at `began` and left the primary at `count`.
-    pub fn sent(&mut self, count: u64, began: Instant) {
+    pub(super) fn sent(&mut self, count: u64, began: Instant) {
         // After a rollback, the primary repeats counts.
         self.in_flight.retain(|(earlier, _)| *earlier < count);
         if self.in_flight.len() == IN_FLIGHT_MAX {
@@ -51,7 +51,7 @@ impl Beats {
     }
 
     /// Records the count read from the replica.
-    pub fn shown(&mut self, count: u64) {
+    pub(super) fn shown(&mut self, count: u64) {
         self.arrived = self.arrived.filter(|(arrived, _)| *arrived <= count);
         while self.in_flight.front().is_some_and(|(sent, _)| *sent <= count) {
             self.arrived = self.in_flight.pop_front();
@@ -59,12 +59,12 @@ impl Beats {
     }
 
     /// A time before which the replica has every commit, or `None` if no heartbeat has arrived.
-    pub fn as_of(&self) -> Option<Instant> {
+    pub(super) fn as_of(&self) -> Option<Instant> {
         self.arrived.map(|(_, began)| began)
     }
 
     /// The start time of the oldest pending heartbeat.
-    pub fn awaited_since(&self) -> Option<Instant> {
+    pub(super) fn awaited_since(&self) -> Option<Instant> {
         self.in_flight.front().map(|(_, began)| *began)
     }
 }

@@ -9,14 +9,14 @@
 //!   same as from the primary.
 //! - `source` reads entities for callers that accept stale reads, without querying the primary.
 
-mod admitted;
 mod catch_up;
+mod cooldown;
 mod heartbeat;
+mod lag;
 mod source;
 #[cfg(test)]
 mod tests;
-mod watch;
 
-pub use admitted::Replica;
+pub use cooldown::Replica;
+pub use lag::{ReplicaError, open_replica, refuse_vitess};
 pub use source::Source;
-pub use watch::{ReplicaError, open_replica, refuse_vitess};

@@ -2,8 +2,8 @@
 //!
 //! They need no barrier, because a replica has only what the primary has committed.
 
-use super::admitted::Replica;
-use crate::log::{VersionLookup, History, Log, Order, When};
+use super::cooldown::Replica;
+use crate::log::{History, Log, Order, VersionLookup, When};
 use crate::store::{Content, Listing, StoreError};
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version};
 use std::sync::Arc;
@@ -24,7 +24,11 @@ impl Source {
 
     /// Reads from the replica if it has the events at `locations`, and otherwise from the primary.
     pub fn not_before(replica: &Arc<Replica>, locations: Vec<(Partition, u64)>) -> Source {
-        Source { primary: replica.primary.clone(), replica: Some(replica.clone()), positions: locations }
+        Source {
+            primary: replica.primary.clone(),
+            replica: Some(replica.clone()),
+            positions: locations,
+        }
     }
 
     async fn query_replica<T, F: Future<Output = Result<Option<T>, StoreError>>>(
@@ -33,17 +37,23 @@ impl Source {
     ) -> Option<T> {
         let replica = self.replica.as_ref()?;
         // Boxed so that it does not enlarge the future of every read from the primary.
-        let found = Box::pin(replica.query(&self.positions, read)).await.and_then(|(found, _)| found);
+        let found =
+            Box::pin(replica.query(&self.positions, read)).await.and_then(|(found, _)| found);
         replica.metrics.reads.count(&found);
         found
     }
 
     /// As [`Log::entity`].
-    pub async fn entity(&self, entity: &EntityKey, when: When) -> Result<VersionLookup, StoreError> {
+    pub async fn entity(
+        &self,
+        entity: &EntityKey,
+        when: When,
+    ) -> Result<VersionLookup, StoreError> {
         let read = |log: Log| async move {
             let found = log.find_entity(entity, when).await?;
             // A version requested by number may not have been replicated yet.
-            let may_come = matches!(when, When::Version(_)) && !matches!(found, VersionLookup::Event(_));
+            let may_come =
+                matches!(when, When::Version(_)) && !matches!(found, VersionLookup::Event(_));
             Ok((!may_come).then_some(found))
         };
         match self.query_replica(read).await {

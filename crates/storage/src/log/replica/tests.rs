@@ -1,9 +1,9 @@
 //! Tests of replica reads, using two in-memory databases.
 
-use super::admitted::Admitted;
+use super::cooldown::Admitted;
 use super::heartbeat::Beats;
 use super::{Replica, Source, refuse_vitess};
-use crate::log::{VersionLookup, Log, Order, Sequence, When};
+use crate::log::{Log, Order, Sequence, VersionLookup, When};
 use crate::store::conformance::{event, id, partition};
 use crate::store::memory::MemoryStore;
 use crate::store::{Content, EventStore};

@@ -1,10 +1,8 @@
 //! Fixtures for the conformance suite.
 
+use crate::store::samples::id;
 use crate::store::{AppendError, Content, Options, Store, open};
-use quokka_core::{
-    CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json, Needs,
-    Partition, ShardCount, ShardId,
-};
+use quokka_core::{EntityType, Event, Partition, ShardCount, ShardId};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,39 +50,6 @@ pub fn account() -> EntityType {
 /// A partition of `account`.
 pub fn partition(shard: u16) -> Partition {
     Partition { entity_type: account(), shard: ShardId(shard) }
-}
-
-/// An entity id.
-pub fn id(text: &str) -> EntityId {
-    EntityId::new(text, 64).unwrap()
-}
-
-/// A command id.
-pub fn command(text: &str) -> CommandId {
-    CommandId::new(text).unwrap()
-}
-
-/// An event whose state contains its version.
-pub fn event(event_id: u64, entity_id: &str, version: u64, command_id: &str) -> Event {
-    Event {
-        event_id,
-        entity_id: id(entity_id),
-        version,
-        command_id: command(command_id),
-        command: CommandName::new("charge").unwrap(),
-        outcome: EventOutcome::Accepted,
-        handler_version: HandlerVersion("0123456789abcdef".into()),
-        request: Json::canonical(br#"{"amount":10}"#).unwrap(),
-        response: Json::canonical(br#"{"balance":90}"#).unwrap(),
-        state: Some(Json::canonical(format!(r#"{{"version":{version}}}"#).as_bytes()).unwrap()),
-        patch: None,
-        handled_at: 1_700_000_000_123,
-        bundle: None,
-        caller: None,
-        shape: 0,
-        tasks: None,
-        needs: Needs::default(),
-    }
 }
 
 /// Appends at the head, retrying whenever another writer takes the position.

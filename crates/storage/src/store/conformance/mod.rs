@@ -20,9 +20,8 @@ pub mod reads;
 pub mod together;
 pub mod writes;
 
-pub use fixtures::{
-    account, append_at_head, command, event, id, newest, options, partition, store, versions,
-};
+pub use super::samples::{command, event, id};
+pub use fixtures::{account, append_at_head, newest, options, partition, store, versions};
 
 /// Generates a test for each case. Each test evaluates `$database` to an optional value with a
 /// `url()` method, and drops it afterwards. `None` means that the engine is not available, and

@@ -2,7 +2,7 @@
 
 use super::{account, command, event, id, partition, store};
 use crate::store::{Content, Listing, Store, StoreError};
-use quokka_core::{Event, EventOutcome, Json, EventPosition, StoredEvent};
+use quokka_core::{Event, EventOutcome, EventPosition, Json, StoredEvent};
 
 /// Entities `e0000`, `e0001` … with two versions each.
 async fn many(store: &dyn Store, count: u64) {

@@ -73,7 +73,8 @@ impl Dialect {
             ));
         }
         // Vitess can be configured to report any MySQL version.
-        let of_vitess = comment.strip_prefix("Version: ").filter(|_| printed.contains("git revision"));
+        let of_vitess =
+            comment.strip_prefix("Version: ").filter(|_| printed.contains("git revision"));
         if of_vitess.is_none() && !printed.contains("vitess") {
             let is_mariadb = version.contains("MariaDB");
             return Ok(if is_mariadb { Dialect::MariaDb } else { Dialect::MySql });

@@ -14,7 +14,7 @@ use super::append_all::{self, fence_of};
 use super::failures::append_error;
 use super::pool::{LockWait, Pool};
 use super::statement::{self, FenceCheck, Rows};
-use super::{guards, cross_shard, tasks};
+use super::{cross_shard, guards, tasks};
 use crate::store::error::AppendError;
 use futures_util::future::join_all;
 use parking_lot::Mutex;

@@ -15,8 +15,8 @@ mod writes;
 use super::address::Address;
 use super::database_shard::DatabaseShard;
 use super::dialect::{Dialect, select_for_vitess};
-use super::refusals::Refusals;
-use super::server::Server;
+use super::requirements::Server;
+use super::write_health::Refusals;
 use crate::store::error::{
     mysql_connect_text, mysql_is_duplicate_key, mysql_is_full, mysql_is_login_refused,
     mysql_is_out_of_connections, mysql_is_read_only, mysql_is_unknown_database,

@@ -5,8 +5,8 @@ use crate::store::error::StoreError;
 use bytestring::ByteString;
 use mysql_async::{Row, Value};
 use quokka_core::{
-    BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Head, Json,
-    Needs, EventPosition, StoredEvent, Version,
+    BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, EventPosition,
+    HandlerVersion, Head, Json, Needs, StoredEvent, Version,
 };
 use std::str::FromStr;
 

@@ -8,7 +8,7 @@
 mod insert;
 mod text;
 
-use super::server::{INCARNATION, IS_READ_ONLY};
+use super::requirements::{INCARNATION, IS_READ_ONLY};
 use crate::store::{Content, Lease};
 pub(super) use insert::{
     FenceCheck, NOW, Rows, SET_TIME, call_append_all, insert, set_time, transaction,
@@ -194,7 +194,11 @@ pub(super) fn have_begun(entity_type: &EntityType, ids: &[EntityId]) -> Statemen
 }
 
 /// The positions of some versions of an entity.
-pub(super) fn positions(entity_type: &EntityType, id: &EntityId, versions: &[Version]) -> Statement {
+pub(super) fn positions(
+    entity_type: &EntityType,
+    id: &EntityId,
+    versions: &[Version],
+) -> Statement {
     let mut statement = by_version(POSITION, entity_type);
     statement.sql("entity_id = ").text(id.as_str()).sql(" AND version IN (");
     statement
@@ -363,7 +367,11 @@ pub(super) fn swap_lease(expected: Option<&Lease>, next: &Lease, member: &str) -
     statement.sql(", term = ").number(next.term.0).sql(", beat = ").number(next.beat);
     if let Some(expected) = expected {
         statement.sql(" WHERE id = 1 AND holder <=> ").text_or_null(expected.holder.as_deref());
-        statement.sql(" AND term = ").number(expected.term.0).sql(" AND beat = ").number(expected.beat);
+        statement
+            .sql(" AND term = ")
+            .number(expected.term.0)
+            .sql(" AND beat = ")
+            .number(expected.beat);
     }
     statement
 }

@@ -2,15 +2,16 @@
 
 use super::address::Address;
 use super::barrier::Barrier;
-use super::group_commit::Combiner;
 use super::failures::{read_error, setup_error};
 use super::fence::{fence, fence_shapeless};
 use super::findings::{clock_offset, findings};
+use super::group_commit::Combiner;
 use super::migrate::migrate;
 use super::open::{self, Changes};
 use super::pool::{Abort, Failure, Pool};
+use super::requirements;
+use super::requirements::{INCARNATION, IS_READ_ONLY, Responder};
 use super::rows::Cells;
-use super::server::{self, INCARNATION, IS_READ_ONLY, Responder};
 use super::shared_reads::{ByEntity, ReadRows, SharedReads};
 use super::statement;
 use super::statement::{ReadMode, Statement};
@@ -23,8 +24,8 @@ use async_trait::async_trait;
 use mysql_async::Row;
 use quokka_core::tasks::Firing;
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, EventPosition, ShardCount, ShardId,
-    StoredEvent, Version,
+    CommandId, EntityId, EntityType, Event, EventPosition, LogIdentity, Partition, ShardCount,
+    ShardId, StoredEvent, Version,
 };
 use rand::seq::IndexedRandom;
 use std::collections::{HashMap, HashSet};
@@ -165,7 +166,9 @@ impl MysqlStore {
     /// The fallback applies only to a database shard, which may be used before its settings are
     /// known.
     fn max_allowed_packet(&self) -> usize {
-        self.pool.server().map_or(server::VITESS_PACKET_MAX, |server| server.max_allowed_packet())
+        self.pool
+            .server()
+            .map_or(requirements::VITESS_PACKET_MAX, |server| server.max_allowed_packet())
     }
 
     /// The size limit of an INSERT, in bytes. The factor allows for escaping, which may double the
@@ -497,11 +500,12 @@ impl EventStore for MysqlStore {
                     log.edition = cells.number::<i64>("edition")?.cast_unsigned();
                     continue;
                 };
-                let position: usize = position.parse().map_err(|_| StoreError::unreadable("place"))?;
+                let position: usize =
+                    position.parse().map_err(|_| StoreError::unreadable("place"))?;
                 if position == wanted.len() {
                     let incarnation = cells.number("incarnation")?;
                     cells.text_or_null("nothing")?;
-                    let is_read_only = server::is_on(&cells.text("read_only")?);
+                    let is_read_only = requirements::is_on(&cells.text("read_only")?);
                     self.pool
                         .observe(Responder { incarnation, is_read_only })
                         .await
@@ -631,7 +635,7 @@ impl Store for MysqlStore {
         let row = self.rows(Statement::new(&select)).await?.pop();
         let mut cells = Cells::new(row.ok_or_else(|| StoreError::unreadable("read_only"))?);
         let incarnation = cells.number("incarnation")?;
-        let is_read_only = server::is_on(&cells.text("read_only")?);
+        let is_read_only = requirements::is_on(&cells.text("read_only")?);
         self.pool.observe(Responder { incarnation, is_read_only }).await.map_err(read_error)?;
         if is_read_only {
             return Err(StoreError::Unavailable("the server is read-only".into()));

@@ -3,8 +3,8 @@
 use crate::store::KeptState;
 use crate::store::error::StoreError;
 use quokka_core::{
-    BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Head, Json,
-    Needs, EventPosition, StoredEvent, Version,
+    BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, EventPosition,
+    HandlerVersion, Head, Json, Needs, StoredEvent, Version,
 };
 use rusqlite::Row;
 use rusqlite::types::{FromSql, ValueRef};

@@ -6,7 +6,7 @@ use super::queries::{
 };
 use super::readers::Readers;
 use super::rows::{
-    SELECT_HEAD, SELECT_POSITION, SELECT_STATE, SELECT_FULL, SELECT_WITHOUT_STATE, event, head,
+    SELECT_FULL, SELECT_HEAD, SELECT_POSITION, SELECT_STATE, SELECT_WITHOUT_STATE, event, head,
     integer, position,
 };
 use super::writer::{Part, Writer};
@@ -20,8 +20,8 @@ use crate::store::{
 use async_trait::async_trait;
 use quokka_core::tasks::{Effects, Firing};
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, EventPosition, ShardCount, ShardId,
-    StoredEvent, Term, Version,
+    CommandId, EntityId, EntityType, Event, EventPosition, LogIdentity, Partition, ShardCount,
+    ShardId, StoredEvent, Term, Version,
 };
 use rusqlite::{Connection, OptionalExtension, params};
 use std::ops::RangeInclusive;
@@ -456,8 +456,9 @@ impl EventStore for SqliteStore {
     }
 
     async fn raise_restored(&self, expected: u64, next: u64) -> Result<u64, StoreError> {
-        let raise =
-            format!("UPDATE quokka_log SET restored = {next} WHERE id = 1 AND restored = {expected}");
+        let raise = format!(
+            "UPDATE quokka_log SET restored = {next} WHERE id = 1 AND restored = {expected}"
+        );
         self.execute(vec![Sql::plain(raise)]).await?;
         self.readers.read(|connection| Ok(log_now(connection)?.restored)).await
     }
@@ -518,7 +519,8 @@ impl LeaseStore for SqliteStore {
     async fn swap_lease(&self, expected: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {
         const ENTER: &str = "INSERT INTO quokka_lease (id, holder, member, term, beat) VALUES (1, ?1, ?2, ?3, ?4) ON CONFLICT DO NOTHING";
         const CHANGE: &str = "UPDATE quokka_lease SET holder = ?1, member = ?2, term = ?3, beat = ?4 WHERE id = 1 AND holder IS ?5 AND term = ?6 AND beat = ?7";
-        let (expected, next, member) = (expected.cloned(), next.clone(), write_member(&next.member)?);
+        let (expected, next, member) =
+            (expected.cloned(), next.clone(), write_member(&next.member)?);
         let swapping = self.on_own_connection(move |connection| {
             let (term, beat) = (signed(next.term.0), signed(next.beat));
             let changed = match expected {

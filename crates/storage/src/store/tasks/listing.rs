@@ -283,7 +283,9 @@ async fn by_time(
     // One statement reads one snapshot, so it finds a task that becomes stuck or due meanwhile.
     let select = |piece: &Sql| {
         let (by, piece) = (by(dialect), &piece.text);
-        format!("SELECT * FROM ({POSITIONS} {by} WHERE address = ? AND {piece} LIMIT {count}) AS part")
+        format!(
+            "SELECT * FROM ({POSITIONS} {by} WHERE address = ? AND {piece} LIMIT {count}) AS part"
+        )
     };
     let select = Vec::from_iter(pieces.iter().map(select)).join(" UNION ALL ");
     let mut positions = Vec::new();

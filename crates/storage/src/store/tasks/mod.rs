@@ -6,17 +6,17 @@
 
 mod change;
 mod due;
-mod listing;
-mod transfer;
 mod hold;
+mod listing;
 mod row;
+mod transfer;
 
 pub use change::{Retry, erase, move_on, remove, retry, retry_stuck, retry_stuck_for, take};
 pub use change::{begin_attempt, retry_stuck_in};
 pub use due::{Due, addresses, due, first_due};
-pub use listing::{Filter, Page, TaskPosition, State, all_addresses, count_stuck, list};
-pub use transfer::{clear, each, put};
 pub use hold::{RAISED_BY_ITSELF, are_calls_held, hold, release};
+pub use listing::{Filter, Page, State, TaskPosition, all_addresses, count_stuck, list};
 pub(super) use row::NOW;
 pub use row::widen_names;
 pub use row::{Row, TIMERS, are_pending, create, exists, of_entity};
+pub use transfer::{clear, each, put};

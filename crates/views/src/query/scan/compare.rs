@@ -3,16 +3,16 @@
 //! Values sort as null, booleans, numbers, times, strings, and then objects and arrays. Within one
 //! type, the order is that of the databases. A comparison matches only values of its own type.
 
-use crate::rows::change::INDEXED_MAX;
-use crate::rows::document::Document;
-use crate::sink::query::{Field, Test};
 use crate::definition::value::{Kind, Value};
+use crate::rows::change::INDEXED_MAX;
+use crate::rows::merge::Document;
+use crate::sink::query::{Field, Test};
 use sha2::{Digest, Sha256};
 use std::cmp::Ordering;
 
 /// A number, exactly.
 #[derive(Clone, Copy)]
-pub enum Number {
+pub(super) enum Number {
     Integer(i128),
     Float(f64),
 }
@@ -29,7 +29,7 @@ enum Comparable<'v> {
 }
 
 impl Number {
-    pub fn of(value: &Value) -> Option<Number> {
+    pub(super) fn of(value: &Value) -> Option<Number> {
         match value {
             Value::Integer(integer) => Some(Number::Integer((*integer).into())),
             Value::Number(float) => Some(Number::Float(*float)),
@@ -87,22 +87,22 @@ impl Comparable<'_> {
     }
 }
 
-pub fn compare(one: &Value, other: &Value) -> Ordering {
+pub(super) fn compare(one: &Value, other: &Value) -> Ordering {
     Comparable::of(one).compare(other)
 }
 
 /// Whether a value is neither null, an object nor an array.
-pub fn is_scalar(value: &Value) -> bool {
+pub(super) fn is_scalar(value: &Value) -> bool {
     !matches!(Comparable::of(value), Comparable::Null | Comparable::Composite(_))
 }
 
 /// The approximate size of a value in bytes.
-pub fn weight(value: &Value) -> usize {
+pub(super) fn weight(value: &Value) -> usize {
     if let Value::Text(text) | Value::Json(text) = value { text.len() } else { 8 }
 }
 
 /// A comparison of a field.
-pub struct Condition {
+pub(super) struct Condition {
     field: Field,
     check: Check,
 }
@@ -139,7 +139,7 @@ fn readings(parameters: impl IntoIterator<Item = Value>) -> Vec<Value> {
 }
 
 impl Condition {
-    pub fn passes(field: Field, test: Test) -> Condition {
+    pub(super) fn passes(field: Field, test: Test) -> Condition {
         let check = match test {
             Test::Equal(value) => Check::OneOf(readings([value])),
             Test::OneOf(values) => Check::OneOf(readings(values)),
@@ -154,11 +154,11 @@ impl Condition {
         Condition { field, check }
     }
 
-    pub fn differs(field: Field, value: Value) -> Condition {
+    pub(super) fn differs(field: Field, value: Value) -> Condition {
         Condition { field, check: Check::NoneOf(readings([value])) }
     }
 
-    pub fn holds(&self, row: &Document) -> bool {
+    pub(super) fn holds(&self, row: &Document) -> bool {
         let value = match self.field {
             Field::Key => Comparable::Text(&row.key),
             Field::Column(column) => Comparable::of(&row.values[column]),
@@ -178,12 +178,12 @@ impl Condition {
 }
 
 /// The values by which a row or group is sorted, each with whether it is descending.
-pub struct SortKey(Vec<(Value, bool)>);
+pub(super) struct SortKey(Vec<(Value, bool)>);
 
 impl SortKey {
     /// The key of these values. It must fit in a cursor, so a long string keeps only as much as an
     /// index would, and a hash that tells it from others.
-    pub fn of(values: Vec<Value>, directions: impl Iterator<Item = bool>) -> SortKey {
+    pub(super) fn of(values: Vec<Value>, directions: impl Iterator<Item = bool>) -> SortKey {
         let short = |text: String| match text.char_indices().nth(INDEXED_MAX) {
             None => text,
             Some((end, _)) => {
@@ -200,15 +200,15 @@ impl SortKey {
     }
 
     /// The key that returned these [`SortKey::values`].
-    pub fn at(values: Vec<Value>, directions: impl Iterator<Item = bool>) -> SortKey {
+    pub(super) fn at(values: Vec<Value>, directions: impl Iterator<Item = bool>) -> SortKey {
         SortKey(values.into_iter().zip(directions).collect())
     }
 
-    pub fn values(&self) -> Vec<Value> {
+    pub(super) fn values(&self) -> Vec<Value> {
         self.0.iter().map(|(value, _)| value.clone()).collect()
     }
 
-    pub fn into_values(self) -> Vec<Value> {
+    pub(super) fn into_values(self) -> Vec<Value> {
         self.0.into_iter().map(|(value, _)| value).collect()
     }
 }

@@ -1,10 +1,10 @@
 //! The groups and aggregates of a scan. As in SQL, an aggregate ignores values that it cannot use.
 
 use super::compare::{self, Number, SortKey};
-use crate::rows::document::Document;
-use crate::sink::query::{Aggregate, Group, GroupQuery};
-use crate::sink::SinkError;
 use crate::definition::value::Value;
+use crate::rows::merge::Document;
+use crate::sink::SinkError;
+use crate::sink::query::{Aggregate, Group, GroupQuery};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 const OVERHEAD: usize = 64;
 
 /// The groups of the rows so far.
-pub struct Totals<'q> {
+pub(super) struct Totals<'q> {
     query: &'q GroupQuery,
     /// The number of rows and the aggregates of each group.
     groups: BTreeMap<SortKey, (u64, Vec<Total>)>,
@@ -27,7 +27,7 @@ enum Total {
 }
 
 impl<'q> Totals<'q> {
-    pub fn new(query: &'q GroupQuery) -> Totals<'q> {
+    pub(super) fn new(query: &'q GroupQuery) -> Totals<'q> {
         let mut totals = Totals { query, groups: BTreeMap::new(), bytes: 0 };
         if query.by.is_empty() {
             // This group exists even without rows.
@@ -37,7 +37,7 @@ impl<'q> Totals<'q> {
     }
 
     /// The approximate memory in use.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
@@ -51,7 +51,7 @@ impl<'q> Totals<'q> {
         })
     }
 
-    pub fn add(&mut self, row: &Document) {
+    pub(super) fn add(&mut self, row: &Document) {
         let (query, mut grown) = (self.query, 0);
         let (count, totals) =
             self.group(query.by.iter().map(|by| row.values[*by].clone()).collect());
@@ -62,11 +62,15 @@ impl<'q> Totals<'q> {
         self.bytes += grown;
     }
 
-    pub fn finish(self) -> impl Iterator<Item = Result<Group, SinkError>> {
+    pub(super) fn finish(self) -> impl Iterator<Item = Result<Group, SinkError>> {
         self.groups.into_iter().map(|(by, (count, totals))| {
             let aggregates = totals.into_iter().zip(&self.query.figures);
             let aggregates = aggregates.map(|(total, (aggregate, _))| total.value(*aggregate));
-            Ok(Group { by: by.into_values(), count, figures: aggregates.collect::<Result<_, _>>()? })
+            Ok(Group {
+                by: by.into_values(),
+                count,
+                figures: aggregates.collect::<Result<_, _>>()?,
+            })
         })
     }
 }
@@ -74,7 +78,9 @@ impl<'q> Totals<'q> {
 impl Total {
     fn new(aggregate: Aggregate) -> Total {
         match aggregate {
-            Aggregate::Sum | Aggregate::Average => Total::Sum { integers: 0, floats: None, count: 0 },
+            Aggregate::Sum | Aggregate::Average => {
+                Total::Sum { integers: 0, floats: None, count: 0 }
+            }
             Aggregate::Smallest => Total::Extreme(Value::Null, Ordering::Less),
             Aggregate::Largest => Total::Extreme(Value::Null, Ordering::Greater),
         }

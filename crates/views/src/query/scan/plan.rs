@@ -1,12 +1,12 @@
 //! Chooses the index that a scan reads, and names the index that would serve its query.
 
 use crate::definition::INDEX_COLUMNS_MAX;
+use crate::definition::value::{Kind, Value};
 use crate::query::fields::Fields;
 use crate::sink::query::{self, Field, Filter, GroupQuery, Index, Ordering, Plan, Test};
-use crate::definition::value::{Kind, Value};
 
 /// Where a scan gets its candidates.
-pub struct Source {
+pub(super) struct Source {
     /// The comparisons that the index serves, the caller's restriction and the search terms.
     pub filter: Filter,
     pub plan: Plan,
@@ -48,7 +48,7 @@ fn fit(index: &[Field], tests: &[&(Field, Test)], wanted: &[Ordering]) -> Fit {
 
 /// Picks the index that narrows the candidates most. Only comparisons that it serves go to the
 /// sink, so that the sink reads no more rows than the scan counts.
-pub fn choose(
+pub(super) fn choose(
     fields: &Fields,
     filter: Filter,
     visible: Vec<(Field, Test)>,
@@ -78,7 +78,7 @@ pub fn choose(
 }
 
 /// Says which index and columns to add. For groups, `order` has the grouping columns.
-pub fn advice(
+pub(super) fn advice(
     fields: &Fields,
     tests: &[(Field, Test)],
     excluded: &[(Field, Value)],

@@ -2,9 +2,9 @@
 
 use super::{Make, applied, definition, filter, keys, query_of, read, set, text};
 use crate::definition::Definition;
+use crate::definition::value::Value;
 use crate::sink::query::{Aggregate, GroupQuery, Query, Test, plan};
 use crate::sink::{Sink, SinkError, apply};
-use crate::definition::value::Value;
 use std::sync::Arc;
 
 fn json_of(bytes: usize) -> Value {

@@ -1,10 +1,12 @@
 //! Conformance tests for groups and aggregates.
 
 use super::{Make, applied, definition, filter, keys, query_of, set, text, things};
-use crate::rows::document::Sourced;
-use crate::sink::query::{Aggregate, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Test};
-use crate::sink::Groups;
 use crate::definition::value::Value;
+use crate::rows::merge::Sourced;
+use crate::sink::Groups;
+use crate::sink::query::{
+    Aggregate, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Test,
+};
 
 /// Sums of integers have arbitrary precision. Not every sink supports this.
 pub async fn sums_do_not_overflow(make: Make) {

@@ -1,7 +1,7 @@
 //! The source index.
 
 use super::{Make, applied, definition, deleted, read, set, text};
-use crate::rows::document::Sourced;
+use crate::rows::merge::Sourced;
 use crate::sink::{Contribution, Offset, SourceIndex};
 use quokka_core::{EntityType, Partition, ShardId};
 use std::collections::{BTreeSet, HashMap};

@@ -3,9 +3,9 @@
 use super::pagination::{self, CursorKey, beyond};
 use super::totals::{COUNT, TotalTable, sum_column, values_column};
 use super::{Database, read_cell};
-use crate::sink::query::{Field, Aggregate, Group, GroupField, GroupOrdering, GroupQuery};
-use crate::sink::{Groups, SinkError};
 use crate::definition::value::{Kind, Value};
+use crate::sink::query::{Aggregate, Field, Group, GroupField, GroupOrdering, GroupQuery};
+use crate::sink::{Groups, SinkError};
 use quokka_storage::store::table::name;
 use quokka_storage::store::{Cells, Dialect};
 use sea_query::{Expr, Order, Query as Statement, SelectStatement};
@@ -70,7 +70,9 @@ impl Database {
     fn compared(&self, query: &GroupQuery, field: GroupField) -> Vec<Expr> {
         let total = self.total_for(query);
         let (aggregate, column) = match field {
-            GroupField::Common(position) => return vec![self.column(Field::Column(query.by[position]))],
+            GroupField::Common(position) => {
+                return vec![self.column(Field::Column(query.by[position]))];
+            }
             GroupField::Count => return vec![Expr::cust(self.count(total, None))],
             GroupField::Figure(position) => query.figures[position],
         };
@@ -114,7 +116,12 @@ impl Database {
     }
 
     /// The expressions that `read_aggregate` computes an aggregate from.
-    fn aggregate(&self, total: Option<&TotalTable>, aggregate: Aggregate, column: usize) -> Vec<String> {
+    fn aggregate(
+        &self,
+        total: Option<&TotalTable>,
+        aggregate: Aggregate,
+        column: usize,
+    ) -> Vec<String> {
         let values = self.quoted(&self.columns[column]);
         let sum = |(at, term): (usize, String)| match total {
             None => format!("SUM({term})"),

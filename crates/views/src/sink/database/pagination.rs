@@ -5,7 +5,7 @@ use crate::definition::value::Value;
 use sea_query::{Condition, Expr, ExprTrait};
 
 /// One sort key, with its value in the last row of the previous page.
-pub struct CursorKey {
+pub(super) struct CursorKey {
     /// The expression to sort by.
     pub of: Expr,
     /// Whether the largest comes first.
@@ -15,13 +15,13 @@ pub struct CursorKey {
 }
 
 /// Converts a value for [`CursorKey`].
-pub fn value(value: &Value) -> Option<Expr> {
+pub(super) fn value(value: &Value) -> Option<Expr> {
     (*value != Value::Null).then(|| Expr::val(sql(value)))
 }
 
 /// The condition for the rows after a cursor: those that are greater in the first sort key that
 /// differs, or less if it is descending.
-pub fn beyond(order: &[CursorKey]) -> Condition {
+pub(super) fn beyond(order: &[CursorKey]) -> Condition {
     let mut any = Condition::any();
     for (at, CursorKey { of, is_descending, value }) in order.iter().enumerate() {
         let mut all = Condition::all();

@@ -5,14 +5,14 @@
 
 use super::tables::text_type;
 use super::{Database, OFFSETS_MAX, ORIGIN};
-use crate::rows::change::KEY_MAX;
-use crate::definition::KEY;
-use crate::rows::document::Document;
-use crate::sink::query::Index;
-use crate::sink::contract::parse_partition;
-use crate::sink::{Contribution, Offset, Scanned, SinkError, SourceIndex, Written};
 use crate::collection::documents;
+use crate::definition::KEY;
+use crate::rows::change::KEY_MAX;
+use crate::rows::merge::Document;
+use crate::sink::contract::parse_partition;
 use crate::sink::fence;
+use crate::sink::query::Index;
+use crate::sink::{Contribution, Offset, Scanned, SinkError, SourceIndex, Written};
 use async_trait::async_trait;
 use quokka_core::Partition;
 use quokka_storage::store::table::{name, number, text};

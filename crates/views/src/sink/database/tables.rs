@@ -1,11 +1,11 @@
 //! The tables of a generation.
 
 use super::{DELETED, Database, ORIGIN, REVISION, ROW, WORDS};
-use crate::rows::change::{INDEXED_MAX, KEY_MAX};
-use crate::definition::KEY;
 use crate::collection::documents;
-use crate::sink::query::Field;
+use crate::definition::KEY;
 use crate::definition::value::Kind;
+use crate::rows::change::{INDEXED_MAX, KEY_MAX};
+use crate::sink::query::Field;
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_storage::store::table::name;
 use quokka_storage::store::{Dialect, Sql};

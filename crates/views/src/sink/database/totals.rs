@@ -7,7 +7,7 @@
 use super::{DELETED, Database};
 use crate::definition::KEY;
 use crate::definition::{Definition, Total};
-use crate::sink::query::{Field, Aggregate, GroupQuery};
+use crate::sink::query::{Aggregate, Field, GroupQuery};
 use quokka_core::EntityType;
 use quokka_storage::store::table::name;
 use quokka_storage::store::{Dialect, Sql, StoreError};
@@ -71,7 +71,8 @@ impl Database {
                 tests.map(|it| it.0).chain(query.by.iter().copied().map(Field::Column));
             fields.all(|field| matches!(field, Field::Column(it) if total.by.contains(&it)))
                 && query.figures.iter().all(|(aggregate, column)| {
-                    matches!(aggregate, Aggregate::Sum | Aggregate::Average) && total.sum.contains(column)
+                    matches!(aggregate, Aggregate::Sum | Aggregate::Average)
+                        && total.sum.contains(column)
                 })
         };
         let usable = self.totals.iter().filter(serves);

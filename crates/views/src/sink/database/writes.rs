@@ -2,12 +2,12 @@
 
 use super::{DELETED, Database, ORIGIN, REVISION, WORDS, source_index, sql};
 use crate::definition::KEY;
-use crate::rows::document::Document;
+use crate::definition::search;
+use crate::definition::value::Value;
+use crate::rows::merge::Document;
+use crate::sink::fence;
 use crate::sink::source_index::of_row;
 use crate::sink::{Contribution, SinkError, Written};
-use crate::definition::value::Value;
-use crate::sink::fence;
-use crate::definition::search;
 use futures_util::future::try_join_all;
 use quokka_storage::store::table::{name, number, text};
 use quokka_storage::store::{Dialect, Sql, StoreError};

@@ -3,10 +3,10 @@
 use super::long_texts::{self, COMPARED_MAX};
 use super::{DELETED, EXACT, OFFSETS, ORIGIN, SearchSink, WORDS};
 use crate::definition::KEY;
-use crate::rows::document::{Document, Origin};
 use crate::definition::search;
-use crate::sink::{Contribution, SinkError};
 use crate::definition::value::{Kind, Value};
+use crate::rows::merge::{Document, Origin};
+use crate::sink::{Contribution, SinkError};
 use quokka_core::json::write_string;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A document in a response.
 #[derive(Deserialize)]
-pub struct Hit<'a> {
+pub(super) struct Hit<'a> {
     #[serde(default, rename = "_version")]
     version: u64,
     /// With `primary_term`, identifies the last write to the document.

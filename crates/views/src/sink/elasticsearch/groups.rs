@@ -5,9 +5,9 @@ use super::SearchSink;
 use super::long_texts::COMPARED_MAX;
 use super::queries::{any_of, compared, is_long};
 use super::server::{Body, parse, unreadable};
-use crate::sink::query::{Field, Aggregate, Group, GroupOrdering, GroupQuery};
-use crate::sink::{Groups, SinkError};
 use crate::definition::value::{Kind, Value};
+use crate::sink::query::{Aggregate, Field, Group, GroupOrdering, GroupQuery};
+use crate::sink::{Groups, SinkError};
 use reqwest::Method;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
@@ -37,7 +37,8 @@ impl SearchSink {
         };
         if query.by.is_empty() {
             let count = response["hits"]["total"]["value"].as_u64().ok_or_else(unreadable)?;
-            let all = Group { by: Vec::new(), count, figures: aggregates(&response["aggregations"])? };
+            let all =
+                Group { by: Vec::new(), count, figures: aggregates(&response["aggregations"])? };
             return Ok(Groups { groups: vec![all], has_more: false });
         }
         let kinds: Vec<Kind> = self.definition.columns.values().copied().collect();
@@ -69,7 +70,9 @@ impl SearchSink {
             .figures
             .iter()
             .enumerate()
-            .map(|(number, (aggregate, column))| (format!("f{number}"), self.aggregate(*aggregate, *column)))
+            .map(|(number, (aggregate, column))| {
+                (format!("f{number}"), self.aggregate(*aggregate, *column))
+            })
             .collect();
         let by: Vec<String> =
             query.by.iter().map(|column| self.field(Field::Column(*column))).collect();

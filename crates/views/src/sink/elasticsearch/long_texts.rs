@@ -4,17 +4,17 @@
 //! string, and a hash of the whole string. The markers of a column sort by prefix, so every
 //! comparison on the column has an equivalent on the markers.
 
-use crate::sink::query::Test;
 use crate::definition::value::Value;
+use crate::sink::query::Test;
 use sha2::{Digest, Sha256};
 
 /// The longest string that the server indexes.
-pub const COMPARED_MAX: usize = 8000;
+pub(super) const COMPARED_MAX: usize = 8000;
 /// The length of the prefix in a marker, in characters. Servers count some characters as two.
 const BEGINNING_MAX: usize = 3000;
 
 /// The marker of a string, or `None` if it is short by any way of counting.
-pub fn mark(column: &str, text: &str) -> Option<String> {
+pub(super) fn mark(column: &str, text: &str) -> Option<String> {
     (text.len() > COMPARED_MAX).then(|| {
         let beginning: String = text.chars().take(BEGINNING_MAX).collect();
         let hash = data_encoding::HEXLOWER.encode(&Sha256::digest(text));
@@ -24,12 +24,12 @@ pub fn mark(column: &str, text: &str) -> Option<String> {
 
 /// A term that accompanies every marker of a column, because servers may forbid range queries on
 /// terms.
-pub fn flag(column: &str) -> String {
+pub(super) fn flag(column: &str) -> String {
     format!("~{column}")
 }
 
 /// Translates a test on long strings into tests on their markers.
-pub fn marks_that_pass(column: &str, test: &Test) -> Vec<Test> {
+pub(super) fn marks_that_pass(column: &str, test: &Test) -> Vec<Test> {
     let one_of = |values: &[Value]| {
         let marks = values.iter().filter_map(|value| mark(column, &value.text()?));
         vec![Test::OneOf(marks.map(Value::Text).collect())]

@@ -1,8 +1,8 @@
 //! Translates queries to the Elasticsearch query DSL.
 
 use super::{DELETED, EXACT, SearchSink, WORDS, long_texts};
-use crate::sink::query::{Field, Filter, Ordering, Test};
 use crate::definition::value::{Kind, Value};
+use crate::sink::query::{Field, Filter, Ordering, Test};
 use serde_json::{Value as Json, json};
 
 /// A value in the form used for comparisons.

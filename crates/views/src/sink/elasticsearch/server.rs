@@ -11,20 +11,20 @@ use url::Url;
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 const RESPONSE_MAX: Duration = Duration::from_secs(30);
 /// The size limit of a response.
-pub const BYTES_MAX: usize = 16 << 20;
+pub(super) const BYTES_MAX: usize = 16 << 20;
 /// The limit for a response with one document. Earlier versions wrote rows up to the server's
 /// limit.
 const ONE_DOCUMENT_BYTES_MAX: usize = 101 << 20;
 
 /// A client for one server.
 #[derive(Clone)]
-pub struct Server {
+pub(super) struct Server {
     client: Client,
     url: Url,
 }
 
 /// The body of a request.
-pub enum Body<'b> {
+pub(super) enum Body<'b> {
     /// Elasticsearch rejects even an empty body if it expects none.
     None,
     Json(&'b Json),
@@ -32,13 +32,13 @@ pub enum Body<'b> {
 }
 
 /// A response with any status.
-pub struct Response {
+pub(super) struct Response {
     pub status: StatusCode,
     pub text: String,
 }
 
 impl Server {
-    pub fn new(url: &str) -> Result<Server, String> {
+    pub(super) fn new(url: &str) -> Result<Server, String> {
         let mut url = Url::parse(url).map_err(|error| error.to_string())?;
         // Without a trailing slash, `join` would replace the last segment.
         url.set_path(&format!("{}/", url.path().trim_end_matches('/')));
@@ -50,7 +50,7 @@ impl Server {
         Ok(Server { client, url })
     }
 
-    pub async fn send(
+    pub(super) async fn send(
         &self,
         method: Method,
         path: &str,
@@ -61,7 +61,7 @@ impl Server {
 
     /// Requests `count` documents, halving the count until the response fits the size limit.
     /// Returns the response and the final count.
-    pub async fn fetch_documents(
+    pub(super) async fn fetch_documents(
         &self,
         path: &str,
         mut count: usize,
@@ -123,7 +123,7 @@ impl Server {
 
 impl Response {
     /// Returns the body of a successful response.
-    pub fn success(self) -> Result<String, SinkError> {
+    pub(super) fn success(self) -> Result<String, SinkError> {
         if self.status.is_success() {
             return Ok(self.text);
         }
@@ -134,12 +134,12 @@ impl Response {
     }
 
     /// Accepts a success, or the error `harmless`, which means that there was nothing to do.
-    pub fn success_or(self, harmless: &str) -> Result<(), SinkError> {
+    pub(super) fn success_or(self, harmless: &str) -> Result<(), SinkError> {
         if self.error()["type"] == harmless { Ok(()) } else { self.success().map(drop) }
     }
 
     /// Returns the body of a search response. A rejected query is a permanent error.
-    pub fn found(self) -> Result<String, SinkError> {
+    pub(super) fn found(self) -> Result<String, SinkError> {
         if self.status == StatusCode::BAD_REQUEST
             && self.error()["type"] == "search_phase_execution_exception"
         {
@@ -156,16 +156,16 @@ impl Response {
     }
 }
 
-pub fn unreadable() -> SinkError {
+pub(super) fn unreadable() -> SinkError {
     SinkError::new("the search server returned an unreadable response")
 }
 
-pub fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, SinkError> {
+pub(super) fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, SinkError> {
     serde_json::from_str(text).map_err(|_| unreadable())
 }
 
 /// The server's error message, without any quoted document content.
-pub fn reason(error: &Json) -> String {
+pub(super) fn reason(error: &Json) -> String {
     let text = |name: &str| error[name].as_str().unwrap_or_default();
     let reason = text("reason").split(" Preview of field's value").next().unwrap_or_default();
     format!("{}: {reason}", text("type"))

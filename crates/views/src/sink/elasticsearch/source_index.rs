@@ -5,7 +5,7 @@ use super::documents::{Hit, source_term, source_terms};
 use super::server::{parse, unreadable};
 use super::{Action, Hits, INDEXED_OFFSETS_ID, SearchSink, WORDS, id};
 use crate::definition::KEY;
-use crate::rows::document::Document;
+use crate::rows::merge::Document;
 use crate::sink::source_index::of_other_rows;
 use crate::sink::{Contribution, Offset, Scanned, Sink, SinkError, SourceIndex, Written};
 use async_trait::async_trait;

@@ -1,7 +1,7 @@
 //! The [source index](crate::sink::source_index) in Redis: a sorted set of keys for each entity.
 
 use super::{KEYS_MAX, READ_MAX, RedisSink};
-use crate::rows::document::Document;
+use crate::rows::merge::Document;
 use crate::sink::{Contribution, Offset, Scanned, SinkError, SourceIndex, Written};
 use async_trait::async_trait;
 use quokka_core::Partition;

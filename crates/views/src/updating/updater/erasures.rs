@@ -1,9 +1,9 @@
 //! How an updater respects erasures: see [`crate::sink::fence`].
 
 use super::{Parts, Stopped, Updater};
-use crate::rows::document::Sourced;
-use crate::sink::fence::{self, Fence};
 use crate::code::mapper::entity_of_source;
+use crate::rows::merge::Sourced;
+use crate::sink::fence::{self, Fence};
 use crate::updating::remove_source::{remove_entries, remove_source, sources_of};
 use quokka_core::{EntityId, EntityKey, Partition};
 use quokka_storage::store::prune;

@@ -15,7 +15,7 @@ pub(super) struct Indexing {
 
 impl Indexing {
     /// Starts a scan if the index does not cover these offsets.
-    pub async fn begin(
+    pub(super) async fn begin(
         sink: &dyn Sink,
         offsets: &HashMap<Partition, Offset>,
     ) -> Result<Option<Indexing>, Stopped> {

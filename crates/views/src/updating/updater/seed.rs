@@ -8,13 +8,13 @@
 //! previous generation therefore serve as a cache. A plain rebuild trusts only the log.
 
 use super::{BYTES_MAX, EVENTS_MAX, Parts, Stopped, Updater, fingerprint, types_of};
-use crate::rows::document::Document;
 use crate::collection::documents;
-use crate::sink::{Offset, Read};
 use crate::definition::value::Value;
+use crate::rows::merge::Document;
+use crate::sink::{Offset, Read};
 use quokka_core::{
-    CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json,
-    Partition, EventPosition, ShardId, StoredEvent,
+    CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, EventPosition,
+    HandlerVersion, Json, Partition, ShardId, StoredEvent,
 };
 use quokka_storage::log::Entry;
 use quokka_storage::store::scan;
@@ -46,7 +46,7 @@ impl Seed {
     ///
     /// Without offsets, nothing would reveal that the log has lost copied events. So the copy first
     /// saves the offset 0 with the number of losses so far. This removes it from `offsets`.
-    pub async fn begin(
+    pub(super) async fn begin(
         parts: &Parts,
         offsets: &mut HashMap<Partition, Offset>,
         restored: u64,
@@ -58,10 +58,12 @@ impl Seed {
         let partition = |shard| Partition { entity_type: entity_type.clone(), shard };
         let (first, start) =
             (partition(ShardId(0)), Offset { event_id: 0, fingerprint: restored.to_string() });
-        if offsets.get(&first).is_some_and(|stored| stored.event_id == 0)
-            && offsets.remove(&first).is_some_and(|stored| stored != start)
-        {
-            return Err(Stopped::OtherLog(first.to_string()));
+        match offsets.get(&first) {
+            Some(stored) if *stored == start => _ = offsets.remove(&first),
+            Some(stored) if stored.event_id == 0 => {
+                return Err(Stopped::OtherLog(first.to_string()));
+            }
+            Some(_) | None => {}
         }
         if !offsets.is_empty() {
             return Ok(None);
@@ -155,26 +157,33 @@ impl Updater {
         let stored: Vec<EntityId> = rows.iter().map(|row| EntityId::trusted(&row.key)).collect();
         let positions = self.parts.tail.log().newest_places_seen(entity_type, &stored).await?;
         let metadata = documents::metadata(&previous.definition);
-        let event = |((row, id), position): ((&Document, EntityId), Option<EventPosition>)| match metadata(row)
-        {
-            [
-                Value::Integer(version),
-                Value::Time(time),
-                Value::Json(state),
-                Value::Integer(shape),
-            ] => {
-                let position =
-                    position.filter(|it| (it.version as i64, it.committed_at) == (*version, *time))?;
-                Some(with_state(id, position, Json::trusted(state.clone()), *shape as u32))
-            }
-            _ => None,
-        };
+        let event =
+            |((row, id), position): ((&Document, EntityId), Option<EventPosition>)| match metadata(
+                row,
+            ) {
+                [
+                    Value::Integer(version),
+                    Value::Time(time),
+                    Value::Json(state),
+                    Value::Integer(shape),
+                ] => {
+                    let position = position
+                        .filter(|it| (it.version as i64, it.committed_at) == (*version, *time))?;
+                    Some(with_state(id, position, Json::trusted(state.clone()), *shape as u32))
+                }
+                _ => None,
+            };
         Ok(rows.iter().zip(stored).zip(positions).filter_map(event).collect())
     }
 }
 
 /// An event with only what a generated view reads.
-fn with_state(entity_id: EntityId, position: EventPosition, state: Json, shape: u32) -> StoredEvent {
+fn with_state(
+    entity_id: EntityId,
+    position: EventPosition,
+    state: Json,
+    shape: u32,
+) -> StoredEvent {
     let event = Event {
         event_id: position.event_id,
         entity_id,

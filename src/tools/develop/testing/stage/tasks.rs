@@ -13,7 +13,8 @@ use quokka_core::tasks::{
     Cause, Firing, HttpOptions, METHODS, OutsideCall, Pending, TaskKey, Timer, Wanted,
 };
 use quokka_core::{CommandName, Creates, EntityKey, Invocation, Json};
-use quokka_engine::tasks::replies::{self, Verdict, full_pause};
+use quokka_engine::tasks::retry_policy;
+use quokka_engine::tasks::retry_policy::{Verdict, full_pause};
 use quokka_handler::js::test_file::Reply;
 use quokka_platform::calls::{self, BODY_BYTES_MAX, Body, Call, Destination, Options};
 use serde::Deserialize;
@@ -113,8 +114,13 @@ impl World {
 
     /// Runs the due task, unless the mock has cancelled or replaced it. `response` is the mock's
     /// response. If the task's command fails, the reply carries the error.
-    pub(super) async fn fire(&mut self, now: i64, response: Option<&Json>) -> anyhow::Result<Reply> {
-        let due = self.test.due.take().filter(|(task, expected)| self.test.agenda.has(task, expected));
+    pub(super) async fn fire(
+        &mut self,
+        now: i64,
+        response: Option<&Json>,
+    ) -> anyhow::Result<Reply> {
+        let due =
+            self.test.due.take().filter(|(task, expected)| self.test.agenda.has(task, expected));
         let Some((task, pending)) = due else { return Ok(Json::null().into()) };
         let (own, firing) = (&task.entity, firing(&task, &pending));
         match wanted(&task, &pending)? {
@@ -172,8 +178,8 @@ impl World {
         let attempts = self.test.agenda.attempts(task) + u32::from(not_sent.is_none());
         let has_ended = not_sent.is_some() || now >= end;
         let retry_after = reply.as_ref().and_then(|(reply, _)| reply.retry_after);
-        let verdict =
-            reply.map(|(reply, headers)| replies::judge(options, (&reply, &headers), attempts));
+        let verdict = reply
+            .map(|(reply, headers)| retry_policy::judge(options, (&reply, &headers), attempts));
         let reason = match (not_sent, verdict) {
             (Some(reason), _) | (_, Some(Verdict::Retry(reason))) => reason,
             (_, Some(Verdict::Done)) => {
@@ -187,10 +193,10 @@ impl World {
             }
         };
         if has_ended && call.then.is_some() {
-            return Some(replies::failed(&reason, attempts));
+            return Some(retry_policy::failed(&reason, attempts));
         }
         let due = (!has_ended)
-            .then(|| now + replies::delay(full_pause(attempts), retry_after, end - now));
+            .then(|| now + retry_policy::delay(full_pause(attempts), retry_after, end - now));
         self.test.agenda.retry(task, (attempts, reason), due);
         None
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// The parts of an event that a command decides.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Row {
+pub(super) struct Row {
     pub entity: String,
     pub version: u64,
     pub command: String,
@@ -17,7 +17,7 @@ pub struct Row {
     pub has_tasks: bool,
 }
 
-pub enum Stop {
+pub(super) enum Stop {
     Rejected(Value),
     /// The root's entity does not exist, or a handler has failed.
     Failed,
@@ -25,7 +25,7 @@ pub enum Stop {
 
 /// The version and sum of each entity. A deleted one has no sum.
 #[derive(Debug, Clone, Default)]
-pub struct Model(BTreeMap<String, (u64, Option<i64>)>);
+pub(super) struct Model(BTreeMap<String, (u64, Option<i64>)>);
 
 /// A transaction in progress.
 #[derive(Clone)]
@@ -46,21 +46,26 @@ fn rejection(code: &str, message: &str) -> Stop {
 }
 
 impl Model {
-    pub fn sum(&self, id: &str) -> Option<i64> {
+    pub(super) fn sum(&self, id: &str) -> Option<i64> {
         self.0.get(id)?.1
     }
 
-    pub fn total(&self) -> i64 {
+    pub(super) fn total(&self) -> i64 {
         self.0.values().filter_map(|(_, sum)| *sum).sum()
     }
 
     /// The response of `audit`.
-    pub fn audit(&self) -> Value {
+    pub(super) fn audit(&self) -> Value {
         (0..ENTITIES).map(|at| self.sum(&name(at)).unwrap_or(-1)).collect()
     }
 
     /// The states after a client's command, and its events. `None` if it fails.
-    pub fn after(&self, id: &str, command: &str, request: &Value) -> Option<(Model, Vec<Row>)> {
+    pub(super) fn after(
+        &self,
+        id: &str,
+        command: &str,
+        request: &Value,
+    ) -> Option<(Model, Vec<Row>)> {
         let mut run = Run { model: self.clone(), rows: Vec::new(), stack: Vec::new() };
         if command == "pay" && self.sum(id).is_none() {
             return None;

@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Programs use the entities `e0` to `e7`.
-pub const ENTITIES: i64 = 8;
+pub(super) const ENTITIES: i64 = 8;
 /// The commands that run a program, by depth. The second of each pair also creates its entity.
-pub const COMMANDS: [[&str; 2]; 3] = [["pay", "open"], ["pay1", "open1"], ["pay2", "open2"]];
+pub(super) const COMMANDS: [[&str; 2]; 3] = [["pay", "open"], ["pay1", "open1"], ["pay2", "open2"]];
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Account {
+pub(super) struct Account {
     pub sum: i64,
     /// Makes the state large enough to be stored as patches.
     pub pad: String,
@@ -22,14 +22,14 @@ pub struct Account {
 
 /// Adds `amount` to the entity and runs the steps. The response lists the numbers that they saw.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Program {
+pub(super) struct Program {
     pub amount: i64,
     pub steps: Vec<Step>,
 }
 
 /// A target is the number of an entity. Without one, the last number seen selects it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Step {
+pub(super) enum Step {
     /// Moves the program's amount to the target.
     Pay {
         target: Option<i64>,
@@ -48,23 +48,23 @@ pub enum Step {
     CancelTimer,
 }
 
-pub fn name(number: i64) -> String {
+pub(super) fn name(number: i64) -> String {
     format!("e{}", number.rem_euclid(ENTITIES))
 }
 
-pub fn pad() -> String {
+pub(super) fn pad() -> String {
     "x".repeat(500)
 }
 
 impl Program {
-    pub fn random(rng: &mut StdRng, depth: usize) -> Program {
+    pub(super) fn random(rng: &mut StdRng, depth: usize) -> Program {
         let count = rng.random_range(0..4 - depth) + usize::from(depth == 0);
         let steps = (0..count).map(|_| Step::random(rng, depth)).collect();
         Program { amount: if depth == 0 { 0 } else { rng.random_range(0..8) }, steps }
     }
 
     /// What a timer runs.
-    pub fn of_timer() -> Program {
+    pub(super) fn of_timer() -> Program {
         let program = Program { amount: 1, steps: vec![Step::CancelTimer] };
         let pay = Step::Pay { target: None, creates: false, catches: false, program };
         Program { amount: 0, steps: vec![pay] }
@@ -135,7 +135,7 @@ fn run(
     Ok(observed)
 }
 
-pub fn handlers(random: RandomKey) -> HandlerSet {
+pub(super) fn handlers(random: RandomKey) -> HandlerSet {
     fn add(amount: i64, state: &mut Account) -> Result<Vec<i64>, Rejection> {
         *state = Account { sum: state.sum + amount, pad: pad() };
         if state.sum < 0 { Err(Rejection::new("low", "")) } else { Ok(vec![state.sum]) }

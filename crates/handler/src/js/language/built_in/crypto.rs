@@ -7,7 +7,7 @@ use rquickjs::{Ctx, Error, Function, Object, TypedArray, Value};
 use sha2::{Digest, Sha256};
 
 /// Creates the functions of the module.
-pub fn functions<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>, Error> {
+pub(super) fn functions<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>, Error> {
     let host = (Function::new(ctx.clone(), sha256)?, Function::new(ctx.clone(), hmac)?);
     script::compile(ctx, "quokka:crypto", include_str!("crypto.js"))?.call(host)
 }

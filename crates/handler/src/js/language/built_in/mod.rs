@@ -7,4 +7,4 @@ mod crypto;
 mod modules;
 mod time;
 
-pub use modules::BuiltIn;
+pub(super) use modules::BuiltIn;

@@ -6,14 +6,14 @@ use rquickjs::{Ctx, Error, Function, Module, Object};
 
 /// A module that the host implements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BuiltIn {
+pub(crate) enum BuiltIn {
     Time,
     Crypto,
 }
 
 impl BuiltIn {
     /// The module with this import specifier.
-    pub fn named(name: &str) -> Option<BuiltIn> {
+    pub(crate) fn named(name: &str) -> Option<BuiltIn> {
         match name {
             "quokka:time" => Some(BuiltIn::Time),
             "quokka:crypto" => Some(BuiltIn::Crypto),
@@ -22,7 +22,7 @@ impl BuiltIn {
     }
 
     /// The names that it exports, sorted like those of a module namespace.
-    pub fn names(self) -> &'static [&'static str] {
+    pub(crate) fn names(self) -> &'static [&'static str] {
         match self {
             BuiltIn::Time => &["add", "instant", "local"],
             BuiltIn::Crypto => &["hmac", "sha256"],
@@ -30,7 +30,11 @@ impl BuiltIn {
     }
 
     /// Declares it to the engine under its specifier.
-    pub fn declare<'js>(self, ctx: &Ctx<'js>, name: &str) -> Result<Module<'js, Declared>, Error> {
+    pub(crate) fn declare<'js>(
+        self,
+        ctx: &Ctx<'js>,
+        name: &str,
+    ) -> Result<Module<'js, Declared>, Error> {
         match self {
             BuiltIn::Time => Module::declare_def::<Time, _>(ctx.clone(), name),
             BuiltIn::Crypto => Module::declare_def::<Crypto, _>(ctx.clone(), name),
@@ -38,7 +42,7 @@ impl BuiltIn {
     }
 
     /// Creates its exports, deeply frozen.
-    pub fn exports<'js>(self, ctx: &Ctx<'js>) -> Result<Object<'js>, Error> {
+    pub(crate) fn exports<'js>(self, ctx: &Ctx<'js>) -> Result<Object<'js>, Error> {
         let functions = match self {
             BuiltIn::Time => time::functions(ctx)?,
             BuiltIn::Crypto => crypto::functions(ctx)?,

@@ -13,7 +13,7 @@ const ZONE: &str = "the zone must be a string, such as \"Europe/Berlin\" or \"UT
 type Argument<'js> = Opt<Value<'js>>;
 
 /// Creates the functions of the module.
-pub fn functions<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>, Error> {
+pub(super) fn functions<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>, Error> {
     let functions = Object::new(ctx.clone())?;
     functions.set("local", Function::new(ctx.clone(), local)?)?;
     functions.set("instant", Function::new(ctx.clone(), instant)?)?;

@@ -9,8 +9,8 @@
 //! The rewrite must preserve semantics, so it fails at load time on anything that it is unsure of.
 //! Each command of such a module gets its own realm, which is slower but equally correct.
 
-mod clean;
-mod making;
+mod import_order;
 mod rewrite;
+mod stateless;
 
-pub use making::Forms;
+pub(super) use import_order::Forms;

@@ -31,7 +31,7 @@ const DEFAULT: &str = "quok$d";
 
 /// Where an export comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Origin {
+pub(super) enum Origin {
     /// A variable of the module.
     Local(String),
     /// An export of another file.
@@ -42,7 +42,7 @@ pub enum Origin {
 
 /// The imports and exports of a module.
 #[derive(Debug, Default)]
-pub struct Parsed {
+pub(super) struct Parsed {
     /// The import specifiers, in source order.
     pub imports: Vec<String>,
     /// Named imports: index of the import, exported name, local name.
@@ -61,7 +61,7 @@ pub struct Parsed {
 
 /// A module rewritten as a function.
 #[derive(Debug)]
-pub struct Form {
+pub(crate) struct Form {
     /// The function's source, in parentheses.
     pub text: String,
     /// The number of characters inserted before the module's first line.
@@ -69,7 +69,7 @@ pub struct Form {
 }
 
 /// Parses a module. Fails if it cannot be rewritten as a function.
-pub fn parse(source: &str) -> Result<Parsed, String> {
+pub(super) fn parse(source: &str) -> Result<Parsed, String> {
     let allocator = Allocator::default();
     let module = Parser::new(&allocator, source, SourceType::mjs()).parse();
     if let Some(error) = module.errors.first() {
@@ -317,7 +317,7 @@ impl Rewriting<'_> {
 impl Parsed {
     /// Resolves the origin of each export. `names` has the module's exports as reported by the
     /// engine, and `others` those of each import.
-    pub fn complete(
+    pub(super) fn complete(
         &mut self,
         names: &BTreeSet<String>,
         others: &[&BTreeSet<String>],
@@ -340,13 +340,17 @@ impl Parsed {
     }
 
     /// Whether a module-level variable is never reassigned.
-    pub fn is_constant(&self, local: &str) -> bool {
+    pub(super) fn is_constant(&self, local: &str) -> bool {
         !self.assigned.contains(local)
     }
 
     /// Generates the function. `indexes` has the index of each imported file, and `constants` the
     /// exports that are never reassigned.
-    pub fn form(&self, indexes: &[usize], constants: &BTreeSet<String>) -> Result<Form, String> {
+    pub(super) fn form(
+        &self,
+        indexes: &[usize],
+        constants: &BTreeSet<String>,
+    ) -> Result<Form, String> {
         let quoted = |text: &str| serde_json::to_string(text).map_err(|error| error.to_string());
         let mut text = format!("(function({OWN}i){{");
         for (number, index) in indexes.iter().enumerate() {

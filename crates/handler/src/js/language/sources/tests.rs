@@ -83,7 +83,8 @@ fn words_are_located() {
 #[test]
 fn a_directory_is_read() {
     let directory = tempfile::tempdir().unwrap();
-    let write = |name: &str, text: &[u8]| std::fs::write(directory.path().join(name), text).unwrap();
+    let write =
+        |name: &str, text: &[u8]| std::fs::write(directory.path().join(name), text).unwrap();
     let messages = || {
         Sources::read(directory.path())
             .unwrap_err()

@@ -8,7 +8,7 @@ use rquickjs::{Ctx, Error, Function, Object, TypedArray, Value};
 const CHUNK: usize = 1 << 16;
 
 /// Adds the functions to `host`.
-pub fn offer<'js>(host: &Object<'js>) -> Result<(), Error> {
+pub(super) fn offer<'js>(host: &Object<'js>) -> Result<(), Error> {
     host.set("encodeUtf8", Function::new(host.ctx().clone(), encode)?)?;
     host.set("decodeUtf8", Function::new(host.ctx().clone(), decode)?)
 }

@@ -27,7 +27,7 @@ static NAMES: LazyLock<Option<Regex>> = LazyLock::new(|| {
 });
 
 /// The source of the bytes that `crypto` returns.
-pub trait Random {
+pub(crate) trait Random {
     /// Fills the buffer, or returns why there are no random bytes now.
     fn fill(&self, buffer: &mut [u8]) -> Result<(), &'static str>;
 }
@@ -40,7 +40,7 @@ impl Random for RefCell<RandomBytes> {
 }
 
 /// Installs the globals that the sources name. Must run before the realm is frozen.
-pub fn install<'js>(
+pub(crate) fn install<'js>(
     ctx: &Ctx<'js>,
     sources: &[&String],
     random: Rc<dyn Random>,

@@ -10,4 +10,4 @@ mod encoding;
 mod globals;
 mod url;
 
-pub use globals::{Random, install};
+pub(super) use globals::{Random, install};

@@ -11,7 +11,7 @@ const URL_MAX: usize = 1 << 20;
 type Text<'js> = rquickjs::String<'js>;
 
 /// Adds the functions to `host`.
-pub fn offer<'js>(host: &Object<'js>) -> Result<(), Error> {
+pub(super) fn offer<'js>(host: &Object<'js>) -> Result<(), Error> {
     let ctx = host.ctx();
     host.set("parseUrl", Function::new(ctx.clone(), parse)?)?;
     host.set("changeUrl", Function::new(ctx.clone(), change)?)?;

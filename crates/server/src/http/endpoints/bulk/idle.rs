@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 /// When the client last sent part of its body or read part of the response.
 ///
 /// Time during which this process is not reading from the client does not count as idle.
-pub struct LastActivity(Mutex<State>);
+pub(crate) struct LastActivity(Mutex<State>);
 
 struct State {
     time: Instant,
@@ -16,21 +16,21 @@ struct State {
 }
 
 /// A guard that pauses the idle timer until it is dropped.
-pub struct KeptWaiting<'a>(&'a LastActivity);
+pub(crate) struct KeptWaiting<'a>(&'a LastActivity);
 
 impl LastActivity {
     /// Starts the idle timer.
-    pub fn now() -> LastActivity {
+    pub(crate) fn now() -> LastActivity {
         LastActivity(Mutex::new(State { time: Instant::now(), is_kept_waiting: false }))
     }
 
     /// Records activity.
-    pub fn note(&self) {
+    pub(crate) fn note(&self) {
         self.set(None);
     }
 
     /// Pauses the idle timer until the returned guard is dropped.
-    pub fn keep_waiting(&self) -> KeptWaiting<'_> {
+    pub(crate) fn keep_waiting(&self) -> KeptWaiting<'_> {
         self.set(Some(true));
         KeptWaiting(self)
     }
@@ -47,7 +47,7 @@ impl LastActivity {
     }
 
     /// Waits until the client has been idle for `time`, counting from now at the earliest.
-    pub async fn silence(&self, time: Duration) {
+    pub(crate) async fn silence(&self, time: Duration) {
         let step = time / 4;
         let mut begun = Instant::now();
         loop {

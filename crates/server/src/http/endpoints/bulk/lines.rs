@@ -77,7 +77,7 @@ impl Lines {
 
 /// A parsed command of a bulk request or a bundle.
 #[derive(Debug, PartialEq)]
-pub struct ParsedCommand {
+pub(crate) struct ParsedCommand {
     /// The entity's type.
     pub entity_type: String,
     /// The entity id, or `None` to generate one.
@@ -97,7 +97,7 @@ pub struct ParsedCommand {
 impl ParsedCommand {
     /// Checks the command against the active handlers and the caller's permissions, and generates
     /// missing ids.
-    pub fn prepare(
+    pub(crate) fn prepare(
         self,
         app: &App,
         types: &Types<'_>,
@@ -163,7 +163,7 @@ pub(super) fn parse_line(line: &[u8]) -> Result<ParsedCommand, Problem> {
 }
 
 /// Parses a command of a bulk request or a bundle from its canonical JSON.
-pub fn parse_command(text: &str) -> Result<ParsedCommand, Problem> {
+pub(crate) fn parse_command(text: &str) -> Result<ParsedCommand, Problem> {
     // serde would also accept an array of the fields in order.
     if !text.starts_with('{') {
         return Err(Problem::invalid_request("the command is not a JSON object"));

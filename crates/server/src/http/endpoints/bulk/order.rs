@@ -9,7 +9,7 @@ const ROOTS_MAX: usize = 1 << 16;
 
 /// The lines that were submitted since the reader last waited.
 #[derive(Default)]
-pub struct Order {
+pub(super) struct Order {
     /// The entities of their transactions. If there are any, all lines are transactions.
     roots: HashSet<EntityKey>,
     has_others: bool,
@@ -18,7 +18,7 @@ pub struct Order {
 impl Order {
     /// Adds a line. Returns whether all earlier lines must complete first: between transactions and
     /// other commands, and before a second transaction of the same entity.
-    pub fn must_wait(
+    pub(super) fn must_wait(
         &mut self,
         entity_type: &EntityType,
         entity_id: &EntityId,

@@ -29,7 +29,7 @@ const READ_BYTES: usize = 64 * 1024;
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Passes rendered results to the response body.
-pub struct Outbox<'a> {
+pub(crate) struct Outbox<'a> {
     /// The response body.
     pub chunks: mpsc::Sender<Chunk>,
     /// The client's idle timer.
@@ -46,7 +46,7 @@ pub struct Outbox<'a> {
 impl Outbox<'_> {
     /// Ends when all results are sent. If the client stops reading, the body ends without
     /// [`Chunk::End`], so the client sees that it is truncated.
-    pub async fn run(self, texts: mpsc::Receiver<Bytes>) {
+    pub(crate) async fn run(self, texts: mpsc::Receiver<Bytes>) {
         if self.send_all(texts).await.is_ok() {
             let _ = self.chunks.send(Chunk::End).await;
         }

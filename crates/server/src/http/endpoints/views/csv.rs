@@ -12,13 +12,13 @@ use hyper::header::CONTENT_TYPE;
 use hyper::http::request::Parts;
 use quokka_core::json_text;
 use quokka_platform::access::Access;
-use quokka_views::definition::KEY;
-use quokka_views::rows::document::Document;
 use quokka_views::collection::documents::{self, IN_STATE};
-use quokka_views::offload::offload;
 use quokka_views::collection::paths::key_at;
-use quokka_views::sink::query::{Field, GroupQuery};
+use quokka_views::definition::KEY;
 use quokka_views::definition::value::Value;
+use quokka_views::offload::offload;
+use quokka_views::rows::merge::Document;
+use quokka_views::sink::query::{Field, GroupQuery};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

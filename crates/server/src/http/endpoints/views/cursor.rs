@@ -8,9 +8,9 @@
 use crate::http::protocol::Problem;
 use quokka_core::LogIdentity;
 use quokka_core::token::{open_cursor, seal_cursor};
+use quokka_views::definition::value::{Kind, Value};
 use quokka_views::query::fields::Fields;
 use quokka_views::sink::query::{Field, GroupField, GroupQuery, Ordering};
-use quokka_views::definition::value::{Kind, Value};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 

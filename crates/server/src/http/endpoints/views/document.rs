@@ -8,14 +8,14 @@ use crate::http::state::App;
 use quokka_core::feed_token::TypesCut;
 use quokka_core::json::write_string;
 use quokka_platform::access::Access;
-use quokka_views::rows::document::Document;
-use quokka_views::sink::{Sink, SinkError};
 use quokka_views::LiveView;
 use quokka_views::rows::change;
+use quokka_views::rows::merge::Document;
+use quokka_views::sink::{Sink, SinkError};
 use std::sync::Arc;
 
 /// `GET /v1/views/{view}/{key}`.
-pub async fn document(
+pub(super) async fn document(
     app: &App,
     access: &Access,
     name: &str,

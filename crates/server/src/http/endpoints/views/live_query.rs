@@ -2,13 +2,14 @@
 
 use super::document::{self, view_for_document};
 use super::page::{self, Page, queryable, too_many_queries};
-use super::parameters::{self, Parameters};
+use super::query_syntax;
+use super::query_syntax::Parameters;
 use super::row_filter::RowFilter;
 use super::wait::{find_view, naming};
 use crate::http::endpoints::documents;
 use crate::http::protocol::{Code, Problem};
 use crate::http::state::{
-    Account, QueryResult, Charge, Purpose, RequestCharge, Shared, Signature, Turn,
+    Account, Charge, Purpose, QueryResult, RequestCharge, Shared, Signature, Turn,
 };
 use bytes::Bytes;
 use quokka_core::EntityKey;
@@ -16,10 +17,10 @@ use quokka_engine::feed::EntityChanges;
 use quokka_platform::access::Access;
 use quokka_platform::metrics::count_live_query_run;
 use quokka_views::collection::documents::type_of;
-use quokka_views::offload::offload;
-use quokka_views::sink::query::{Field, Test};
-use quokka_views::sink::SinkError;
 use quokka_views::definition::value::Value;
+use quokka_views::offload::offload;
+use quokka_views::sink::SinkError;
+use quokka_views::sink::query::{Field, Test};
 use quokka_views::{LiveView, Reads};
 use sha2::{Digest, Sha256};
 use std::fmt::{self, Debug, Write};
@@ -111,7 +112,7 @@ fn followed(view: Arc<LiveView>, access: &Access, parameters: Parameters) -> Res
 
 impl LiveQuery {
     /// Validates a query or the read of a row, and waits for its `min`.
-    pub async fn of_view(
+    pub(super) async fn of_view(
         shared: &Arc<Shared>,
         (access, account): (&Access, &Arc<Account>),
         (name, key): (&str, Option<&str>),
@@ -127,7 +128,7 @@ impl LiveQuery {
         let own = RowFilter::of(access, name, &view.definition)?;
         let charge = |own: &RowFilter| account.charge(Purpose::Start, own.weight());
         let _restriction = own.as_ref().map(charge).transpose()?;
-        let (signature, page) = offload(parameters::weight(query), || {
+        let (signature, page) = offload(query_syntax::weight(query), || {
             let selected = parameters
                 .as_ref()
                 .map(|it| (&it.selection, it.fields.paths(), it.shows_count, it.limit, &it.cursor));
@@ -149,7 +150,7 @@ impl LiveQuery {
     }
 
     /// The caller must be allowed to read the entity.
-    pub fn of_document(
+    pub(super) fn of_document(
         shared: &Arc<Shared>,
         (access, account): (&Access, &Arc<Account>),
         entity: EntityKey,
@@ -168,7 +169,7 @@ impl LiveQuery {
 
     /// Returns the result as a server-sent event. Drop the charge once it is outdated, because the
     /// slow clients that still hold it then may belong to other requests.
-    pub async fn run(&self, purpose: Purpose) -> Result<(Bytes, RequestCharge), Problem> {
+    pub(super) async fn run(&self, purpose: Purpose) -> Result<(Bytes, RequestCharge), Problem> {
         count_live_query_run();
         let (app, mut charge) = (&self.shared.app, self.account.charge(purpose, 0)?);
         let mut text = match &self.subject {
@@ -205,7 +206,8 @@ impl LiveQuery {
         followed(view.clone(), &self.access, parameters)
     }
 
-    /// Switches to the current generation, and makes `notifications` report the changes from now on.
+    /// Switches to the current generation, and makes `notifications` report the changes from now
+    /// on.
     async fn renew(&mut self, notifications: &mut Option<Notifications>) -> Result<(), Problem> {
         let app = &self.shared.app;
         if let Subject::Query(view, _) | Subject::Row(view, _) = &mut self.subject {
@@ -227,9 +229,8 @@ impl LiveQuery {
             (none, Subject::Row(view, key)) => {
                 none.insert(rows(view, &[(Field::Key, Test::Equal(Value::Text(key.clone())))]))
             }
-            (none, Subject::Document(entity)) => {
-                none.insert(Notifications::Entity(EntityChanges::new(app.feed.tail().clone(), entity)))
-            }
+            (none, Subject::Document(entity)) => none
+                .insert(Notifications::Entity(EntityChanges::new(app.feed.tail().clone(), entity))),
         };
         match notifications {
             Notifications::Rows(rows) => rows.mark_unchanged(),
@@ -240,7 +241,11 @@ impl LiveQuery {
 
     /// Reruns the query when its result may have changed or a subscriber joins. Ends when no
     /// subscribers are left, or with its error after failing for [`FAILING_MAX`].
-    pub async fn rerun(mut self, responses: watch::Sender<Option<QueryResult>>, joined: Arc<Notify>) {
+    pub(super) async fn rerun(
+        mut self,
+        responses: watch::Sender<Option<QueryResult>>,
+        joined: Arc<Notify>,
+    ) {
         let (turns, mut notifications, mut failing_since) = (self.turn.clone(), None, None);
         let mut current = None;
         let (queried_at, problem) = loop {
@@ -268,7 +273,9 @@ impl LiveQuery {
             drop(turn);
             let (event, charge) = match queried {
                 Ok(result) => result,
-                Err(problem) if failing_since.get_or_insert(queried_at).elapsed() >= FAILING_MAX => {
+                Err(problem)
+                    if failing_since.get_or_insert(queried_at).elapsed() >= FAILING_MAX =>
+                {
                     break (queried_at, problem);
                 }
                 Err(_) => {

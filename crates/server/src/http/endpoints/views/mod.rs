@@ -5,7 +5,7 @@ mod cursor;
 mod document;
 mod live_query;
 mod page;
-mod parameters;
+mod query_syntax;
 mod read;
 mod render;
 mod row_filter;
@@ -14,6 +14,6 @@ mod wait;
 mod watch;
 
 pub use page::page_of;
-pub use read::{read_type, read_view};
-pub use wait::find_view;
-pub use watch::watch;
+pub(crate) use read::{read_type, read_view};
+pub(crate) use wait::find_view;
+pub(crate) use watch::watch;

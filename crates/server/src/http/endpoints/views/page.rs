@@ -1,7 +1,8 @@
 //! Prepares a caller's query on a view or a queryable type, and runs it for one page.
 
 use super::cursor::{Signature, cursor, of_documents, of_groups, read_cursor};
-use super::parameters::{self, Parameters};
+use super::query_syntax;
+use super::query_syntax::Parameters;
 use super::render;
 use super::row_filter::RowFilter;
 use super::wait::{Wait, find_view, naming};
@@ -9,15 +10,15 @@ use crate::http::protocol::{Code, Problem, request};
 use crate::http::state::App;
 use quokka_core::{EntityType, Json, LogIdentity};
 use quokka_platform::access::{Access, Right};
-use quokka_views::rows::document::Document;
-use quokka_views::query::fields::Fields;
-use quokka_views::offload::offload;
-use quokka_views::sink::query::Group;
-use quokka_views::query::scan::{self, Budget, ScanPage};
-use quokka_views::query::index_or_scan::Select;
-use quokka_views::definition::value::Value;
 use quokka_views::LiveView;
 use quokka_views::collection::documents;
+use quokka_views::definition::value::Value;
+use quokka_views::offload::offload;
+use quokka_views::query::fields::Fields;
+use quokka_views::query::index_or_scan::Select;
+use quokka_views::query::scan::{self, Budget, ScanPage};
+use quokka_views::rows::merge::Document;
+use quokka_views::sink::query::Group;
 use std::sync::Arc;
 
 /// Runs a query without a server. `schema` is the state schema, if the view is that of a type.
@@ -66,7 +67,8 @@ pub(super) async fn parse(
     let schema_of = |name: &str| {
         app.partitions.handlers().get(name).and_then(|it| it.description().schemas.state.clone())
     };
-    offload(parameters::weight(query), || Parameters::read(fields_of(view, schema_of), query)).await
+    offload(query_syntax::weight(query), || Parameters::read(fields_of(view, schema_of), query))
+        .await
 }
 
 /// Finds the view, parses the query, and waits until it would see the events up to `min`.
@@ -106,7 +108,7 @@ pub(super) enum Results {
 }
 
 impl Results {
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         match self {
             Results::Rows(found) => found.items.len(),
             Results::Groups(found) => found.items.len(),
@@ -114,7 +116,7 @@ impl Results {
     }
 
     /// The approximate size of its values in bytes.
-    pub fn weight(&self) -> usize {
+    pub(super) fn weight(&self) -> usize {
         match self {
             Results::Rows(found) => found.weight(),
             Results::Groups(found) => found.weight(),
@@ -122,7 +124,7 @@ impl Results {
     }
 
     /// Takes the position of the next page.
-    pub fn take_next(&mut self) -> Option<Vec<Value>> {
+    pub(super) fn take_next(&mut self) -> Option<Vec<Value>> {
         match self {
             Results::Rows(found) => found.next.take(),
             Results::Groups(found) => found.next.take(),
@@ -135,7 +137,7 @@ pub(super) fn too_many_queries() -> Problem {
 }
 
 impl Page {
-    pub fn new(
+    pub(super) fn new(
         view: Arc<LiveView>,
         access: &Access,
         parameters: Parameters,
@@ -167,12 +169,12 @@ impl Page {
     }
 
     /// The position that the parameter `cursor` stands for.
-    pub fn start(&self, log: &LogIdentity) -> Result<Option<Vec<Value>>, Problem> {
+    pub(super) fn start(&self, log: &LogIdentity) -> Result<Option<Vec<Value>>, Problem> {
         read_cursor(log, &self.signature(), self.cursor.as_deref())
     }
 
     /// Runs the query. On a server, the caller must hold a query slot or the turn of live queries.
-    pub async fn find(
+    pub(super) async fn find(
         &self,
         after: Option<Vec<Value>>,
         limit: usize,
@@ -186,21 +188,24 @@ impl Page {
     }
 
     /// Runs the query and returns the response as JSON.
-    pub async fn read(&self, app: &App) -> Result<String, Problem> {
-        let _slot =
-            app.views.query_slot(self.select.reads()).await.ok_or_else(too_many_queries)?;
+    pub(super) async fn read(&self, app: &App) -> Result<String, Problem> {
+        let _slot = app.views.query_slot(self.select.reads()).await.ok_or_else(too_many_queries)?;
         let results = self.first(&app.identity, &app.views.budget()).await?;
         Ok(self.render(&app.identity, results).await)
     }
 
     /// Like [`Page::find`], for the page that the parameters select.
-    pub async fn first(&self, log: &LogIdentity, budget: &Budget) -> Result<Results, Problem> {
+    pub(super) async fn first(
+        &self,
+        log: &LogIdentity,
+        budget: &Budget,
+    ) -> Result<Results, Problem> {
         let limit = self.limit.map_or_else(|| request::limit(None), Ok)?;
         self.find(self.start(log)?, limit, budget).await
     }
 
     /// Returns the response as JSON.
-    pub async fn render(&self, log: &LogIdentity, mut results: Results) -> String {
+    pub(super) async fn render(&self, log: &LogIdentity, mut results: Results) -> String {
         offload(results.weight(), || {
             let next = results.take_next().map(|position| cursor(log, self.signature(), position));
             match results {

@@ -1,7 +1,7 @@
 //! Routes a read of a view or a type, by its parameters and its `Accept` header.
 
 use super::page::{self, Page, how_to_query};
-use super::parameters::TOKEN;
+use super::query_syntax::TOKEN;
 use super::wait::unknown_view;
 use super::{csv, document, subscribe};
 use crate::http::endpoints::{documents, listing, unique};
@@ -15,7 +15,7 @@ use quokka_views::collection::documents::{type_of, view_of};
 use std::sync::Arc;
 
 /// `GET /v1/views/{view}` and `GET /v1/views/{view}/{key}`.
-pub async fn read_view(
+pub(crate) async fn read_view(
     shared: &Arc<Shared>,
     access: &Access,
     name: &str,
@@ -37,7 +37,7 @@ pub async fn read_view(
 }
 
 /// `GET /v1/entities/{type}`: the listing, a lookup by a unique value, or a query.
-pub async fn read_type(
+pub(crate) async fn read_type(
     shared: &Arc<Shared>,
     access: &Access,
     name: &str,

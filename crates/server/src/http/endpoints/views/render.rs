@@ -1,16 +1,16 @@
 //! Renders rows, documents and groups as JSON.
 
-use super::parameters::AGGREGATES;
+use super::query_syntax::AGGREGATES;
 use crate::http::endpoints::reads;
 use quokka_core::json::write_string;
 use quokka_core::{EntityId, EntityType};
 use quokka_views::LiveView;
-use quokka_views::rows::document::Document;
 use quokka_views::collection::documents::{self, IN_STATE, metadata};
-use quokka_views::sink::query::{Field, Aggregate, Group};
-use quokka_views::query::scan::ScanPage;
-use quokka_views::query::index_or_scan::Select;
 use quokka_views::definition::value::Value;
+use quokka_views::query::index_or_scan::Select;
+use quokka_views::query::scan::ScanPage;
+use quokka_views::rows::merge::Document;
+use quokka_views::sink::query::{Aggregate, Field, Group};
 use std::fmt::Write;
 
 /// The aggregate functions with their names, in the order of a response.

@@ -5,14 +5,14 @@
 //! that its list claims yield. The view of a type shows the entities that any of them may read.
 
 use crate::http::protocol::Problem;
-use quokka_platform::access::bound::Bound;
+use quokka_platform::access::entity_patterns::Bound;
 use quokka_platform::access::{Access, Reach, Right};
-use quokka_views::definition::{Definition, KEY};
-use quokka_views::rows::document::Document;
 use quokka_views::collection::documents;
-use quokka_views::sink::query::{Field, Test, after_prefix};
-use quokka_views::sink::Sink;
 use quokka_views::definition::value::{Kind, Value};
+use quokka_views::definition::{Definition, KEY};
+use quokka_views::rows::merge::Document;
+use quokka_views::sink::Sink;
+use quokka_views::sink::query::{Field, Test, after_prefix};
 use std::sync::Arc;
 
 /// The condition that every row visible to the caller satisfies.

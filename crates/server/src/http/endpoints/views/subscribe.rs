@@ -4,7 +4,7 @@
 //! as in any query, a slow client skips outdated results, and a client needs no token to reconnect.
 
 use super::live_query::LiveQuery;
-use super::parameters;
+use super::query_syntax;
 use crate::http::protocol::{EventStream, Gone, HEARTBEAT, HttpResult, Problem};
 use crate::http::state::{Account, Charge, Purpose, Shared};
 use crate::http::transport::{Client, Outgoing, Watch};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 
 /// A query, or a read of a row, with `Accept: text/event-stream`.
-pub async fn follow(
+pub(super) async fn follow(
     shared: &Arc<Shared>,
     access: &Access,
     name: &str,
@@ -53,14 +53,15 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    pub fn new(
+    pub(super) fn new(
         shared: &Shared,
         (access, account): (&Access, &Arc<Account>),
         path: &str,
         query: Option<&str>,
     ) -> Result<Admission, Problem> {
         let slots = (shared.caller_slot(access)?, shared.app.feed.place().map_err(Problem::feed)?);
-        let charge = account.charge(Purpose::Start, 2 * path.len() + parameters::weight(query))?;
+        let charge =
+            account.charge(Purpose::Start, 2 * path.len() + query_syntax::weight(query))?;
         Ok(Admission { slots: Box::new(slots), charge })
     }
 }
@@ -86,7 +87,10 @@ pub(super) async fn results(
         let (mut responses, mut sent, held) = state?;
         while responses.changed().await.is_ok() {
             let newest = responses.borrow_and_update().clone();
-            match newest.filter(|response| response.queried_at >= since).map(|response| response.event) {
+            match newest
+                .filter(|response| response.queried_at >= since)
+                .map(|response| response.event)
+            {
                 Some(Err(problem)) => return Some((Err(problem), None)),
                 Some(Ok(event)) => {
                     // Replace even an equal result, so that all subscribers share one copy.
@@ -121,7 +125,7 @@ pub(super) struct Subscriber {
 }
 
 impl Subscriber {
-    pub fn new(shared: &Arc<Shared>, access: &Access, parts: &Parts) -> Subscriber {
+    pub(super) fn new(shared: &Arc<Shared>, access: &Access, parts: &Parts) -> Subscriber {
         Subscriber {
             shared: shared.clone(),
             access: access.clone(),
@@ -130,7 +134,7 @@ impl Subscriber {
     }
 
     /// Sends events and heartbeats. An event has two parts, so that the second can be shared.
-    pub async fn send_all(
+    pub(super) async fn send_all(
         &self,
         client: &EventStream,
         events: impl Stream<Item = [Bytes; 2]>,

@@ -19,7 +19,11 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The maximum value of `wait`.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-pub async fn find_view(app: &App, access: &Access, name: &str) -> Result<Arc<LiveView>, Problem> {
+pub(crate) async fn find_view(
+    app: &App,
+    access: &Access,
+    name: &str,
+) -> Result<Arc<LiveView>, Problem> {
     if !app.views.live().contains_key(name) && app.views.has_code(name) {
         app.views.wait_for_view(name, WAIT).await;
     }

@@ -50,7 +50,7 @@ struct Request {
 
 /// Each event has the index of its query as its id. A query that fails ends with a problem, and
 /// does not affect the others.
-pub async fn watch(
+pub(crate) async fn watch(
     shared: &Arc<Shared>,
     access: &Access,
     parts: &Parts,

@@ -2,8 +2,10 @@
 
 use super::code::RETRY_SOON;
 use super::{Code, Problem};
-use quokka_core::batch::{HandlerFaultKind, SchemaError, Trace};
-use quokka_core::{CommandResponse, EntityType, Failure, IdError, Json, JsonError, LogIdentity, Version};
+use quokka_core::execute::{HandlerFaultKind, SchemaError, Trace};
+use quokka_core::{
+    CommandResponse, EntityType, Failure, IdError, Json, JsonError, LogIdentity, Version,
+};
 use quokka_engine::feed::FeedError;
 use quokka_engine::partition::{CommandError, Outage, Overload};
 use quokka_platform::access::Reason;
@@ -329,13 +331,13 @@ impl Problem {
 }
 
 /// The raw HTTP/1.1 response to a connection that exceeds the connection limit.
-pub fn too_many_connections() -> String {
+pub(crate) fn too_many_connections() -> String {
     Problem::overloaded("the server has reached its connection limit; retry later")
         .raw_response(None)
 }
 
 /// The raw HTTP/1.1 response to a plaintext request on a TLS port.
-pub fn tls_expected() -> String {
+pub(crate) fn tls_expected() -> String {
     Problem::new(Code::MalformedHttp, "this port requires TLS; use an https URL").raw_response(None)
 }
 

@@ -4,16 +4,16 @@ use hyper::StatusCode;
 use std::time::Duration;
 
 /// The status of a conditional read if the document has not changed.
-pub const NOT_MODIFIED: StatusCode = StatusCode::NOT_MODIFIED;
+pub(crate) const NOT_MODIFIED: StatusCode = StatusCode::NOT_MODIFIED;
 
 /// The status of a redirect to the canonical form of a path.
-pub const MOVED: StatusCode = StatusCode::TEMPORARY_REDIRECT;
+pub(crate) const MOVED: StatusCode = StatusCode::TEMPORARY_REDIRECT;
 
 /// The status of a CORS preflight response.
-pub const NO_CONTENT: StatusCode = StatusCode::NO_CONTENT;
+pub(crate) const NO_CONTENT: StatusCode = StatusCode::NO_CONTENT;
 
 /// The status of a failed readiness check.
-pub const NOT_READY: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
+pub(crate) const NOT_READY: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
 /// The default `Retry-After`.
 pub(super) const RETRY_SOON: Duration = Duration::from_secs(1);
 

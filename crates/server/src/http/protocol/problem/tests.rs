@@ -5,11 +5,11 @@ use crate::http::protocol::body::Body;
 use crate::http::protocol::request_id::RequestId;
 use hyper::Response;
 use hyper::header::HeaderMap;
-use quokka_core::batch::{HandlerFaultKind, SchemaError, Trace};
 use quokka_core::event::EventOutcome;
+use quokka_core::execute::{HandlerFaultKind, SchemaError, Trace};
 use quokka_core::{
-    CommandResponse, CommandId, CommandName, EntityId, EntityType, Failure, HandlerFault, Json, Partition,
-    Position, ShardId,
+    CommandId, CommandName, CommandResponse, EntityId, EntityType, Failure, HandlerFault, Json,
+    Partition, Position, ShardId,
 };
 use quokka_engine::partition::CommandError;
 use quokka_storage::store::StoreError;

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 /// Why an incomplete request head is abandoned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
+pub(super) enum Refusal {
     /// The header timeout has passed.
     Late,
     /// The node is shutting down.
@@ -16,7 +16,7 @@ pub enum Refusal {
 
 /// What a connection is doing. Times are milliseconds since it was opened.
 #[derive(Debug)]
-pub struct Activity {
+pub(super) struct Activity {
     opened: Instant,
     /// The number of requests in flight.
     in_flight: AtomicUsize,
@@ -34,7 +34,7 @@ pub struct Activity {
 
 impl Activity {
     /// The state of a newly opened connection.
-    pub fn new() -> Activity {
+    pub(super) fn new() -> Activity {
         Activity {
             opened: Instant::now(),
             in_flight: AtomicUsize::new(0),
@@ -47,62 +47,62 @@ impl Activity {
     }
 
     /// The milliseconds since the connection was opened.
-    pub fn now(&self) -> u64 {
+    pub(super) fn now(&self) -> u64 {
         self.opened.elapsed().as_millis() as u64
     }
 
     /// Records that a request finished or that the client consumed part of a response.
-    pub fn note_progress(&self) {
+    pub(super) fn note_progress(&self) {
         self.idle_since.store(self.now(), Ordering::Relaxed);
     }
 
     /// Whether requests are in flight.
-    pub fn is_busy(&self) -> bool {
+    pub(super) fn is_busy(&self) -> bool {
         self.in_flight.load(Ordering::Relaxed) > 0
     }
 
     /// Whether shutdown must wait for a response.
-    pub fn is_owing(&self) -> bool {
+    pub(super) fn is_owing(&self) -> bool {
         self.owed.load(Ordering::Relaxed) > 0
     }
 
     /// Whether the connection uses HTTP/2.
-    pub fn is_h2(&self) -> bool {
+    pub(super) fn is_h2(&self) -> bool {
         self.is_h2.load(Ordering::Relaxed)
     }
 
     /// Whether the head of an HTTP/1 request has begun and is not complete.
-    pub fn is_in_head(&self) -> bool {
+    pub(super) fn is_in_head(&self) -> bool {
         !self.is_busy() && self.head_begun().is_some()
     }
 
     /// When an incomplete HTTP/1 request head began. Call it only while no request is in flight. It
     /// is `None` for HTTP/2, whose frames are not only heads.
-    pub fn head_begun(&self) -> Option<Instant> {
+    pub(super) fn head_begun(&self) -> Option<Instant> {
         let since = self.head_since.load(Ordering::Relaxed).checked_sub(1)?;
         (!self.is_h2()).then(|| self.opened + Duration::from_millis(since))
     }
 
     /// Makes the socket fail the incomplete head on hyper's next read.
-    pub fn refuse_head(&self, refusal: Refusal) {
+    pub(super) fn refuse_head(&self, refusal: Refusal) {
         let _ = self.refusal.set(refusal);
     }
 
     /// The time of the last progress, or else the time at which the connection was opened.
-    pub fn last_progress(&self) -> Instant {
+    pub(super) fn last_progress(&self) -> Instant {
         self.opened + Duration::from_millis(self.idle_since.load(Ordering::Relaxed))
     }
 }
 
 /// Counts a request as in flight until it is dropped.
-pub struct InFlight {
+pub(super) struct InFlight {
     activity: Arc<Activity>,
     is_owed: bool,
 }
 
 impl InFlight {
     /// Starts counting a request whose head is complete.
-    pub fn new(activity: &Arc<Activity>) -> InFlight {
+    pub(super) fn new(activity: &Arc<Activity>) -> InFlight {
         activity.in_flight.fetch_add(1, Ordering::Relaxed);
         activity.owed.fetch_add(1, Ordering::Relaxed);
         activity.head_since.store(0, Ordering::Relaxed);
@@ -111,7 +111,7 @@ impl InFlight {
 
     /// Records that the response to a read has begun. Shutdown need not wait until the client has
     /// received it.
-    pub fn owes_no_more(&mut self) {
+    pub(super) fn owes_no_more(&mut self) {
         if std::mem::take(&mut self.is_owed) {
             self.activity.owed.fetch_sub(1, Ordering::Relaxed);
         }

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 const HANDSHAKE: u8 = 22;
 
 /// Performs the handshake and identifies the client. Returns `None` on failure or timeout.
-pub async fn begin(
+pub(super) async fn begin(
     tls: &Acceptor,
     stream: TcpStream,
     limits: Limits,
@@ -55,7 +55,7 @@ async fn greet(tls: &Acceptor, stream: TcpStream) -> io::Result<Option<(Stream, 
 }
 
 /// Sends the only response of a connection, and waits until the peer closes.
-pub async fn respond_and_close(mut stream: TcpStream, response: &str) -> io::Result<()> {
+pub(crate) async fn respond_and_close(mut stream: TcpStream, response: &str) -> io::Result<()> {
     stream.write_all(response.as_bytes()).await?;
     stream.shutdown().await?;
     let mut scratch = [0; 1024];

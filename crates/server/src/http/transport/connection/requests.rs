@@ -4,7 +4,7 @@
 use super::activity::{Activity, InFlight};
 use crate::http::policy::{ClientAddress, ClientCertificate};
 use crate::http::protocol::{Body, Problem, RequestId, request};
-use crate::http::transport::backpressure::{ResponseKind, Outgoing};
+use crate::http::transport::backpressure::{Outgoing, ResponseKind};
 use crate::http::transport::command_order::CommandTurns;
 use crate::http::transport::disconnect::Client;
 use crate::http::transport::incoming_body::IncomingBody;
@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio_util::sync::CancellationToken;
 
 /// What the requests of one connection share.
-pub struct Requests<'a, S> {
+pub(super) struct Requests<'a, S> {
     pub service: &'a S,
     pub header_bytes_max: usize,
     /// Cancelled when shutdown begins.
@@ -40,7 +40,7 @@ where
     F: Future<Output = Response<Body>> + Send + 'static,
 {
     /// Handles a request. Must be called in the order in which requests arrive.
-    pub fn respond(
+    pub(super) fn respond(
         &self,
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response<Body>, Infallible>> + Send + 'static + use<S, F> {

@@ -58,7 +58,7 @@ impl Preface {
 }
 
 /// A socket that records its activity, and waits for the peer when it is closed.
-pub struct Socket {
+pub(super) struct Socket {
     stream: Stream,
     activity: Arc<Activity>,
     client: Client,
@@ -82,7 +82,7 @@ struct Linger {
 
 impl Socket {
     /// Wraps a stream, and reports its events to `activity` and `client`.
-    pub fn new(stream: Stream, activity: &Arc<Activity>, client: &Client) -> Socket {
+    pub(super) fn new(stream: Stream, activity: &Arc<Activity>, client: &Client) -> Socket {
         Socket {
             stream,
             activity: activity.clone(),
@@ -292,7 +292,8 @@ fn refusal_in(bytes: &[u8]) -> Option<ParsedHead> {
     let at = from + memchr::memmem::rfind(&bytes[from..], b"HTTP/1.")?;
     let mut headers = [httparse::EMPTY_HEADER; 3];
     let mut response = httparse::Response::new(&mut headers);
-    let is_complete = response.parse(&bytes[at..]) == Ok(httparse::Status::Complete(bytes.len() - at));
+    let is_complete =
+        response.parse(&bytes[at..]) == Ok(httparse::Status::Complete(bytes.len() - at));
     let status =
         response.code.and_then(|code| StatusCode::from_u16(code).ok()).filter(|_| is_complete)?;
     let value = |name: &str| {

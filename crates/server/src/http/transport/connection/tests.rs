@@ -15,7 +15,7 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-pub fn options() -> Options {
+pub(super) fn options() -> Options {
     Options {
         node: "n1".into(),
         origins: Vec::new(),
@@ -40,7 +40,7 @@ pub fn options() -> Options {
     }
 }
 
-pub struct Running {
+pub(super) struct Running {
     pub address: SocketAddr,
     pub shutdown: oneshot::Sender<()>,
     pub ended: JoinHandle<()>,
@@ -53,7 +53,7 @@ pub struct Running {
 
 /// `/wait` waits for a permit, `/names` returns the names in the client's certificate, and every
 /// other path returns the length of the body.
-pub async fn start(options: Options) -> Running {
+pub(super) async fn start(options: Options) -> Running {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (shutdown, ended) = oneshot::channel();
@@ -101,13 +101,13 @@ impl Running {
     }
 }
 
-pub async fn send(stream: &mut (impl AsyncWriteExt + Unpin), text: &str) {
+pub(super) async fn send(stream: &mut (impl AsyncWriteExt + Unpin), text: &str) {
     stream.write_all(text.as_bytes()).await.unwrap();
     stream.flush().await.unwrap();
 }
 
 /// Reads until `text` has arrived.
-pub async fn read_until(stream: &mut (impl AsyncReadExt + Unpin), text: &str) -> String {
+pub(super) async fn read_until(stream: &mut (impl AsyncReadExt + Unpin), text: &str) -> String {
     let mut read = Vec::new();
     while !String::from_utf8_lossy(&read).contains(text) {
         let mut chunk = [0; 4096];
@@ -119,7 +119,7 @@ pub async fn read_until(stream: &mut (impl AsyncReadExt + Unpin), text: &str) ->
 }
 
 /// Reads to the end of the connection, however it ends.
-pub async fn read_to_end(stream: &mut (impl AsyncReadExt + Unpin)) -> String {
+pub(super) async fn read_to_end(stream: &mut (impl AsyncReadExt + Unpin)) -> String {
     let mut read = Vec::new();
     let mut chunk = [0; 4096];
     while let Ok(length @ 1..) = stream.read(&mut chunk).await {
@@ -128,7 +128,7 @@ pub async fn read_to_end(stream: &mut (impl AsyncReadExt + Unpin)) -> String {
     String::from_utf8(read).unwrap()
 }
 
-pub const GET: &str = "GET / HTTP/1.1\r\nhost: x\r\n\r\n";
+pub(super) const GET: &str = "GET / HTTP/1.1\r\nhost: x\r\n\r\n";
 
 #[tokio::test]
 async fn slow_heads_are_cut_and_others_are_served() {
@@ -271,7 +271,7 @@ async fn heads_beyond_the_limits_are_refused() {
 }
 
 /// Checks that the response is exactly one complete problem.
-pub fn check_problem(response: &str, status: u16, code: &str) {
+pub(super) fn check_problem(response: &str, status: u16, code: &str) {
     let (head, content) =
         response.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {response:?}"));
     assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{response}");
@@ -284,7 +284,11 @@ pub fn check_problem(response: &str, status: u16, code: &str) {
     }
     assert!(head.lines().any(|line| line.starts_with("date: ")), "{response}");
     let problem: serde_json::Value = serde_json::from_str(content).unwrap();
-    assert_eq!((&problem["code"], &problem["status"]), (&code.into(), &status.into()), "{response}");
+    assert_eq!(
+        (&problem["code"], &problem["status"]),
+        (&code.into(), &status.into()),
+        "{response}"
+    );
 }
 
 #[tokio::test]
@@ -356,7 +360,10 @@ async fn a_truncated_or_stalled_head_gets_a_problem() {
         send(&mut stream, request).await;
         stream.shutdown().await.unwrap();
         let response = read_to_end(&mut stream).await;
-        assert!(response.is_empty() == request.is_empty() && !response.contains(" 40"), "{response}");
+        assert!(
+            response.is_empty() == request.is_empty() && !response.contains(" 40"),
+            "{response}"
+        );
     }
     let server = start(options()).await;
     let mut half = server.connect().await;
@@ -410,7 +417,8 @@ async fn http2_works_with_prior_knowledge_and_times_out_when_idle() {
     let client = reqwest::Client::builder().http2_prior_knowledge().build().unwrap();
     let url = format!("http://{}/", server.address);
     let requests = (0..20).map(|length| client.post(&url).body("x".repeat(length)).send());
-    for (length, response) in futures_util::future::join_all(requests).await.into_iter().enumerate() {
+    for (length, response) in futures_util::future::join_all(requests).await.into_iter().enumerate()
+    {
         let response = response.unwrap();
         assert_eq!(response.version(), reqwest::Version::HTTP_2);
         assert_eq!(response.text().await.unwrap(), length.to_string());
@@ -470,11 +478,17 @@ async fn shutdown_drains_requests_and_closes_keep_alive_connections() {
     server.stop.cancelled().await;
     send(&mut kept, GET).await;
     let response = read_to_end(&mut kept).await;
-    assert!(response.contains("connection: close") && response.ends_with("\r\n\r\n0"), "{response}");
+    assert!(
+        response.contains("connection: close") && response.ends_with("\r\n\r\n0"),
+        "{response}"
+    );
     assert_eq!(read_to_end(&mut idle).await, "");
     server.permits.add_permits(1);
     let response = read_to_end(&mut busy).await;
-    assert!(response.contains("connection: close") && response.ends_with("\r\n\r\n0"), "{response}");
+    assert!(
+        response.contains("connection: close") && response.ends_with("\r\n\r\n0"),
+        "{response}"
+    );
     server.ended.await.unwrap();
     assert!(TcpStream::connect(server.address).await.is_err());
 }
@@ -492,7 +506,10 @@ async fn connections_in_the_backlog_at_shutdown_are_served() {
         serve(listener, &options(), service, CancellationToken::new(), async {}).await
     });
     let response = read_to_end(&mut stream).await;
-    assert!(response.contains("connection: close") && response.ends_with("\r\n\r\n0"), "{response}");
+    assert!(
+        response.contains("connection: close") && response.ends_with("\r\n\r\n0"),
+        "{response}"
+    );
     served.await.unwrap();
 }
 

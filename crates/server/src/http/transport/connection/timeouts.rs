@@ -13,7 +13,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
 /// What to do with a connection whose deadline has passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Act {
+pub(super) enum Act {
     /// Close it gracefully: immediately if it is idle, otherwise after its current requests.
     Close,
     /// Fail the incomplete head, and close the connection.
@@ -32,7 +32,7 @@ enum Ending {
 }
 
 /// The deadlines of one connection.
-pub struct Timeouts<'a> {
+pub(super) struct Timeouts<'a> {
     activity: &'a Activity,
     limits: Limits,
     stop: &'a CancellationToken,
@@ -45,7 +45,7 @@ pub struct Timeouts<'a> {
 
 impl<'a> Timeouts<'a> {
     /// Starts the timers of a new connection. `stop` is cancelled when shutdown begins.
-    pub fn new(
+    pub(super) fn new(
         activity: &'a Activity,
         limits: Limits,
         stop: &'a CancellationToken,
@@ -63,7 +63,7 @@ impl<'a> Timeouts<'a> {
 
     /// Ready when a deadline has passed. Poll it after every poll of the connection, which may have
     /// moved the deadline.
-    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Act> {
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Act> {
         if matches!(self.ending, Ending::No) && self.stopped.as_mut().poll(cx).is_ready() {
             let time = if self.activity.is_h2() { Duration::ZERO } else { self.limits.stop_linger };
             self.ending = Ending::Soon(Instant::now() + time);

@@ -81,7 +81,8 @@ async fn connection_limits_also_apply_over_tls() {
     let request =
         format!("POST / HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     let (mut reader, mut writer) = tokio::io::split(&mut stream);
-    let (response, _) = tokio::join!(read_to_end(&mut reader), writer.write_all(request.as_bytes()));
+    let (response, _) =
+        tokio::join!(read_to_end(&mut reader), writer.write_all(request.as_bytes()));
     assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
     // A client that half-closes gets its response, with or without a TLS `close_notify`.
     for sends_close_notify in [true, false] {
@@ -106,7 +107,10 @@ async fn clients_without_tls_are_not_served() {
     let mut plain = TcpStream::connect(server.address).await.unwrap();
     send(&mut plain, GET).await;
     let response = read_to_end(&mut plain).await;
-    assert!(response.starts_with("HTTP/1.1 400 ") && response.contains("requires TLS"), "{response}");
+    assert!(
+        response.starts_with("HTTP/1.1 400 ") && response.contains("requires TLS"),
+        "{response}"
+    );
     for beginning in ["", "\u{16}\u{3}\u{1}", "\u{16}\u{3}\u{1}\0\u{5}hello", "\0\0"] {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
         send(&mut stream, beginning).await;

@@ -7,9 +7,9 @@
 
 use super::{Failure, LockWait, NotConnected, Pool};
 use crate::store::error::{mysql_is_null, mysql_is_read_only};
+use crate::store::mysql::requirements::{INCARNATION, Responder};
 use crate::store::mysql::rows::Cells;
-use crate::store::mysql::server::{INCARNATION, Responder};
-use crate::store::pin::ServerPin;
+use crate::store::server_pin::ServerPin;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
@@ -32,7 +32,7 @@ struct State {
 }
 
 impl Tracker {
-    pub fn new() -> Tracker {
+    pub(super) fn new() -> Tracker {
         let since = ServerPin::now();
         let state = State { id: None, since, changes: 0, reconnected_at: None, was_split: false };
         Tracker(Mutex::new(state))

@@ -37,7 +37,9 @@ pub(in crate::store::mysql) async fn open(
             open::check_server(&pool).await?;
             open::warn_of_risks(&pool);
             open::create_tables(&pool).await?;
-            open::create_table(&pool, FENCE_TABLE, "quokka_editions").await.map_err(open::unavailable)
+            open::create_table(&pool, FENCE_TABLE, "quokka_editions")
+                .await
+                .map_err(open::unavailable)
         };
         try_join_all(names.iter().map(|name| prepare(gateway.of_shard(name)))).await?;
     }

@@ -28,29 +28,29 @@ pub(super) struct Layout {
 
 impl Layout {
     /// The database shard with the auxiliary tables.
-    pub fn first(&self) -> &MysqlStore {
+    pub(super) fn first(&self) -> &MysqlStore {
         &self.stores[0]
     }
 
     /// The index of the database shard that holds `shard`, or 0 if `shard` is out of range.
-    pub fn index_of(&self, shard: ShardId) -> usize {
+    pub(super) fn index_of(&self, shard: ShardId) -> usize {
         self.store_indexes.get(usize::from(shard.0)).copied().unwrap_or(0)
     }
 
-    pub fn index_of_entity(&self, id: &EntityId) -> usize {
+    pub(super) fn index_of_entity(&self, id: &EntityId) -> usize {
         self.index_of(self.count.shard_of(id))
     }
 
-    pub fn of(&self, shard: ShardId) -> &MysqlStore {
+    pub(super) fn of(&self, shard: ShardId) -> &MysqlStore {
         &self.stores[self.index_of(shard)]
     }
 
-    pub fn of_entity(&self, id: &EntityId) -> &MysqlStore {
+    pub(super) fn of_entity(&self, id: &EntityId) -> &MysqlStore {
         &self.stores[self.index_of_entity(id)]
     }
 
     /// The quokka shards held by the database shard with this index.
-    pub fn held_by(&self, index: usize) -> impl Iterator<Item = ShardId> {
+    pub(super) fn held_by(&self, index: usize) -> impl Iterator<Item = ShardId> {
         (0..self.count.get()).map(ShardId).filter(move |shard| self.index_of(*shard) == index)
     }
 }
@@ -78,7 +78,7 @@ pub(super) struct Shards {
 }
 
 impl Shards {
-    pub fn new(
+    pub(super) fn new(
         gateway: Pool,
         names: Vec<DatabaseShard>,
         identity: LogIdentity,
@@ -91,12 +91,12 @@ impl Shards {
         Shards { gateway, identity, count, layout, polled_at: Mutex::new(Instant::now()) }
     }
 
-    pub fn now(&self) -> Arc<Layout> {
+    pub(super) fn now(&self) -> Arc<Layout> {
         self.layout.borrow().clone()
     }
 
     /// Polls the layout. Never returns.
-    pub async fn watch(&self) {
+    pub(super) async fn watch(&self) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             self.refresh().await;
@@ -130,7 +130,7 @@ impl Shards {
 
     /// Runs `work` on a layout. Cancels it and returns `None` if the layout changes, because vtgate
     /// may hold statements for a former shard indefinitely.
-    pub async fn on<T, E>(
+    pub(super) async fn on<T, E>(
         &self,
         layout: &Arc<Layout>,
         work: impl Future<Output = Result<T, E>>,
@@ -148,7 +148,7 @@ impl Shards {
     }
 
     /// Runs idempotent `work`, and retries it if a layout change may have caused its failure.
-    pub async fn repeating<T, F: Future<Output = Result<T, StoreError>>>(
+    pub(super) async fn repeating<T, F: Future<Output = Result<T, StoreError>>>(
         &self,
         work: impl Fn(Arc<Layout>) -> F,
     ) -> Result<T, StoreError> {
@@ -170,7 +170,12 @@ fn layout(
 ) -> Arc<Layout> {
     let index = |shard| names.iter().position(|name| name.holds(ShardId(shard))).unwrap_or(0);
     let indexes = (0..count.get()).map(index).collect();
-    Arc::new(Layout { stores: names.iter().map(open).collect(), names, store_indexes: indexes, count })
+    Arc::new(Layout {
+        stores: names.iter().map(open).collect(),
+        names,
+        store_indexes: indexes,
+        count,
+    })
 }
 
 /// The shards that serve the keyspace. There is at least one.

@@ -14,8 +14,8 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use quokka_core::tasks::Firing;
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, EventPosition, ShardCount, ShardId,
-    StoredEvent, Version,
+    CommandId, EntityId, EntityType, Event, EventPosition, LogIdentity, Partition, ShardCount,
+    ShardId, StoredEvent, Version,
 };
 use quokka_platform::jobs::Job;
 use std::ops::RangeInclusive;
@@ -40,12 +40,7 @@ impl VitessStore {
         let shards = Arc::new(shards);
         let watching =
             Job::DatabaseShards.spawn(shards.clone(), |shards| async move { shards.watch().await });
-        VitessStore {
-            shards,
-            copied_fence: Mutex::default(),
-            changes_nothing,
-            _watching: watching,
-        }
+        VitessStore { shards, copied_fence: Mutex::default(), changes_nothing, _watching: watching }
     }
 
     /// Queries the database shard of each item, and returns the results in the order of the items.
@@ -70,8 +65,9 @@ impl VitessStore {
             for (index, members) in groups {
                 let own = members.iter().map(|at| items[*at].clone()).collect();
                 let responses = request(layout.stores[index].clone(), own);
-                requested
-                    .push(async move { responses.await.map(|found| members.into_iter().zip(found)) });
+                requested.push(async move {
+                    responses.await.map(|found| members.into_iter().zip(found))
+                });
             }
             let mut results = stream::iter(requested).buffer_unordered(AT_ONCE);
             let (mut responses, mut bytes) = (Vec::with_capacity(items.len()), 0);
@@ -344,8 +340,9 @@ impl EventStore for VitessStore {
     }
 
     async fn raise_restored(&self, expected: u64, next: u64) -> Result<u64, StoreError> {
-        let raise =
-            |layout: Arc<Layout>| async move { layout.first().raise_restored(expected, next).await };
+        let raise = |layout: Arc<Layout>| async move {
+            layout.first().raise_restored(expected, next).await
+        };
         self.shards.repeating(raise).await
     }
 

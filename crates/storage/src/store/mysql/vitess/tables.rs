@@ -114,7 +114,8 @@ impl SqlStore for VitessStore {
     ) -> Result<u64, StoreError> {
         let (layout, statements) =
             (self.shards.now(), statements.into_iter().map(with_limit).collect());
-        self.once(&layout, layout.stores[store_index(&layout, whereabouts)].execute(statements)).await
+        self.once(&layout, layout.stores[store_index(&layout, whereabouts)].execute(statements))
+            .await
     }
 
     async fn select_at(

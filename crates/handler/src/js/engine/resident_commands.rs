@@ -7,8 +7,8 @@
 //! whether the state was resident.
 
 use super::session::{Document, HandlerResult, Limits, Session, Stop, check};
-use quokka_core::batch::{Call, Decision, HandlerFaultKind};
 use quokka_core::event::ROW_OVERHEAD;
+use quokka_core::execute::{Call, Decision, HandlerFaultKind};
 
 use crate::integers::Integers;
 use crate::js::language::exports::Command;
@@ -25,7 +25,7 @@ const READS_PER_BYTE: f64 = 1.0 / 40.0;
 
 /// Claims the resident states that the batch refers to. Returns false if one is missing, in which
 /// case nothing has run.
-pub fn begin_batch(module: &Module, keep: &Keep, work: &mut Work) -> bool {
+pub(super) fn begin_batch(module: &Module, keep: &Keep, work: &mut Work) -> bool {
     let named = if let Keep::Large(named) = keep { named.as_slice() } else { &[] };
     let mut residents = module.residents();
     for name in named.iter().filter(|name| name.before.is_some()) {
@@ -56,7 +56,7 @@ pub fn begin_batch(module: &Module, keep: &Keep, work: &mut Work) -> bool {
 }
 
 /// Assigns the names by which the server will refer to the resident states.
-pub fn end_batch(module: &Module, keep: &Keep, limits: Limits, work: &Work) {
+pub(super) fn end_batch(module: &Module, keep: &Keep, limits: Limits, work: &Work) {
     let mut residents = module.residents();
     if let Keep::Large(named) = keep {
         for name in named {
@@ -284,7 +284,8 @@ impl<'js> Session<'_, 'js> {
     }
 
     /// Applies the changes to the resident state, unless the event would be too large. Returns
-    /// `None` if the state alone is too large. `overhead` is the size of the response and the tasks.
+    /// `None` if the state alone is too large. `overhead` is the size of the response and the
+    /// tasks.
     fn commit(
         &mut self,
         call: Call<'_>,

@@ -11,31 +11,31 @@ use quokka_core::EntityType;
 use quokka_engine::hooks;
 use quokka_handler::HandlerSet;
 use quokka_platform::hooks::Hooks;
-use quokka_views::{Definition, Module};
 use quokka_views::code::generated;
+use quokka_views::{Definition, Module};
 
 /// Something that an operator should know about new code.
 #[derive(Debug)]
-pub struct Finding {
+pub(super) struct Finding {
     /// The check that refuses a deploy because of it. Without one, it is always a warning.
     pub check: Option<Override>,
     pub message: String,
 }
 
 impl Finding {
-    pub fn warning(message: String) -> Finding {
+    pub(super) fn warning(message: String) -> Finding {
         Finding { check: None, message }
     }
 }
 
 /// The code that new code replaces.
-pub struct Served<'s> {
+pub(super) struct Served<'s> {
     pub handlers: &'s HandlerSet,
     pub views: Vec<(&'s EntityType, &'s Definition)>,
 }
 
 /// Runs all checks. A node that starts has no `served` code.
-pub fn find(
+pub(super) fn find(
     handlers: &HandlerSet,
     views: &[Module],
     hooks: &Hooks,
@@ -51,7 +51,7 @@ pub fn find(
 }
 
 /// The warnings that loading the code has found, and logged.
-pub fn lints(code: &Code) -> impl Iterator<Item = String> {
+pub(super) fn lints(code: &Code) -> impl Iterator<Item = String> {
     let of_types = code.handlers.values().flat_map(|one| one.warnings());
     of_types.chain(code.views.iter().flat_map(|view| &view.warnings)).cloned()
 }
@@ -90,7 +90,7 @@ fn of_hooks(all: &Hooks, handlers: &HandlerSet, served: Option<&HandlerSet>) -> 
 }
 
 /// Returns the warnings, or else the reasons to refuse a deploy or a rollback.
-pub fn judge(
+pub(super) fn judge(
     mut findings: Vec<Finding>,
     allowed: &[Override],
     is_rollback: bool,
@@ -108,19 +108,19 @@ pub fn judge(
     if refusals.is_empty() { Ok(messages(findings)) } else { Err(refusals) }
 }
 
-pub fn messages(findings: Vec<Finding>) -> Vec<String> {
+pub(super) fn messages(findings: Vec<Finding>) -> Vec<String> {
     findings.into_iter().map(|finding| finding.message).collect()
 }
 
 /// Logs and returns findings about code that is now served.
-pub fn report(findings: Vec<Finding>) -> Vec<String> {
+pub(super) fn report(findings: Vec<Finding>) -> Vec<String> {
     let warnings = messages(findings);
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     warnings
 }
 
 /// Logs the findings about the code that a node starts with.
-pub fn report_at_startup(handlers: &HandlerSet, views: &[Module], hooks: &Hooks) {
+pub(crate) fn report_at_startup(handlers: &HandlerSet, views: &[Module], hooks: &Hooks) {
     report(find(handlers, views, hooks, None));
 }
 

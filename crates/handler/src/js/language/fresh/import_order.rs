@@ -1,14 +1,15 @@
 //! Rewrites a module and its imports, in dependency order, into functions that re-evaluate them.
 
-use super::clean::{self, Kind};
 use super::rewrite::{Form, Origin, Parsed, parse};
+use super::stateless;
+use super::stateless::Kind;
 use crate::js::language::built_in::BuiltIn;
 use crate::js::language::sources::resolve;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The functions for a module and all its imports.
 #[derive(Debug)]
-pub struct Forms {
+pub(crate) struct Forms {
     /// One function per file, after those of its imports. Imports refer to indexes in this list.
     /// The function of a built-in module has no text.
     pub list: Vec<(String, Form)>,
@@ -20,7 +21,7 @@ pub struct Forms {
 impl Forms {
     /// Rewrites a module and its imports. `names` has the exports of each file, as reported by the
     /// engine.
-    pub fn make(
+    pub(crate) fn make(
         files: &BTreeMap<String, String>,
         file: &str,
         names: &BTreeMap<String, BTreeSet<String>>,
@@ -34,7 +35,7 @@ impl Forms {
 
     /// How many characters the rewrite inserts before the first line of a file, or 0 if commands
     /// run on the original.
-    pub fn shift(&self, file: &str) -> u32 {
+    pub(crate) fn shift(&self, file: &str) -> u32 {
         let mut forms = self.list.iter().filter(|_| self.may_keep.is_some());
         forms.find(|(name, _)| name == file).map_or(0, |(_, form)| form.shift)
     }
@@ -141,7 +142,7 @@ impl Rewriter<'_> {
         };
         let namespaces = parsed.namespaces.iter();
         let namespaces = namespaces.map(|(number, local)| (local.clone(), all(*number)));
-        let known = clean::check(source, names.chain(namespaces).collect())?;
+        let known = stateless::check(source, names.chain(namespaces).collect())?;
         let kinds = parsed.exports.iter().map(|(name, origin)| {
             let kind = match origin {
                 Origin::Local(local) => known.get(local).copied().unwrap_or(Kind::Other),

@@ -25,7 +25,7 @@ type Hash = [u8; 32];
 
 /// The hashes of the events from the start of a block up to `last`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Block {
+pub(super) struct Block {
     pub last: u64,
     pub root: String,
     /// A hash of the metadata that survives erasure.
@@ -37,14 +37,14 @@ pub struct Block {
 }
 
 impl Block {
-    pub fn ids(&self) -> Range<u64> {
+    pub(super) fn ids(&self) -> Range<u64> {
         self.last.saturating_sub(1) / EVENTS * EVENTS + 1..self.last.saturating_add(1)
     }
 }
 
 /// Hashes a stream of events, and compares the result with saved hashes.
 #[derive(Clone)]
-pub struct Blocks {
+pub(super) struct Blocks {
     partition: Partition,
     log: LogIdentity,
     /// The leaves of the current, incomplete block.
@@ -61,7 +61,7 @@ pub struct Blocks {
 }
 
 impl Blocks {
-    pub fn new(partition: Partition, log: LogIdentity, earlier: VecDeque<Block>) -> Blocks {
+    pub(super) fn new(partition: Partition, log: LogIdentity, earlier: VecDeque<Block>) -> Blocks {
         let (leaves, locations, changed, made) = Default::default();
         Blocks {
             partition,
@@ -78,7 +78,11 @@ impl Blocks {
     }
 
     /// Adds the next event, with its full state.
-    pub fn add(&mut self, StoredEvent { event, committed_at }: &StoredEvent, state: Option<Json>) {
+    pub(super) fn add(
+        &mut self,
+        StoredEvent { event, committed_at }: &StoredEvent,
+        state: Option<Json>,
+    ) {
         let Event { event_id, entity_id, version, handled_at, .. } = event;
         self.compare_below(*event_id);
         if *event_id > self.last.next_multiple_of(EVENTS) {
@@ -101,7 +105,7 @@ impl Blocks {
     }
 
     /// Completes the last block.
-    pub fn finish(&mut self) {
+    pub(super) fn finish(&mut self) {
         self.compare_below(self.last + 1);
         self.end_block();
     }

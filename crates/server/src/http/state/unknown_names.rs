@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Shared {
     /// Whether a request that has this problem may succeed under newer code.
-    pub fn depends_on_code(problem: &Problem) -> bool {
+    pub(crate) fn depends_on_code(problem: &Problem) -> bool {
         matches!(
             problem.code(),
             Code::UnknownEntityType | Code::EntityTypeRetired | Code::UnknownView
@@ -29,7 +29,7 @@ impl Shared {
     }
 
     /// Waits until this node serves the release that was active at `since`, or a later one.
-    pub async fn confirm_code(&self, since: Instant) -> Result<(), Problem> {
+    pub(crate) async fn confirm_code(&self, since: Instant) -> Result<(), Problem> {
         let (partitions, views) = (&self.app.partitions, &self.app.views);
         let is_served = || {
             let active = partitions.log().catalog().release.id;
@@ -50,7 +50,7 @@ impl Shared {
 
     /// Resolves the types and entities of a request that had arrived at `since`. If one is unknown
     /// or its id is too long, `find` runs again, with the active release and the stored entities.
-    pub async fn resolve<T>(
+    pub(crate) async fn resolve<T>(
         &self,
         access: &Access,
         since: Instant,
@@ -60,7 +60,7 @@ impl Shared {
     }
 
     /// Like [`Shared::resolve`], if `find` parses a body of this size.
-    pub async fn resolve_in_body<T>(
+    pub(crate) async fn resolve_in_body<T>(
         &self,
         access: &Access,
         since: Instant,

@@ -4,9 +4,9 @@
 //! documents that seem to share a value may have been read at different times, so they are
 //! rechecked in every round. The last round runs while writes are blocked, and is exact.
 
+use super::dry_run::assign_values;
 use super::error::{RulesError, refuse_misfits};
 use super::stored::{PAGE, Stored, run};
-use super::trial::assign_values;
 use quokka_core::unique::{Claims, UniqueIndex};
 use quokka_core::{EntityId, Partition, SystemCommand};
 use quokka_handler::Handlers;
@@ -35,7 +35,7 @@ pub(super) struct Building<'b> {
 }
 
 impl<'b> Building<'b> {
-    pub async fn begin(
+    pub(super) async fn begin(
         stored: Stored<'b>,
         handlers: &'b dyn Handlers,
         revision: u64,
@@ -54,7 +54,7 @@ impl<'b> Building<'b> {
     }
 
     /// Indexes all documents.
-    pub async fn fill(&mut self) -> Result<(), RulesError> {
+    pub(super) async fn fill(&mut self) -> Result<(), RulesError> {
         tracing::info!(
             entity_type = %self.index.entity_type,
             "indexing the unique values of all documents"
@@ -69,7 +69,7 @@ impl<'b> Building<'b> {
     }
 
     /// Catches up with concurrent writes as far as possible.
-    pub async fn catch_up(&mut self) -> Result<(), RulesError> {
+    pub(super) async fn catch_up(&mut self) -> Result<(), RulesError> {
         for _ in 0..ROUNDS_MAX {
             let before = self.doubtful.clone();
             let count = self.round().await?;
@@ -84,7 +84,7 @@ impl<'b> Building<'b> {
     }
 
     /// The last round.
-    pub async fn finish(&mut self) -> Result<(), RulesError> {
+    pub(super) async fn finish(&mut self) -> Result<(), RulesError> {
         self.round().await?;
         refuse_misfits(&self.index.entity_type, &self.doubtful)?;
         let is_complete = self.stored.log.is_durable_since(self.read_start).await?;

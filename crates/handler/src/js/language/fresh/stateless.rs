@@ -52,7 +52,7 @@ const READING: [&str; 3] = ["includes", "indexOf", "test"];
 
 /// What a name refers to, which determines what a function may do with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(super) enum Kind {
     /// A primitive, a frozen built-in, or a value that the function creates itself. Any use is
     /// allowed.
     Free,
@@ -67,7 +67,7 @@ pub enum Kind {
 
 /// Returns the kind of each module-level name, or the reason why the module may keep state.
 /// `imported` has the kinds of the imported names.
-pub fn check(
+pub(super) fn check(
     source: &str,
     imported: BTreeMap<String, Kind>,
 ) -> Result<BTreeMap<String, Kind>, String> {

@@ -30,20 +30,6 @@ pub fn reach(handlers: &HandlerSet, entity_type: &EntityType, command: &CommandN
     all
 }
 
-/// The types whose entities the transactions of a type can change, in addition to their roots.
-#[deprecated = "a recorded transaction may have run under other code"]
-pub fn written_by(handlers: &HandlerSet, entity_type: &EntityType) -> Vec<EntityType> {
-    let commands = handlers.get(entity_type).into_iter().flat_map(|code| code.commands().keys());
-    let callees = commands.flat_map(|command| reach(handlers, entity_type, command).commands);
-    let writes = |(name, command): &(EntityType, CommandName)| {
-        handlers.get(name).is_some_and(|code| !code.description().reads.contains(command))
-    };
-    let mut types: Vec<EntityType> = callees.filter(writes).map(|(name, _)| name).collect();
-    types.sort();
-    types.dedup();
-    types
-}
-
 /// Finds unknown targets, cycles, and read-only commands that use commands that write.
 pub fn check(handlers: &HandlerSet) -> Vec<InvalidUses> {
     let mut found = Vec::new();

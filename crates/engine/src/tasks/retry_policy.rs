@@ -149,7 +149,8 @@ mod tests {
 
     #[test]
     fn a_body_is_passed_as_json_or_else_as_a_string() {
-        let request = |body| after_response(&Reply { status: 200, retry_after: None, body }, None, 2);
+        let request =
+            |body| after_response(&Reply { status: 200, retry_after: None, body }, None, 2);
         let deep = format!("{}{}", "[".repeat(100), "]".repeat(100));
         for (sent, got) in [
             (&br#" {"id": 9007199254740993}"#[..], r#"{"id":9007199254740993}"#),

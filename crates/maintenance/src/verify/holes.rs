@@ -5,8 +5,8 @@
 //! consumers skip it. A missing version gets a missing event id between its neighbours. Each
 //! remaining event id is assigned to a synthetic entity, which a rejection does not create.
 
+use super::events::{Gap, Hole, numbered};
 use super::ledger::LOST;
-use super::walk::{Gap, Hole, numbered};
 use quokka_core::{
     CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Json, Needs, Partition,
     ShardCount, StoredEvent, Version,
@@ -155,7 +155,7 @@ fn lost(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::walk::{Scanned, Walk};
+    use crate::verify::events::{Scanned, Walk};
     use quokka_core::StatePatch;
     use quokka_storage::store::conformance::{event, partition};
     use rand::{RngExt, SeedableRng};

@@ -2,8 +2,8 @@
 //!
 //! Consequences of a fault that was already reported are not reported again.
 
-use super::blocks::Blocks;
 use super::bundles::Bundles;
+use super::hashes::Blocks;
 use super::ledger::{LOST, Ledger};
 use super::state::{State, patched};
 use quokka_core::{EntityId, Event, Json, Partition, ShardCount, StoredEvent, Version};
@@ -19,21 +19,21 @@ const ROW_MISSING: &str =
 
 /// Where an event was read.
 #[derive(Clone, Copy)]
-pub enum Scanned<'e> {
+pub(super) enum Scanned<'e> {
     InTable,
     /// In an archive file, with the event's row if the table still has it.
     InFile(Option<&'e StoredEvent>),
 }
 
 /// Event ids that are missing.
-pub struct Hole {
+pub(super) struct Hole {
     pub ids: Range<u64>,
     /// The commit time of the next event.
     pub committed_at: i64,
 }
 
 /// Missing versions of an entity. The range is empty if the gap follows a placeholder event.
-pub struct Gap {
+pub(super) struct Gap {
     pub entity_id: EntityId,
     pub versions: Range<Version>,
     /// The event ids between the entity's events on both sides.
@@ -66,7 +66,7 @@ struct EntityProgress {
     gap: Option<usize>,
 }
 
-pub struct Walk {
+pub(super) struct Walk {
     pub partition: Partition,
     shards: ShardCount,
     /// The last event id checked.
@@ -96,7 +96,7 @@ pub struct Walk {
 }
 
 /// `event 3`, or `events 3 to 5`.
-pub fn numbered(what: &str, numbers: &Range<u64>) -> String {
+pub(super) fn numbered(what: &str, numbers: &Range<u64>) -> String {
     match (numbers.start, numbers.end - 1) {
         (first, last) if first == last => format!("{what} {first}"),
         (first, last) => format!("{what}s {first} to {last}"),
@@ -104,7 +104,7 @@ pub fn numbered(what: &str, numbers: &Range<u64>) -> String {
 }
 
 impl Walk {
-    pub fn new(partition: Partition, shards: ShardCount, blocks: Option<Blocks>) -> Walk {
+    pub(super) fn new(partition: Partition, shards: ShardCount, blocks: Option<Blocks>) -> Walk {
         let (faults, doubts, bundles, holes, gaps, entities, commands, hashers) =
             Default::default();
         Walk {
@@ -129,13 +129,13 @@ impl Walk {
     }
 
     /// Reports a fault in a range of events.
-    pub fn fault(&mut self, ids: Range<u64>, what: impl Display) {
+    pub(super) fn fault(&mut self, ids: Range<u64>, what: impl Display) {
         let line = format!("{} {}: {what}", self.partition, numbered("event", &ids));
         self.faults.push((ids.start, line));
     }
 
     /// Reports a fault in a version of an entity.
-    pub fn fault_of(
+    pub(super) fn fault_of(
         &mut self,
         (event_id, entity_id, version): (u64, &EntityId, Version),
         what: impl Display,
@@ -165,14 +165,14 @@ impl Walk {
     }
 
     /// Reports and skips unreadable events.
-    pub fn skip(&mut self, ids: Range<u64>, why: impl Display) {
+    pub(super) fn skip(&mut self, ids: Range<u64>, why: impl Display) {
         self.go_to(ids.start, 0);
         (self.at, self.unread, self.has_other_damage) = (ids.end - 1, ids.end - 1, true);
         self.fault(ids, why);
     }
 
     /// Checks the next existing event.
-    pub fn pass(&mut self, stored: &StoredEvent, found: Scanned<'_>) {
+    pub(super) fn pass(&mut self, stored: &StoredEvent, found: Scanned<'_>) {
         let event = &stored.event;
         self.go_to(event.event_id, stored.committed_at);
         self.events += 1;
@@ -267,7 +267,12 @@ impl Walk {
         true
     }
 
-    fn begin_gap(&mut self, event: &Event, versions: Range<Version>, progress: &mut EntityProgress) {
+    fn begin_gap(
+        &mut self,
+        event: &Event,
+        versions: Range<Version>,
+        progress: &mut EntityProgress,
+    ) {
         progress.gap = Some(self.gaps.len());
         self.gaps.push(Gap {
             entity_id: event.entity_id.clone(),
@@ -337,13 +342,17 @@ impl Walk {
 
     /// Reports the versions that are still missing. Returns the last event of each entity whose
     /// newest version was found only in a file.
-    pub fn finish(&mut self) -> Vec<(u64, EntityId, Version)> {
+    pub(super) fn finish(&mut self) -> Vec<(u64, EntityId, Version)> {
         let mut filed = Vec::new();
         for (id, progress) in std::mem::take(&mut self.entities) {
             if let Some(gap) = progress.gap {
                 self.gaps[gap].is_newest_guessed = true;
             }
-            filed.extend((!progress.is_in_table).then_some((progress.event_id, id, progress.version)));
+            filed.extend((!progress.is_in_table).then_some((
+                progress.event_id,
+                id,
+                progress.version,
+            )));
         }
         let mut gaps = std::mem::take(&mut self.gaps);
         gaps.retain(|gap| !gap.versions.is_empty() || !gap.unfit.is_empty());

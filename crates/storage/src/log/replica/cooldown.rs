@@ -99,8 +99,8 @@ impl Replica {
             && now.erased >= *self.primary.0.memory.erased.borrow()
     }
 
-    /// Runs `read` on the replica if it has the events at `positions`. Also returns the replica's log
-    /// state from before the read. Returns `None` if the caller must read from the primary.
+    /// Runs `read` on the replica if it has the events at `positions`. Also returns the replica's
+    /// log state from before the read. Returns `None` if the caller must read from the primary.
     pub(super) async fn query<T, F: Future<Output = Result<T, StoreError>>>(
         &self,
         positions: &[(Partition, u64)],

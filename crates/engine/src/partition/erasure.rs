@@ -2,7 +2,7 @@
 
 use super::partitions::Partitions;
 use quokka_core::unique::Claims;
-use quokka_core::{EntityKey, Event, Guards, Head, Needs, EventPosition};
+use quokka_core::{EntityKey, Event, EventPosition, Guards, Head, Needs};
 use quokka_storage::store::{AppendError, StoreError};
 use std::time::Duration;
 use tokio::time::sleep;

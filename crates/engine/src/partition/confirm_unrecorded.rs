@@ -39,7 +39,7 @@ pub(super) struct Basis<'r, H> {
 impl Shared {
     /// Returns the numbers of the entities that have changed, and evicts them from the cache.
     /// Results that read none of them may be sent. Returns `None` if no result may be sent.
-    pub async fn confirm_refusals<H: RunHandlers>(
+    pub(super) async fn confirm_refusals<H: RunHandlers>(
         &self,
         basis: &Basis<'_, H>,
     ) -> Result<Option<BTreeSet<usize>>, StoreError> {

@@ -1,6 +1,6 @@
 //! Builds the URL of a call from the configuration and the handler's options.
 
-use super::public::is_public;
+use super::public_addresses::is_public;
 use percent_encoding::percent_decode;
 use url::{Host, Url};
 

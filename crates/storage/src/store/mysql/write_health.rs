@@ -25,11 +25,11 @@ struct Streak {
 }
 
 impl Refusals {
-    pub fn note_success(&self) {
+    pub(super) fn note_success(&self) {
         *self.0.lock() = None;
     }
 
-    pub fn note(&self, error: &Error, is_vitess: bool) {
+    pub(super) fn note(&self, error: &Error, is_vitess: bool) {
         let code = match is_vitess {
             true => of_mysql(error).and_then(|error| mysql_lasting_code(&Error::Server(error))),
             false => mysql_lasting_code(error),
@@ -41,7 +41,7 @@ impl Refusals {
     }
 
     /// The latest error number, if appends keep failing.
-    pub fn lasting(&self) -> Option<u16> {
+    pub(super) fn lasting(&self) -> Option<u16> {
         let Streak { first, last, code } = (*self.0.lock())?;
         (last - first >= LASTING_AFTER && last.elapsed() < EXPIRES_AFTER).then_some(code)
     }

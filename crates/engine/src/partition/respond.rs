@@ -4,10 +4,10 @@
 use super::batch::{Batch, Verdict};
 use super::cache::CachedState;
 use super::command::CommandError;
+use super::confirm_unrecorded::{Basis, ReadEntity};
 use super::handlers::ActiveHandlers;
 use super::metrics;
 use super::queue::Envelope;
-use super::refusal::{Basis, ReadEntity};
 use super::run::{PendingChunk, Run};
 use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
 use super::snapshot::{Accept, Snapshot};
@@ -20,7 +20,7 @@ use tokio::time::timeout_at;
 
 impl PartitionContext {
     /// Runs all undecided commands of a batch.
-    pub async fn run_all(
+    pub(super) async fn run_all(
         self: &Arc<Self>,
         batch: &Batch,
         handlers: &Arc<ActiveHandlers>,
@@ -37,7 +37,7 @@ impl PartitionContext {
     }
 
     /// Sends a command's result to its caller.
-    pub fn respond(&self, envelope: Envelope, verdict: Verdict) {
+    pub(super) fn respond(&self, envelope: Envelope, verdict: Verdict) {
         let result = match verdict {
             Verdict::Response(response, quokka_core::Replay::Mismatch)
                 if self.shared.options.refuse_reuse =>
@@ -62,7 +62,7 @@ impl PartitionContext {
 
     /// After a commit, gives the recorded commands their verdicts and caches the responses and new
     /// states.
-    pub fn accept(&self, batch: &mut Batch, run: &Run, indices: &[usize], events: &[Event]) {
+    pub(super) fn accept(&self, batch: &mut Batch, run: &Run, indices: &[usize], events: &[Event]) {
         for (index, event) in indices.iter().zip(events) {
             let response = Arc::new(CommandResponse::of(&self.partition, event));
             self.shared.caches.cache_response(run.snapshot.read_start.beginning, &response);
@@ -86,7 +86,7 @@ impl PartitionContext {
     /// Sets aside the commands that may be recorded in archive files, where no unique key detects
     /// them, and returns whether there were any. Files can be slow, so they are read outside the
     /// batch.
-    pub async fn put_archived_aside(
+    pub(super) async fn put_archived_aside(
         &self,
         batch: &mut Batch,
         run: &Run,
@@ -112,7 +112,7 @@ impl PartitionContext {
     /// Replays the commands that are already recorded, and returns their events in the order of
     /// `indices`. If these exceed `bytes_max`, later commands are deferred to the next batch, and
     /// the result is shorter.
-    pub async fn respond_recorded(
+    pub(super) async fn respond_recorded(
         &self,
         batch: &mut Batch,
         indices: &[usize],
@@ -157,7 +157,7 @@ impl PartitionContext {
     /// Fails the undecided commands of a batch. An outage of the database or the handlers says
     /// nothing about earlier attempts with the same ids, so those are looked up once. If that fails
     /// too, the outcome is unknown.
-    pub async fn fail_rest(&self, batch: &mut Batch, error: CommandError) {
+    pub(super) async fn fail_rest(&self, batch: &mut Batch, error: CommandError) {
         if matches!(error, CommandError::Unavailable(_)) {
             let tried: Vec<usize> = batch
                 .undecided()
@@ -188,7 +188,7 @@ impl PartitionContext {
 
     /// Gives verdicts to the commands that failed or only read, if their results can be confirmed
     /// (see `refusal`). The others stay undecided.
-    pub async fn confirm_unrecorded(
+    pub(super) async fn confirm_unrecorded(
         &self,
         batch: &mut Batch,
         run: Run,

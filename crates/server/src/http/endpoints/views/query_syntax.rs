@@ -2,12 +2,14 @@
 
 use crate::http::protocol::{Problem, request};
 use quokka_codegen::FOREIGN;
-use quokka_views::definition::Definition;
 use quokka_views::collection::documents;
-use quokka_views::query::fields::{FieldError, Fields};
-use quokka_views::sink::query::{self, Field, Aggregate, Filter, GroupField, GroupOrdering, GroupQuery, Ordering, Test};
-use quokka_views::query::index_or_scan::Selection;
+use quokka_views::definition::Definition;
 use quokka_views::definition::value::{Kind, Value};
+use quokka_views::query::fields::{FieldError, Fields};
+use quokka_views::query::index_or_scan::Selection;
+use quokka_views::sink::query::{
+    self, Aggregate, Field, Filter, GroupField, GroupOrdering, GroupQuery, Ordering, Test,
+};
 use std::borrow::Cow;
 
 /// The prefix of log tokens.
@@ -48,7 +50,7 @@ pub(super) struct Parameters {
 
 impl Parameters {
     /// Parses a query. A reserved name refers to a field if it has a comparison: `limit[eq]=5`.
-    pub fn read(fields: Fields, query: Option<&str>) -> Result<Parameters, Problem> {
+    pub(super) fn read(fields: Fields, query: Option<&str>) -> Result<Parameters, Problem> {
         let mut found = Parameters {
             fields,
             selection: Selection::default(),
@@ -219,7 +221,9 @@ impl Parameters {
                 "min must be a token, which starts with s_, or a column",
             ));
         }
-        value.split(',').try_for_each(|name| self.add_aggregate(parameter, aggregate, name).map(drop))
+        value
+            .split(',')
+            .try_for_each(|name| self.add_aggregate(parameter, aggregate, name).map(drop))
     }
 
     /// Selects an aggregate unless it is already selected, and returns its index.

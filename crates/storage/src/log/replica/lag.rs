@@ -3,8 +3,8 @@
 //! After any failure, the replica is reopened and compared again, because its address may now
 //! belong to another server.
 
-use super::admitted::{Admitted, Replica};
 use super::catch_up::DIVERGED;
+use super::cooldown::{Admitted, Replica};
 use super::heartbeat::{self, Beats};
 use crate::log::{Log, ReadStart};
 use crate::store::{self, OpenError, Options, Store, StoreError};

@@ -30,16 +30,16 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.batch.first_attempts.is_empty() && self.lookups.is_empty()
     }
 
-    pub fn is_running(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.running.is_some()
     }
 
     /// Whether there is room for more commands.
-    pub fn can_grow(&self, options: &Options) -> bool {
+    pub(super) fn can_grow(&self, options: &Options) -> bool {
         !self.must_rerun
             && self.batch.first_attempts.len() < options.batch_rows_max
             && self.bytes < options.batch_bytes_max
@@ -51,7 +51,7 @@ impl Prepared {
 
     /// Starts the handlers for the commands that have not run yet. `ahead` holds the states that
     /// the commit in flight writes, and `catalog` is the one that it builds on.
-    pub fn start(
+    pub(super) fn start(
         &mut self,
         context: &Arc<PartitionContext>,
         ahead: &HashMap<&EntityId, &LoadedEntity>,
@@ -91,7 +91,7 @@ impl Prepared {
     }
 
     /// Waits for the running handlers. This method is cancel safe.
-    pub async fn finish_running(&mut self) {
+    pub(super) async fn finish_running(&mut self) {
         let Some(running) = self.running.as_mut() else { return };
         let executed = running.await;
         self.running = None;
@@ -107,7 +107,7 @@ impl Prepared {
 
     /// Returns its requests in order, for requeueing. Running handlers are not aborted, because
     /// that would restart their process.
-    pub async fn into_requests(mut self) -> Vec<Request> {
+    pub(super) async fn into_requests(mut self) -> Vec<Request> {
         self.finish_running().await;
         let lookups = self.lookups.into_iter().map(Request::LookUp);
         self.batch.into_envelopes().map(Request::Command).chain(lookups).collect()

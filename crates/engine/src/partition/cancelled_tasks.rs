@@ -24,7 +24,7 @@ impl Batch {
     /// If an earlier command of the batch ends a fired command's task, defers the fired command and
     /// all later ones. By the next batch it is known whether the task is really gone. Returns
     /// whether anything was deferred.
-    pub fn defer_overtaken(
+    pub(super) fn defer_overtaken(
         &mut self,
         partition: &Partition,
         indices: &[usize],
@@ -37,7 +37,7 @@ impl Batch {
 impl PartitionContext {
     /// After a conflict, returns those of the commands whose tasks are gone. An earlier
     /// attempt of the same command may have removed the task.
-    pub async fn without_tasks(
+    pub(super) async fn without_tasks(
         &self,
         batch: &Batch,
         indices: &[usize],

@@ -468,7 +468,8 @@ fn stateless_modules_are_recognized() {
 #[test]
 fn most_examples_are_stateless() {
     for directory in ["bank", "chat", "red_packet", "shop", "tickets"] {
-        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples").join(directory);
+        let directory =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples").join(directory);
         let sources = Sources::read(&directory.join("entities")).unwrap();
         for entity_type in &sources.modules {
             let (_, found) = load(entity_type.as_str(), sources.files.clone());
