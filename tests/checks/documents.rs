@@ -1,6 +1,6 @@
 //! The commands, links, files and tests that the documentation names exist.
 
-use crate::{assert_none, files, read, root, source_directories, sources};
+use crate::{assert_none, files, read, root, sources};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,6 +8,7 @@ use std::process::Command;
 fn documents() -> Vec<PathBuf> {
     let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"];
     let others = ["benches/README.md", "clients/suite/README.md", "tests/system/torture/README.md"];
+    let others = others.into_iter().chain(["crates/README.md"]);
     let named = top.into_iter().chain(others).map(PathBuf::from);
     named.chain(files("docs", ".md")).chain(files("examples", ".md")).collect()
 }
@@ -184,25 +185,6 @@ fn the_index_lists_every_page() {
     };
     let missing = files("docs", ".md").into_iter().filter(|page| !is_listed(page));
     assert_none(missing.map(|page| format!("{} is not in the index", page.display())).collect());
-}
-
-/// Each section of the file map is about one `src` directory, and its paths are relative to that.
-#[test]
-fn the_files_of_the_file_map_exist() {
-    let map = read(Path::new("crates/README.md"));
-    let mut problems = Vec::new();
-    for directory in source_directories() {
-        let heading = format!("\n## `{}`", directory.trim_end_matches("/src"));
-        let section = map.split_once(&heading).expect(&heading).1;
-        let rows =
-            section.split("\n#").next().unwrap().lines().filter_map(|row| row.split('|').nth(1));
-        for file in rows.flat_map(|cell| cell.split('`').skip(1).step_by(2)) {
-            if !root().join(&directory).join(file).exists() {
-                problems.push(format!("crates/README.md: there is no {directory}/{file}"));
-            }
-        }
-    }
-    assert_none(problems);
 }
 
 #[test]

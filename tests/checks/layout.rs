@@ -55,14 +55,14 @@ fn comments_fit_in_the_line_width() {
     assert_none(problems);
 }
 
-/// Collects the files that are reachable through `mod name;`. The project does not use `#[path]`.
+/// Collects the files that are reachable through `mod name;`.
 fn reach(path: &Path, reached: &mut BTreeSet<PathBuf>) {
     if !root().join(path).is_file() || !reached.insert(path.to_path_buf()) {
         return;
     }
     let stem = path.file_stem().unwrap().to_str().unwrap();
     let parent = path.parent().unwrap();
-    let directory = if ["lib", "main", "mod"].contains(&stem) || parent == Path::new("tests") {
+    let directory = if ["lib", "main", "mod"].contains(&stem) {
         parent.to_path_buf()
     } else {
         parent.join(stem)
@@ -88,13 +88,10 @@ fn no_file_is_dead() {
         reach(&Path::new(&directory).join("lib.rs"), &mut reached);
     }
     reach(Path::new("src/main.rs"), &mut reached);
-    reach(Path::new("tests/checks/main.rs"), &mut reached);
-    for entry in std::fs::read_dir(root().join("tests")).unwrap() {
-        let path = entry.unwrap().path();
-        if path.extension().is_some_and(|ending| ending == "rs") {
-            reach(path.strip_prefix(root()).unwrap(), &mut reached);
-        }
+    for binary in ["checks", "compat", "scenarios"] {
+        reach(&Path::new("tests").join(binary).join("main.rs"), &mut reached);
     }
+    reach(Path::new("tests/support/mod.rs"), &mut reached);
     let all = sources(&["tests"]).into_iter();
     assert_none(
         all.filter(|path| !reached.contains(path))
@@ -175,12 +172,12 @@ fn scripts_can_be_run() {
     use std::os::unix::fs::PermissionsExt;
     let mut scripts = files("examples", "try.sh");
     scripts.extend(files("tests/tools", ""));
-    scripts.extend(
-        ["tests/run", "tests/system/readme", ".ci/run", "deploy/entrypoint.sh"].map(PathBuf::from),
-    );
-    scripts.extend(["tests/checks/monitoring", "tests/system/types", "deploy/debian/postinst"].map(PathBuf::from));
-    scripts.extend(["tests/system/openapi", "tests/system/console/run", "tests/system/tutorial"].map(PathBuf::from));
-    scripts.extend(["tests/checks/manifests", "tests/system/providers/run"].map(PathBuf::from));
+    let others = "tests/run .ci/run deploy/entrypoint.sh deploy/debian/postinst";
+    scripts.extend(others.split(' ').map(PathBuf::from));
+    let checks = "lint-python manifests monitoring";
+    scripts.extend(checks.split(' ').map(|name| Path::new("tests/checks").join(name)));
+    let system = "console/run openapi providers/run readme tutorial types";
+    scripts.extend(system.split(' ').map(|name| Path::new("tests/system").join(name)));
     let is_executable = |path: &PathBuf| {
         std::fs::metadata(root().join(path)).unwrap().permissions().mode() & 0o111 != 0
     };

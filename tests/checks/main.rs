@@ -3,9 +3,11 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod documents;
+mod exports;
 mod imports;
 mod layout;
 mod parsers;
+mod settings;
 
 use std::path::{Path, PathBuf};
 

@@ -1,10 +1,10 @@
 //! Access control: creating, using and revoking tokens.
 
-mod secrets;
 mod jwt;
+mod secrets;
 
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Server, client, get, post, send};
+use crate::support::test_db::TestDb;
 use futures_util::StreamExt;
 use rustix::process::Signal;
 use serde_json::json;
@@ -215,7 +215,8 @@ fn check_reports_access_rules_that_allow_nothing() {
     let mut check = Command::new(env!("CARGO_BIN_EXE_quokka"));
     check.arg("check").arg("--config").arg(&file).current_dir(directory.path());
     let summary = String::from_utf8(check.output().unwrap().stdout).unwrap();
-    let useless: Vec<&str> = summary.lines().filter(|line| line.contains("allows nothing")).collect();
+    let useless: Vec<&str> =
+        summary.lines().filter(|line| line.contains("allows nothing")).collect();
     assert_eq!(
         useless,
         [

@@ -2,12 +2,12 @@
 
 use super::tasks::provider::{Provider, Request};
 use super::tasks::timed::{Bells, Code};
-use crate::erasure::entities::erase;
 use crate::archive::{archive, execute, feed, with_archive};
+use crate::erasure::entities::erase;
 use crate::store::until;
 use crate::support::cluster::Nodes;
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, Setup, client, get, post};
+use crate::support::test_db::{TestDb, on_each_engine};
 use axum::http::StatusCode;
 use rustix::process::Signal;
 use serde_json::{Value, json};

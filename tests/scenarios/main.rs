@@ -2,31 +2,30 @@
 //! server of each kind.
 
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+#![allow(unreachable_pub, reason = "nothing in a test binary is exported")]
 
-mod handlers;
-mod views;
-mod operations;
-mod erasure;
-mod limits;
-mod feed;
-mod bundles;
-mod commands;
-mod queries;
-mod releases;
-mod deliveries;
-mod webhooks;
-mod send;
 mod access;
 mod archive;
+mod bundles;
 #[allow(dead_code, reason = "only its test runs here")]
 #[path = "../../benches/chart.rs"]
 mod chart;
 mod cluster;
+mod commands;
+mod deliveries;
 mod develop;
 mod documents;
+mod erasure;
+mod feed;
+mod handlers;
 mod http;
+mod limits;
 mod on_vitess;
+mod operations;
+mod queries;
+mod releases;
 mod replica;
+mod send;
 mod store;
 #[path = "../support/mod.rs"]
 mod support;
@@ -34,3 +33,5 @@ mod tasks;
 mod tls;
 mod transactions;
 mod transfer;
+mod views;
+mod webhooks;

@@ -3,8 +3,8 @@
 
 use crate::access::new_token;
 use crate::support::front::Front;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Server, Setup, client, get};
+use crate::support::test_db::TestDb;
 use serde_json::{Value, json};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -297,7 +297,8 @@ async fn a_line_larger_than_memory_fails_with_its_line_number() {
         ("", "config --config in.csv", "too large"),
     ] {
         fixture.write("in.csv", start);
-        let file = std::fs::File::options().write(true).open(fixture.directory.path().join("in.csv"));
+        let file =
+            std::fs::File::options().write(true).open(fixture.directory.path().join("in.csv"));
         // The file is sparse, so it takes no disk space.
         file.unwrap().set_len(4 * MEMORY_KIB * 1024).unwrap();
         let printed = ended(capped(arguments), 1).await;

@@ -1,14 +1,15 @@
-//! Incoming webhooks on real servers. `tests/system/providers` signs with the providers' own libraries.
+//! Incoming webhooks on real servers. `tests/system/providers` signs with the providers' own
+//! libraries.
 
 use super::tasks::timed::{Bells, Code, now};
-use crate::archive::{archive, rows, with_archive};
 use crate::access::new_token;
-use crate::support::load::history;
+use crate::archive::{archive, rows, with_archive};
 use crate::store::until;
 use crate::support::cluster::Nodes;
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::support::load::history;
 use crate::support::port;
 use crate::support::quokka::{Reply, Setup, client, get, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use data_encoding::HEXLOWER;
 use futures_util::future::join_all;
 use ring::hmac;

@@ -3,6 +3,21 @@
 # Every call selects the whole workspace, so that dependencies are built with one set of features.
 cargo_test() { cargo test --workspace "${features[@]}" --no-fail-fast "$@"; }
 
+# timed_test CARGO_ARGUMENT... [-- TEST_ARGUMENT...]: also appends the seconds and the name of each
+# test to target/test-durations. The option needs RUSTC_BOOTSTRAP, which only the tests get.
+timed_test() {
+  local runner='target."cfg(all())".runner = ["env", "RUSTC_BOOTSTRAP=1"]'
+  [[ " $* " == *" -- "* ]] || set -- "$@" --
+  cargo_test --config "$runner" "$@" --color never -Zunstable-options --report-time |
+    while IFS= read -r line; do
+      if [[ $line =~ ^(test\ ([^ ]+)\ .*)\ \<([0-9.]+)s\>$ ]]; then
+        line=${BASH_REMATCH[1]}
+        echo "${BASH_REMATCH[3]} ${BASH_REMATCH[2]}" >>target/test-durations
+      fi
+      printf '%s\n' "$line"
+    done
+}
+
 stage_format() { cargo fmt --all --check; }
 
 stage_lint() {
@@ -24,12 +39,13 @@ stage_lint() {
 
 stage_build() {
   local targets=()
-  [ "$(selected ${phases[*]})" != "unit " ] || targets=(--lib --bins --test checks)
+  [ "$(selected ${phases[*]})" != "unit " ] || targets=(--lib --bins --test checks --test compat)
   cargo_test --no-run "${targets[@]}"
+  : >target/test-durations
 }
 
 stage_unit() {
-  cargo_test --lib --bins --test checks
+  timed_test --lib --bins --test checks --test compat
   [ -n "$quick" ] || cargo_test --doc
 }
 
@@ -39,15 +55,15 @@ invariant_names() {
     tr - _ | paste -sd '|'
 }
 
-# Prints a pattern for the modules under tests/ that ARCHITECTURE.md lists as guards.
+# Prints a pattern for the modules under tests/scenarios that ARCHITECTURE.md lists as guards.
 invariant_modules() {
-  sed -n '/^## Invariants/,/^## /p' ARCHITECTURE.md | grep -o '`tests/[a-z0-9_/.]*`' |
-    sed 's/`//g; s/^tests\//^/; s/\.rs$//; s/\//::/g; s/$/::/' | paste -sd '|'
+  sed -n '/^## Invariants/,/^## /p' ARCHITECTURE.md | grep -o '`tests/scenarios/[a-z0-9_/.]*`' |
+    sed 's/`//g; s/^tests\/scenarios\//^/; s/\.rs$//; s/\//::/g; s/$/::/' | paste -sd '|'
 }
 
-# Filters the names of the tests in tests/scenarios/main.rs. A scenario that exists for several engines runs
-# on SQLite and MySQL. It also runs on MariaDB and Vitess with --long, or if it is named after an
-# invariant (except `bounded`, which does not depend on the engine).
+# Filters the names of the scenarios. One that exists for several engines runs on SQLite and MySQL.
+# It also runs on MariaDB and Vitess with --long, or if it is named after an invariant (except
+# `bounded`, which does not depend on the engine).
 choose_scenarios() {
   local invariants
   invariants=$(invariant_names | sed 's/|::bounded//')
@@ -57,7 +73,8 @@ choose_scenarios() {
       for (i = 1; i <= count; i++) {
         name = twin = names[i]
         repeats = sub(/::(mariadb|on_vitess)$/, "::mysql", twin) && twin in exists
-        if (quick) runs = name ~ /^(store|e2e|documents|view)::(.*::)?sqlite($|::)/ && name !~ /::bounded/
+        is_main = name ~ /^(store|commands|bundles|feed|documents|queries|releases|views)::/
+        if (quick) runs = is_main && name ~ /::sqlite($|::)/ && name !~ /::bounded/
         else runs = long || !repeats || name ~ keep
         if (runs) print name
       }
@@ -67,9 +84,9 @@ choose_scenarios() {
 # run_scenarios FILTER...: runs those of the chosen scenarios that `grep FILTER...` selects.
 run_scenarios() {
   local names
-  names=$(cargo_test --quiet --test scenarios -- --list --format terse | choose_scenarios | grep "$@") ||
-    fail "found no scenarios"
-  cargo_test --test scenarios -- --color never --exact $names 2>&1 | tee "$place/output" || retry
+  names=$(cargo_test --quiet --test scenarios -- --list --format terse | choose_scenarios |
+    grep "$@") || fail "found no scenarios"
+  timed_test --test scenarios -- --exact $names 2>&1 | tee "$place/output" || retry
 }
 
 stage_scenarios() {

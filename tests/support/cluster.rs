@@ -1,8 +1,8 @@
 //! Several quokka processes on one database. Each keeps its port across restarts.
 
-use super::test_db::TestDb;
 use super::port;
 use super::quokka::{Server, Setup, get};
+use super::test_db::TestDb;
 use super::wire::Wire;
 use quokka_core::{EntityId, ShardCount};
 use quokka_engine::cluster::Status;

@@ -49,7 +49,8 @@ impl Collector {
         let take = move |headers: HeaderMap, body: Bytes| {
             let (kept, mut responses) = (kept.clone(), responses.clone());
             async move {
-                let status = responses.wait_for(Option::is_some).await.ok().and_then(|found| *found);
+                let status =
+                    responses.wait_for(Option::is_some).await.ok().and_then(|found| *found);
                 if status == Some(StatusCode::OK) {
                     kept.lock().push((headers, body));
                 }

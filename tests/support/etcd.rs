@@ -29,12 +29,7 @@ impl Etcd {
             .status()
             .is_ok_and(|status| status.success());
         if !has_etcd {
-            assert!(
-                std::env::var_os("TEST_REQUIRE_SERVERS").is_none_or(|value| value != "1"),
-                "etcd is not installed, and TEST_REQUIRE_SERVERS=1"
-            );
-            eprintln!("not tested: etcd is not installed");
-            return None;
+            return super::missing::server("etcd");
         }
         let mut etcd = Etcd {
             dir: tempfile::tempdir().unwrap(),

@@ -169,12 +169,7 @@ impl Engine {
 }
 
 pub fn missing<T>(engine: impl std::fmt::Debug, why: &str) -> Option<T> {
-    assert!(
-        std::env::var_os("TEST_REQUIRE_SERVERS").is_none_or(|value| value != "1"),
-        "{engine:?} {why}, and TEST_REQUIRE_SERVERS=1"
-    );
-    eprintln!("not tested: {engine:?} {why}");
-    None
+    super::missing::server(&format!("{engine:?}, which {why}"))
 }
 
 impl Database {

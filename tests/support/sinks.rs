@@ -36,14 +36,18 @@ impl SinkServer {
             .stdout(Stdio::null())
             .status()
             .is_ok_and(|status| status.success());
-        has_redis.then(|| SinkServer::start(Kind::Redis)).or_else(|| missing("redis-server"))
+        has_redis
+            .then(|| SinkServer::start(Kind::Redis))
+            .or_else(|| super::missing::server("redis-server"))
     }
 
     /// An in-memory server with the OpenSearch API.
     pub fn search() -> Option<SinkServer> {
         is_installed("SEARCH_SERVER_HOME", "search-server", "osmem-server")
             .then(|| SinkServer::start(Kind::Search))
-            .or_else(|| missing("the search server (tests/tools/search-server install)"))
+            .or_else(|| {
+                super::missing::server("the search server (tests/tools/search-server install)")
+            })
     }
 
     /// A real OpenSearch, shared by the tests that need one at the same time. It needs Java, so it
@@ -65,7 +69,9 @@ impl SinkServer {
     pub fn objects() -> Option<SinkServer> {
         is_installed("OBJECT_STORE_HOME", "object-store", "weed")
             .then(|| SinkServer::start(Kind::Objects))
-            .or_else(|| missing("the object store (tests/tools/object-store install)"))
+            .or_else(|| {
+                super::missing::server("the object store (tests/tools/object-store install)")
+            })
     }
 
     fn start(kind: Kind) -> SinkServer {
@@ -155,15 +161,6 @@ impl SinkServer {
 fn is_installed(variable: &str, directory: &str, file: &str) -> bool {
     let in_cache = |_| format!("{}/.cache/{directory}", std::env::var("HOME").unwrap_or_default());
     std::path::Path::new(&std::env::var(variable).unwrap_or_else(in_cache)).join(file).exists()
-}
-
-fn missing(what: &str) -> Option<SinkServer> {
-    assert!(
-        std::env::var_os("TEST_REQUIRE_SERVERS").is_none_or(|value| value != "1"),
-        "{what} is not installed, and TEST_REQUIRE_SERVERS=1"
-    );
-    eprintln!("not tested: {what} is not installed");
-    None
 }
 
 impl Drop for SinkServer {

@@ -52,33 +52,33 @@ impl TestDb {
     }
 }
 
-/// Generates one test per engine from an `async fn(Place)`. A trailing `on_vitess` adds a test on
+/// Generates one test per engine from an `async fn(TestDb)`. A trailing `on_vitess` adds a test on
 /// Vitess with two shards.
 macro_rules! on_each_engine {
     ($name:ident, $test:path $(, $on_vitess:ident)?) => {
         mod $name {
             use super::*;
-            use crate::support::test_db::Place;
+            use crate::support::test_db::TestDb;
             use crate::support::server::Engine;
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn sqlite() {
-                if let Some(place) = Place::sqlite() {
-                    $test(place).await;
+                if let Some(db) = TestDb::sqlite() {
+                    $test(db).await;
                 }
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn mariadb() {
-                if let Some(place) = Place::on(Engine::MariaDb).await {
-                    $test(place).await;
+                if let Some(db) = TestDb::on(Engine::MariaDb).await {
+                    $test(db).await;
                 }
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn mysql() {
-                if let Some(place) = Place::on(Engine::MySql).await {
-                    $test(place).await;
+                if let Some(db) = TestDb::on(Engine::MySql).await {
+                    $test(db).await;
                 }
             }
 
@@ -86,7 +86,7 @@ macro_rules! on_each_engine {
                 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
                 async fn $on_vitess() {
                     if let Some(keyspace) = crate::support::vitess::Keyspace::of_two_shards().await {
-                        $test(Place::Vitess(keyspace)).await;
+                        $test(TestDb::Vitess(keyspace)).await;
                     }
                 }
             )?

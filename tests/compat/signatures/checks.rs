@@ -1,7 +1,7 @@
 //! Macros that use an item as a program would. The code that they generate never runs.
 
 /// A value of any type.
-pub fn any<T>() -> T {
+pub(super) fn any<T>() -> T {
     unreachable!("this code only has to compile")
 }
 
@@ -31,7 +31,7 @@ macro_rules! functions {
     ($($($name:ident)::+ ($($argument:ty),*) $(.$await:tt)? -> $result:ty;)*) => {
         $(const _: () = {
             async fn call() {
-                let _: $result = $($name)::+($(super::checks::any::<$argument>()),*)$(.$await)?;
+                let _result: $result = $($name)::+($(super::checks::any::<$argument>()),*)$(.$await)?;
             }
         };)*
     };

@@ -1,8 +1,8 @@
 //! Callers with JWTs, against a server whose issuer publishes a discovery document.
 
 use crate::support::front::Front;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Reply, Server, Setup, client, send};
+use crate::support::test_db::TestDb;
 use axum::http::request::Parts;
 use data_encoding::BASE64URL_NOPAD;
 use parking_lot::Mutex;
@@ -98,13 +98,7 @@ impl Site {
                 format!("{{ rules = {}, entity = {entity:?} }}", RULES.replace('\n', ""));
             setup = setup.set(&format!("auth.roles.{role}"), &role_text);
         }
-        Site {
-            server: setup.start(),
-            setup,
-            keys,
-            client: client(),
-            _kept: (issuer, dir, db),
-        }
+        Site { server: setup.start(), setup, keys, client: client(), _kept: (issuer, dir, db) }
     }
 
     fn request(&self, token: &str, path: &str) -> RequestBuilder {

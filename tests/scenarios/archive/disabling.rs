@@ -1,8 +1,8 @@
 //! Restoring all archived events to the database, and disabling the archive.
 
-use super::{NOTES, add, responses, archive, compare, execute, feed, rows, run, with_archive};
-use crate::support::test_db::{TestDb, on_each_engine};
+use super::{NOTES, add, archive, compare, execute, feed, responses, rows, run, with_archive};
 use crate::support::quokka::{Server, client, get, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use std::time::Duration;
 
 async fn restore_returns_all_events_to_the_database(db: TestDb) {
@@ -96,10 +96,7 @@ async fn restore_returns_all_events_to_the_database(db: TestDb) {
         0
     );
     // The extra row is the event that closed the erased entity.
-    assert_eq!(
-        (rows(&db, "note").await, rows(&db, "account").await),
-        (3 * 53, 53 + 50 + 1 + 2500)
-    );
+    assert_eq!((rows(&db, "note").await, rows(&db, "account").await), (3 * 53, 53 + 50 + 1 + 2500));
     let restored = r#"account WHERE caller = '{"subject":"eve"}' AND shape = 2 AND tasks = '[1]'"#;
     assert_eq!(rows(&db, restored).await, 2500);
     server.stop();

@@ -1,12 +1,12 @@
 //! The archive when servers are killed, and when files are unavailable or corrupt.
 
-use crate::erasure::entities::erase;
 use super::{archive, rows, run, with_archive};
-use crate::support::load::{Load, check};
+use crate::erasure::entities::erase;
 use crate::support::front::Front;
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::support::load::{Load, check};
 use crate::support::quokka::{Server, client, get, post};
 use crate::support::sinks::SinkServer;
+use crate::support::test_db::{TestDb, on_each_engine};
 use quokka_core::Event;
 use quokka_maintenance::archive::clear::{self, Versions};
 use quokka_storage::log::archive::file::encode;
@@ -156,7 +156,10 @@ async fn missing_or_corrupt_files_are_reported() {
     assert_eq!(deposit("a1", "k20").await.status, 200);
     assert_eq!(deposit("a2", "k0").await.status, 200);
     assert_eq!(request("/v1/entities/account/a1").await.json()["state"]["balance"], 21);
-    assert_eq!(request("/v1/entities/account/a1?version=3").await.summary(), "503 storage-unavailable");
+    assert_eq!(
+        request("/v1/entities/account/a1?version=3").await.summary(),
+        "503 storage-unavailable"
+    );
     assert_eq!(deposit("a1", "k3").await.summary(), "504 outcome-unknown");
     // An empty directory may mean that the disk is not mounted.
     assert_eq!(archive(&server, "run").await.summary(), "503 storage-unavailable");
@@ -224,8 +227,9 @@ async fn damaged_partitions_do_not_block_archiving_of_others() {
             );
         }
     };
-    let count =
-        |entity_type: &str| files(&directory.path().join(format!("entity_type={entity_type}"))).len();
+    let count = |entity_type: &str| {
+        files(&directory.path().join(format!("entity_type={entity_type}"))).len()
+    };
     write(1).await;
     run(&server).await;
     assert_eq!((count("account"), count("red_packet")), (4, 4));

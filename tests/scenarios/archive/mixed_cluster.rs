@@ -1,13 +1,13 @@
 //! Archiving alongside servers of earlier versions, and servers with a different archive directory.
 
-use crate::erasure::entities::erase;
 use super::faults::files;
 use super::{NOTES, add, archive, rows, run, with_archive};
+use crate::erasure::entities::erase;
 use crate::store::old_schemas::{ROW_OF_VERSION_2, ROW_OF_VERSION_5};
 use crate::support::cluster::Nodes;
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, client, post};
 use crate::support::server::Engine;
+use crate::support::test_db::{TestDb, on_each_engine};
 use mysql_async::prelude::Queryable;
 use quokka_storage::store::conformance::store;
 use quokka_storage::store::{Dialect, Sql, Store};

@@ -1,12 +1,12 @@
 //! Servers with an archive: every request gets the same response before and after archiving.
 
 mod disabling;
+pub mod faults;
 mod mixed_cluster;
-mod faults;
 mod restored;
 
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -320,8 +320,11 @@ pub async fn a_stale_node_reuses_no_archived_position_or_command_id(db: TestDb) 
         .collect();
     positions.sort_unstable();
     for shard in 0..2 {
-        let ids: Vec<u64> =
-            positions.iter().filter(|db| db.0 == shard).map(|db| db.1).collect();
+        let ids: Vec<u64> = positions
+            .iter()
+            .filter(|position| position.0 == shard)
+            .map(|position| position.1)
+            .collect();
         assert_eq!(ids, (1..=ids.len() as u64).collect::<Vec<_>>());
     }
 }

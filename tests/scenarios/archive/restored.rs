@@ -2,8 +2,8 @@
 //! there.
 
 use super::{archive, execute, rows, run, with_archive};
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, client, get, post};
+use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::json;
 use std::process::{Command, Stdio};
 
@@ -11,7 +11,8 @@ use std::process::{Command, Stdio};
 fn back_up(db: &TestDb) -> Box<dyn FnOnce()> {
     match db {
         TestDb::Sqlite(directory) => {
-            let (file, copy) = (directory.path().join("quokka.sqlite"), tempfile::tempdir().unwrap());
+            let (file, copy) =
+                (directory.path().join("quokka.sqlite"), tempfile::tempdir().unwrap());
             rusqlite::Connection::open(&file)
                 .unwrap()
                 .execute("VACUUM INTO ?1", [copy.path().join("copy").to_str().unwrap()])

@@ -1,10 +1,10 @@
 //! Bundles are atomic across entities, types and shards, and apply exactly once despite crashes.
 
 use crate::support::load::history;
-use crate::support::test_db::{TestDb, alone_on_both, on_each_engine};
 use crate::support::proxy::{Fault, Proxy};
 use crate::support::quokka::{Reply, Server, Setup, client, get, send};
 use crate::support::server::{Database, Engine};
+use crate::support::test_db::{TestDb, alone_on_both, on_each_engine};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::collections::HashMap;

@@ -1,8 +1,8 @@
 //! Bundles that are rejected, are slow, or reuse command ids. Each gets the right error, and other
 //! clients are not affected.
 
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, client, get, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -68,9 +68,10 @@ async fn too_slow(db: TestDb) {
     });
     let mut responded = 0;
     while !running.is_finished() {
-        let reply = post(&client, &base, "tally/a/add", &format!("k{responded}"), r#"{"amount":1}"#)
-            .await
-            .unwrap();
+        let reply =
+            post(&client, &base, "tally/a/add", &format!("k{responded}"), r#"{"amount":1}"#)
+                .await
+                .unwrap();
         assert_eq!(reply.status, 200, "{}", reply.body);
         responded += 1;
     }
@@ -162,7 +163,11 @@ async fn reused(db: TestDb) {
     let other = bundle(&client, base, &commands(3)).await;
     let body = other.json();
     let summary = (other.summary(), body["index"].as_u64(), body["problem"]["code"].as_str());
-    assert_eq!(summary, ("422 bundle-rejected".into(), Some(1), Some("command-id-reused")), "{body}");
+    assert_eq!(
+        summary,
+        ("422 bundle-rejected".into(), Some(1), Some("command-id-reused")),
+        "{body}"
+    );
     assert_eq!(body["problem"]["version"], 1);
     let replaying = db.setup().entities(directory.path()).start();
     let other = bundle(&client, &replaying.base, &commands(3)).await;

@@ -1,5 +1,5 @@
 //! Bundles: atomic batches of commands.
 
-mod parts;
-mod limits;
 mod atomicity;
+mod limits;
+mod parts;

@@ -1,8 +1,8 @@
 //! Events name their bundle in histories and in the feed, so that a consumer can tell when it has
 //! received the whole bundle.
 
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{client, get, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::{Value, json};
 use std::collections::{HashMap, HashSet};
 

@@ -1,12 +1,12 @@
 //! Leader election through a real etcd. No etcd failure affects client traffic.
 
 use super::load::{Clients, judge};
-use crate::support::load::check;
 use crate::support::cluster::{HEARTBEAT_TIMEOUT, Nodes};
 use crate::support::etcd::Etcd;
-use crate::support::test_db::TestDb;
+use crate::support::load::check;
 use crate::support::quokka::Setup;
 use crate::support::server::Engine;
+use crate::support::test_db::TestDb;
 use etcd_client::GetOptions;
 use rustix::process::Signal;
 use std::time::Duration;
@@ -16,16 +16,14 @@ use tokio::time::Instant;
 const LEASE: Duration = Duration::from_secs(2);
 
 fn setup(db: &TestDb, etcd: &Etcd) -> Setup {
-    db
-        .setup()
+    db.setup()
         .set("cluster.topology", "elected")
         .set("cluster.election", "etcd")
         .set("cluster.etcd", &etcd.url())
 }
 
 async fn three(db: &TestDb, etcd: &Etcd) -> Nodes {
-    let nodes =
-        Nodes::start(vec![setup(db, etcd), setup(db, etcd), setup(db, etcd)]).await;
+    let nodes = Nodes::start(vec![setup(db, etcd), setup(db, etcd), setup(db, etcd)]).await;
     nodes.agree(&nodes.all()).await;
     nodes
 }
@@ -121,8 +119,7 @@ fn election_log_lines(nodes: &Nodes) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcd_outages_do_not_affect_traffic() {
-    let (Some(db), Some(mut etcd)) = (TestDb::on(Engine::MySql).await, Etcd::start().await)
-    else {
+    let (Some(db), Some(mut etcd)) = (TestDb::on(Engine::MySql).await, Etcd::start().await) else {
         return;
     };
     let nodes = three(&db, &etcd).await;

@@ -3,11 +3,11 @@
 //! serving.
 
 use super::load::{Clients, judge};
-use crate::support::load::check;
 use crate::support::cluster::{HEARTBEAT_TIMEOUT, Nodes};
-use crate::support::test_db::TestDb;
+use crate::support::load::check;
 use crate::support::proxy::{Fault, Proxy};
 use crate::support::server::Engine;
+use crate::support::test_db::TestDb;
 use crate::support::wire::Network;
 use rustix::process::Signal;
 use std::time::Duration;
@@ -120,7 +120,10 @@ async fn a_rolling_restart_fails_no_request() {
     let (deposits, calls) = clients.finish().await;
     let summary: Vec<_> =
         calls.iter().filter(|call| !matches!(call.status, Some(200) | None)).collect();
-    assert!(summary.iter().all(|call| call.status == Some(503) && call.has_retry_after), "{summary:?}");
+    assert!(
+        summary.iter().all(|call| call.status == Some(503) && call.has_retry_after),
+        "{summary:?}"
+    );
     println!(
         "{} calls, of which {} got 503 and {} went to a stopped node",
         calls.len(),
@@ -202,12 +205,7 @@ pub fn library() -> Option<&'static str> {
     if std::path::Path::new(LIBRARY).is_file() {
         return Some(LIBRARY);
     }
-    assert!(
-        std::env::var_os("TEST_REQUIRE_SERVERS").is_none_or(|value| value != "1"),
-        "libfaketime is not installed"
-    );
-    eprintln!("not tested: libfaketime is not installed");
-    None
+    crate::support::missing::server("libfaketime")
 }
 
 /// Nodes whose clocks are ten minutes apart elect a leader, assign shards and serve as usual.

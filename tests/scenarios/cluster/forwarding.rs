@@ -1,10 +1,10 @@
 //! Forwarded requests: the client gets the owner's response, with headers that name the nodes.
 
-use crate::support::load::history;
 use crate::support::cluster::Nodes;
-use crate::support::test_db::TestDb;
+use crate::support::load::history;
 use crate::support::quokka::{Reply, client, get, post, send};
 use crate::support::server::Engine;
+use crate::support::test_db::TestDb;
 use quokka_storage::store::conformance::options;
 use quokka_storage::store::open;
 use serde_json::Value;

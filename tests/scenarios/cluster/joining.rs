@@ -2,10 +2,10 @@
 //! exits. Healthy nodes are not affected.
 
 use crate::support::cluster::{HEARTBEAT, Nodes};
-use crate::support::test_db::TestDb;
 use crate::support::port;
 use crate::support::quokka::{Server, Setup, client, post};
 use crate::support::server::Engine;
+use crate::support::test_db::TestDb;
 use crate::support::wire::{Network, Wire};
 use std::process::Command;
 use std::time::Duration;
@@ -15,8 +15,7 @@ use tokio::time::Instant;
 /// A node in addition to those of [`Nodes`].
 fn newcomer(db: &TestDb, name: &str) -> Setup {
     let heartbeat = format!("{}ms", HEARTBEAT.as_millis());
-    db
-        .setup()
+    db.setup()
         .set("cluster.topology", "elected")
         .set("cluster.node", name)
         .set("cluster.heartbeat", &heartbeat)
@@ -152,8 +151,7 @@ async fn an_address_that_does_not_lead_to_the_node_is_rejected() {
     let list = format!(
         "[{{ id = \"n1\", url = \"http://{listen}\" }}, {{ id = \"n2\", url = \"{second}\" }}]"
     );
-    let listed =
-        || hasty(&db, "n1").set("cluster.topology", "static").set("cluster.nodes", &list);
+    let listed = || hasty(&db, "n1").set("cluster.topology", "static").set("cluster.nodes", &list);
     let _first = start(Setup { listen: listen.clone(), ..listed() }).await.unwrap();
     let summary = refused(listed()).await;
     let expected = format!(

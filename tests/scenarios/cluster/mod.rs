@@ -1,7 +1,5 @@
 //! Several nodes on one database: election, forwarding and faults.
 
-mod rerouting;
-mod paused_owners;
 #[cfg(feature = "etcd")]
 mod etcd;
 pub mod faults;
@@ -10,3 +8,5 @@ mod joining;
 mod load;
 mod one_way;
 pub mod owners;
+mod paused_owners;
+mod rerouting;

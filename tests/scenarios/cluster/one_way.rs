@@ -3,10 +3,10 @@
 //! exactly once.
 
 use super::load::{Clients, judge};
-use crate::support::load::check;
 use crate::support::cluster::{HEARTBEAT_TIMEOUT, Nodes};
-use crate::support::test_db::TestDb;
+use crate::support::load::check;
 use crate::support::server::Engine;
+use crate::support::test_db::TestDb;
 use crate::support::wire::{Network, Wire};
 
 const ONE_WAY: [Network; 2] = [Network::NothingArrives, Network::NothingReturns];
@@ -89,8 +89,7 @@ async fn a_one_way_partition_from_etcd_loses_no_command() {
     let wires = [Wire::to(port).await, Wire::to(port).await];
     let setup = |wire: &Wire| {
         let url = format!("http://127.0.0.1:{}", wire.port());
-        db
-            .setup()
+        db.setup()
             .set("cluster.topology", "elected")
             .set("cluster.election", "etcd")
             .set("cluster.etcd", &url)

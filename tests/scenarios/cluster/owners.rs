@@ -1,11 +1,11 @@
 //! Two nodes that disagree about who owns an entity. The unique keys keep the result correct.
 
 use super::load::{Clients, judge};
-use crate::support::load::{check, history};
 use crate::support::cluster::Nodes;
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::support::load::{check, history};
 use crate::support::quokka::{Setup, client, get, post};
 use crate::support::server::Engine;
+use crate::support::test_db::{TestDb, on_each_engine};
 use quokka_core::{EntityId, ShardCount};
 use rustix::process::Signal;
 use serde_json::Value;

@@ -1,10 +1,10 @@
 //! Owners that are paused while they hold forwarded commands, and commands that fail at the owner.
 
-use crate::support::load::history;
 use crate::support::cluster::Nodes;
-use crate::support::test_db::TestDb;
+use crate::support::load::history;
 use crate::support::quokka::{client, post, send};
 use crate::support::server::Engine;
+use crate::support::test_db::TestDb;
 use rustix::process::Signal;
 use serde_json::Value;
 use std::time::Duration;
@@ -56,8 +56,11 @@ async fn a_stream(db: TestDb) {
         reply.body.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(responses.len(), lines);
     for (number, response) in responses.iter().enumerate() {
-        let summary =
-            (response["status"].as_u64(), response["command_id"].as_str(), response["version"].as_u64());
+        let summary = (
+            response["status"].as_u64(),
+            response["command_id"].as_str(),
+            response["version"].as_u64(),
+        );
         assert_eq!(
             summary,
             (Some(200), Some(format!("k{number}").as_str()), Some(number as u64 + 1)),
@@ -164,7 +167,9 @@ async fn a_failure_at_the_owner_is_returned_and_logged_with_its_trace_id() {
         // Each node logs it once, with the entity and the command id.
         let summary = lines();
         assert!(
-            summary.len() == 1 && summary[0].contains("faulty/patient") && summary[0].contains("command_id"),
+            summary.len() == 1
+                && summary[0].contains("faulty/patient")
+                && summary[0].contains("command_id"),
             "{summary:?}"
         );
     }

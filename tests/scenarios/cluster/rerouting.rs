@@ -1,11 +1,11 @@
 //! Commands whose route changes because their owner stops responding, dies or returns. The commands
 //! of one connection keep their order, and a slow client does not delay others.
 
-use crate::support::load::history;
 use crate::support::cluster::Nodes;
-use crate::support::test_db::TestDb;
+use crate::support::load::history;
 use crate::support::quokka::{client, post};
 use crate::support::server::Engine;
+use crate::support::test_db::TestDb;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -52,8 +52,7 @@ async fn a_client_that_does_not_read_blocks_no_others_when_an_owner_dies() {
     )
     .unwrap();
     let setup = || {
-        db
-            .setup()
+        db.setup()
             .entities(directory.path())
             .set("cluster.topology", "elected")
             .set("commands.timeout", "20s")

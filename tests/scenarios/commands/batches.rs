@@ -1,9 +1,9 @@
 //! How events are batched into statements, with a `max_allowed_packet` of 4 MiB and with the
 //! engine's defaults.
 
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post, send};
 use crate::support::server::{Engine, Settings};
+use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::{Value, json};
 
 const COMMANDS: usize = 2000;

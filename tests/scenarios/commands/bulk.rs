@@ -1,7 +1,7 @@
 //! Bulk requests: both directions are streamed, order is kept, and a bad line fails on its own.
 
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, client, get};
+use crate::support::test_db::{TestDb, on_each_engine};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 
@@ -65,7 +65,8 @@ async fn lines(db: TestDb) {
             .as_str()
             .map_or_else(|| format!("v{}", response["version"]), str::to_owned);
         let replayed = if response["replayed"] == true { " again" } else { "" };
-        let line = response["line"].as_u64().map_or(String::new(), |line| format!(" in line {line}"));
+        let line =
+            response["line"].as_u64().map_or(String::new(), |line| format!(" in line {line}"));
         summary.push(format!("{} {what}{replayed}{line}", response["status"]));
     })
     .await;

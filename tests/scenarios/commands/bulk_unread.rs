@@ -1,8 +1,8 @@
 //! Bulk clients that send all lines before reading any result, or never read. Nothing deadlocks,
 //! memory stays bounded, and the server never stops a request without an error.
 
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Server, client, get};
+use crate::support::test_db::TestDb;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
@@ -95,7 +95,11 @@ fn check(responses: &[Value], first: usize) {
             (Some(200), Some(number.to_string().as_str())),
             "{response}"
         );
-        assert_eq!(response["version"].as_u64(), Some((number / ENTITIES) as u64 + 1), "{response}");
+        assert_eq!(
+            response["version"].as_u64(),
+            Some((number / ENTITIES) as u64 + 1),
+            "{response}"
+        );
     }
 }
 
@@ -169,18 +173,14 @@ async fn reports_where_it_stops(server: Server, python: fn(&Server, &std::path::
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_exceeding_the_spill_limit_is_reported_in_one_line() {
     let db = TestDb::sqlite().unwrap();
-    reports_where_it_stops(db.setup().set("limits.bulk_spill_max", "1 MiB").start(), python)
-        .await;
+    reports_where_it_stops(db.setup().set("limits.bulk_spill_max", "1 MiB").start(), python).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_a_chunked_client_that_never_reads_gets_a_final_error_line() {
     let db = TestDb::sqlite().unwrap();
-    reports_where_it_stops(
-        db.setup().set("limits.idle_timeout", "6s").start(),
-        python_in_chunks,
-    )
-    .await;
+    reports_where_it_stops(db.setup().set("limits.idle_timeout", "6s").start(), python_in_chunks)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

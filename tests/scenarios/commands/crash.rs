@@ -1,9 +1,9 @@
 //! `kill -9` of the server or the database under load. Every acknowledged command is stored once.
 
 use crate::support::load::{Load, check};
-use crate::support::test_db::{TestDb, alone_on_both, on_each_engine};
 use crate::support::quokka::Setup;
 use crate::support::server::Database;
+use crate::support::test_db::{TestDb, alone_on_both, on_each_engine};
 use std::sync::Arc;
 
 /// The number of kills in one test.

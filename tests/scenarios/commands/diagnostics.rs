@@ -1,7 +1,7 @@
 //! Diagnostics for handler authors: rejections that were not thrown, and details of failures.
 
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Reply, Server, client, get, post, send};
+use crate::support::test_db::TestDb;
 use serde_json::{Value, json};
 
 const MODULE: &str = r#"
@@ -26,8 +26,7 @@ fn start(dev: bool) -> (Server, TestDb, tempfile::TempDir) {
     let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
     std::fs::write(directory.path().join("thing.js"), MODULE).unwrap();
     (
-        db
-            .setup()
+        db.setup()
             .entities(directory.path())
             .set("handlers.dev", if dev { "true" } else { "false" })
             .start(),

@@ -1,8 +1,8 @@
 //! Clients that disconnect mid-request. Their commands apply at most once, and other clients are
 //! not affected.
 
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{client, get, post};
+use crate::support::test_db::{TestDb, on_each_engine};
 use std::io::Write;
 use std::net::TcpStream;
 

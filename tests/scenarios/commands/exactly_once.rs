@@ -1,8 +1,8 @@
 //! Commands, replays, reads and histories on every engine, also after a restart and from a second
 //! server.
 
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post};
+use crate::support::test_db::{TestDb, on_each_engine};
 use reqwest::Client;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Handlers that hang, concurrently with healthy commands of the same partition.
 
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{client, get, post};
+use crate::support::test_db::TestDb;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 

@@ -88,7 +88,7 @@ async fn silent(database: Database) {
 macro_rules! on_each_server {
     ($name:ident, $test:path) => {
         mod $name {
-            use crate::e2e::*;
+            use super::*;
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn mariadb() {

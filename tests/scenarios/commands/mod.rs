@@ -1,14 +1,14 @@
 //! Single and bulk commands: each runs exactly once, also under faults.
 
+mod batches;
+mod bulk;
+mod bulk_unread;
+mod crash;
 mod diagnostics;
-mod unknown_names;
+mod disconnects;
+mod exactly_once;
+mod hanging;
+mod lost_responses;
 mod retired;
 mod two_servers;
-mod lost_responses;
-mod hanging;
-mod disconnects;
-mod crash;
-mod bulk_unread;
-mod bulk;
-mod batches;
-mod exactly_once;
+mod unknown_names;

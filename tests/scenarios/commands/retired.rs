@@ -1,7 +1,7 @@
 //! Retired entity types, whose code was removed. They can be read, but accept no commands.
 
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 use std::process::Command;
@@ -30,7 +30,10 @@ async fn assert_no_commands(server: &Server, id: &str) {
         .header("content-type", "application/x-ndjson")
         .body(line.to_string());
     let response: Value = serde_json::from_str(&send(bulk).await.unwrap().body).unwrap();
-    assert!(response["status"] == 410 && response["line"] == 1 && is_refused(&response), "{response}");
+    assert!(
+        response["status"] == 410 && response["line"] == 1 && is_refused(&response),
+        "{response}"
+    );
     let bundle =
         client().post(format!("{}/v1/bundles", server.base)).json(&json!({ "commands": [line] }));
     let reply = send(bundle).await.unwrap();

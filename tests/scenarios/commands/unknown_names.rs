@@ -1,7 +1,7 @@
 //! Unknown names: errors list the names that exist, and `quokka check` finds misspellings.
 
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{client, get, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
@@ -92,9 +92,9 @@ fn unknown_schema_keywords_are_reported_with_file_and_line() {
     let module = "export const state = {\n  properties: { n: { maximun: 3 } },\n};\nexport const commands = { a: { handle() {} } };\n";
     std::fs::write(directory.path().join("thing.js"), module).unwrap();
     let (is_fine, summary) = check("sqlite:none.db", directory.path());
-    let db = format!("{}:2:", directory.path().join("thing.js").display());
+    let location = format!("{}:2:", directory.path().join("thing.js").display());
     assert!(
-        !is_fine && summary.contains(&db) && summary.contains("did you mean \"maximum\"?"),
+        !is_fine && summary.contains(&location) && summary.contains("did you mean \"maximum\"?"),
         "{summary}"
     );
 }
@@ -138,7 +138,9 @@ async fn check_database(db: TestDb) {
     setup.start().stop();
     let (is_fine, summary) = check(&setup.storage, directory.path());
     assert!(
-        is_fine && summary.contains("the database is usable") && summary.contains("account is retired"),
+        is_fine
+            && summary.contains("the database is usable")
+            && summary.contains("account is retired"),
         "{summary}"
     );
     let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));

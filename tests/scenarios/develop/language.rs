@@ -1,8 +1,8 @@
 //! JavaScript features that handlers lack, and how `check`, `test` and a server report their use.
 
 use super::project::{Project, has};
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{client, post};
+use crate::support::test_db::TestDb;
 
 /// Expressions with a locale or options, and the results that a server has always given.
 const WITH_LOCALE: [(&str, &str); 11] = [

@@ -1,8 +1,8 @@
 //! `quokka replay`.
 
 use super::project::{Project, has};
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{client, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 
 const FILE: &str = "entities/thing.js";
 

@@ -79,8 +79,8 @@ fn a_failing_test_reports_its_cause() {
     let printed = project.run(&["test", "--timeout", "100s"], 1);
     has(&printed, &[&format!("0 tests passed, {} failed", FAILING.len())]);
     for (at, (paragraph, (_, output))) in printed.split("FAILED").skip(1).zip(FAILING).enumerate() {
-        let db = format!("at entities/tests/thing.js:{}:", at + 2);
-        has(paragraph, &[&format!("case {at}\n"), output, &db]);
+        let location = format!("at entities/tests/thing.js:{}:", at + 2);
+        has(paragraph, &[&format!("case {at}\n"), output, &location]);
     }
 }
 

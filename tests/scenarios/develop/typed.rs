@@ -1,9 +1,9 @@
-//! TypeScript modules, `rejects`, and the files that are generated from schemas. `tests/system/types`
-//! checks those files with the compiler.
+//! TypeScript modules, `rejects`, and the files that are generated from schemas.
+//! `tests/system/types` checks those files with the compiler.
 
 use super::project::{Project, has};
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{client, get, post};
+use crate::support::test_db::TestDb;
 
 const MODULE: &str = "import type { Thing } from './quokka';
 import { twice } from './lib/twice';

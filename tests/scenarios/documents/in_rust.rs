@@ -4,7 +4,7 @@ use super::*;
 use quokka::{Context, Entity, Rejection};
 use quokka_core::{CommandId, CommandName, EntityId, EntityType, Json};
 use quokka_engine::partition::{self, Command, Partitions, WhenFull};
-use quokka_engine::rules::{RuleActivator, Occasion};
+use quokka_engine::rules::{Occasion, RuleActivator};
 use quokka_handler::{HandlerSet, RandomKey, js};
 use quokka_storage::log::Log;
 use quokka_storage::log::archive::Archive;

@@ -8,8 +8,8 @@ mod shape;
 mod unique;
 mod week_two;
 
-pub use crate::support::test_db::TestDb;
 pub use crate::support::quokka::{Reply, Setup, client, get, post, send};
+pub use crate::support::test_db::TestDb;
 pub use quokka_storage::store;
 pub use serde_json::{Value, json};
 pub use std::time::{Duration, Instant};
@@ -27,25 +27,24 @@ pub fn in_cents() -> String {
 pub struct Code(pub tempfile::TempDir);
 
 impl Code {
-    fn new(exports: &str) -> Code {
+    pub fn new(exports: &str) -> Code {
         let code = Code(tempfile::tempdir().unwrap());
         code.export(exports);
         code
     }
 
-    fn write(&self, file: &str, text: &str) {
+    pub fn write(&self, file: &str, text: &str) {
         let path = self.0.path().join(file);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, text).unwrap();
     }
 
-    fn export(&self, exports: &str) {
+    pub fn export(&self, exports: &str) {
         self.write("entities/user.js", &format!("{exports}\n{}", include_str!("user.js")));
     }
 
-    fn on(&self, db: &TestDb) -> Setup {
-        let setup =
-            db.setup().entities(&self.0.path().join("entities")).set("storage.shards", "6");
+    pub fn on(&self, db: &TestDb) -> Setup {
+        let setup = db.setup().entities(&self.0.path().join("entities")).set("storage.shards", "6");
         let setup = setup.set("commands.timeout", "25s").set("commands.bundle_timeout", "25s");
         let views = self.0.path().join("views");
         if views.exists() { setup.set("views.path", views.to_str().unwrap()) } else { setup }
@@ -53,7 +52,7 @@ impl Code {
 }
 
 /// A client for one node.
-pub struct Api(pub reqwest::Client, String);
+pub struct Api(pub reqwest::Client, pub String);
 
 /// A command such as `user/a/set`, in a bundle or a stream.
 pub fn line(path: &str, command_id: &str, request: Value) -> Value {

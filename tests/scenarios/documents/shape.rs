@@ -31,7 +31,7 @@ async fn side_by_side(db: TestDb) {
     old_server.kill();
     new_server.kill();
     let server = old_code.on(&db).start();
-    let (is_done, printed) = db.setup().run(&["reshape", "--url", &server.base]);
+    let (is_done, printed) = db.setup().run(&["migrate", "--url", &server.base]);
     let summary = "2099 of 2099 documents are at schema version 1";
     assert!(is_done && printed.contains(summary), "{printed}");
     let migrated = "SELECT version FROM user WHERE command_name = 'RESHAPED' AND entity_id NOT IN ('u990', 'u992')";
@@ -76,8 +76,7 @@ async fn code_incompatible_with_stored_documents_fails_and_lists_them() {
         assert!(!fits && printed.contains(summary), "{printed}");
     }
     assert_eq!(
-        select(&db, "SELECT COUNT(*) FROM user UNION ALL SELECT COUNT(*) FROM quokka_unique")
-            .await,
+        select(&db, "SELECT COUNT(*) FROM user UNION ALL SELECT COUNT(*) FROM quokka_unique").await,
         "2 0"
     );
     // Each function gets the state as it would have been stored, and a freshly evaluated module.
@@ -93,11 +92,8 @@ async fn code_incompatible_with_stored_documents_fails_and_lists_them() {
     code.export("// Never served.");
     assert!(code.on(&db).try_start().err().unwrap().contains(too_few));
     assert_eq!(
-        select(
-            &db,
-            "SELECT revision FROM quokka_handlers WHERE files LIKE '%blocked%' ORDER BY 1"
-        )
-        .await,
+        select(&db, "SELECT revision FROM quokka_handlers WHERE files LIKE '%blocked%' ORDER BY 1")
+            .await,
         "0 1"
     );
 }
@@ -121,7 +117,7 @@ async fn views_get_the_latest_schema_and_a_failed_migration_waits_for_a_fix() {
     );
     let server = code.on(&db).start();
     let node = Api::at(&server.base);
-    let reshape = || db.setup().run(&["reshape", "--url", &server.base]);
+    let reshape = || db.setup().run(&["migrate", "--url", &server.base]);
     assert!(matches!(reshape(), (false, printed) if printed.contains("1000 of 1001")));
     node.until("views/first/u7", |found| found.to_string().contains(r#""cents":100"#)).await;
     node.until("admin/views/first/dead-letters", |found| found.to_string().contains("odd")).await;

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::support::cluster::Nodes;
-use crate::support::test_db::on_each_engine;
 use crate::support::proxy::{Fault, Proxy};
 use crate::support::server::Engine;
+use crate::support::test_db::on_each_engine;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use quokka_core::unique::UniqueValue;
@@ -204,8 +204,7 @@ async fn one_holder_when_outcomes_are_unknown() {
     let proxy = Proxy::start(url.port().unwrap()).await;
     url.set_port(Some(proxy.port())).unwrap();
     let code = Code::new(UNIQUE);
-    let servers =
-        [Setup { storage: url.into(), ..code.on(&db) }.start(), code.on(&db).start()];
+    let servers = [Setup { storage: url.into(), ..code.on(&db) }.start(), code.on(&db).start()];
     let [cut_off, other] = servers.each_ref().map(|server| Api::at(&server.base));
     let claim = "INSERT INTO quokka_unique";
     for turn in 0..4 {

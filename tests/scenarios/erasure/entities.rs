@@ -1,9 +1,9 @@
 //! Erasure removes all data of an entity and does not affect other entities.
 
 use crate::archive::{NOTES, add, archive, execute, feed, rows, run, with_archive};
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post, send};
 use crate::support::sinks::SinkServer;
+use crate::support::test_db::{TestDb, on_each_engine};
 use crate::views::served::{until, with_views};
 use serde_json::{Value, json};
 use std::path::Path;

@@ -1,5 +1,5 @@
 //! Erasure of entities and callers.
 
-mod person;
 pub mod entities;
+mod person;
 mod view_rows;

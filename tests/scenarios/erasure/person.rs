@@ -1,11 +1,11 @@
 //! Erasing a person: their entities, their name as a caller, and what followers learn of it.
 
 use super::entities::{erase, holds};
-use crate::archive::{archive, execute, feed, rows, run, with_archive};
 use crate::access::new_token;
+use crate::archive::{archive, execute, feed, rows, run, with_archive};
 use crate::store::until;
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, client, get, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::{Value, json};
 
 const ALICE: &str =
@@ -107,8 +107,7 @@ async fn restored(db: TestDb) {
     run(&server).await;
     server.stop();
     // As if the erasure had ended after the restore has read the file.
-    execute(&db, &format!("UPDATE quokka_erased_callers SET erased_at = {}", i64::MAX - 1))
-        .await;
+    execute(&db, &format!("UPDATE quokka_erased_callers SET erased_at = {}", i64::MAX - 1)).await;
     execute(&db, "UPDATE account SET caller = NULL").await;
     let server = setup.set("archive.after", "100years").start();
     assert_eq!(archive(&server, "restore").await.status, 200);

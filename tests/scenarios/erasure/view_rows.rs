@@ -1,8 +1,8 @@
 //! Deletion and erasure find the rows of views, although `map` no longer returns their keys.
 
 use crate::documents::*;
-use crate::support::test_db::on_each_engine;
 use crate::support::sinks::SinkServer;
+use crate::support::test_db::on_each_engine;
 use reqwest::Method;
 use std::sync::Arc;
 

@@ -5,9 +5,9 @@
 
 use crate::support::follow::{Chain, Stream};
 use crate::support::load::{Load, check};
-use crate::support::test_db::{TestDb, alone_on_both, on_each_engine};
 use crate::support::quokka::{Server, Setup, client, get, post};
 use crate::support::server::Database;
+use crate::support::test_db::{TestDb, alone_on_both, on_each_engine};
 use mysql_async::prelude::Queryable;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -240,7 +240,10 @@ async fn idle_consumers(database: Database) {
     let (statements, of_tasks) = (after.0 - before.0, after.1 - before.1);
     let seconds = began.elapsed().as_secs_f64();
     admin.query_drop("SET GLOBAL general_log = 0").await.unwrap();
-    assert!(statements > 0 && (statements as f64) < 10.0 * seconds, "{statements} reads in {seconds} s");
+    assert!(
+        statements > 0 && (statements as f64) < 10.0 * seconds,
+        "{statements} reads in {seconds} s"
+    );
     assert!((of_tasks as f64) < 2.5 * seconds, "{of_tasks} task polls in {seconds} s");
     // All consumers receive the next commit.
     post(&client(), &server.base, "account/a/deposit", "d-2", r#"{"amount":1}"#).await.unwrap();

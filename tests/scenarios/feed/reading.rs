@@ -1,8 +1,8 @@
 //! The change feed over HTTP: pages, long polls, streams and limits.
 
 use crate::support::follow::{Chain, Stream};
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, client, get, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::Value;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -308,8 +308,7 @@ on_each_engine!(streams_resume_after_any_event, streams_resume);
 
 /// A client that does not read blocks no writer, and gets all events once it reads.
 async fn slow_readers_get_everything(db: TestDb) {
-    let server =
-        db.setup().set("feed.memory_max", "64 KiB").set("commands.timeout", "5m").start();
+    let server = db.setup().set("feed.memory_max", "64 KiB").set("commands.timeout", "5m").start();
     let base = &server.base;
     let mut stream = Stream::open(base, "types=account&since=now", None).await;
     let lines: String = (0..4000)
@@ -436,7 +435,8 @@ async fn bounded_a_disconnected_http2_consumer_frees_its_slot_immediately() {
                 .header("accept", accept)
                 .body(())
                 .unwrap();
-            let (response, _) = requests.ready().await.unwrap().send_request(request, true).unwrap();
+            let (response, _) =
+                requests.ready().await.unwrap().send_request(request, true).unwrap();
             followers_soon(&server, 1.0, &what).await;
             if is_intact {
                 connection.abort();

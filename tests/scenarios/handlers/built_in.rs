@@ -1,8 +1,8 @@
 //! The modules `quokka:time` and `quokka:crypto`.
 
 use super::*;
+use crate::support::python;
 use serde_json::Value;
-use std::process::Command;
 
 /// The result of each expression, or its error, in a module that imports both modules.
 async fn assert_results(cases: &[(&str, &str)]) {
@@ -24,17 +24,7 @@ async fn assert_results(cases: &[(&str, &str)]) {
 
 #[tokio::test]
 async fn times_equal_those_of_zoneinfo_around_clock_changes() {
-    let python = |code: &str| Command::new("python3").args(["-c", code]).output();
-    let probe =
-        python("import zoneinfo; from datetime import UTC; zoneinfo.ZoneInfo('Asia/Tokyo')");
-    if !probe.is_ok_and(|output| output.status.success()) {
-        return eprintln!(
-            "skipped: quokka:time against zoneinfo, which needs Python 3.11 and tzdata"
-        );
-    }
-    let output = python(include_str!("zones.py")).unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let request = String::from_utf8(output.stdout).unwrap();
+    let Some(request) = python::with_zoneinfo(include_str!("zones.py")) else { return };
     let source = "import * as time from 'quokka:time';
         export const commands = { run: { creates: true,
             handle: (state, cases) => cases.map(([name, values]) => time[name](...values)) } };";

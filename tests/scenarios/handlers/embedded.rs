@@ -27,7 +27,7 @@ async fn a_server_that_is_started_as_a_worker_opens_no_database() {
     }
     let directory = tempfile::tempdir().unwrap();
     let database = directory.path().join("quokka.sqlite");
-    let this_test = "e2e::embedded::a_server_that_is_started_as_a_worker_opens_no_database";
+    let this_test = "handlers::embedded::a_server_that_is_started_as_a_worker_opens_no_database";
     let output = Command::new(std::env::current_exe().unwrap())
         .args([js::SUBCOMMAND, "--exact", this_test, "--nocapture"])
         .env("QUOKKA_STORAGE__URL", format!("sqlite:{}", database.display()))

@@ -45,7 +45,9 @@ const CASES: [(&str, &str, &str, &str); 5] = [
 
 /// Installs the packages, unless an earlier run has. Returns `None` if there is no npm.
 fn installed() -> Option<PathBuf> {
-    Command::new("npm").arg("--version").output().ok()?;
+    if Command::new("npm").arg("--version").output().is_err() {
+        return crate::support::missing::program("Node and npm");
+    }
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("npm");
     let note = directory.join("installed");
     if std::fs::read_to_string(&note).ok() != Some(PACKAGES.join(" ")) {
@@ -71,9 +73,7 @@ fn bundle(directory: &Path, entry: &str) -> String {
 
 #[tokio::test]
 async fn bundled_packages_run_without_a_new_realm_for_each_command() {
-    let Some(packages) = installed() else {
-        return eprintln!("skipped: bundled npm packages, which need Node and npm");
-    };
+    let Some(packages) = installed() else { return };
     let project = Project::with(&[]);
     let mut tests = String::from("import { at, entity, equal, test } from 'quokka:test';");
     for (at, (package, names, code, expected)) in CASES.into_iter().enumerate() {

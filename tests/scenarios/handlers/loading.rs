@@ -82,9 +82,12 @@ async fn a_reload_picks_up_changes_and_fails_on_broken_code() {
 #[tokio::test]
 async fn a_directory_without_modules_is_an_error() {
     assert!(Directory::new(&[]).problems().await.contains("contains no module"));
-    assert!(Directory::new(&[("lib/money.js", FINE)]).problems().await.contains("contains no module"));
+    assert!(
+        Directory::new(&[("lib/money.js", FINE)]).problems().await.contains("contains no module")
+    );
     let directory = Directory::new(&[]);
-    let missing = load(&directory.path().join("missing"), &options()).await.err().unwrap().to_string();
+    let missing =
+        load(&directory.path().join("missing"), &options()).await.err().unwrap().to_string();
     assert!(missing.contains("missing cannot be read"), "{missing}");
     let program = Options { program: "/nonexistent".into(), ..options() };
     let directory = Directory::new(&[("account.js", FINE)]);

@@ -1,7 +1,7 @@
 //! Handlers in JavaScript, in real handler processes.
 
-mod embedded;
 mod built_in;
+mod embedded;
 mod integers;
 mod large;
 mod libraries;
@@ -13,7 +13,7 @@ mod scratch;
 mod semantics;
 mod web;
 
-use quokka_core::batch::HandlerFaultKind;
+use quokka_core::execute::HandlerFaultKind;
 use quokka_core::patch::Draft;
 use quokka_core::{
     Change, CommandId, CommandName, EntityId, EntityType, Failure, Invocation, Json, LoadedEntity,
@@ -188,7 +188,7 @@ pub fn work(state: Option<&str>, commands: &[(&str, &str)]) -> Work {
 
 /// An outcome in one line.
 pub fn show(outcome: &Outcome) -> String {
-    let errors = |name: &str, errors: &[quokka_core::batch::SchemaError]| {
+    let errors = |name: &str, errors: &[quokka_core::execute::SchemaError]| {
         let errors: Vec<String> =
             errors.iter().map(|error| format!("{}: {}", error.pointer, error.message)).collect();
         format!("{name} {}", errors.join("; "))

@@ -59,7 +59,8 @@ async fn a_module_and_its_imports_share_it_under_all_names() {
             Object.keys(self), global.settings.n += 1,
         ] } };";
     let setup = "globalThis.settings = { n: 1 }; globalThis.global = globalThis;";
-    let set = Directory::new(&[("thing.js", module), ("lib/setup.js", setup)]).load().await.unwrap();
+    let set =
+        Directory::new(&[("thing.js", module), ("lib/setup.js", setup)]).load().await.unwrap();
     for outcome in run_expanded(&set["thing"], work(None, &[("run", "0"); 2])).await.outcomes {
         assert_eq!(show(&outcome), r#"[true,true,"function",["settings","global"],2] {}"#);
     }

@@ -1,8 +1,9 @@
-//! How the server serves the console's files. `tests/system/console/run` tests the console in a browser.
+//! How the server serves the console's files. `tests/system/console/run` tests the console in a
+//! browser.
 
 use crate::access::new_token;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{client, get, send};
+use crate::support::test_db::TestDb;
 
 /// The limit for the total size of the served files. It keeps the console small enough to read.
 const BYTES_MAX: usize = 100_000;
@@ -41,7 +42,12 @@ async fn anonymous_clients_get_the_console_files_but_no_data() {
         let url = format!("{base}/console/{}", path.file_name().unwrap().to_str().unwrap());
         let summary = send(client.get(&url)).await.unwrap();
         let source = std::fs::read_to_string(&path).unwrap();
-        assert_eq!(summary.body.lines().count(), source.lines().count(), "{url}: {}", summary.summary());
+        assert_eq!(
+            summary.body.lines().count(),
+            source.lines().count(),
+            "{url}: {}",
+            summary.summary()
+        );
         for (served, written) in summary.body.lines().zip(source.lines()) {
             let is_comment =
                 ["/**", "* ", "*/", "// "].iter().any(|it| written.trim().starts_with(it));

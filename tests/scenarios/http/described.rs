@@ -2,8 +2,8 @@
 //! Also covers the adjustable clock of a test server.
 
 use crate::access::new_token;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Reply, Server, client, get, post, send};
+use crate::support::test_db::TestDb;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
@@ -215,7 +215,8 @@ async fn a_test_moves_the_clock_of_its_server() {
     let stamp = async |id: &str, key: &str| {
         let path = format!("till/{id}/stamp");
         let response = post(&client(), base, &path, key, "").await.unwrap().json();
-        let received = jiff::Timestamp::from_millisecond(response["response"].as_i64().unwrap()).unwrap();
+        let received =
+            jiff::Timestamp::from_millisecond(response["response"].as_i64().unwrap()).unwrap();
         let committed = read(&format!("/v1/entities/till/{id}")).await["committed_at"].clone();
         ([day(&json!(received.to_string())), day(&committed)], response["token"].clone())
     };

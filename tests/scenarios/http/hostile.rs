@@ -2,8 +2,8 @@
 //! smuggled request runs, and the server's memory stays bounded.
 
 use super::*;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Server, client, get};
+use crate::support::test_db::TestDb;
 use std::io;
 
 /// A request hidden in a body. If the server ran it, it would deposit to `smuggled`.

@@ -1,8 +1,8 @@
 //! HTTP protocol checks on raw sockets. Each function takes the base URL of a running server that
 //! has the example account and, unless stated otherwise, the default limits.
 
-mod described;
 mod console;
+mod described;
 mod hostile;
 mod served;
 
@@ -157,7 +157,10 @@ pub async fn http2_is_supported(base: &str) {
     .await;
     for response in responses {
         let response = response.unwrap();
-        assert_eq!((response.version(), response.status().as_u16()), (reqwest::Version::HTTP_2, 200));
+        assert_eq!(
+            (response.version(), response.status().as_u16()),
+            (reqwest::Version::HTTP_2, 200)
+        );
     }
 }
 
@@ -249,7 +252,10 @@ pub async fn expect_continue_is_supported(base: &str) {
         stream.write_all(body.as_bytes()).await.unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).await.unwrap();
-        assert!(response.starts_with("HTTP/1.1 200 ") && response.contains("\"version\":"), "{response}");
+        assert!(
+            response.starts_with("HTTP/1.1 200 ") && response.contains("\"version\":"),
+            "{response}"
+        );
         let refused = exchange(
             base,
             format!("{}5\r\n\r\n", head.replace(kind, "text/plain")).as_bytes(),

@@ -1,8 +1,8 @@
 //! Runs the checks of the parent module against a real server.
 
 use super::*;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::Setup;
+use crate::support::test_db::TestDb;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_malformed_requests_and_slow_clients_do_not_affect_others() {

@@ -1,7 +1,7 @@
 //! Single requests that refer to a lot of data. The server's memory grows only a little.
 
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, get, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! No request can stall or exhaust a node.
 
-mod unread;
-mod route_costs;
-mod memory;
 mod expansion;
+mod memory;
+mod route_costs;
+mod unread;

@@ -3,8 +3,8 @@
 
 use crate::archive::with_archive;
 use crate::store::until;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Server, Setup, client, get, post};
+use crate::support::test_db::TestDb;
 use data_encoding::HEXLOWER;
 use ring::hmac;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};

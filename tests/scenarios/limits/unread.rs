@@ -1,8 +1,8 @@
 //! Clients that request large responses and never read them. The server's memory stays bounded,
 //! further large requests get 503, and the stalled clients time out.
 
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Server, client, get, post};
+use crate::support::test_db::TestDb;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};

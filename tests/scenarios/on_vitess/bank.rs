@@ -1,8 +1,8 @@
 //! The bank example on two nodes, with transfers, a feed consumer and a view, while the database
 //! topology changes.
 
-use crate::support::load::{Load, check};
 use crate::store::until;
+use crate::support::load::{Load, check};
 use crate::support::quokka::{Reply, Setup, client, get, post, send};
 use crate::support::vitess::Vitess;
 use futures_util::future::join_all;

@@ -17,9 +17,9 @@ fn partition_of(name: &str) -> Partition {
 
 /// The name of an entity in the first database shard, and of one in the second.
 pub fn one_in_each() -> [String; 2] {
-    [0, 1].map(|db| {
+    [0, 1].map(|index| {
         let mut names = (0..).map(|number| format!("e{number}"));
-        names.find(|name| partition_of(name).shard.0 % 2 == db).unwrap()
+        names.find(|name| partition_of(name).shard.0 % 2 == index).unwrap()
     })
 }
 
@@ -35,7 +35,7 @@ fn appends(names: &[String], versions: [u64; 2]) -> Vec<(Partition, Vec<Event>)>
 async fn versions(store: &dyn Store, names: &[String]) -> Vec<u64> {
     let ids: Vec<EntityId> = names.iter().map(|name| id(name)).collect();
     let positions = store.newest_places(&account(), &ids).await.unwrap();
-    positions.into_iter().map(|db| db.map_or(0, |db| db.version)).collect()
+    positions.into_iter().map(|newest| newest.map_or(0, |newest| newest.version)).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,6 @@
 //! Common database configurations: TLS, authentication, connection limits and privileges.
 
-use super::{deposit, read, assert_output};
+use super::{assert_output, deposit, read};
 use crate::archive::{archive, with_archive};
 use crate::store::on_both_servers;
 use crate::support::certificates::Authority;
@@ -53,14 +53,19 @@ async fn each_ssl_mode_verifies_what_it_should() {
         assert_output(trusting.run(&["check"]), true, &[]);
         alter_user(&database, "REQUIRE X509").await;
         assert_output(trusting.run(&["check"]), false, &["1045"]);
-        let shown =
-            format!("ssl-ca={ca}&ssl-cert={directory}/client.pem&ssl-key={directory}/client-key.pem");
+        let shown = format!(
+            "ssl-ca={ca}&ssl-cert={directory}/client.pem&ssl-key={directory}/client-key.pem"
+        );
         deposit(&at("localhost", &shown).start(), "1").await;
 
         // This server has no certificate, or a self-signed one.
         let plain = engine.database().await.unwrap();
         let preferring = Setup::on(&format!("{}?ssl-mode=PREFERRED", plain.url()));
-        assert_output(preferring.run(&["check"]), true, &["max_allowed_packet of the database is 4194304"]);
+        assert_output(
+            preferring.run(&["check"]),
+            true,
+            &["max_allowed_packet of the database is 4194304"],
+        );
     }
 }
 
@@ -135,14 +140,22 @@ async fn all_missing_privileges_are_listed_and_sufficient(database: Database) {
     );
 
     grant("INSERT, UPDATE, CREATE").await;
-    assert_output(plain.run(&["check"]), true, &["warning: the database user lacks the privileges ALTER"]);
+    assert_output(
+        plain.run(&["check"]),
+        true,
+        &["warning: the database user lacks the privileges ALTER"],
+    );
     assert_output(full.run(&["check"]), false, &["DELETE (for the archive"]);
 
     grant("DELETE, DROP, CREATE VIEW, EXECUTE, CREATE ROUTINE").await;
     let server = full.start();
     server.has_logged("lacks the privileges ALTER (for upgrades)\n").await;
     deposit(&server, "1").await;
-    assert_output(plain.run(&["view", "rebuild", "account_by_owner", "--url", &server.base]), true, &[]);
+    assert_output(
+        plain.run(&["view", "rebuild", "account_by_owner", "--url", &server.base]),
+        true,
+        &[],
+    );
     assert_eq!(read(&server, "/v1/views/account_by_owner").await.status, 200);
     assert_eq!(archive(&server, "run").await.status, 200);
     let erased =

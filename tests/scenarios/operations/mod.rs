@@ -1,23 +1,27 @@
 //! Operating a server: settings, database configurations, upgrades, `quokka verify` and metrics.
 
+mod databases;
 mod monitoring;
 mod rollback;
-mod traces;
+mod settings;
 mod shutdown;
 mod startup;
-mod databases;
-mod settings;
+mod traces;
 mod upgrades;
 mod verify;
 mod verify_derived;
 
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Reply, Server, Setup, client, get, post};
+use crate::support::test_db::TestDb;
 use std::path::Path;
 
 /// Asserts whether a command succeeded, and that its output contains each of `texts`.
 #[track_caller]
-pub fn assert_output((succeeded, printed): (bool, String), succeeds: bool, texts: &[&str]) -> String {
+pub fn assert_output(
+    (succeeded, printed): (bool, String),
+    succeeds: bool,
+    texts: &[&str],
+) -> String {
     assert_eq!(succeeded, succeeds, "{printed}");
     for text in texts {
         assert!(printed.contains(text), "{text:?} is not in\n{printed}");

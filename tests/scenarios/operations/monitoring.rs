@@ -2,9 +2,9 @@
 
 use super::{deposit, read};
 use crate::store::until;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Setup, client, send};
 use crate::support::server::Engine;
+use crate::support::test_db::TestDb;
 use crate::support::wire::{Network, Wire};
 use rustix::process::Signal;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //! lagging replica. Guards the rollback-safe invariant.
 
 use crate::support::load::history;
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post};
+use crate::support::test_db::{TestDb, on_each_engine};
 use quokka_core::ShardId;
 use quokka_storage::store::conformance::options;
 use quokka_storage::store::{Sql, Store, Whereabouts, open};

@@ -1,10 +1,10 @@
 //! A setting is either used exactly as written, or rejected with an error that names it.
 
-use super::{deposit, assert_output};
+use super::{assert_output, deposit};
 use crate::store::until;
 use crate::support::front::Front;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Server, Setup, client};
+use crate::support::test_db::TestDb;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
@@ -32,7 +32,11 @@ fn windows_encodings_and_line_endings_never_select_another_database() {
         (b"\n# gr\xfc\xdf".to_vec(), false, "line 2 is not in UTF-8"),
     ] {
         std::fs::write(&file, bytes).unwrap();
-        assert_output(setup.run(&["config", "--config", file.to_str().unwrap()]), is_taken, &[expected]);
+        assert_output(
+            setup.run(&["config", "--config", file.to_str().unwrap()]),
+            is_taken,
+            &[expected],
+        );
     }
 }
 
@@ -42,7 +46,8 @@ fn invalid_utf8_prevents_startup_only_in_a_setting() {
     let start = |name: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
         command.args(["serve", "--listen", "127.0.0.1:0"]).current_dir(&directory);
-        command.env("QUOKKA_ARCHIVE__URL", format!("file://{}/archive", directory.path().display()));
+        command
+            .env("QUOKKA_ARCHIVE__URL", format!("file://{}/archive", directory.path().display()));
         command.env(name, OsStr::from_bytes(b"sqlite:b\xe4r"));
         Server::run(command).err()
     };

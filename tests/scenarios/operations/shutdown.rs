@@ -1,7 +1,7 @@
 //! Shutdown on SIGTERM: accepted commands finish, and all other requests end promptly.
 
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Server, client, get, send};
+use crate::support::test_db::TestDb;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,8 +1,8 @@
 //! Operations: idle memory, graceful shutdown, readiness and startup checks.
 
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{client, get, post};
 use crate::support::server::Engine;
+use crate::support::test_db::{TestDb, on_each_engine};
 
 /// The anonymous memory of an idle server and its handler processes together. The pages of the
 /// binary are left out: they measure the size of unoptimised code, which users do not run.

@@ -4,9 +4,9 @@
 use crate::support::cluster::Nodes;
 use crate::support::collector::{Collector, Span};
 use crate::support::front::Front;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
 use crate::support::server::Engine;
+use crate::support::test_db::TestDb;
 use axum::http::StatusCode;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -320,8 +320,7 @@ async fn a_failing_or_hanging_collector_only_loses_spans() {
 async fn spans_rejected_in_a_partial_success_are_counted_and_logged() {
     // partial_success { rejected_spans: 1, error_message: "too old" }
     let partial = |_: &_, _: &_| Some((200, "\n\x0b\x08\x01\x12\x07too old".to_owned()));
-    let (db, collector) =
-        (TestDb::sqlite().unwrap(), Front::before(String::new(), partial).await);
+    let (db, collector) = (TestDb::sqlite().unwrap(), Front::before(String::new(), partial).await);
     let setup = db.setup().set("traces.url", &collector.url).set("traces.ratio", "0");
     let server = setup.env("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "1").start();
     let dropped = "quokka_spans_dropped_total{reason=\"not_taken\"}";

@@ -1,13 +1,13 @@
 //! Upgrades: a new binary with the tables and nodes of other versions.
 
-use super::{deposit, notes, read, assert_output};
+use super::{assert_output, deposit, notes, read};
 use crate::archive::execute;
 use crate::store::{on_both_servers, until};
 use crate::support::front::Front;
-use crate::support::test_db::TestDb;
 use crate::support::port;
 use crate::support::quokka::{Server, Setup, client, post};
 use crate::support::server::Database;
+use crate::support::test_db::TestDb;
 use axum::http::StatusCode;
 use mysql_async::prelude::Queryable;
 use quokka_engine::cluster::link;
@@ -25,7 +25,11 @@ async fn the_previous_format_opens_intact_and_keeps_its_hashes() {
     file.execute_batch(include_str!("../../samples/schema-5.sql")).unwrap();
     let (setup, against) = (notes(&db), ["verify", "--against", "tests/samples/schema-5.txt"]);
     assert_output(setup.run(&against), true, &["read 6 events", "is a prefix"]);
-    assert_output(setup.run(&["check"]), true, &["to schema 6: note", "downgrading remains possible"]);
+    assert_output(
+        setup.run(&["check"]),
+        true,
+        &["to schema 6: note", "downgrading remains possible"],
+    );
 
     let server = setup.start();
     server.has_logged("the table was migrated").await;
@@ -95,8 +99,7 @@ async fn behind_leader(db: &TestDb, response: (u16, &'static str)) -> (Front, Se
     })
     .await;
     let node = |name| {
-        db
-            .setup()
+        db.setup()
             .set("cluster.topology", "elected")
             .set("cluster.node", name)
             .set("cluster.heartbeat", "2s")
@@ -156,9 +159,8 @@ async fn no_link_is_opened_with_a_schema_2_binary() {
         r#"[{{ id = "new", url = "http://{listen}" }}, {{ id = "old", url = "http://{others}/old" }},
             {{ id = "older", url = "http://{others}/older" }}]"#
     );
-    let setup = Setup { listen, ..db.setup() }
-        .set("cluster.topology", "static")
-        .set("cluster.node", "new");
+    let setup =
+        Setup { listen, ..db.setup() }.set("cluster.topology", "static").set("cluster.node", "new");
     let server = setup.set("cluster.nodes", &nodes).set("cluster.forward_timeout", "10s").start();
     server.has_logged("the node runs a schema 2 binary").await;
     let proof = proofs.recv().await.unwrap();

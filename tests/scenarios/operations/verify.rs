@@ -1,10 +1,10 @@
 //! `quokka verify` on logs that are intact, damaged, archived, erased and repaired.
 
-use super::{notes, read, assert_output};
+use super::{assert_output, notes, read};
 use crate::archive::{archive, execute, feed, with_archive};
 use crate::store::until;
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, client, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use quokka_maintenance::verify::{Options, VerifyError, repair, verify};
 use serde_json::json;
 use std::ops::RangeInclusive;
@@ -60,7 +60,7 @@ async fn damage(db: TestDb) {
         assert!(printed.contains("faults: 1\n") || expected.ends_with("order"), "{printed}");
         if change.starts_with("version") || expected.ends_with("order") {
             assert_output(
-                setup.run(&["verify", "--mend", "--yes"]),
+                setup.run(&["verify", "--repair", "--yes"]),
                 false,
                 &["will not be repaired", "nothing was changed"],
             );
@@ -95,7 +95,11 @@ async fn earlier_log(db: TestDb) {
     }
     assert_output(notes(&db).run(&["verify"]), false, &["archive.url: not set"]);
     let elsewhere = with_archive(notes(&db), &directory.path().join("other"));
-    assert_output(elsewhere.run(&["verify"]), false, &["events 1 to 24: the archived file", "faults: 2\n"]);
+    assert_output(
+        elsewhere.run(&["verify"]),
+        false,
+        &["events 1 to 24: the archived file", "faults: 2\n"],
+    );
     assert!(!directory.path().join("other").exists());
 
     let server = setup.start();
@@ -127,7 +131,7 @@ async fn earlier_log(db: TestDb) {
     }
     execute(&db, "DELETE FROM quokka_archive_files").await;
     assert_output(
-        setup.run(&["verify", "--mend", "--yes"]),
+        setup.run(&["verify", "--repair", "--yes"]),
         false,
         &["may contain the missing events", "nothing was changed"],
     );
@@ -160,9 +164,13 @@ async fn gaps(db: TestDb) {
          this includes the current state",
         "note/0: the entity of 2 of its lost events is unknown",
     ];
-    assert_output(setup.run(&["verify", "--mend"]), false, &losses);
+    assert_output(setup.run(&["verify", "--repair"]), false, &losses);
     assert_output(setup.run(&["verify"]), false, &["note/0 event 3: missing"]);
-    assert_output(setup.run(&["verify", "--mend", "--yes"]), true, &["read 11 events", "no faults"]);
+    assert_output(
+        setup.run(&["verify", "--repair", "--yes"]),
+        true,
+        &["read 11 events", "no faults"],
+    );
     shows(&server, "\"count\":3").await;
 
     let history = read(&server, "/v1/entities/note/a/events?include=state").await.json();
@@ -229,7 +237,11 @@ async fn a_partial_comparison_is_not_reported_as_complete() {
     for path in ["note/alice/add", "note/bob/add"] {
         post(&client(), &server.base, path, "c1", "1").await.unwrap();
     }
-    assert_output(setup.run(&["verify", "--save", &file]), true, &["read 2 events of 2 partitions"]);
+    assert_output(
+        setup.run(&["verify", "--save", &file]),
+        true,
+        &["read 2 events of 2 partitions"],
+    );
     let half = setup.run(&["verify", "--against", &file, "--sample", "50%"]);
     assert_output(half, true, &["read 1 events of 1 partitions", "as far as it was compared"]);
     let other = setup.run(&["verify", "--against", "tests/samples/schema-5.txt"]);
@@ -237,7 +249,11 @@ async fn a_partial_comparison_is_not_reported_as_complete() {
     let full = std::fs::read_to_string(&file).unwrap();
     for line in full.lines().skip(1) {
         std::fs::write(&file, full.replace(line, "")).unwrap();
-        assert_output(setup.run(&["verify", "--against", &file]), false, &["the file is incomplete"]);
+        assert_output(
+            setup.run(&["verify", "--against", &file]),
+            false,
+            &["the file is incomplete"],
+        );
     }
 }
 
@@ -285,7 +301,8 @@ async fn remaining_rows_of_an_archived_entity_are_compared_with_its_files() {
 async fn a_type_with_a_name_reserved_by_sqlite_is_archived_erased_and_verified() {
     let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
     std::fs::copy("tests/samples/note.js", directory.path().join("sqlite_note.js")).unwrap();
-    let setup = with_archive(db.setup().entities(directory.path()), &directory.path().join("files"));
+    let setup =
+        with_archive(db.setup().entities(directory.path()), &directory.path().join("files"));
     let server = setup.start();
     post(&client(), &server.base, "sqlite_note/a/add", "c1", "1").await.unwrap();
     assert_eq!(archive(&server, "run").await.status, 200);

@@ -1,11 +1,11 @@
 //! `quokka verify` on unique values, pending tasks and views.
 
-use super::{read, assert_output};
+use super::{assert_output, read};
 use crate::archive::{archive, execute, rows, with_archive};
 use crate::store::until;
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, Setup, client, post, send};
 use crate::support::sinks::SinkServer;
+use crate::support::test_db::{TestDb, on_each_engine};
 use crate::views::served::{admin, command, with_views};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -16,7 +16,7 @@ on_each_engine!(views_are_compared_with_the_log, views);
 on_each_engine!(concurrent_writes_cause_no_false_faults, concurrent_writes);
 
 const USER: &str = include_str!("verify_derived.js");
-const REPAIR: [&str; 3] = ["verify", "--mend", "--yes"];
+const REPAIR: [&str; 3] = ["verify", "--repair", "--yes"];
 const VIEWS: [&str; 2] = ["verify", "--views"];
 
 /// The type `user`, and in each sink a view with one row for each user and one for each team.
@@ -88,12 +88,16 @@ async fn unique_values(db: TestDb) {
         duplicate,
     ];
     assert_output(
-        setup.run(&["verify", "--mend"]),
+        setup.run(&["verify", "--repair"]),
         false,
         &[&faults[..], &["nothing was changed"]].concat(),
     );
     assert_eq!(rows(&db, "quokka_unique").await, 3);
-    assert_output(setup.run(&["verify", "--sample", "100%"]), true, &["not checked: only a sample"]);
+    assert_output(
+        setup.run(&["verify", "--sample", "100%"]),
+        true,
+        &["not checked: only a sample"],
+    );
     assert_output(setup.run(&REPAIR), false, &["repaired", duplicate, "faults: 1\n"]);
     for email in ["ann", "bob"] {
         let request = json!({ "email": email }).to_string();
@@ -138,7 +142,11 @@ async fn pending_tasks(db: TestDb) {
     until("only five tasks are left", async || rows(&db, "quokka_tasks").await == 5).await;
     until("bob has rung twice", async || rung(&server, "bob").await == 2).await;
     assert_eq!(archive(&server, "run").await.status, 200);
-    assert_output(setup.run(&["verify"]), true, &["without an event", "were not checked: 3", "no faults"]);
+    assert_output(
+        setup.run(&["verify"]),
+        true,
+        &["without an event", "were not checked: 3", "no faults"],
+    );
 
     execute(&db, "CREATE TABLE kept AS SELECT * FROM quokka_tasks").await;
     for damage in [
@@ -164,7 +172,11 @@ async fn pending_tasks(db: TestDb) {
     assert_eq!((rows(&db, unchanged).await, rows(&db, "quokka_tasks").await), (5, 5));
 
     execute(&db, "UPDATE quokka_tasks SET planned_at = first_at WHERE name = 'again'").await;
-    assert_output(setup.run(&REPAIR), true, &["again: quokka_tasks waits for a run that is already in"]);
+    assert_output(
+        setup.run(&REPAIR),
+        true,
+        &["again: quokka_tasks waits for a run that is already in"],
+    );
     assert_eq!(rows(&db, unchanged).await, 5);
 }
 
@@ -235,9 +247,17 @@ async fn views_in_other_sinks_are_compared_with_the_log() {
         setup.set("sinks.search.kind", "elasticsearch").set("sinks.search.url", &search.url());
     let server = setup.start();
     fill_team(&server).await;
-    assert_output(caught_up(&setup).await, true, &["in_cache: its sink cannot list rows", "no faults"]);
+    assert_output(
+        caught_up(&setup).await,
+        true,
+        &["in_cache: its sink cannot list rows", "no faults"],
+    );
     server.stop();
-    assert_output(bare.run(&VIEWS), true, &["in_cache was not checked: the configuration has no sink"]);
+    assert_output(
+        bare.run(&VIEWS),
+        true,
+        &["in_cache was not checked: the configuration has no sink"],
+    );
     let change =
         r#"UPDATE user SET state = '{"email":"ann","team":"new"}' WHERE entity_id = 'ann'"#;
     execute(&db, change).await;

@@ -167,7 +167,10 @@ fn a_rust_type_can_be_queryable() {
         let entity = quokka::Entity::new("item").creates("put", set).state_schema(&schema);
         let random = RandomKey::of(&quokka_core::LogIdentity::new([0; 32]));
         let built = entity.query(&query).build(random).unwrap();
-        quokka_views::code::generated::modules(&HandlerSet::from([(built.entity_type().clone(), built)]))
+        quokka_views::code::generated::modules(&HandlerSet::from([(
+            built.entity_type().clone(),
+            built,
+        )]))
     };
     let views = views_of(json!({"indexes": [["owner"]]})).unwrap();
     assert!(views[0].name.as_str() == "_item" && views[0].definition.is_indexed("owner"));

@@ -28,10 +28,7 @@ async fn seeding(db: TestDb) {
     let counted = node.until("entities/item?count&wait=0s", |page| page["groups"].is_array()).await;
     assert_eq!(counted["groups"][0]["count"], 1098);
     assert!(node.pages("entities/item?order=key&limit=1000").await == node.all("item").await);
-    assert_eq!(
-        select(&db, "SELECT COUNT(*) FROM quokka_v1__item WHERE `key` = 'i8'").await,
-        "0"
-    );
+    assert_eq!(select(&db, "SELECT COUNT(*) FROM quokka_v1__item WHERE `key` = 'i8'").await, "0");
 
     // An interrupted copy has rows but no offsets, and the documents change before it resumes.
     server.stop();

@@ -7,7 +7,7 @@ mod lifecycle;
 mod random;
 mod scans;
 
-use super::documents::*;
+use crate::documents::*;
 use crate::support::follow::Stream;
 use crate::support::test_db::on_each_engine;
 

@@ -157,8 +157,10 @@ async fn mjs_files_are_deployed_and_count_only_if_they_are_imported() {
     let server = without_files(&db).start();
     let node = Api::at(&server.base);
     let [entities, views] = ["entities", "views"].map(|name| code.0.path().join(name));
-    let directories = ["--entities", entities.to_str().unwrap(), "--views", views.to_str().unwrap()];
-    let deploy = |expected: &str| node.cli(&[&["deploy"], &directories[..]].concat(), true, &[expected]);
+    let directories =
+        ["--entities", entities.to_str().unwrap(), "--views", views.to_str().unwrap()];
+    let deploy =
+        |expected: &str| node.cli(&[&["deploy"], &directories[..]].concat(), true, &[expected]);
     let comment = "// Built by './build.mjs' from './huge.mjs'.";
     code.write("entities/shop.js", &shop(1, comment));
     code.write("views/tagged.js", &(tagged(1) + comment));

@@ -77,7 +77,8 @@ async fn a_refused_deploy_changes_nothing_and_says_why() {
     let (db, code) = (TestDb::sqlite().unwrap(), version(1));
     let server = without_files(&db).start();
     let node = Api::at(&server.base);
-    let directories = ["entities", "views"].map(|name| code.0.path().join(name).display().to_string());
+    let directories =
+        ["entities", "views"].map(|name| code.0.path().join(name).display().to_string());
     let deploy = |flags: &[&str], is_fine, texts: &[&str]| {
         let arguments = ["deploy", "--entities", &directories[0], "--views", &directories[1]];
         node.cli(&[&arguments, flags].concat(), is_fine, texts);
@@ -133,8 +134,7 @@ async fn only_a_check_of_all_documents_finds_an_old_invalid_one() {
     let db = TestDb::sqlite().unwrap();
     let server = without_files(&db).start();
     let node = Api::at(&server.base);
-    let user =
-        |exports: &str| json!({"user.js": format!("{exports}\n{}", include_str!("../documents/user.js"))});
+    let user = |exports: &str| json!({"user.js": format!("{exports}\n{}", include_str!("../documents/user.js"))});
     has(&node.deploy(json!({"entities": user("")})).await, 200, "");
     node.ok("user/old/make", json!({})).await;
     node.make_users(1100).await;

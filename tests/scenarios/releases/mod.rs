@@ -8,7 +8,7 @@ mod lifecycle;
 mod loading;
 mod nodes;
 
-use super::documents::*;
+use crate::documents::*;
 use crate::support::cluster::Nodes;
 use crate::support::test_db::on_each_engine;
 

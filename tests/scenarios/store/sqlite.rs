@@ -39,7 +39,8 @@ async fn new_directories_are_accessible_only_to_their_owner() {
     let file = File::fresh().unwrap();
     store(file.url()).await;
     for directory in ["data", "data/deep"] {
-        let mode = std::fs::metadata(file.directory.path().join(directory)).unwrap().permissions().mode();
+        let mode =
+            std::fs::metadata(file.directory.path().join(directory)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o700, "{directory}");
     }
 }

@@ -385,8 +385,10 @@ async fn a_full_disk_is_reported_and_recovered_from() {
 async fn a_full_disk(database: &Database) {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("note.js"), NOTE).unwrap();
-    let server =
-        Setup::on(database.url()).entities(directory.path()).set("storage.retry_for", "500ms").start();
+    let server = Setup::on(database.url())
+        .entities(directory.path())
+        .set("storage.retry_for", "500ms")
+        .start();
     let client = client();
     let mut admin = database.admin().await;
     if database.server().engine() == Engine::MySql {
@@ -415,7 +417,10 @@ async fn a_full_disk(database: &Database) {
             assert_eq!((&again["status"], &again["version"]), (&json!(200), &json!(1)), "{again}");
             let was_there = response["status"] == 200;
             assert_eq!(again["replayed"] == true, was_there, "{response} and then {again}");
-            assert!(!was_there || response["token"] == again["token"], "{response} and then {again}");
+            assert!(
+                !was_there || response["token"] == again["token"],
+                "{response} and then {again}"
+            );
         }
     }
 }

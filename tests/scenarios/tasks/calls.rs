@@ -3,8 +3,8 @@
 use super::provider::Provider;
 use crate::store::until;
 use crate::support::cluster::Nodes;
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Server, Setup, client, get, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use axum::http::StatusCode;
 use flate2::read::GzEncoder;
 use quokka_core::{EntityId, EntityKey, EntityType, ShardCount};
@@ -49,7 +49,8 @@ struct Shop {
 
 impl Shop {
     async fn new(more: &str) -> Shop {
-        let shop = Shop { directory: tempfile::tempdir().unwrap(), provider: Provider::start().await };
+        let shop =
+            Shop { directory: tempfile::tempdir().unwrap(), provider: Provider::start().await };
         std::fs::create_dir(shop.directory.path().join("entities")).unwrap();
         std::fs::write(shop.directory.path().join("entities/invoice.js"), INVOICE).unwrap();
         shop.configure(&shop.section("bank", SECRET, more));

@@ -2,8 +2,8 @@
 
 use super::timed::*;
 use crate::archive::{execute, rows};
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Setup, client, get, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::{Value, json};
 
 const HOUR: i64 = 3_600_000;
@@ -23,7 +23,10 @@ async fn set_again(db: TestDb) {
     let weekly = json!({"ring": {"at": anchor, "every": "7days"}});
     bells.ok("weekly/change", weekly.clone()).await;
     let first = bells.rung("weekly", 1).await.remove(0);
-    assert_eq!((observed(&first, "planned"), observed(&first, "missed")), (anchor + 52 * 168 * HOUR, 0));
+    assert_eq!(
+        (observed(&first, "planned"), observed(&first, "missed")),
+        (anchor + 52 * 168 * HOUR, 0)
+    );
     bells.ok("weekly/change", weekly).await;
     let next = format!("planned_at = {}", anchor + 53 * 168 * HOUR);
     assert_eq!((pending(&db, &next).await, bells.rung("weekly", 1).await.len()), (1, 1));
@@ -42,7 +45,7 @@ async fn set_again(db: TestDb) {
     succeeds(&setup, &["verify"]);
     execute(&db, "DELETE FROM quokka_tasks WHERE entity_id = 'weekly'").await;
     assert!(!setup.run(&["verify"]).0);
-    succeeds(&setup, &["verify", "--mend", "--yes"]);
+    succeeds(&setup, &["verify", "--repair", "--yes"]);
     assert_eq!(pending(&db, &next).await, 1);
 }
 
@@ -96,8 +99,7 @@ async fn deleted(db: TestDb) {
     assert_eq!(bells.send("never/refuse_new", Value::Null).await.status, 422);
     bells.ok("b/change", json!({"early": on("never")})).await;
     let due = format!("planned_at = {0}, due_at = {0}", now());
-    execute(&db, &format!("UPDATE quokka_tasks SET {due} WHERE name IN ('other', 'early')"))
-        .await;
+    execute(&db, &format!("UPDATE quokka_tasks SET {due} WHERE name IN ('other', 'early')")).await;
     until_pending(&db, "name = 'other'", 0).await;
     until_pending(&db, "name = 'early' AND reason LIKE 'entity-not-found%'", 1).await;
     assert_eq!(rows(&db, "bell WHERE command_name = 'ring'").await, 0);

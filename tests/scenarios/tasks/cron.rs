@@ -1,22 +1,16 @@
 //! Cron timers, against Python's `zoneinfo` and in each database.
 
 use super::timed::{Bells, Code, now, pending};
+use crate::support::python;
 use crate::support::test_db::{TestDb, on_each_engine};
 use quokka_core::tasks::Wanted;
 use quokka_core::{CommandName, EntityId, EntityKey, EntityType};
 use serde_json::json;
-use std::process::Command;
 
 #[test]
 fn cron_times_agree_with_python_over_the_clock_changes_of_six_zones() {
-    let python = |script| Command::new("python3").args(["-c", script]).output();
-    let probe =
-        python("import datetime, zoneinfo; datetime.UTC, zoneinfo.ZoneInfo('America/Nuuk')");
-    if !probe.is_ok_and(|output| output.status.success()) {
-        return eprintln!("skipped: cron against zoneinfo, which needs Python 3.11 and tzdata");
-    }
-    let output = python(include_str!("cron.py")).unwrap();
-    let cases: Vec<(String, String, Vec<i64>)> = serde_json::from_slice(&output.stdout).unwrap();
+    let Some(output) = python::with_zoneinfo(include_str!("cron.py")) else { return };
+    let cases: Vec<(String, String, Vec<i64>)> = serde_json::from_str(&output).unwrap();
     assert_eq!(cases.len(), 36);
     let entity =
         EntityKey { entity_type: EntityType::trusted("job"), entity_id: EntityId::trusted("a") };

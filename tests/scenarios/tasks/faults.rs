@@ -138,7 +138,8 @@ async fn clocks_are_off(db: TestDb) {
         let tasks = json!({"ring": {"in": 200}, "soon": soon, "later": later});
         bells.ok(&format!("{id}/change"), tasks).await;
         let rung = bells.rung(id, 1).await;
-        let (set, planned) = (committed_at(&bells.events(id).await[0]), observed(&rung[0], "planned"));
+        let (set, planned) =
+            (committed_at(&bells.events(id).await[0]), observed(&rung[0], "planned"));
         assert!(planned >= set + 200 && committed_at(&rung[0]) >= planned, "{rung:?}");
         assert!(observed(&rung[0], "now") >= planned, "{rung:?}");
         assert_eq!(pending(&db, &format!("entity_id = '{id}'")).await, 2);

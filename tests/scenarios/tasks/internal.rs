@@ -3,8 +3,8 @@
 use super::provider::Provider;
 use super::timed::*;
 use crate::support::cluster::Nodes;
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{client, get, post};
+use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::{Value, json};
 
 /// The module `bell` with `ring` as an internal command.

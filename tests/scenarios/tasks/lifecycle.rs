@@ -2,8 +2,8 @@
 
 use super::timed::*;
 use crate::archive::{archive, execute, rows, with_archive};
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{client, get, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use quokka_storage::store;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -53,7 +53,8 @@ on_each_engine!(timers_outlast_the_archive_and_end_with_their_entity, erased_del
 
 /// Timers are set, run and cancelled continuously during the export.
 async fn moved(db: TestDb) {
-    let (code, directory, old) = (Code::new(), tempfile::tempdir().unwrap(), TestDb::sqlite().unwrap());
+    let (code, directory, old) =
+        (Code::new(), tempfile::tempdir().unwrap(), TestDb::sqlite().unwrap());
     let server = code.on(&old).start();
     let bells = Bells::at(&server.base);
     let waits = json!({"ring": {"in": "1h", "request": {"exact": u64::MAX}}});

@@ -1,12 +1,12 @@
 //! Timers and calls, on real servers.
 
-mod lifecycle;
 mod appends;
 mod calls;
 mod changes;
 mod cron;
 mod faults;
 mod internal;
+mod lifecycle;
 mod operating;
 mod order;
 pub mod provider;

@@ -4,8 +4,8 @@ use super::provider::Provider;
 use crate::access::new_token;
 use crate::operations::assert_output;
 use crate::store::until;
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use quokka_core::{EntityId, EntityKey, EntityType};
 use quokka_storage::store::tasks::{self, Retry};
 use quokka_storage::store::{Sql, Store, conformance};
@@ -49,7 +49,13 @@ impl Stage {
         std::fs::write(&config, settings).unwrap();
         let mut setup = test_db.setup().entities(&entities);
         setup.config = Some(config);
-        Stage { server: setup.start(), client: client(), token: String::new(), db: test_db, directory: dir }
+        Stage {
+            server: setup.start(),
+            client: client(),
+            token: String::new(),
+            db: test_db,
+            directory: dir,
+        }
     }
 
     /// Sends a request such as `GET /v1/tasks`.
@@ -173,10 +179,16 @@ async fn operate(db: TestDb) {
     assert_eq!((&call["kind"], &call["state"]), (&json!("call"), &json!("overdue")), "{call}");
     stage.set("alarm/unwanted", json!({"mail": {"to": "post"}})).await;
     stage.response_json("DELETE /v1/entities/alarm/unwanted/tasks/mail").await;
-    assert_eq!(stage.response_json("POST /v1/entities/alarm/caller/tasks/mail/run").await["held"], true);
+    assert_eq!(
+        stage.response_json("POST /v1/entities/alarm/caller/tasks/mail/run").await["held"],
+        true
+    );
     assert_eq!(stage.response_json("GET /v1/tasks").await["calls_held"], true);
     for were_held in [true, false] {
-        assert_eq!(stage.response_json("POST /v1/admin/tasks/release").await["released"], were_held);
+        assert_eq!(
+            stage.response_json("POST /v1/admin/tasks/release").await["released"],
+            were_held
+        );
         assert_eq!(stage.response_json("GET /v1/tasks").await["calls_held"], false);
     }
     assert_eq!(provider.next().await.respond(200, ""), call["webhook_id"]);
@@ -247,9 +259,11 @@ async fn cancel(stage: &Stage) {
     for id in 0..8 {
         let entity = format!("alarm/race-{id}");
         stage.set(&entity, json!({"now": {"in": id * 3}})).await;
-        let summary = stage.request(&format!("DELETE /v1/entities/{entity}/tasks/now")).await.summary();
+        let summary =
+            stage.request(&format!("DELETE /v1/entities/{entity}/tasks/now")).await.summary();
         let events =
-            stage.response_json(&format!("GET /v1/entities/{entity}/events")).await["events"].take();
+            stage.response_json(&format!("GET /v1/entities/{entity}/events")).await["events"]
+                .take();
         let command = if summary == "200" { "CANCELLED" } else { "ring" };
         assert!(summary == "200" || summary == "404 task-not-found", "{summary}");
         assert_eq!((&events[1]["command"], &events[2]), (&json!(command), &Value::Null));
@@ -322,7 +336,11 @@ async fn pages_end_early_if_tasks_are_large_or_matches_are_rare() {
     stage.store().await.execute(vec![Sql::plain(earlier)]).await.unwrap();
     let stuck_bells = stage.response_json("GET /v1/tasks?type=bell&state=stuck").await;
     assert!(stuck_bells["tasks"] == json!([]) && stuck_bells["next"].is_string());
-    assert_output(stage.quokka("list --type bell --state stuck"), true, &["no pending tasks match"]);
+    assert_output(
+        stage.quokka("list --type bell --state stuck"),
+        true,
+        &["no pending tasks match"],
+    );
     let mut bells = sorted(stage.listed("/v1/tasks?type=bell&state=waiting").await);
     assert_eq!(bells.len(), 40);
     bells.dedup();

@@ -28,7 +28,13 @@ impl Provider {
         let (send_line, requests) = mpsc::unbounded_channel();
         let take = move |method: Method, uri: Uri, headers: HeaderMap, body: String| {
             let (reply, responded) = oneshot::channel();
-            let _ = send_line.send(Request { method, path: uri.to_string(), body, headers, response: reply });
+            let _ = send_line.send(Request {
+                method,
+                path: uri.to_string(),
+                body,
+                headers,
+                response: reply,
+            });
             async move { responded.await.unwrap_or(StatusCode::BAD_GATEWAY.into_response()) }
         };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -3,8 +3,8 @@
 use super::provider::Provider;
 use super::timed::{Bells, Code, until_pending};
 use crate::support::collector::Collector;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::Setup;
+use crate::support::test_db::TestDb;
 use axum::http::StatusCode;
 use rustix::process::Signal;
 use serde_json::{Value, json};

@@ -1,10 +1,10 @@
 //! The entity type `bell`, which sets and cancels the tasks that a request describes.
 
 use crate::archive::rows;
-use crate::support::load::history;
 use crate::store::until;
-use crate::support::test_db::TestDb;
+use crate::support::load::history;
 use crate::support::quokka::{Reply, Setup, client, post, send};
+use crate::support::test_db::TestDb;
 use serde_json::{Value, json};
 
 /// The directory that contains the module.

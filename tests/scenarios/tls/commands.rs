@@ -48,7 +48,11 @@ fn cli_commands_trust_the_given_ca() {
     assert!(named.status.success(), "{}", text(&named));
     let stranger = Authority::new();
     let summary = request(&["cluster", "--ca", &stranger.ca().display().to_string()]);
-    assert!(!summary.status.success() && text(&summary).contains("certificate"), "{}", text(&summary));
+    assert!(
+        !summary.status.success() && text(&summary).contains("certificate"),
+        "{}",
+        text(&summary)
+    );
 }
 
 /// Creates a CA, a server certificate and a client certificate from scratch.

@@ -2,9 +2,9 @@
 
 use crate::support::certificates::{Authority, with_tls};
 use crate::support::cluster::Nodes;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Setup, client, post};
 use crate::support::server::Engine;
+use crate::support::test_db::TestDb;
 use quokka_core::{LogIdentity, NodeId, ShardCount};
 use quokka_engine::cluster::peer::{Peer, PeerError};
 use quokka_engine::cluster::{HeartbeatRequest, heartbeat, link};
@@ -115,7 +115,8 @@ async fn nodes_with_a_ca_reject_peers_without_its_node_certificate() {
     let other = Authority::new();
     let peer = Peer::new(&NodeId::trusted("n9"), &secret, connector_with(&other, None));
     for url in [url.clone(), url.replace("https://", "http://")] {
-        let result = peer.post::<_, Value>(&url, heartbeat::PATH, &HeartbeatRequest::Identity).await;
+        let result =
+            peer.post::<_, Value>(&url, heartbeat::PATH, &HeartbeatRequest::Identity).await;
         assert!(matches!(result, Err(PeerError::Connect(_))), "{result:?}");
     }
 }

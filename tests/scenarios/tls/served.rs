@@ -1,8 +1,8 @@
 //! A server with a certificate, and its clients.
 
 use crate::support::certificates::{Authority, identity, with_tls};
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Server, get, post};
+use crate::support::test_db::TestDb;
 use quokka_platform::tls::{Address, Connector, Pair, Stream};
 use reqwest::Version;
 use rustix::process::Signal;

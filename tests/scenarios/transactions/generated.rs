@@ -11,7 +11,7 @@ use quokka_core::{
 };
 use quokka_handler::js::{Options, load};
 use quokka_handler::transactions::{self, Sequence};
-use quokka_handler::uses;
+use quokka_handler::uses_graph;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::time::Duration;
@@ -42,7 +42,8 @@ fn expand(results: &mut [Finished]) {
     for Finished { writes, used: received, .. } in results {
         for write in writes {
             let Outcome::Accepted { state, .. } = &mut write.outcome else { continue };
-            let text = states.entry(received[write.entity].clone()).or_insert_with(Json::empty_object);
+            let text =
+                states.entry(received[write.entity].clone()).or_insert_with(Json::empty_object);
             *text = match &*state {
                 Change::Deleted => Json::empty_object(),
                 Change::Whole(full) => full.clone(),
@@ -77,7 +78,7 @@ async fn a_process_and_the_server_drive_transactions_alike() {
                 ),
             };
             let setup = States {
-                interfaces: [(doc.clone(), uses::interface(&*handlers[&doc]))].into(),
+                interfaces: [(doc.clone(), uses_graph::interface(&*handlers[&doc]))].into(),
                 entities: (0..DOCS).map(|at| (doc.clone(), LoadedEntity::new(id(at)))).collect(),
                 holders: Default::default(),
                 limits: Limits { row_bytes_max: 1 << 20, transaction_bytes_max: 8 << 20 },

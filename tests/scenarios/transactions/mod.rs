@@ -1,18 +1,18 @@
 //! Transactions: commands that run and read other entities.
 
-mod on_sale;
 mod features;
 mod generated;
 mod in_rust;
 mod limits;
+mod on_sale;
 mod rush;
 mod semantics;
 mod tools;
 
-use crate::support::load::history;
 use crate::handlers::Directory;
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::support::load::history;
 use crate::support::quokka::{Reply, Setup, client, get, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::{Value, json};
 
 const DOC: &str = include_str!("doc.js");

@@ -2,8 +2,8 @@
 //! reserves a seat and places an order.
 
 use crate::support::load::history;
-use crate::support::test_db::{TestDb, on_each_engine};
 use crate::support::quokka::{Reply, Setup, client, get, post, send};
+use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::{Value, json};
 use std::collections::HashSet;
 use std::path::Path;

@@ -42,10 +42,18 @@ async fn import_killed(db: TestDb) {
     let log = new.try_start().err().unwrap();
     assert!(log.contains("the import of its events has not finished"), "{log}");
     assert_output(new.run(&["check"]), false, &["has not finished"]);
-    assert_output(new.run(&["export", "--to", &directory.path("half")]), false, &["has not finished"]);
+    assert_output(
+        new.run(&["export", "--to", &directory.path("half")]),
+        false,
+        &["has not finished"],
+    );
     drop(directory.on(&other).start());
     let foreign = directory.export(&directory.on(&other), "other.jsonl", &[]);
-    assert_output(new.run(&["import", &foreign]), false, &["the import of another export has not finished"]);
+    assert_output(
+        new.run(&["import", &foreign]),
+        false,
+        &["the import of another export has not finished"],
+    );
     assert_output(new.run(&["import", &earlier]), false, &["has more events than this export"]);
     // A later export resumes the import, even if an entity with imported rows has been erased
     // since.
@@ -59,7 +67,11 @@ async fn import_killed(db: TestDb) {
     execute(&db, "UPDATE note SET shard = 9 WHERE shard = 1 AND event_id = 2").await;
     assert_output(new.run(&["import", &later]), false, &["note/1", "has different events"]);
     execute(&db, "UPDATE note SET shard = 1 WHERE shard = 9").await;
-    assert_output(import_piped(&new, &later), true, &["imported 601 events", "an earlier run had written"]);
+    assert_output(
+        import_piped(&new, &later),
+        true,
+        &["imported 601 events", "an earlier run had written"],
+    );
     assert_eq!(event_lines(&directory.export(&new, "back.jsonl", &[])), event_lines(&later));
     assert_eq!(read(&new.start(), "/v1/entities/note/n599").await.status, 200);
 }
@@ -71,7 +83,11 @@ fn corrupt_data_from_a_pipe_does_not_count_as_imported() {
         let db = sqlite();
         std::fs::write(directory.path("changed"), text_of(full).replacen(old, new, 1)).unwrap();
         assert_output(import_piped(&db.setup(), &directory.path("changed")), false, &["checksum"]);
-        assert_output(db.setup().run(&["import", full]), false, &["note/4", "has different events"]);
+        assert_output(
+            db.setup().run(&["import", full]),
+            false,
+            &["note/4", "has different events"],
+        );
     }
 }
 

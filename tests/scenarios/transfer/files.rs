@@ -10,7 +10,11 @@ const FORMAT_1: &str = "tests/samples/export-1.jsonl";
 #[tokio::test]
 async fn a_stored_export_is_imported() {
     let (directory, db) = (Directory::new(), sqlite());
-    assert_output(directory.on(&db).run(&["import", FORMAT_1]), true, &["imported 7 events of 2 types"]);
+    assert_output(
+        directory.on(&db).run(&["import", FORMAT_1]),
+        true,
+        &["imported 7 events of 2 types"],
+    );
     let server = directory.on(&db).start();
     let again = command(&server, "note/a/add", "c2", json!("two")).await;
     assert_eq!(again.body.trim_end(), text_of("tests/samples/export-1.txt").trim_end());
@@ -44,12 +48,24 @@ fn nothing_is_imported_from_an_incomplete_or_invalid_file() {
         (text.repeat(2).into_bytes(), "unexpected data after the end of the export"),
     ] {
         std::fs::write(directory.path("file"), bytes).unwrap();
-        assert_output(directory.on(&db).run(&["import", &directory.path("file")]), false, &[expected]);
+        assert_output(
+            directory.on(&db).run(&["import", &directory.path("file")]),
+            false,
+            &[expected],
+        );
     }
-    assert_output(directory.on(&db).run(&["import", "nothing.zst"]), false, &["nothing.zst: No such file"]);
+    assert_output(
+        directory.on(&db).run(&["import", "nothing.zst"]),
+        false,
+        &["nothing.zst: No such file"],
+    );
     assert!(!Path::new(db.url().strip_prefix("sqlite:").unwrap()).exists());
     drop(db.setup().start());
-    assert_output(directory.on(&db).run(&["import", FORMAT_1]), false, &["the export has 6 shards"]);
+    assert_output(
+        directory.on(&db).run(&["import", FORMAT_1]),
+        false,
+        &["the export has 6 shards"],
+    );
 }
 
 #[tokio::test]
@@ -71,7 +87,11 @@ async fn an_export_of_entities_has_their_full_states_and_no_other_data() {
     let text = text_of(&file);
     assert!(!text.contains("bob") && !text.contains("secret"), "{text}");
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-    assert_output(setup.run(&["export", "note/ann", "user/ann"]), true, &[&text, "exported 4 events"]);
+    assert_output(
+        setup.run(&["export", "note/ann", "user/ann"]),
+        true,
+        &[&text, "exported 4 events"],
+    );
     assert_output(directory.on(&sqlite()).run(&["import", &file]), false, &["individual entities"]);
     for (what, expected) in [
         (&["note/gone"][..], "note/gone was erased"),

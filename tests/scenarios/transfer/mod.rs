@@ -5,8 +5,8 @@ mod files;
 mod moving;
 
 use crate::operations::assert_output;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
+use crate::support::test_db::TestDb;
 use serde_json::{Value, json};
 use std::path::Path;
 

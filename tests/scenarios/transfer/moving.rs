@@ -69,7 +69,11 @@ async fn moved(db: TestDb) {
 
     let new = directory.on(&db);
     assert_eq!(before.len(), 44, "the feed omits the two events of the erased note");
-    assert_output(db.setup().run(&["import", &file]), true, &["46 events of 2 types", "shards = 6"]);
+    assert_output(
+        db.setup().run(&["import", &file]),
+        true,
+        &["46 events of 2 types", "shards = 6"],
+    );
     assert_output(new.run(&["import", &file]), false, &["already has note, user,"]);
     assert_output(
         new.run(&["verify", "--against", &saved]),
@@ -175,7 +179,8 @@ async fn an_entity_erased_during_an_export_is_fully_erased_by_the_import() {
     let empty = "UPDATE note SET command_id = ' 3', command_name = 'ERASED', outcome = 'rejected', \
         handler_version = '', request = NULL, response = 'null', state = NULL, state_base = NULL";
     execute(&source, &format!("{empty} WHERE version = 3")).await;
-    let (file, setup) = (directory.export(&directory.on(&source), "all.jsonl", &[]), directory.on(&target));
+    let (file, setup) =
+        (directory.export(&directory.on(&source), "all.jsonl", &[]), directory.on(&target));
     assert_output(setup.run(&["import", &file]), true, &[]);
     let back = events(&directory.export(&setup, "back.jsonl", &[]));
     assert_eq!(back.iter().map(|event| &event["command"]).collect::<Vec<_>>(), ["ERASED"; 3]);

@@ -2,14 +2,14 @@
 
 use super::served::{command, keys, with_views};
 use super::sinks::module;
-use crate::erasure::entities::erase;
 use crate::access::new_token;
-use crate::support::follow::Stream;
+use crate::erasure::entities::erase;
 use crate::support::cluster::Nodes;
-use crate::support::test_db::TestDb;
+use crate::support::follow::Stream;
 use crate::support::quokka::{Server, client, send};
 use crate::support::server::Engine;
 use crate::support::sinks::SinkServer;
+use crate::support::test_db::TestDb;
 use reqwest::RequestBuilder;
 use rustix::process::Signal;
 use serde_json::{Value, json};

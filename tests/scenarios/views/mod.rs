@@ -1,7 +1,8 @@
 //! Views on real servers: the conformance suite for sinks, and end-to-end tests.
 
-mod live_queries;
+mod backlog;
 mod imports;
+mod live_queries;
 mod refusing;
 pub mod served;
 mod sinks;

@@ -2,13 +2,13 @@
 
 use super::served::{admin, command, keys, until, view, with_views};
 use super::sinks::module;
-use crate::erasure::entities::erase;
 use crate::archive::execute;
+use crate::erasure::entities::erase;
 use crate::store::until as wait_until;
 use crate::support::front::Front;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Server, client, get};
 use crate::support::sinks::SinkServer;
+use crate::support::test_db::TestDb;
 use axum::http::request::Parts;
 use serde_json::json;
 use std::path::Path;
@@ -29,10 +29,7 @@ pub fn as_elasticsearch(request: &Parts, body: &[u8]) -> Option<(u16, String)> {
 }
 
 fn serve(db: &TestDb, views: &Path, kind: &str, url: &str) -> Server {
-    with_views(db.setup(), views)
-        .set("sinks.other.kind", kind)
-        .set("sinks.other.url", url)
-        .start()
+    with_views(db.setup(), views).set("sinks.other.kind", kind).set("sinks.other.url", url).start()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,8 +1,8 @@
 //! Servers with views, from the perspective of readers and operators.
 
-use crate::support::test_db::{TestDb, alone_on_both, on_each_engine};
 use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
 use crate::support::server::Database;
+use crate::support::test_db::{TestDb, alone_on_both, on_each_engine};
 use mysql_async::prelude::Queryable;
 use quokka_storage::store::conformance::options;
 use quokka_storage::store::{Sql, open};

@@ -2,10 +2,10 @@
 
 use super::served::{command, until, view, with_views};
 use crate::support::cluster::Nodes;
-use crate::support::test_db::{TestDb, alone_on_both};
 use crate::support::quokka::{Server, Setup, client, get, post};
 use crate::support::server::{Database, Engine};
 use crate::support::sinks::SinkServer;
+use crate::support::test_db::{TestDb, alone_on_both};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::Arc;
@@ -190,7 +190,8 @@ async fn kill_everything(database: Database) {
     for (name, sink) in [("cached", "cache"), ("searched", "search"), ("kept", "database")] {
         module(directory.path(), name, sink);
     }
-    let setup = with_sinks(with_views(Setup::on(database.url()), directory.path()), &redis, &search);
+    let setup =
+        with_sinks(with_views(Setup::on(database.url()), directory.path()), &redis, &search);
     let mut nodes: Vec<Server> = vec![setup.start(), setup.start()];
     let is_over = Arc::new(AtomicBool::new(false));
     let load = |base: String, round: u64| {
@@ -295,9 +296,10 @@ async fn views_that_their_owner_lacks_are_updated() {
         |directory: &Path| with_views(db.setup(), directory).set("cluster.topology", "elected");
     let nodes = Nodes::start(vec![setup(old.path()), setup(new.path())]).await;
     nodes.agree(&nodes.all()).await;
-    let response = post(&client(), &nodes.bases()[0], "account/a1/deposit", "k1", r#"{"amount":3}"#)
-        .await
-        .unwrap();
+    let response =
+        post(&client(), &nodes.bases()[0], "account/a1/deposit", "k1", r#"{"amount":3}"#)
+            .await
+            .unwrap();
     let token = response.json()["token"].as_str().unwrap().to_owned();
     for name in names {
         let found =

@@ -1,20 +1,20 @@
 //! Stored totals equal the aggregates of the rows, and rows that outlive their entity.
 
 use super::served::{admin, until, view, with_views};
-use crate::erasure::entities::erase;
 use crate::archive::{execute, rows};
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::erasure::entities::erase;
 use crate::support::quokka::{Server, Setup, client, get, post};
+use crate::support::test_db::{TestDb, on_each_engine};
 use futures_util::future::join_all;
 use quokka_storage::store::conformance::store;
 use quokka_views::Definition;
 use quokka_views::catalog::Catalog;
-use quokka_views::rows::change::Change;
-use quokka_views::rows::document::Sourced;
-use quokka_views::sink::query::{Field, Aggregate, GroupField, GroupOrdering, GroupQuery, Test};
-use quokka_views::sink::database::Database;
-use quokka_views::sink::{Sink, apply};
 use quokka_views::definition::value::Value;
+use quokka_views::rows::change::Change;
+use quokka_views::rows::merge::Sourced;
+use quokka_views::sink::database::Database;
+use quokka_views::sink::query::{Aggregate, Field, GroupField, GroupOrdering, GroupQuery, Test};
+use quokka_views::sink::{Sink, apply};
 use rand::prelude::*;
 use serde_json::json;
 use std::sync::Arc;
@@ -192,10 +192,7 @@ async fn served(db: TestDb) {
     execute(&db, "DELETE FROM quokka_t0_2_ledger WHERE kind IS NULL").await;
     faults(&[&differs("_sale", 2), &differs("ledger", 2)]);
     // Versions without totals find no such sink.
-    assert_eq!(
-        rows(&db, r#"quokka_views WHERE definition LIKE '%"sink":"database"%'"#).await,
-        0
-    );
+    assert_eq!(rows(&db, r#"quokka_views WHERE definition LIKE '%"sink":"database"%'"#).await, 0);
 }
 
 #[test]

@@ -2,12 +2,12 @@
 
 use super::served::{command, keys, with_views};
 use super::sinks::module;
-use crate::erasure::entities::erase;
 use crate::access::new_token;
-use crate::support::follow::Stream;
+use crate::erasure::entities::erase;
 use crate::support::cluster::Nodes;
-use crate::support::test_db::TestDb;
+use crate::support::follow::Stream;
 use crate::support::quokka::{Server, client, send};
+use crate::support::test_db::TestDb;
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -187,7 +187,8 @@ async fn outlasts_a_drop() -> bool {
 async fn each_path_is_authorized_and_the_body_is_validated() {
     let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
     module(directory.path(), "kept", "database");
-    let ((token, entry), file) = (new_token("bob", "customer"), directory.path().join("quokka.toml"));
+    let ((token, entry), file) =
+        (new_token("bob", "customer"), directory.path().join("quokka.toml"));
     let role = "[auth.roles.customer]\nrules = ['read:account']\nentity = '{sub}'\n";
     std::fs::write(&file, format!("{role}{entry}")).unwrap();
     let mut setup = with_views(db.setup(), directory.path());
@@ -201,7 +202,10 @@ async fn each_path_is_authorized_and_the_body_is_validated() {
         json!([["/"]]),
         json!({"paths": [1]}),
     ] {
-        assert_eq!(summary(request(&server, body).bearer_auth(&token)).await, "400 invalid-request");
+        assert_eq!(
+            summary(request(&server, body).bearer_auth(&token)).await,
+            "400 invalid-request"
+        );
     }
     let (paths, codes): (Vec<_>, Vec<_>) = [
         ("/v1/entities/account/bob", "entity-not-found"),

@@ -4,9 +4,9 @@ use super::served::command;
 use super::watch::{Watch, request};
 use crate::access::new_token;
 use crate::store::until;
-use crate::support::test_db::TestDb;
 use crate::support::quokka::{Server, Setup, client, get, send};
 use crate::support::server::Engine;
+use crate::support::test_db::TestDb;
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -144,8 +144,7 @@ async fn live_totals_are_updated_while_other_queries_hold_all_slots() {
         watch.until(index, |event| event["groups"] == json!([])).await;
     }
 
-    let (mut locker, mut admin) =
-        (db.servers().await.remove(0), db.servers().await.remove(0));
+    let (mut locker, mut admin) = (db.servers().await.remove(0), db.servers().await.remove(0));
     locker.query_drop("LOCK TABLES quokka_v1__item WRITE").await.unwrap();
     let mut blocked = tokio::task::JoinSet::new();
     for query in ["other=1", "name=a"].repeat(4) {

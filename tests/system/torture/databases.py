@@ -16,7 +16,7 @@ import time
 import wire
 
 HERE = pathlib.Path(__file__).resolve().parent
-TOOLS = HERE.parent / "tools"
+TOOLS = HERE.parents[1] / "tools"
 SCHEMA = "torture"
 USER = "torture"
 GONE = (OSError, EOFError, wire.ServerError)  # what a statement may raise while a server dies

@@ -1,6 +1,6 @@
 """What the scenarios run on: database servers, a proxy with statement hooks, and quokka nodes.
 
-Everything listens on 127.0.0.1. Starting servers and the MySQL protocol come from tests/system/torture.
+Everything listens on 127.0.0.1. Starting servers and the MySQL protocol come from the torture test.
 """
 import pathlib
 import sys
