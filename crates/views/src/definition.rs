@@ -309,9 +309,31 @@ mod tests {
         let read = Definition::stored(text).unwrap();
         assert!(read.loose && read.ttl == Some(5));
         let written: serde_json::Value = serde_json::to_value(&read).unwrap();
-        let members = written.as_object().unwrap().keys();
-        assert_eq!(members.len(), FIELDS.len(), "every field is kept");
+        let members = written.as_object().unwrap().keys().map(String::as_str);
+        let members = BTreeSet::from_iter(members.chain(["totals", "retain"]));
+        assert_eq!(members, BTreeSet::from(FIELDS), "every field is kept");
         assert!(serde_json::from_str::<Definition>(text).is_err(), "invalid in a module");
+    }
+
+    /// Other text would rebuild views, or let a version without totals update them.
+    #[test]
+    fn stored_and_hashed_forms_never_change() {
+        let plain = concat!(
+            r#"{"from":["a"],"sink":"database","columns":{},"indexes":[],"search":[],"#,
+            r#""sync":false,"scans":false}"#
+        );
+        let mut definition: Definition = serde_json::from_str(plain).unwrap();
+        assert_eq!([definition.encode().unwrap(), definition.fingerprint()], [plain; 2]);
+        definition.retain = true;
+        assert_eq!(definition.encode().unwrap(), plain);
+        assert_eq!(definition.fingerprint(), format!(r#"{plain}{{"totals":[],"retain":true}}"#));
+        definition.retain = false;
+        definition.totals = vec![Total { by: Vec::new(), sum: vec!["n".into()] }];
+        let options = r#"{"totals":[{"by":[],"sum":["n"]}],"retain":false}"#;
+        assert_eq!(definition.fingerprint(), format!("{plain}{options}"));
+        let stored = definition.encode().unwrap();
+        assert!(stored.contains(r#""sink":"database with totals""#), "{stored}");
+        assert_eq!(Definition::stored(&stored).unwrap(), definition);
     }
 
     #[test]

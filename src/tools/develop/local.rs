@@ -38,13 +38,18 @@ pub(crate) fn config(wanted: &Settings, directory: &Path) -> Settings {
         feed: wanted.feed.clone(),
         tasks: wanted.tasks.clone(),
         calls: wanted.calls.clone(),
+        hooks: wanted.hooks.clone(),
+        deliveries: wanted.deliveries.clone(),
         ..Settings::default()
     };
     config.storage.url = StorageUrl::new(format!("sqlite:{}/quokka.sqlite", directory.display()));
     // This lets other subcommands open the database with the same configuration.
     config.storage.shards = wanted.storage.shards;
     config.handlers.dev = true;
+    // It always serves files.
+    config.handlers.deploy = false;
     config.calls.retain(|_, call| is_on_this_machine(call));
+    config.deliveries.retain(|_, delivery| config.calls.contains_key(&delivery.to));
     config
 }
 
@@ -59,9 +64,6 @@ pub(crate) async fn start(
     directory: &Path,
 ) -> anyhow::Result<(Server, Serving)> {
     let mut config = config(wanted, directory);
-    // It always serves files.
-    config.handlers.deploy = false;
-    config.deliveries.retain(|_, delivery| config.calls.contains_key(&delivery.to));
     for name in wanted.calls.keys().filter(|name| !config.calls.contains_key(*name)) {
         eprintln!(
             "calls to {name} are disabled: a development server calls only loopback addresses"
@@ -99,5 +101,21 @@ mod tests {
         ];
         let wanted = Settings { calls: calls.into(), ..Settings::default() };
         assert_eq!(Vec::from_iter(config(&wanted, Path::new("data")).calls.into_keys()), ["mock"]);
+    }
+
+    #[test]
+    fn a_development_server_has_its_hooks_and_its_deliveries_to_loopback() {
+        let settings = r#"
+            calls.mock.url = "http://127.0.0.1:9000"
+            calls.real.url = "https://crm.test"
+            deliveries.local = { types = ["account"], to = "mock" }
+            deliveries.remote = { types = ["account"], to = "real" }
+            hooks.card = { verify = "stripe", secret = "whsec_12345678", run = "event.receive" }"#;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, settings).unwrap();
+        let wanted = quokka_server::config::load_from(Some(file.path()), [], &Default::default());
+        let local = config(&wanted.unwrap(), Path::new("data"));
+        assert_eq!(Vec::from_iter(local.hooks.into_keys()), ["card"]);
+        assert_eq!(Vec::from_iter(local.deliveries.into_keys()), ["local"]);
     }
 }

@@ -55,7 +55,7 @@ mod tests {
             ("quokka=debug,hyper=off", ""),
             ("warn,quokka::audit=info", ""),
             ("info,quokka::store=debug", ",quokka_storage::store=debug"),
-            ("quokka::view::module=off", ",quokka_views::code::module=off"),
+            ("quokka::view::code::module=off", ",quokka_views::code::module=off"),
             ("quokka::log", ",quokka_storage::log"),
             ("quokka::http[request]=trace", ",quokka_server::http[request]=trace"),
         ] {

@@ -77,7 +77,7 @@ impl Updater {
         if waiting < EVENTS_MAX as u64 {
             return None;
         }
-        self.read_ranges(ranges).await.ok()
+        self.read_ranges(ranges).await.ok().filter(|batch| !batch.entries.is_empty())
     }
 
     /// Each batch starts with another partition, so that a busy one does not starve the others.
