@@ -119,7 +119,7 @@ fn invalid_options_are_rejected() {
         check(&Json::trusted(tasks), &order, now, |command| command.as_str() == "tick")
     };
     let large = format!(r#"{{"in":1,"request":"{}"}}"#, "x".repeat(64 << 10));
-    for (options, printed) in [
+    for (options, expected) in [
         ("{}", "specify a time"),
         ("5", "options must be an object"),
         (r#"{"delay":5}"#, "unknown option delay"),
@@ -151,7 +151,7 @@ fn invalid_options_are_rejected() {
         (&large, "larger than 65536 bytes"),
     ] {
         let reason = checked(format!(r#"{{"tick":{options}}}"#)).unwrap_err();
-        assert!(reason.contains(printed), "{reason}");
+        assert!(reason.contains(expected), "{reason}");
     }
     assert!(checked(r#"{"a b":null}"#.into()).unwrap_err().contains("a task name must have"));
     let many = |count| (0..count).map(|at| format!("\"t{at}\":null")).collect::<Vec<_>>().join(",");

@@ -257,7 +257,7 @@ impl Leader {
 
     /// The status of every node that sends heartbeats or owns shards.
     pub fn nodes(&self, now: Instant) -> Vec<NodeStatus> {
-        let last_heartbeats = self.nodes.iter().map(|(id, known)| NodeStatus {
+        let reporting = self.nodes.iter().map(|(id, known)| NodeStatus {
             id: id.clone(),
             url: known.process.url.clone(),
             shards: self.map.owned_by(id),
@@ -276,7 +276,7 @@ impl Leader {
                     program: None,
                 },
             );
-        let mut nodes: Vec<NodeStatus> = last_heartbeats.chain(silent).collect();
+        let mut nodes: Vec<NodeStatus> = reporting.chain(silent).collect();
         nodes.sort_by(|one, other| one.id.cmp(&other.id));
         nodes
     }

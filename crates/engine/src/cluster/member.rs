@@ -407,10 +407,10 @@ impl Membership {
         let timeout = self.heartbeat_interval.max(Duration::from_millis(500));
         while stop.run_until_cancelled(tokio::time::sleep(self.heartbeat_interval)).await.is_some()
         {
-            let result = tokio::time::timeout(timeout, store.ready())
+            let is_reachable = tokio::time::timeout(timeout, store.ready())
                 .await
-                .is_ok_and(|response| response.is_ok());
-            failures = if result { 0 } else { failures + 1 };
+                .is_ok_and(|result| result.is_ok());
+            failures = if is_reachable { 0 } else { failures + 1 };
             let is_ready = failures < FAILURES_MAX;
             let has_changed = self
                 .is_storage_ready

@@ -224,11 +224,8 @@ impl Cluster {
         };
         let Some(node) = self.status().nodes.into_iter().find(is_sender) else { return false };
         let membership = &self.0.membership;
-        let response = is_of_schema_2(&membership.peer, &node.url);
-        matches!(
-            tokio::time::timeout(membership.router.silence_max(), response).await,
-            Ok(Ok(false))
-        )
+        let check = is_of_schema_2(&membership.peer, &node.url);
+        matches!(tokio::time::timeout(membership.router.silence_max(), check).await, Ok(Ok(false)))
     }
 
     /// Serves a link from another node, until either end closes it.
@@ -282,7 +279,7 @@ impl Cluster {
             node.program.is_none_or(|program| program.version == "0.2.0").then_some(node.id)
         });
         let requests =
-            requests.map(|response| tokio::time::timeout(VERSION_QUERY_TIMEOUT * 4, response));
+            requests.map(|request| tokio::time::timeout(VERSION_QUERY_TIMEOUT * 4, request));
         join_all(requests).await.into_iter().flatten().flatten().collect()
     }
 

@@ -68,11 +68,11 @@ pub struct JoinError {
 
 /// Checks which process responds at `url`, within `timeout`.
 pub async fn probe(peer: &Peer, url: &str, instance: &str, timeout: Duration) -> ProbeResult {
-    let response = tokio::time::timeout(
+    let request = tokio::time::timeout(
         timeout,
         peer.post::<_, Identity>(url, heartbeat::PATH, &HeartbeatRequest::Identity),
     );
-    match response.await {
+    match request.await {
         Ok(Ok(identity)) if identity.instance == instance => ProbeResult::Expected,
         Ok(Ok(identity)) => ProbeResult::OtherProcess(identity.node),
         // A schema 2 node cannot identify itself.

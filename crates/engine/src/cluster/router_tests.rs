@@ -278,11 +278,11 @@ async fn lookups_go_to_the_owner_and_fall_back_to_the_database() {
     session.respond(&request, handle(&there, &request).await).await;
     assert_eq!(response_of(first).await, is("1 \"a\" First", Some("there")));
     let (router, id) = (net.router.clone(), request.command.command_id.clone());
-    let checked = tokio::spawn(async move { router.look_up(&entity, &id, CLIENT).await });
+    let lookup = tokio::spawn(async move { router.look_up(&entity, &id, CLIENT).await });
     let number = session.look_up().await;
     session.say(&FromOwner::NoStorage).await;
     let found =
-        tokio::time::timeout(TEST_TIMEOUT, checked).await.unwrap().unwrap().unwrap().unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, lookup).await.unwrap().unwrap().unwrap().unwrap();
     assert_eq!((number > 0, found.version), (true, 1));
 }
 

@@ -19,14 +19,8 @@ impl EntityChanges {
     pub fn new(tail: Arc<Tail>, entity: &EntityKey) -> EntityChanges {
         let partition = tail.log().partition_of(entity);
         let interest = tail.follow_partition(&partition);
-        let expected = (0, tail.log().read_start());
-        EntityChanges {
-            tail,
-            partition,
-            id: entity.entity_id.clone(),
-            interest,
-            observed: expected,
-        }
+        let observed = (0, tail.log().read_start());
+        EntityChanges { tail, partition, id: entity.entity_id.clone(), interest, observed }
     }
 
     /// Ignores the events that are known now. Call this before reading the entity.

@@ -75,7 +75,7 @@ impl EntityReader {
         let version = match event_id {
             0 => 0,
             event_id => {
-                tail.log().last_version(&entity, |location| location.event_id <= event_id).await?
+                tail.log().last_version(&entity, |position| position.event_id <= event_id).await?
             }
         };
         let cut = EntityCut {

@@ -36,7 +36,7 @@ impl TypesReader {
     /// keeps its position in the cut.
     pub(super) fn new(
         tail: &Tail,
-        sent: Vec<EntityType>,
+        requested: Vec<EntityType>,
         since: Option<Cut>,
         is_now: bool,
     ) -> Result<TypesReader, FeedError> {
@@ -51,13 +51,13 @@ impl TypesReader {
             }
         };
         let shards = usize::from(tail.log().shards().get());
-        for entity_type in &sent {
+        for entity_type in &requested {
             if is_now {
                 cut.positions.insert(entity_type.clone(), tail.recent().heads(entity_type, shards));
             }
             cut.positions.entry(entity_type.clone()).or_insert_with(|| vec![0; shards]);
         }
-        Ok(TypesReader { requested: sent, shards, cut, log })
+        Ok(TypesReader { requested, shards, cut, log })
     }
 
     pub(super) fn token(&self) -> String {

@@ -41,10 +41,11 @@ impl ActiveHandlers {
         targets: &Arc<Targets>,
         release: Option<ReleaseId>,
     ) -> ActiveHandlers {
-        let migrated = (handlers.description().shape > 0).then(|| SystemCommand::Reshape.name());
+        let reshape_command =
+            (handlers.description().shape > 0).then(|| SystemCommand::Reshape.name());
         let counters = CommandCounters::new(
             handlers.entity_type(),
-            handlers.commands().keys().chain(&migrated),
+            handlers.commands().keys().chain(&reshape_command),
         );
         ActiveHandlers {
             handlers: handlers.clone(),

@@ -211,7 +211,7 @@ pub(super) fn command(
     waits_for_storage: Arc<WaitsForStorage>,
     kept: HeldUntilResponse,
 ) -> (Envelope, Pending) {
-    let (reply, result) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     let ticket = Arc::new(Ticket { stage: AtomicU8::new(QUEUED), kept: Mutex::new(kept) });
     let now = handler_time();
     let now = Firing::of(&command.command_id).map_or(now, |firing| firing.handler_time(now));
@@ -220,7 +220,7 @@ pub(super) fn command(
         is_fresh_id: command.is_fresh_id,
         ticket: ticket.clone(),
         waits_for_storage,
-        response: result,
+        response,
     };
     (
         Envelope {

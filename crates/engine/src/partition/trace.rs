@@ -29,7 +29,8 @@ const IDS_MAX: usize = 32;
 pub(crate) struct Sampled(&'static Tracer, Parent);
 
 impl Sampled {
-    /// For a request to this node, from the `trace_id` of [`crate::cluster::Asker::Client`].
+    /// For a request to this node, from the `trace_id` of
+    /// [`crate::cluster::RequestSender::Client`].
     pub(crate) fn here(trace_id: Option<&str>) -> Option<Sampled> {
         let (text, tracer) = (trace_id?, Tracer::installed()?);
         Some(Sampled(tracer, Parent::local(Traceparent::parse(text)?)?))
@@ -198,12 +199,10 @@ impl Trace {
 
 impl Drop for Trace {
     fn drop(&mut self) {
-        let Some(Noted { mut span, steps, runs, responded: completed }) =
-            self.noted.get_mut().take()
-        else {
+        let Some(Noted { mut span, steps, runs, responded }) = self.noted.get_mut().take() else {
             return;
         };
-        let (outcome, ended) = completed.unzip();
+        let (outcome, ended) = responded.unzip();
         let ended = ended.unwrap_or_else(SystemTime::now);
         span.set("quokka.outcome", outcome.map_or("abandoned", CommandOutcome::label));
         span.count("quokka.runs", runs);

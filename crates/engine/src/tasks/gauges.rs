@@ -18,7 +18,7 @@ impl Tasks {
         loop {
             if self.has_tables() {
                 match measure(self.store()).await {
-                    Ok(aggregates) => aggregates.show(),
+                    Ok(gauges) => gauges.show(),
                     Err(error) => tracing::debug!(%error, "cannot update the task gauges"),
                 }
             }
@@ -29,13 +29,13 @@ impl Tasks {
 
 async fn measure(store: &dyn Store) -> Result<TaskGauges, StoreError> {
     let are_calls_held = tasks::are_calls_held(store).await?;
-    let mut aggregates = TaskGauges { are_calls_held, ..TaskGauges::default() };
+    let mut gauges = TaskGauges { are_calls_held, ..TaskGauges::default() };
     for address in &tasks::all_addresses(store).await? {
-        aggregates.stuck += tasks::count_stuck(store, address).await?;
+        gauges.stuck += tasks::count_stuck(store, address).await?;
         for (now, first) in tasks::first_due(store, Due { address, shards: None, from: 0 }).await? {
             let late = u64::try_from(now - first.unwrap_or(now)).unwrap_or(0);
-            aggregates.overdue = aggregates.overdue.max(Duration::from_millis(late));
+            gauges.overdue = gauges.overdue.max(Duration::from_millis(late));
         }
     }
-    Ok(aggregates)
+    Ok(gauges)
 }

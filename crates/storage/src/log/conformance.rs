@@ -441,14 +441,14 @@ pub async fn changes_that_do_not_fit_are_told_as_corrupt(url: &str) {
             assert_eq!(outcome.unwrap().event.state.unwrap().as_str(), r#"{"version":1,"x":1}"#);
             continue;
         }
-        let stored = format!("the state of {name} at version {named}:");
+        let expected = format!("the state of {name} at version {named}:");
         assert!(
-            matches!(&outcome, Err(StoreError::Corrupt(reason)) if reason.contains(&stored)),
+            matches!(&outcome, Err(StoreError::Corrupt(reason)) if reason.contains(&expected)),
             "{name}: {outcome:?}"
         );
         let page = history(&log, name, Order::Descending, 2, Content::Whole).await;
         assert!(
-            matches!(&page, Err(StoreError::Corrupt(reason)) if reason.contains(&stored)),
+            matches!(&page, Err(StoreError::Corrupt(reason)) if reason.contains(&expected)),
             "{name}: {page:?}"
         );
         assert_eq!(
@@ -469,10 +469,10 @@ pub async fn pages_that_start_between_changes_hold_whole_states(url: &str) {
         let (name, version) = (["a", "b"][(row % 2) as usize], row / 2 + 1);
         let stored = event(row + 1, name, version, &format!("k{version}"));
         full.push(stored.clone());
-        let is_complete = version == 1 || version == 12;
+        let has_full_state = version == 1 || version == 12;
         let patch =
             Json::trusted(format!(r#"[{{"op":"replace","path":"/version","value":{version}}}]"#));
-        events.push(if is_complete {
+        events.push(if has_full_state {
             stored
         } else {
             Event { state: None, patch: Some(StatePatch { base: 1, patch }), ..stored }

@@ -36,22 +36,22 @@ impl Key {
 /// false negatives and one false positive in four billion.
 pub struct Filter {
     fuse: BinaryFuse32,
-    /// The low byte of each fingerprint in `full`. It rules out almost all keys and fits a CPU
+    /// The low byte of each fingerprint in `fuse`. It rules out almost all keys and fits a CPU
     /// cache better, which matters because commands are checked against the filters of all files.
     low: BinaryFuse8,
 }
 
 impl From<BinaryFuse32> for Filter {
-    fn from(full: BinaryFuse32) -> Filter {
+    fn from(fuse: BinaryFuse32) -> Filter {
         let Descriptor { seed, segment_length, segment_length_mask, segment_count_length } =
-            full.descriptor;
+            fuse.descriptor;
         let descriptor =
             Descriptor { seed, segment_length, segment_length_mask, segment_count_length };
         let low = BinaryFuse8 {
             descriptor,
-            fingerprints: full.fingerprints.iter().map(|fingerprint| *fingerprint as u8).collect(),
+            fingerprints: fuse.fingerprints.iter().map(|fingerprint| *fingerprint as u8).collect(),
         };
-        Filter { fuse: full, low }
+        Filter { fuse, low }
     }
 }
 

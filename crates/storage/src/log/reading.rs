@@ -448,12 +448,12 @@ impl Log {
             if ids.len() == 1 { usize::MAX } else { bytes_max },
         )
         .await?;
-        let is_complete = |stored: StoredEvent| {
+        let with_rows = |stored: StoredEvent| {
             let rows = StateRows { whole: stored.event.version, changes: 0 };
             (stored, rows)
         };
         let mut found: Vec<Option<Newest>> =
-            found.into_iter().map(|stored| stored.map(is_complete)).collect();
+            found.into_iter().map(|stored| stored.map(with_rows)).collect();
         for (at, newest) in changed.into_iter().zip(full.ok_or(StoreError::TooLarge)?) {
             found[at] = Some(newest);
         }

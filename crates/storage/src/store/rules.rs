@@ -239,11 +239,11 @@ impl Switch {
             }
             set.push(format!("{column} = CASE entity_type {cases}ELSE {column} END"));
         }
-        let known_fence = rand::random_range(1..=i64::MAX);
+        let new_fence = rand::random_range(1..=i64::MAX);
         let (is_fenced, rows) = (format!("quokka_log.id = 1 AND edition = {fence}"), join(rows));
         // Each is a table, its assignments and its condition.
         let mut updates = vec![
-            ("quokka_log", format!("edition = {known_fence}"), is_fenced),
+            ("quokka_log", format!("edition = {new_fence}"), is_fenced),
             (TABLE, join(set), format!("entity_type IN ({rows})")),
         ];
         let mut needs_draft = String::new();
@@ -265,7 +265,7 @@ impl Switch {
             let text = format!("UPDATE {tables} SET {set} WHERE {}", conditions.join(" AND "));
             return vec![Sql { text, values }];
         }
-        let has_begun = format!(" AND (SELECT edition FROM quokka_log) = {known_fence}");
+        let has_begun = format!(" AND (SELECT edition FROM quokka_log) = {new_fence}");
         let statement = |(table, set, condition)| {
             let also = if table == "quokka_log" { &needs_draft } else { &has_begun };
             let values = if table == TABLE { values.clone() } else { Vec::new() };

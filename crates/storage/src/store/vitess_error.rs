@@ -18,20 +18,20 @@ const NO_TWO_PHASES: &str = "VT10002: ";
 /// The tablet's message: the MySQL message, if any, then its error number, then the statement.
 fn of_tablet(error: &Error) -> Option<&str> {
     let Error::Server(ServerError { message, .. }) = error else { return None };
-    let (_target, printed) = message.strip_prefix("target: ")?.split_once(": ")?;
-    let printed = printed.strip_prefix("vttablet: ")?;
+    let (_target, text) = message.strip_prefix("target: ")?.split_once(": ")?;
+    let text = text.strip_prefix("vttablet: ")?;
     // The first statement of a transaction on a tablet comes without this.
-    match printed.strip_prefix("rpc error: code = ") {
+    match text.strip_prefix("rpc error: code = ") {
         Some(rest) => Some(rest.split_once(" desc = ")?.1),
-        None => Some(printed),
+        None => Some(text),
     }
 }
 
 /// Extracts the error of the MySQL server behind the tablet. Ignores the statement quoted after it,
 /// whose documents may look like errors.
 pub(super) fn of_mysql(error: &Error) -> Option<ServerError> {
-    let (printed, _statement) = of_tablet(error)?.split_once(": Sql: \"")?;
-    let (message, numbers) = printed.split_once("(errno ")?;
+    let (text, _statement) = of_tablet(error)?.split_once(": Sql: \"")?;
+    let (message, numbers) = text.split_once("(errno ")?;
     let (code, state) = numbers.split_once(") (sqlstate ")?;
     let (message, state) = (message.trim_end().to_owned(), state.get(..5)?.to_owned());
     Some(ServerError { code: code.parse().ok()?, message, state })
@@ -77,7 +77,7 @@ pub(super) fn transaction_error(error: &Error) -> AppendError {
 
 /// Classifies the failure of a COMMIT.
 pub(super) fn commit_error(error: &Error) -> AppendError {
-    match of_tablet(error).and_then(|printed| printed.strip_prefix(NO_TWO_PHASES)) {
+    match of_tablet(error).and_then(|text| text.strip_prefix(NO_TWO_PHASES)) {
         Some(reason) => AppendError::Unavailable(format!(
             "bundles and unique values over several database shards need two-phase commit: {}",
             reason.split(" (CallerID").next().unwrap_or_default()
@@ -90,9 +90,9 @@ pub(super) fn commit_error(error: &Error) -> AppendError {
 mod tests {
     use super::*;
 
-    fn error(code: u16, printed: &str) -> Error {
+    fn error(code: u16, text: &str) -> Error {
         let message =
-            format!("target: shop.-80.primary: vttablet: rpc error: code = X desc = {printed}");
+            format!("target: shop.-80.primary: vttablet: rpc error: code = X desc = {text}");
         Error::Server(ServerError { code, message, state: "HY000".into() })
     }
 

@@ -273,10 +273,10 @@ impl Group {
     /// The error for a read that the deadline cut short, if the database is to blame. It is not if
     /// the bundle had used up its time before the read began.
     fn outage_after(&self, waited: Duration) -> Option<StoreError> {
-        let Bundle { outage: failure, began, deadline, .. } = &self.bundles[0];
+        let Bundle { outage, began, deadline, .. } = &self.bundles[0];
         let is_unresponsive = waited >= UNRESPONSIVE_AFTER.min((*deadline - *began) / 2);
         // An earlier error is more informative.
-        let earlier = failure.clone().or_else(|| self.context.queue.outage());
+        let earlier = outage.clone().or_else(|| self.context.queue.outage());
         let silence = is_unresponsive.then(|| "no response within the bundle timeout".to_owned());
         earlier.or(silence).map(StoreError::Unavailable)
     }

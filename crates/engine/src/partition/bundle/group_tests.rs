@@ -130,9 +130,9 @@ async fn concurrent_duplicates_of_a_bundle_commit_once() {
     let node = node_with(&store, Slow::with(&Arc::default(), Duration::ZERO), |_| {});
     let results =
         join_all(["x", "y", "y", "z", "y"].map(|id| node.run_bundle(parse("a+1 b+1", id)))).await;
-    let mut summary: Vec<String> = results.iter().map(summary).collect();
-    summary.sort();
-    assert_eq!(summary, ["Again 2 2", "Again 2 2", "First 1 1", "First 2 2", "First 3 3"]);
+    let mut summaries: Vec<String> = results.iter().map(summary).collect();
+    summaries.sort();
+    assert_eq!(summaries, ["Again 2 2", "Again 2 2", "First 1 1", "First 2 2", "First 3 3"]);
 }
 
 /// A thousand concurrent callers share one entity, on a database with slow commits.

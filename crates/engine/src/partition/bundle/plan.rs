@@ -187,17 +187,17 @@ fn steps(
         let Address { partition, is_shared, .. } = &entities[part.entity];
         let known =
             if is_alone { steps.len().saturating_sub(1)..steps.len() } else { 0..steps.len() };
-        let address = (levels[number], *is_shared);
+        let order = (levels[number], *is_shared);
         match steps[known]
             .iter_mut()
-            .find(|step| (step.0, step.1) == (address, &partition.entity_type))
+            .find(|step| (step.0, step.1) == (order, &partition.entity_type))
         {
             Some((_, _, numbers)) => numbers.push(number),
-            None => steps.push((address, &partition.entity_type, vec![number])),
+            None => steps.push((order, &partition.entity_type, vec![number])),
         }
     }
     if !is_alone {
-        steps.sort_by_key(|(address, _, _)| *address);
+        steps.sort_by_key(|(order, _, _)| *order);
     }
     steps.into_iter().map(|(_, _, numbers)| numbers).collect()
 }

@@ -513,7 +513,7 @@ type Open = (Vec<Bundled>, Vec<(EntityId, CommandId)>);
 /// fails.
 async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> (Observed, Vec<Open>) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number) << 32);
-    let (mut summary, mut open) = (Observed::default(), Vec::new());
+    let (mut observed, mut open) = (Observed::default(), Vec::new());
     for step in 0..12 {
         let id = format!("b{number}-{step}");
         let from = rng.random_range(0..3);
@@ -529,7 +529,7 @@ async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> (Observe
         let mut is_doubtful = false;
         loop {
             match nodes[rng.random_range(0..2)].run_bundle(commands.clone()).await {
-                Ok((responses, _)) => summary.responses.extend(responses),
+                Ok((responses, _)) => observed.responses.extend(responses),
                 Err(BundleError::Whole(CommandError::OutcomeUnknown)) => {
                     is_doubtful = true;
                     continue;
@@ -545,7 +545,7 @@ async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> (Observe
                         // This failure applies only to the latest attempt.
                         open.push((commands, keys));
                     } else {
-                        summary.refused.extend(keys);
+                        observed.refused.extend(keys);
                     }
                 }
                 Err(error) => panic!("seed {seed}: {error}"),
@@ -553,7 +553,7 @@ async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> (Observe
             break;
         }
     }
-    (summary, open)
+    (observed, open)
 }
 
 async fn simulate(seed: u64) {
@@ -569,15 +569,15 @@ async fn simulate(seed: u64) {
     let mut all = Observed::default();
     let mut open = Vec::new();
     for client in clients {
-        let (summary, may_be) = client.await.unwrap();
-        all.responses.extend(summary.responses);
-        all.refused.extend(summary.refused);
+        let (observed, may_be) = client.await.unwrap();
+        all.responses.extend(observed.responses);
+        all.refused.extend(observed.refused);
         open.extend(may_be);
     }
     for client in singles {
-        let summary = client.await.unwrap();
-        all.responses.extend(summary.responses);
-        all.refused.extend(summary.refused);
+        let observed = client.await.unwrap();
+        all.responses.extend(observed.responses);
+        all.refused.extend(observed.refused);
     }
     for node in &*nodes {
         node.shut_down().await;
@@ -609,8 +609,8 @@ async fn simulate(seed: u64) {
     assert_eq!(ids.len(), bundles.len(), "seed {seed}: each bundle has an id of its own");
     for parts in bundles.values_mut() {
         parts.sort_by_key(|part| part.index);
-        let summary: Vec<_> = parts.iter().map(|part| (&part.id, part.size, part.index)).collect();
-        assert_eq!(summary, [(&parts[0].id, 2, 0), (&parts[0].id, 2, 1)], "seed {seed}");
+        let actual: Vec<_> = parts.iter().map(|part| (&part.id, part.size, part.index)).collect();
+        assert_eq!(actual, [(&parts[0].id, 2, 0), (&parts[0].id, 2, 1)], "seed {seed}");
     }
 }
 
@@ -635,14 +635,14 @@ async fn rollback_safe_no_partial_bundle_remains() {
             tokio::time::sleep(Duration::from_millis(rng.random_range(1..60))).await;
             store.fail_over(rng.random_range(1..12), seed % 2 == 0);
         }
-        let mut summary = Vec::new();
+        let mut acknowledged = Vec::new();
         for client in clients {
-            summary.extend(client.await.unwrap().0.responses);
+            acknowledged.extend(client.await.unwrap().0.responses);
         }
         // A node that is still connected notices within a second that the server was replaced.
         tokio::time::sleep(Duration::from_millis(1100)).await;
         let mut all = Observed::default();
-        for (number, pair) in summary.chunks(2).enumerate() {
+        for (number, pair) in acknowledged.chunks(2).enumerate() {
             let again = pair.iter().map(|response| {
                 bundled(
                     response.entity_id.as_str(),

@@ -78,9 +78,9 @@ struct Tainted {
 }
 
 impl Tainted {
-    fn add(&mut self, Finished { writes, used: used_key, .. }: &Finished) {
+    fn add(&mut self, Finished { writes, used, .. }: &Finished) {
         for write in writes {
-            let key = &used_key[write.entity];
+            let key = &used[write.entity];
             self.entities.insert(key.clone());
             let values =
                 write.outcome.unique().into_iter().flat_map(|it| it.wanted().chain(it.released()));
@@ -95,12 +95,8 @@ impl Tainted {
 }
 
 /// The unique values that a transaction tried to claim, each with whether it was taken.
-fn wanted(
-    Finished { wanted, used: used_key, .. }: &Finished,
-) -> impl Iterator<Item = (Value, bool)> {
-    wanted
-        .iter()
-        .map(|(at, hash, is_taken)| ((used_key[*at].entity_type.clone(), *hash), *is_taken))
+fn wanted(Finished { wanted, used, .. }: &Finished) -> impl Iterator<Item = (Value, bool)> {
+    wanted.iter().map(|(at, hash, is_taken)| ((used[*at].entity_type.clone(), *hash), *is_taken))
 }
 
 impl Group {
@@ -190,8 +186,8 @@ impl<'g> Rounds<'g> {
             self.stuck.push(*bundle);
             self.left_out.insert(*bundle, LeftOut::RunsAlone);
         }
-        for (bundle, Finished { used: used_key, .. }) in pending.iter().zip(&finished) {
-            self.discovered.insert(*bundle, used_key[1..].to_vec());
+        for (bundle, Finished { used, .. }) in pending.iter().zip(&finished) {
+            self.discovered.insert(*bundle, used[1..].to_vec());
         }
         let mut tainted = self.check_assumptions(&finished).await?;
         for (bundle, finished) in pending.into_iter().zip(finished) {
@@ -349,10 +345,10 @@ impl<'g> Rounds<'g> {
         self.indexes().map(|index| {
             let mut ledger =
                 self.holders.get(&index.entity_type).map(Ledger::new).unwrap_or_default();
-            for Finished { claims, used: used_key, .. } in self.committing() {
+            for Finished { claims, used, .. } in self.committing() {
                 let claims =
-                    claims.iter().filter(|(at, _)| used_key[*at].entity_type == index.entity_type);
-                claims.for_each(|(at, change)| ledger.enter(&used_key[*at].entity_id, change));
+                    claims.iter().filter(|(at, _)| used[*at].entity_type == index.entity_type);
+                claims.for_each(|(at, change)| ledger.enter(&used[*at].entity_id, change));
             }
             (index, ledger)
         })
@@ -374,9 +370,9 @@ impl<'g> Rounds<'g> {
         }
     }
 
-    fn invalid_task(&self, Finished { writes, used: used_key, .. }: &Finished) -> Option<Failure> {
+    fn invalid_task(&self, Finished { writes, used, .. }: &Finished) -> Option<Failure> {
         writes.iter().filter(|write| write.outcome.tasks().is_some()).find_map(|write| {
-            let active = self.group.snapshot.handlers.get(&used_key[write.entity].entity_type)?;
+            let active = self.group.snapshot.handlers.get(&used[write.entity].entity_type)?;
             active.invalid_task(&write.command, &write.outcome)
         })
     }
@@ -435,8 +431,8 @@ impl<'g> Rounds<'g> {
     }
 
     /// Reports the existing entities that a transaction has used, except large ones.
-    fn note_callees(&self, bundle: usize, Finished { used: used_key, writes, .. }: &Finished) {
-        let callees = used_key.iter().enumerate().skip(1).filter(|(_, key)| {
+    fn note_callees(&self, bundle: usize, Finished { used, writes, .. }: &Finished) {
+        let callees = used.iter().enumerate().skip(1).filter(|(_, key)| {
             let state = self.entities[self.numbers[*key]].loaded().state.as_ref();
             state.is_some_and(|state| state.len() <= LARGE_MIN)
         });

@@ -57,11 +57,11 @@ pub struct Archive {
 
 impl Archive {
     /// Creates a reader for the archive of `store`, whose files are in `directory`.
-    pub fn new(store: Arc<dyn Store>, folder: Option<Directory>) -> Archive {
+    pub fn new(store: Arc<dyn Store>, directory: Option<Directory>) -> Archive {
         Archive {
             list: List::new(store.clone()),
             store,
-            folder,
+            folder: directory,
             known: ArcSwap::default(),
             reading: Mutex::default(),
             parts: Cache::with_weighter(CACHE_PARTS, CACHE_BYTES_MAX, Weigh),

@@ -108,7 +108,7 @@ impl Replica {
     ) -> Option<(T, LogNow)> {
         let log = self.usable()?;
         let (read_start, of_primary) = (log.read_start(), self.primary.read_start());
-        let requested = async {
+        let attempt = async {
             let (ends, now) = log.store().table().ends(positions).await?;
             let is_behind = positions
                 .iter()
@@ -119,7 +119,7 @@ impl Replica {
             }
             Ok(Some((read(log.clone()).await?, now)))
         };
-        let reason = match timeout(READ_TIMEOUT, requested).await {
+        let reason = match timeout(READ_TIMEOUT, attempt).await {
             Ok(Ok(found)) => {
                 // A replica that crashed between the check and the read may have rolled back.
                 let is_unbroken =

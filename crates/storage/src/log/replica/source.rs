@@ -22,13 +22,9 @@ impl Source {
         Source { primary: log.clone(), replica: None, positions: Vec::new() }
     }
 
-    /// Reads from the replica if it has the events at `locations`, and otherwise from the primary.
-    pub fn not_before(replica: &Arc<Replica>, locations: Vec<(Partition, u64)>) -> Source {
-        Source {
-            primary: replica.primary.clone(),
-            replica: Some(replica.clone()),
-            positions: locations,
-        }
+    /// Reads from the replica if it has the events at `positions`, and otherwise from the primary.
+    pub fn not_before(replica: &Arc<Replica>, positions: Vec<(Partition, u64)>) -> Source {
+        Source { primary: replica.primary.clone(), replica: Some(replica.clone()), positions }
     }
 
     async fn query_replica<T, F: Future<Output = Result<Option<T>, StoreError>>>(

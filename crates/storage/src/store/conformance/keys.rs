@@ -83,7 +83,7 @@ pub async fn what_an_event_is_built_on_must_be_there(url: &str) {
     let store = store(url).await;
     let first = event(1, "a", 1, "k1");
     store.append(&partition(7), std::slice::from_ref(&first)).await.unwrap();
-    let observed =
+    let committed_at =
         store.newest(&account(), &[id("a")], 1).await.unwrap().remove(0).unwrap().committed_at;
     let head = Head::from(&first);
     let on = |version, event_before: Head, version_before| {
@@ -107,8 +107,8 @@ pub async fn what_an_event_is_built_on_must_be_there(url: &str) {
             on(2, Head { command_id: command("k"), ..head.clone() }, None),
             "it is of another command",
         ),
-        (on(3, head.clone(), Some(observed)), "the version before it is gone"),
-        (on(2, head.clone(), Some(observed + 1)), "another one was written in its place"),
+        (on(3, head.clone(), Some(committed_at)), "the version before it is gone"),
+        (on(2, head.clone(), Some(committed_at + 1)), "another one was written in its place"),
     ] {
         assert_eq!(name(&store.append(&partition(7), &events).await), "key taken", "{what}");
         let together =
@@ -124,7 +124,7 @@ pub async fn what_an_event_is_built_on_must_be_there(url: &str) {
             "{what}"
         );
     }
-    store.append(&partition(7), &on(2, head, Some(observed))).await.unwrap();
+    store.append(&partition(7), &on(2, head, Some(committed_at))).await.unwrap();
     assert_eq!(store.head(&partition(7)).await.unwrap(), 3);
 }
 

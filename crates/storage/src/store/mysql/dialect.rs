@@ -65,8 +65,8 @@ impl Dialect {
     }
 
     fn named(version: &str, comment: &str) -> Result<Dialect, String> {
-        let printed = format!("{version} {comment}").to_lowercase();
-        if let Some((_, name)) = OTHERS.iter().find(|(word, _)| printed.contains(word)) {
+        let banner = format!("{version} {comment}").to_lowercase();
+        if let Some((_, name)) = OTHERS.iter().find(|(word, _)| banner.contains(word)) {
             return Err(format!(
                 "it is {name} ({version}), which is only MySQL-compatible; quokka's guarantees \
                  require MySQL, MariaDB or Vitess"
@@ -74,8 +74,8 @@ impl Dialect {
         }
         // Vitess can be configured to report any MySQL version.
         let of_vitess =
-            comment.strip_prefix("Version: ").filter(|_| printed.contains("git revision"));
-        if of_vitess.is_none() && !printed.contains("vitess") {
+            comment.strip_prefix("Version: ").filter(|_| banner.contains("git revision"));
+        if of_vitess.is_none() && !banner.contains("vitess") {
             let is_mariadb = version.contains("MariaDB");
             return Ok(if is_mariadb { Dialect::MariaDb } else { Dialect::MySql });
         }

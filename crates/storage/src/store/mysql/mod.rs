@@ -2,7 +2,7 @@
 //! behind Vitess (`vitess`).
 //!
 //! An append is one multi-row INSERT in autocommit mode. It takes one round trip, and no lock is
-//! held across round trips. Concurrent appends may share a statement (`combine`). A bundle of
+//! held across round trips. Concurrent appends may share a statement (`group_commit`). A bundle of
 //! several entity types takes several INSERTs, which are sent as one compound statement
 //! (`append_all`).
 //!

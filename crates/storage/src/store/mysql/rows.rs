@@ -76,7 +76,7 @@ impl Cells {
         Ok((id, self.state_of(version)?))
     }
 
-    /// Decodes a row of `statement::newest_places` or `statement::places`.
+    /// Decodes a row of `statement::newest_positions` or `statement::positions`.
     pub(super) fn position(mut self) -> Result<(EntityId, EventPosition), StoreError> {
         let id = self.entity_id()?;
         Ok((

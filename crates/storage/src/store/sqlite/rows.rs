@@ -14,7 +14,7 @@ pub(super) const SELECT_FULL: &str = "SELECT event_id, entity_id, version, comma
     handled_at, committed_at, state, state_base, bundle_id, bundle_size, bundle_index, caller, shape, tasks";
 /// The columns that [`state`] reads; the table follows.
 pub(super) const SELECT_STATE: &str = "SELECT version, state, state_base";
-/// The columns that [`place`] reads; the table follows.
+/// The columns that [`position`] reads; the table follows.
 pub(super) const SELECT_POSITION: &str = "SELECT version, event_id, committed_at";
 /// The columns that [`head`] reads; the table follows.
 pub(super) const SELECT_HEAD: &str = "SELECT event_id, entity_id, version, handled_at, command_id";

@@ -61,15 +61,14 @@ impl VitessStore {
         let gather = |layout: Arc<Layout>| async move {
             let groups = grouped(items, |item| layout.index_of_entity(id(item)));
             let are_several = groups.len() > 1;
-            let mut requested = Vec::with_capacity(groups.len());
+            let mut requests = Vec::with_capacity(groups.len());
             for (index, members) in groups {
                 let own = members.iter().map(|at| items[*at].clone()).collect();
-                let responses = request(layout.stores[index].clone(), own);
-                requested.push(async move {
-                    responses.await.map(|found| members.into_iter().zip(found))
-                });
+                let pending = request(layout.stores[index].clone(), own);
+                requests
+                    .push(async move { pending.await.map(|found| members.into_iter().zip(found)) });
             }
-            let mut results = stream::iter(requested).buffer_unordered(AT_ONCE);
+            let mut results = stream::iter(requests).buffer_unordered(AT_ONCE);
             let (mut responses, mut bytes) = (Vec::with_capacity(items.len()), 0);
             while let Some(found) = results.next().await {
                 responses.extend(found?.inspect(|(_, response)| bytes += weight(response)));
@@ -323,13 +322,13 @@ impl EventStore for VitessStore {
             let mut groups = grouped(wanted, |(partition, _)| layout.index_of(partition.shard));
             // The first shard has the state of the log.
             groups.entry(0).or_default();
-            let mut requested = Vec::with_capacity(groups.len());
+            let mut requests = Vec::with_capacity(groups.len());
             for (index, members) in &groups {
                 let own: Vec<_> = members.iter().map(|at| wanted[*at].clone()).collect();
                 let store = &layout.stores[*index];
-                requested.push(async move { store.ends(&own).await });
+                requests.push(async move { store.ends(&own).await });
             }
-            let found = try_join_all(requested).await?;
+            let found = try_join_all(requests).await?;
             let (log, mut ends) = (found[0].1, vec![End::default(); wanted.len()]);
             for (members, (own, _)) in groups.values().zip(found) {
                 members.iter().zip(own).for_each(|(at, end)| ends[*at] = end);

@@ -95,8 +95,8 @@ async fn give(gateway: &Pool, table: &str, wanted: &Vindex) -> Result<(), StoreE
         // This fails for a table that vtgate does not know yet.
         let shown = rows(gateway, &format!("SHOW VSCHEMA VINDEXES ON `{table}`")).await;
         if let Some(primary) = shown.unwrap_or_default().first() {
-            let is_primary = *kind == "null" || primary[0] == *column;
-            return if primary[2] == *kind && is_primary {
+            let column_matches = *kind == "null" || primary[0] == *column;
+            return if primary[2] == *kind && column_matches {
                 Ok(())
             } else {
                 Err(StoreError::Corrupt(format!(
