@@ -60,8 +60,8 @@ pub(crate) async fn run(NewArgs { name: directory, template }: &NewArgs) -> anyh
     }
     let (entities, views) =
         (directory.join("entities"), has_views.then(|| directory.join("views")));
-    let project = Overrides { entities: Some(entities.clone()), views, ..Overrides::default() };
-    let code = Code::load(&config::load(None, &project)?).await?;
+    let overrides = Overrides { entities: Some(entities.clone()), views, ..Overrides::default() };
+    let code = Code::load(&config::load(None, &overrides)?).await?;
     for (path, _) in generate::write(&entities, generate::declarations(&code.declared()))? {
         say(path.display());
     }

@@ -173,11 +173,11 @@ fn confirm_repairs(count: usize, args: &VerifyArgs) -> anyhow::Result<()> {
 }
 
 fn prompt(args: &VerifyArgs) -> anyhow::Result<()> {
-    let mut response = String::new();
+    let mut confirmation = String::new();
     if !args.yes && std::io::stdin().is_terminal() {
         eprint!("Type yes to write them: ");
-        std::io::stdin().read_line(&mut response)?;
+        std::io::stdin().read_line(&mut confirmation)?;
     }
-    ensure!(args.yes || response.trim() == "yes", "nothing was changed; add --yes to repair");
+    ensure!(args.yes || confirmation.trim() == "yes", "nothing was changed; add --yes to repair");
     Ok(())
 }

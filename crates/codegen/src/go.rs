@@ -126,9 +126,9 @@ func (e {type_name}) Get(ctx context.Context) (*Snapshot[{state}], error) {{
     let mut methods = scope(&[VETTED, "Get"]);
     let names = methods.take_all(entity.commands.iter().map(|command| &command.name), pascal);
     for (command, call) in entity.commands.iter().zip(names) {
-        let response = methods.take(&format!("{call}Answer"));
+        let detailed = methods.take(&format!("{call}Answer"));
         let build = methods.take(&format!("{call}Command"));
-        out += &command_methods(type_name, command, [&call, &response, &build]);
+        out += &command_methods(type_name, command, [&call, &detailed, &build]);
     }
     let watch = methods.take("Watch");
     out + &format!(
@@ -143,7 +143,7 @@ func (e {type_name}) {watch}(ctx context.Context) *watcher[*Snapshot[{state}]] {
 }
 
 fn command_methods(owner: &str, command: &Command, methods: [&str; 3]) -> String {
-    let ([call, reply, build], name) = (methods, &command.name);
+    let ([call, detailed, build], name) = (methods, &command.name);
     let response = go_type(&command.response);
     let (parameter, argument, request) = match &command.request {
         Type::Null => (String::new(), "", "any(nil)"),
@@ -163,11 +163,11 @@ fn command_methods(owner: &str, command: &Command, methods: [&str; 3]) -> String
     format!(
         "
 {about}func (e {owner}) {call}(ctx context.Context, {parameters}) ({response}, error) {{
-\treturn responseOf(e.{reply}(ctx, {argument}options...))
+\treturn responseOf(e.{detailed}(ctx, {argument}options...))
 }}
 
-// {reply} is like {call}, but also returns the version and the token.
-func (e {owner}) {reply}(ctx context.Context, {parameters}) (Answer[{response}], error) {{
+// {detailed} is like {call}, but also returns the version and the token.
+func (e {owner}) {detailed}(ctx context.Context, {parameters}) (Answer[{response}], error) {{
 \treturn send[{response}](ctx, e.entity.client, e.{build}({argument}options...))
 }}
 

@@ -53,7 +53,7 @@ impl Schema {
                 message: format!("{draft} is not supported; only {DRAFT} is"),
             });
         }
-        let full = options().build(&value).map_err(|error| {
+        let root = options().build(&value).map_err(|error| {
             let mut error = schema_errors::describe(&error);
             if error.pointer.ends_with("/type") && error.message.ends_with("'anyOf' keyword") {
                 error.message = "must be object, array, string, integer, number, boolean or null, \
@@ -73,7 +73,7 @@ impl Schema {
             SchemaError { pointer: String::new(), message }
         })?;
         Ok(Schema {
-            root: full,
+            root,
             is_local: is_local(&value, true),
             integers,
             source: OnceLock::new(),
@@ -186,7 +186,7 @@ impl Schema {
     fn container<'a>(
         &'a self,
         mut here: &'a Value,
-        location: &mut String,
+        pointer: &mut String,
     ) -> Option<&'a Map<String, Value>> {
         // Treat a longer chain of references as a cycle.
         for _ in 0..8 {
@@ -205,9 +205,9 @@ impl Schema {
             {
                 return None;
             }
-            let pointer = reference.as_str()?.strip_prefix('#')?;
-            here = self.source().pointer(pointer)?;
-            pointer.clone_into(location);
+            let target = reference.as_str()?.strip_prefix('#')?;
+            here = self.source().pointer(target)?;
+            target.clone_into(pointer);
         }
         None
     }

@@ -31,8 +31,8 @@ pub async fn run(
     let mut codes = BTreeMap::new();
     for (name, code) in handlers {
         let code: &dyn Any = &**code;
-        if let Some(JsHandlers { pool, index: location, .. }) = code.downcast_ref() {
-            pools.insert(name, (pool, *location));
+        if let Some(JsHandlers { pool, index, .. }) = code.downcast_ref() {
+            pools.insert(name, (pool, *index));
         } else if let Some(NativeHandlers { code, .. }) = code.downcast_ref() {
             codes.insert(name.clone(), code.clone());
         }

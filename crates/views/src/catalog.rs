@@ -302,11 +302,11 @@ impl Catalog {
         let keys = ["view", "generation", "entity_type", "entity_id", "version"];
         let rows = letters.iter().map(|DeadLetter { entity, version, reason }| {
             let entity = [text(entity.entity_type.as_str()), text(entity.entity_id.as_str())];
-            let position = [text(view.as_str()), number(generation.into())]
+            let key = [text(view.as_str()), number(generation.into())]
                 .into_iter()
                 .chain(entity)
                 .chain([number(*version)]);
-            position.chain([Value::String(reason.clone())]).collect()
+            key.chain([Value::String(reason.clone())]).collect()
         });
         insert(&*self.0, DEAD_LETTERS, &keys, &["reason"], rows.collect(), IfExists::Update).await
     }
@@ -361,19 +361,19 @@ impl Catalog {
         after: Option<&DeadLetter>,
         limit: usize,
     ) -> Result<Vec<DeadLetter>, StoreError> {
-        let position = ["entity_type", "entity_id", "version"];
+        let key_columns = ["entity_type", "entity_id", "version"];
         let mut select = Query::select();
         select
             .from(DEAD_LETTERS)
-            .columns(position)
+            .columns(key_columns)
             .column("reason")
             .and_where(is_waiting_in(view, generation))
             .limit(limit as u64);
-        for column in position {
+        for column in key_columns {
             select.order_by(column, Order::Asc);
         }
         if let Some(DeadLetter { entity, version, .. }) = after {
-            let columns = Expr::tuple(position.map(Expr::col));
+            let columns = Expr::tuple(key_columns.map(Expr::col));
             select.and_where(columns.gt(Expr::tuple([
                 Expr::val(entity.entity_type.as_str()),
                 Expr::val(entity.entity_id.as_str()),

@@ -124,8 +124,8 @@ async fn bulk(State(fake): State<Arc<Fake>>, body: Body) -> Response {
         |(mut body, mut rest, fake)| async move {
             let bytes = body.next().await?.ok()?;
             rest.extend_from_slice(&bytes);
-            let full = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-            let lines: Vec<u8> = rest.drain(..full).collect();
+            let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            let lines: Vec<u8> = rest.drain(..end).collect();
             let mut responses = String::new();
             for line in String::from_utf8(lines).unwrap().lines() {
                 let line: serde_json::Value = serde_json::from_str(line).unwrap();
@@ -338,12 +338,12 @@ fn the_json_line_has_the_promised_keys_in_order() {
 
 #[test]
 fn responses_are_parsed_at_any_split_point() {
-    let full = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nRetry-After: 2\r\n\r\n4\r\nab\r\n\r\n3;x=y\r\nc\nd\r\n0\r\nA: b\r\n\r\nnext";
-    for cut in 0..full.len() {
+    let message = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nRetry-After: 2\r\n\r\n4\r\nab\r\n\r\n3;x=y\r\nc\nd\r\n0\r\nA: b\r\n\r\nnext";
+    for cut in 0..message.len() {
         let (mut input, mut content, mut head) =
             (bytes::BytesMut::new(), bytes::BytesMut::new(), None);
         let mut is_complete = false;
-        for part in [&full[..cut], &full[cut..]] {
+        for part in [&message[..cut], &message[cut..]] {
             input.extend_from_slice(part);
             if head.is_none() {
                 head = wire::Head::take(&mut input).unwrap();

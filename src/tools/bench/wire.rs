@@ -97,13 +97,13 @@ impl Wire {
     /// Reads the body of a response.
     pub(super) async fn body(&mut self, head: &mut Head) -> Result<BytesMut, Error> {
         let mut content = BytesMut::new();
-        let full = async {
+        let read_all = async {
             while !head.body.take(&mut self.input, &mut content)? {
                 self.read().await?;
             }
             Ok(content)
         };
-        tokio::time::timeout(RESPONSE_TIMEOUT, full).await.map_err(|_| timed_out())?
+        tokio::time::timeout(RESPONSE_TIMEOUT, read_all).await.map_err(|_| timed_out())?
     }
 
     async fn read(&mut self) -> Result<(), Error> {

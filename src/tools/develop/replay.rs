@@ -214,7 +214,7 @@ impl Replay<'_> {
         });
         let earlier: Vec<_> = stream::iter(reads).buffered(READS_MAX).try_collect().await?;
         let shape = self.handlers.description().shape;
-        let (mut commands, mut positions, mut behind) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut commands, mut indexes, mut behind) = (Vec::new(), Vec::new(), Vec::new());
         for (entry, before) in page.iter().zip(&earlier) {
             let (event, before) = (entry.event(), before.as_deref().map(Entry::event));
             let is_complete =
@@ -226,7 +226,7 @@ impl Replay<'_> {
                 && event.outcome == EventOutcome::Accepted
                 && !event.is_deletion()
             {
-                positions.push(commands.len());
+                indexes.push(commands.len());
                 behind.push(event);
             }
             commands.push((happened(event, before), entry.clone()));
@@ -234,9 +234,9 @@ impl Replay<'_> {
         // A state that cannot be migrated is compared as it is.
         let migrated =
             system_commands::run(self.handlers, SystemCommand::Show, shape, &behind).await?;
-        for (position, made) in positions.into_iter().zip(migrated) {
+        for (index, made) in indexes.into_iter().zip(migrated) {
             if let Ok(made) = made {
-                commands[position].0.after = Some(made.state);
+                commands[index].0.after = Some(made.state);
             }
         }
         Ok(commands)

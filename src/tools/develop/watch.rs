@@ -26,8 +26,8 @@ pub(crate) struct Watch {
 
 impl Watch {
     pub(crate) fn new(config: &Settings, others: Vec<PathBuf>) -> Watch {
-        let dirs = config.entities.path.iter().chain(&config.views.path).cloned().collect();
-        let watch = Watch { directories: dirs, others, snapshot: BTreeMap::new() };
+        let directories = config.entities.path.iter().chain(&config.views.path).cloned().collect();
+        let watch = Watch { directories, others, snapshot: BTreeMap::new() };
         Watch { snapshot: watch.read(), ..watch }
     }
 

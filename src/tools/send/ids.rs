@@ -28,9 +28,9 @@ pub(super) struct Ids {
 
 impl Ids {
     pub(super) fn new(batch: Option<&str>) -> anyhow::Result<Ids> {
-        let visited = Connection::open("")?;
-        visited.execute_batch(TABLE)?;
-        Ok(Ids { batch: batch.unwrap_or("send").to_owned(), used: visited })
+        let used = Connection::open("")?;
+        used.execute_batch(TABLE)?;
+        Ok(Ids { batch: batch.unwrap_or("send").to_owned(), used })
     }
 
     pub(super) fn next(&mut self, command: &Json) -> anyhow::Result<String> {

@@ -124,8 +124,8 @@ impl<'a> Lines<'a> {
         let Some((number, record, draft)) = self.read()? else { return Ok(None) };
         let Draft { mut body, mut id, is_id_wanted } = draft;
         if is_id_wanted {
-            let full = Json::canonical_around(body.to_string().as_bytes(), 3)?;
-            id = Some(self.ids.next(&full)?);
+            let canonical = Json::canonical_around(body.to_string().as_bytes(), 3)?;
+            id = Some(self.ids.next(&canonical)?);
         }
         let to = match (&body["entity_type"], &body["entity_id"]) {
             _ if body["commands"].is_array() => Target::Bundle,
@@ -200,10 +200,10 @@ fn give_id(body: &mut Value, id: &str) {
     let Some(commands) = body.get_mut("commands").and_then(Value::as_array_mut) else {
         return body["command_id"] = id.into();
     };
-    let mut visited = HashMap::new();
+    let mut counts = HashMap::new();
     for command in commands {
         let entity = format!("{}{}", command["entity_type"], command["entity_id"]);
-        command["command_id"] = match visited.entry(entity).and_modify(|n| *n += 1).or_insert(1) {
+        command["command_id"] = match counts.entry(entity).and_modify(|n| *n += 1).or_insert(1) {
             1 => id.into(),
             count => format!("{id}:{count}").into(),
         };

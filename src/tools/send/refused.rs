@@ -64,10 +64,10 @@ impl Refused {
             path.push(if number == 1 { ".refused".into() } else { format!(".refused.{number}") });
             let path = PathBuf::from(path);
             if !path.exists() {
-                let mut full = tempfile::NamedTempFile::new_in(path.with_file_name("."))?;
+                let mut temporary = tempfile::NamedTempFile::new_in(path.with_file_name("."))?;
                 lines.rewind()?;
-                io::copy(&mut lines, &mut full)?;
-                full.persist_noclobber(&path)?;
+                io::copy(&mut lines, &mut temporary)?;
+                temporary.persist_noclobber(&path)?;
                 return Ok(path);
             }
             if File::open(&path).and_then(|mut file| hash(&mut file)).ok() == Some(wanted) {

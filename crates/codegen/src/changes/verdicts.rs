@@ -167,9 +167,9 @@ impl Changes {
             (true, false) => self.add(of, "is no longer read-only", Verdict::Breaks),
             _ => {}
         }
-        let responses = if old.reads { Use::Read } else { Use::Recorded };
+        let used = if old.reads { Use::Read } else { Use::Recorded };
         self.schema(of, "the request", (old.request.as_ref(), new.request.as_ref()), Use::Sent);
-        self.schema(of, "the response", (old.response.as_ref(), new.response.as_ref()), responses);
+        self.schema(of, "the response", (old.response.as_ref(), new.response.as_ref()), used);
         match (&old.rejects, &new.rejects) {
             (None, None) => {}
             (Some(_), None) => self.add(of, "no longer declares its rejections", Verdict::Breaks),
@@ -178,7 +178,7 @@ impl Changes {
                 let words = "declares its rejections; recorded ones may differ";
                 self.add(of, words, Verdict::Undecided);
             }
-            (Some(old), Some(new)) => self.rejects(of, old, new, responses),
+            (Some(old), Some(new)) => self.rejects(of, old, new, used),
         }
     }
 
@@ -205,16 +205,16 @@ impl Changes {
     fn schema(&mut self, of: &str, what: &str, both: (Option<&Value>, Option<&Value>), used: Use) {
         let anything = &Value::Bool(true);
         let (old, new) = (both.0.unwrap_or(anything), both.1.unwrap_or(anything));
-        for Difference { location: position, effect, words } in differences(old, new) {
+        for Difference { location, effect, words } in differences(old, new) {
             let (verdict, why) = match (both.0, used) {
                 (None, Use::Recorded) => {
                     (Verdict::Undecided, "recorded responses may not match it")
                 }
                 _ => judge(effect, used),
             };
-            let position = if position.is_empty() { position } else { format!("`{position}` of ") };
+            let location = if location.is_empty() { location } else { format!("`{location}` of ") };
             let why = if why.is_empty() { String::new() } else { format!("; {why}") };
-            self.add(of, &format!("{position}{what} {words}{why}"), verdict);
+            self.add(of, &format!("{location}{what} {words}{why}"), verdict);
         }
     }
 }

@@ -186,13 +186,13 @@ fn sending(operation: Operation, command: &DeclaredCommand, schemas: Schemas) ->
 fn schemas(components: &mut Components, name: &str, command: &DeclaredCommand) -> Schemas {
     let request = components.add_declared(&format!("{name} request"), command.request.as_ref());
     let response = components.add_declared(&format!("{name} response"), command.response.as_ref());
-    let reply = components.refined("Answer", [("response", response)]);
-    let reply = components.add(&format!("{name} answer"), reply);
+    let envelope = components.refined("Answer", [("response", response)]);
+    let envelope = components.add(&format!("{name} answer"), envelope);
     let refusal = match &command.rejects {
         Some(rejects) if !rejects.is_empty() => refusal(components, name, rejects),
         Some(_) | None => named("Problem"),
     };
-    Schemas { request, response: reply, refusal }
+    Schemas { request, response: envelope, refusal }
 }
 
 /// A problem whose `rejection` is one of those that the command declares.

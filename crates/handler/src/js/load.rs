@@ -183,7 +183,7 @@ fn describe(
     let texts: BTreeMap<&String, Arc<str>> =
         sources.files.iter().map(|(file, text)| (file, text.as_str().into())).collect();
     let modules = sources.modules.iter().zip(manifests).enumerate().map(
-        |(location, (entity_type, manifest))| {
+        |(index, (entity_type, manifest))| {
             let version = HandlerVersion(sources.version(entity_type, &manifest.imports).into());
             let (mut imports, mut mistakes) = (manifest.imports, manifest.mistakes);
             let file = module_file(&sources.files, entity_type.as_str());
@@ -216,7 +216,7 @@ fn describe(
                 query: manifest.query,
                 reshape_names: manifest.reshape_names,
                 warnings,
-                index: location,
+                index,
                 pool: pool.clone(),
             };
             (entity_type.clone(), Arc::new(handlers) as Arc<dyn Handlers>)

@@ -269,7 +269,7 @@ impl Archiver {
     ) -> Result<Vec<StoredEvent>, Stopped> {
         let (mut events, mut bytes) = (Vec::<StoredEvent>::new(), 0);
         // The versions whose full states are already in the file.
-        let mut full: HashMap<EntityId, Version> = HashMap::new();
+        let mut full_versions: HashMap<EntityId, Version> = HashMap::new();
         while events.len() < EVENTS_MAX && bytes < BYTES_MAX {
             let last = events.last().map_or(after, |last| last.event.event_id);
             let limit = READ_MAX
@@ -281,7 +281,7 @@ impl Archiver {
             let throttle = Throttle::start(&self.log);
             let bytes_max = READ_BYTES_MAX.min(BYTES_MAX - bytes);
             let read =
-                self.log.read_self_contained(partition, last, limit, bytes_max, &mut full).await?;
+                self.log.read_self_contained(partition, last, limit, bytes_max, &mut full_versions).await?;
             throttle.pause().await;
             let count = read.len();
             bytes += read.iter().map(|stored| stored.event.weight()).sum::<usize>();

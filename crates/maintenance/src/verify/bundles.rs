@@ -19,8 +19,8 @@ struct Open {
 impl Bundles {
     pub(super) fn meet(&mut self, partition: &Partition, event: &Event) {
         let Some(part) = event.bundle.as_ref().filter(|part| part.size > 1) else { return };
-        let position = (partition.clone(), event.event_id, event.entity_id.clone());
-        self.add(part.id.clone(), Open { size: part.size, met: 1, location: position });
+        let location = (partition.clone(), event.event_id, event.entity_id.clone());
+        self.add(part.id.clone(), Open { size: part.size, met: 1, location });
     }
 
     pub(super) fn join(&mut self, others: Bundles) {

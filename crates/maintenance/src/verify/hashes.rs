@@ -62,12 +62,12 @@ pub(super) struct Blocks {
 
 impl Blocks {
     pub(super) fn new(partition: Partition, log: LogIdentity, earlier: VecDeque<Block>) -> Blocks {
-        let (leaves, locations, changed, made) = Default::default();
+        let (leaves, positions, changed, made) = Default::default();
         Blocks {
             partition,
             log,
             leaves,
-            positions: locations,
+            positions,
             erased: 0,
             anonymous: 0,
             last: 0,
@@ -126,11 +126,11 @@ impl Blocks {
     }
 
     fn so_far(&self) -> Block {
-        let locations = HEXLOWER.encode(&self.positions.clone().finalize()[..12]);
+        let positions = HEXLOWER.encode(&self.positions.clone().finalize()[..12]);
         Block {
             last: self.last,
             root: HEXLOWER.encode(&root(&self.leaves)),
-            positions: locations,
+            positions,
             erased: self.erased,
             anonymous: self.anonymous,
         }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// A partition that is missing more events than this must be restored from a backup.
 const EVENTS_MAX: u64 = 1_000_000;
 
-/// The repairs that [`super::mend`] will make to a partition.
+/// The repairs that [`super::repair()`] will make to a partition.
 #[derive(Debug)]
 pub struct Plan {
     pub(super) partition: Partition,

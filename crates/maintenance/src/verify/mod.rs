@@ -5,8 +5,8 @@
 //! format.
 //!
 //! [`verify`] checks the log. [`verify_all`] also checks unique values, pending tasks and views.
-//! Neither writes anything. [`mend`] fills holes in the log, and [`repair_derived`] repairs unique
-//! values and tasks.
+//! Neither writes anything. [`repair()`] fills holes in the log, and [`repair_derived`] repairs
+//! unique values and tasks.
 
 mod bundles;
 mod check;

@@ -46,8 +46,8 @@ async fn write(source: &Source, agreed: &Plan) -> Result<(), VerifyError> {
 
 /// Announces a rollback of the log, because servers and consumers may have seen the lost events.
 async fn signal_rollback(store: &dyn Store) -> Result<u64, StoreError> {
-    let expected = store.ends(&[]).await?.1.restored;
-    store.raise_restored(expected, expected + quokka_storage::store::tasks::RAISED_BY_ITSELF).await
+    let restored = store.ends(&[]).await?.1.restored;
+    store.raise_restored(restored, restored + quokka_storage::store::tasks::RAISED_BY_ITSELF).await
 }
 
 /// Rebuilds views, because one that has applied a lost version would skip its replacement.

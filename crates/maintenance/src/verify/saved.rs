@@ -49,10 +49,10 @@ impl Saved {
     pub fn write(&self, path: &Path) -> io::Result<()> {
         let mut lines = vec![format!("{HEAD}{}", self.log)];
         for (partition, blocks) in &self.blocks {
-            for Block { last, root, positions: locations, erased, anonymous } in blocks {
+            for Block { last, root, positions, erased, anonymous } in blocks {
                 // Omitted if possible, so that earlier versions can read the file.
                 let more = if *anonymous > 0 { format!(" {anonymous}") } else { String::new() };
-                lines.push(format!("{partition} {last} {root} {locations} {erased}{more}"));
+                lines.push(format!("{partition} {last} {root} {positions} {erased}{more}"));
             }
         }
         let text = format!("{}\nend {}\n", lines.join("\n"), lines.len() - 1);

@@ -67,8 +67,8 @@ impl Hook {
         };
         // Checked first, because text that is not one value could close the object below.
         if serde_json::from_str::<IgnoredAny>(text).is_ok() {
-            let full = format!(r#"{{"body":{text},"headers":{}}}"#, shown.as_str());
-            return Json::canonical(full.as_bytes())
+            let wrapped = format!(r#"{{"body":{text},"headers":{}}}"#, shown.as_str());
+            return Json::canonical(wrapped.as_bytes())
                 .unwrap_or_else(|_| of_text(text, &shown, true));
         }
         let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());

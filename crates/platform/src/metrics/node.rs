@@ -43,7 +43,7 @@ impl NodeGauge {
 }
 
 pub(super) fn describe() {
-    for aggregate in [
+    for gauge in [
         STORAGE_UP,
         STORAGE_CONNECTIONS,
         STORAGE_CONNECTIONS_MAX,
@@ -53,8 +53,8 @@ pub(super) fn describe() {
         CONNECTIONS_MAX,
         FOLLOWERS_MAX,
     ] {
-        describe_gauge!(aggregate.0, aggregate.1);
-        aggregate.set(0.0);
+        describe_gauge!(gauge.0, gauge.1);
+        gauge.set(0.0);
     }
     Collector::default().describe();
 }

@@ -94,13 +94,13 @@ impl HttpClient for Collector {
         let (head, body) = request.into_parts();
         let request = self.client.post(self.url.clone());
         let request = request.headers(head.headers).headers(self.headers.clone()).body(body);
-        let responded = self.runtime.spawn(send(request)).await?;
-        self.note(match &responded {
-            Ok(reply) if reply.status().is_success() => None,
-            Ok(reply) => Some(format!("it returned {}", reply.status())),
+        let result = self.runtime.spawn(send(request)).await?;
+        self.note(match &result {
+            Ok(response) if response.status().is_success() => None,
+            Ok(response) => Some(format!("it returned {}", response.status())),
             Err(error) => Some(root_cause(error).to_string()),
         });
-        let (head, body) = responded?.into_parts();
+        let (head, body) = result?.into_parts();
         if head.status.is_success() {
             let response = ExportTraceServiceResponse::decode(body).unwrap_or_default();
             self.note_rejected(response.partial_success.unwrap_or_default());
@@ -139,13 +139,13 @@ fn root_cause<'e>(error: &'e (dyn Error + 'static)) -> &'e (dyn Error + 'static)
 
 /// The response, with the start of its body. The rest is read so that the connection can be reused.
 async fn send(request: reqwest::RequestBuilder) -> reqwest::Result<Response<Bytes>> {
-    let mut reply = request.send().await.map_err(reqwest::Error::without_url)?;
+    let mut received = request.send().await.map_err(reqwest::Error::without_url)?;
     let mut body = Vec::new();
-    while let Ok(Some(chunk)) = reply.chunk().await {
+    while let Ok(Some(chunk)) = received.chunk().await {
         body.extend(chunk.iter().take(RESPONSE_MAX - body.len()));
     }
     let mut response = Response::new(Bytes::from(body));
-    *response.status_mut() = reply.status();
-    *response.headers_mut() = std::mem::take(reply.headers_mut());
+    *response.status_mut() = received.status();
+    *response.headers_mut() = std::mem::take(received.headers_mut());
     Ok(response)
 }

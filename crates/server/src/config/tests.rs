@@ -540,8 +540,8 @@ fn callers_can_be_given_in_the_file_and_in_the_environment() {
     let file = format!("[auth.tokens.shop]\nsha256 = \"{hash}\"\nroles = [\"service\"]");
     let expected = from_file(&file).unwrap().auth;
     assert!(!expected.is_open() && Settings::default().auth.is_open());
-    let full = format!("{{ shop = {{ sha256 = \"{hash}\", roles = [\"service\"] }} }}");
-    assert_eq!(from_environment("QUOKKA_AUTH__TOKENS", &full).unwrap().auth, expected);
+    let tokens = format!("{{ shop = {{ sha256 = \"{hash}\", roles = [\"service\"] }} }}");
+    assert_eq!(from_environment("QUOKKA_AUTH__TOKENS", &tokens).unwrap().auth, expected);
     let jwt = r#"{ issuer = "i", audience = "a", keys = "k.json" }"#;
     assert!(from_environment("QUOKKA_AUTH__JWT", jwt).unwrap().auth.jwt.is_some());
     let parts = [

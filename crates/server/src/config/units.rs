@@ -145,22 +145,22 @@ impl fmt::Display for StorageUrl {
         let Some((scheme, rest)) = self.0.split_once("://") else { return f.write_str(&self.0) };
         let is_database = matches!(scheme, "mysql" | "sqlite");
         write!(f, "{scheme}://")?;
-        let mut position = rest;
+        let mut address = rest;
         if let Some((login, host)) = rest.rsplit_once('@') {
             // Either the password contains a `?`, or the query contains an `@`.
             if !is_database && login.contains('?') {
                 return f.write_str(MASK);
             }
-            position = host;
+            address = host;
             match login.split_once(':') {
                 Some((user, password)) if is_database || !password.is_empty() => {
                     write!(f, "{user}:{MASK}@")?
                 }
-                None if is_database || login.contains('/') => position = rest,
+                None if is_database || login.contains('/') => address = rest,
                 _ => write!(f, "{MASK}@")?,
             }
         }
-        let Some((path, query)) = position.split_once('?') else { return f.write_str(position) };
+        let Some((path, query)) = address.split_once('?') else { return f.write_str(address) };
         // JDBC and others accept `?password=`, so it gets copied into database URLs.
         let is_secret = !is_database || query.to_ascii_lowercase().contains("password=");
         write!(f, "{path}?{}", if is_secret { MASK } else { query })

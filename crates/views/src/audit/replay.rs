@@ -141,11 +141,11 @@ impl Replay<'_> {
         let mut shaped: Vec<Result<Arc<Entry>, String>> = entries.iter().cloned().map(Ok).collect();
         if let Some(handlers) = self.migrators.get(&partition.entity_type) {
             let events = entries.iter().map(|entry| entry.event()).enumerate();
-            let (positions, behind): (Vec<usize>, Vec<&Event>) =
+            let (indexes, behind): (Vec<usize>, Vec<&Event>) =
                 events.filter(|(_, event)| event.shape < shape && event.state.is_some()).unzip();
             let made =
                 system_commands::run(&**handlers, SystemCommand::Show, shape, &behind).await?;
-            for (at, made) in positions.into_iter().zip(made) {
+            for (at, made) in indexes.into_iter().zip(made) {
                 shaped[at] = self.module.migrated(&entries[at], made.map(|it| it.state), shape);
             }
         }

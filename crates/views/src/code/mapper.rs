@@ -240,11 +240,11 @@ pub(crate) fn entity_of_source(source: &str) -> Option<EntityKey> {
 pub(crate) fn sourced(source: &str, entry: &Entry, change: Change) -> Sourced {
     let event = entry.event();
     // The events of a bundle share a commit time, and are ordered by their index.
-    let position = event.bundle.as_ref().map_or(0, |part| i64::from(part.index).min(999));
+    let index = event.bundle.as_ref().map_or(0, |part| i64::from(part.index).min(999));
     Sourced {
         source: source.to_owned(),
         version: event.version,
-        time: entry.stored.committed_at.saturating_mul(1000).saturating_add(position),
+        time: entry.stored.committed_at.saturating_mul(1000).saturating_add(index),
         is_reshaping: SystemCommand::of(&event.command_id, &event.command).is_some(),
         change,
     }

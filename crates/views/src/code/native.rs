@@ -206,11 +206,11 @@ mod tests {
     #[test]
     fn event_includes_its_caller() {
         for caller in [Some(json!({ "subject": "alice" })), None] {
-            let summary = Event {
+            let recorded = Event {
                 caller: caller.as_ref().map(|caller| Json::from_serialize(caller).unwrap()),
                 ..event(1, "a", 1, "k")
             };
-            let entry = Entry::new(partition(0), StoredEvent { event: summary, committed_at: 0 });
+            let entry = Entry::new(partition(0), StoredEvent { event: recorded, committed_at: 0 });
             assert_eq!(RecordedEvent(&entry).caller().unwrap(), caller);
             let mut document = String::new();
             entry.write(&mut document);

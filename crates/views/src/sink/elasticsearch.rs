@@ -380,7 +380,7 @@ impl Sink for SearchSink {
         let wanted = json!({ "bool": { "filter": filter } });
         let request_body =
             |size| json!({ "query": wanted, "sort": sort, "size": size, "version": true });
-        let (response, covered) =
+        let (response, requested) =
             self.server.fetch_documents(&self.search_path(), query.limit + 1, request_body).await?;
         let text = response.found()?;
         let response: Hit<'_> = parse(&text)?;
@@ -392,7 +392,7 @@ impl Sink for SearchSink {
             .map(|hit| self.read_document(hit).ok_or_else(unreadable));
         Ok(Documents {
             documents: documents.collect::<Result<_, _>>()?,
-            has_more: response.hits.hits.len() == covered,
+            has_more: response.hits.hits.len() == requested,
         })
     }
 

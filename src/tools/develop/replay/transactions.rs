@@ -187,13 +187,13 @@ impl Replay<'_> {
     /// Compares the commands that a transaction runs now with the recorded ones.
     async fn compare_calls(
         &self,
-        Finished { writes, used: used_key, .. }: &Finished,
+        Finished { writes, used, .. }: &Finished,
         root: &Event,
         callees: &[BundleMember],
     ) -> anyhow::Result<String> {
         let (mut lines, mut unmatched) = (String::new(), callees.to_vec());
         for write in &writes[..writes.len() - 1] {
-            let (key, command) = (&used_key[write.entity], &write.command);
+            let (key, command) = (&used[write.entity], &write.command);
             let found = unmatched.iter().position(|it| it.entity == *key && it.command == *command);
             let recorded = match found {
                 Some(at) => self.event(key, unmatched.remove(at).version).await?,

@@ -72,7 +72,7 @@ impl Entities {
         &mut self,
         key: &EntityKey,
         code: &Description,
-        Happened { task, outcome, response: reply, after, tasks, .. }: &Happened,
+        Happened { task, outcome, response, after, tasks, .. }: &Happened,
         values: Option<Vec<ValueHash>>,
     ) {
         let before = self.stored(key);
@@ -86,7 +86,7 @@ impl Entities {
             outcome: *outcome,
             handler_version: code.version.clone(),
             request: task.request.clone(),
-            response: reply.clone(),
+            response: response.clone(),
             state: None,
             patch: None,
             handled_at: task.now,

@@ -59,8 +59,8 @@ fn run_here(
         let path = directory.join(file).display().to_string();
         // Do not match parent directories, because they are in the path of every test.
         let is_file_wanted = is_wanted(&|filter| {
-            let full = filter.trim_start_matches("./");
-            short.contains(filter) || full == file || full == path.trim_start_matches("./")
+            let filter_path = filter.trim_start_matches("./");
+            short.contains(filter) || filter_path == file || filter_path == path.trim_start_matches("./")
         });
         let case = |name: &str, began: Instant, thrown: Option<Thrown>| Case {
             file: path.clone(),
@@ -104,9 +104,9 @@ fn stay_on_this_core() {
     }
 }
 
-fn explained(directory: &Path, Thrown { mut message, locations: mut positions }: Thrown) -> String {
-    positions.dedup_by(|outer, inner| (&outer.0, outer.1) == (&inner.0, inner.1));
-    for (file, line, column) in positions.into_iter().take(LOCATIONS_MAX) {
+fn explained(directory: &Path, Thrown { mut message, mut locations }: Thrown) -> String {
+    locations.dedup_by(|outer, inner| (&outer.0, outer.1) == (&inner.0, inner.1));
+    for (file, line, column) in locations.into_iter().take(LOCATIONS_MAX) {
         let file = directory.join(file);
         let frame = show::frame(&file, (line, column)).unwrap_or_default();
         message += &format!("\n  at {}:{line}:{column}{frame}", file.display());

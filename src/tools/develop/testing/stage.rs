@@ -241,12 +241,12 @@ impl World {
 
     async fn of_entity(
         &mut self,
-        query: &str,
+        action: &str,
         key: &EntityKey,
         documents: &[Option<Json>],
     ) -> anyhow::Result<Reply> {
         let (entity, code) = (self.test.entities.get(key), self.handlers[&key.entity_type].clone());
-        let reply = match (query, documents) {
+        let reply = match (action, documents) {
             ("commands", []) => {
                 let all = code.description().schemas.commands.iter();
                 let all = all.map(|(name, one)| (name.to_string(), one.request.is_some().into()));
@@ -293,7 +293,7 @@ impl World {
                     None => self.run(key, entity, task).await?,
                 }
             }
-            _ => bail!("unknown test request {query}"),
+            _ => bail!("unknown test request {action}"),
         };
         match &mut self.test.bundle {
             Some(bundle) if reply.refusal.is_some() => {
@@ -401,15 +401,15 @@ impl World {
             made = Outcome::Rejected { rejection };
             after = self.test.entities.get(key).state.as_ref().and_then(State::text).cloned();
         }
-        let (outcome, result) = match again::response_of(&made) {
-            Ok((outcome, result)) => (outcome, result.clone()),
+        let (outcome, response) = match again::response_of(&made) {
+            Ok((outcome, response)) => (outcome, response.clone()),
             Err((code, message)) => return Ok(refusal(code, message, location_of(&made))),
         };
-        let reply = self.reply_for(key, &task.command, outcome, &result)?;
+        let reply = self.reply_for(key, &task.command, outcome, &response)?;
         let tasks = made.tasks().cloned();
-        let sizes = [&task.request, &result].into_iter().chain(&after).chain(&tasks).map(Json::len);
+        let sizes = [&task.request, &response].into_iter().chain(&after).chain(&tasks).map(Json::len);
         self.test.unsettled_bytes += COMMAND_OVERHEAD + sizes.sum::<usize>();
-        let happened = Happened { before, task, outcome, response: result, after, tasks };
+        let happened = Happened { before, task, outcome, response, after, tasks };
         if made.event_outcome().is_some() {
             let values =
                 made.unique().map(|change| change.after.iter().map(|one| one.hash).collect());

@@ -202,12 +202,12 @@ impl<'js> Session<'_, 'js> {
         recording: &Recording<'js>,
         len: usize,
     ) -> Result<Decided<'js>, RerunReason> {
-        let reply = self.invoke(call, recording.state.clone());
+        let result = self.invoke(call, recording.state.clone());
         if recording.is_exotic().map_err(|error| self.engine_failure(error))? {
             self.ctx.catch();
             return Err(RerunReason::NotWorthRecording);
         }
-        let accepted = match reply.map_err(|error| self.engine_failure(error))? {
+        let accepted = match result.map_err(|error| self.engine_failure(error))? {
             HandlerResult::Accepted(accepted) => accepted,
             HandlerResult::Rejected(parts) => {
                 return Ok(Decided::AsItIs(self.rejection(call, parts)?));
@@ -243,7 +243,7 @@ impl<'js> Session<'_, 'js> {
             None
         };
         // Without a list of changes, serialize the full state.
-        let full = if changes.is_none() { Some(self.write(left, Document::State)?) } else { None };
+        let full_state = if changes.is_none() { Some(self.write(left, Document::State)?) } else { None };
         // Script that ran during serialization may have changed parts that were already written.
         let is_final =
             recording.changes_made().map_err(|error| self.engine_failure(error))? == made;
@@ -263,7 +263,7 @@ impl<'js> Session<'_, 'js> {
                 let state = self.write(recording.root.clone().into_value(), Document::State)?;
                 (is_small.then_some(changes), Some(state))
             }
-            None => (None, full),
+            None => (None, full_state),
         };
         if let Some(state) = &state {
             check(self.module.state_schema(), state, Failure::StateInvalid)?;

@@ -412,18 +412,18 @@ impl<'js> Session<'_, 'js> {
         arguments.push_arg(call.command_id.as_str())?;
         arguments.push_arg(call.now as f64)?;
         arguments.push_args([caller, task])?;
-        let response: Array<'js> = if command.uses.is_empty() {
+        let returned: Array<'js> = if command.uses.is_empty() {
             arguments.apply(&self.prelude.invoke)?
         } else {
             let requests = Array::new(self.ctx.clone())?;
             arguments.push_args([self.results()?, requests.clone()])?;
             let promises = self.module.promises();
-            let response = self.module.host().suspendable(|| arguments.apply(&self.prelude.invoke));
+            let returned = self.module.host().suspendable(|| arguments.apply(&self.prelude.invoke));
             // Serializing the requests may run script, which must not find an exception pending.
-            let thrown = matches!(response, Err(Error::Exception)).then(|| self.ctx.catch());
+            let thrown = matches!(returned, Err(Error::Exception)).then(|| self.ctx.catch());
             // A promise would swallow rejections, and the calls after an `await` would never run.
             let followed = match self.module.promises() == promises {
-                true => self.follow(call.command, &requests, response.is_err()),
+                true => self.follow(call.command, &requests, returned.is_err()),
                 false => Err(self.exception(&format!(
                     "command {}: a transaction must not use promises or async functions; \
                      context.run and context.read return their results directly",
@@ -433,10 +433,10 @@ impl<'js> Session<'_, 'js> {
             match (followed, thrown) {
                 (Err(failure), _) => return Ok(HandlerResult::Discarded(failure)),
                 (Ok(()), Some(thrown)) => return Err(self.ctx.throw(thrown)),
-                (Ok(()), None) => response?,
+                (Ok(()), None) => returned?,
             }
         };
-        let part = |index| response.get::<Value<'js>>(index);
+        let part = |index| returned.get::<Value<'js>>(index);
         if part(0)?.as_bool() != Some(true) {
             return Ok(HandlerResult::Rejected([part(1)?, part(2)?, part(3)?, part(4)?]));
         }

@@ -109,7 +109,7 @@ pub(super) fn evaluate<'js>(
         if let Some(problem) = imports.refused.borrow_mut().take() {
             return vec![problem];
         }
-        let Explained { location: index, mut message, .. } =
+        let Explained { location, mut message, .. } =
             explain(error, &thrown, &imports.files);
         if message.ends_with("object is not extensible") || message.ends_with("' is read-only") {
             message.push_str(" (the global object and all built-in objects are frozen)");
@@ -117,7 +117,7 @@ pub(super) fn evaluate<'js>(
         if let Some(problem) = type_imported_as_value(&message, &imports.files, file) {
             return vec![problem];
         }
-        vec![match index {
+        vec![match location {
             Some((file, line, column)) => Problem { file, place: Some((line, column)), message },
             None => Problem { file: file.to_owned(), place: None, message },
         }]

@@ -29,12 +29,12 @@ pub(super) fn explain(
 ) -> Explained {
     let stack = thrown.as_exception().and_then(Exception::stack);
     let stack = bounded(stack.unwrap_or_default(), STACK_MAX);
-    let (position, message) = describe(error, thrown, files);
+    let (location, message) = describe(error, thrown, files);
     let kind = match message.as_str() {
         "RangeError: Maximum call stack size exceeded" => HandlerFaultKind::StackLimit,
         _ => HandlerFaultKind::Exception,
     };
-    Explained { kind, location: position, message, stack }
+    Explained { kind, location, message, stack }
 }
 
 fn describe(

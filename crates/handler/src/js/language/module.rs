@@ -316,13 +316,13 @@ impl Module {
     pub(crate) fn describe(&self, error: Error, thrown: &Value<'_>) -> HandlerFault {
         // Check this first, because inspecting the thrown value also allocates.
         let was_refused = self.memory.was_refused();
-        let Explained { kind, location: position, message, stack } =
+        let Explained { kind, location, message, stack } =
             fault::explain(error, thrown, &self.files);
         if was_refused {
             let message = "the handler used more memory than allowed";
-            return self.fault(HandlerFaultKind::MemoryLimit, position, message, stack);
+            return self.fault(HandlerFaultKind::MemoryLimit, location, message, stack);
         }
-        self.fault(kind, position, &message, stack)
+        self.fault(kind, location, &message, stack)
     }
 
     /// The line of source code at which a fault occurred.

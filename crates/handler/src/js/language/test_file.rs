@@ -131,13 +131,13 @@ impl TestFile {
             self.began.set(Instant::now());
             let explained = explain(error, &ctx.catch(), &self.imports.files);
             let frames = explained.stack.lines().filter(|line| !line.contains(MODULE));
-            let positions =
+            let locations =
                 frames.filter_map(|line| location_in(line, &self.imports.files)).collect();
             let message = match is_late {
                 true => format!("the test took more than {:?} (--timeout)", self.time_limit),
                 false => explained.message.trim_start_matches("Error: ").to_owned(),
             };
-            Err(Thrown { message, locations: positions })
+            Err(Thrown { message, locations })
         })
     }
 }
@@ -161,18 +161,18 @@ fn runner<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>, Error> {
 }
 
 fn offer<'js>(ctx: &Ctx<'js>, stage: Rc<RefCell<dyn Stage>>) -> Result<(), Error> {
-    let request = move |ctx: Ctx<'js>, query: String, values: Rest<Value<'js>>| {
+    let request = move |ctx: Ctx<'js>, name: String, values: Rest<Value<'js>>| {
         let documents = write(&ctx, values.0)?;
-        let reply = stage.borrow_mut().request(&query, &documents);
+        let reply = stage.borrow_mut().request(&name, &documents);
         let Reply { document, integers, refusal } =
             reply.map_err(|message| Exception::throw_message(&ctx, &message))?;
-        let summary = Array::new(ctx.clone())?;
-        summary.set(0, to_js(&ctx, &document, integers.as_deref().map(Integers::root))?)?;
+        let result = Array::new(ctx.clone())?;
+        result.set(0, to_js(&ctx, &document, integers.as_deref().map(Integers::root))?)?;
         if let Some((code, message)) = refusal {
-            summary.set(1, code)?;
-            summary.set(2, message)?;
+            result.set(1, code)?;
+            result.set(2, message)?;
         }
-        Ok::<_, Error>(summary)
+        Ok::<_, Error>(result)
     };
     let runner = Object::new(ctx.clone())?;
     runner.set("ask", Function::new(ctx.clone(), request)?)?;

@@ -164,11 +164,11 @@ impl<'js> Recording<'js> {
         integers: Option<&Integers>,
     ) -> Result<(), Error> {
         let slots = Array::new(ctx.clone())?;
-        let mut positions = 0;
+        let mut index = 0;
         let mut push = |raw: &Object<'js>, key: &Step, value: Value<'js>| {
             for part in [raw.clone().into_value(), key_value(ctx, key)?, value] {
-                slots.set(positions, part)?;
-                positions += 1;
+                slots.set(index, part)?;
+                index += 1;
             }
             Ok::<_, Error>(())
         };
@@ -328,7 +328,7 @@ impl<'js> Changes<'js> {
         write: Write<'_, 'js>,
     ) -> Written<Prepared<'js>> {
         let edits = Array::new(ctx.clone())?;
-        let mut positions = 0;
+        let mut index = 0;
         let mut patch = String::from("[");
         let broken = || WriteError::Engine(Error::Unknown);
         for Container { raw, path, is_array, edits: changed, counts, .. } in self.0 {
@@ -387,8 +387,8 @@ impl<'js> Changes<'js> {
                     value,
                 ];
                 for part in parts {
-                    edits.set(positions, part)?;
-                    positions += 1;
+                    edits.set(index, part)?;
+                    index += 1;
                 }
             }
             if added != removed {

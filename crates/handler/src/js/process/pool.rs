@@ -1,6 +1,6 @@
 //! The pool of handler processes for one set of modules.
 //!
-//! A batch waits for a free process ([`super::places`]) and uses it exclusively. Small waiting
+//! A batch waits for a free process ([`super::slots`]) and uses it exclusively. Small waiting
 //! batches are combined ([`super::shared_calls`]).
 //!
 //! Outcomes are kept as they arrive. If a process dies, only the commands without an outcome run

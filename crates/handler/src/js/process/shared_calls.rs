@@ -244,8 +244,8 @@ pub(super) mod tests {
             let Ran { outcomes, states } = ran.try_recv().unwrap().unwrap();
             let names: Vec<Json> =
                 entities.iter().map(|id| Json::trusted(format!("\"{id}\""))).collect();
-            let summary = names.iter().map(|name| Outcome::Rejected { rejection: name.clone() });
-            assert_eq!(outcomes, summary.collect::<Vec<_>>());
+            let expected = names.iter().map(|name| Outcome::Rejected { rejection: name.clone() });
+            assert_eq!(outcomes, expected.collect::<Vec<_>>());
             assert_eq!(states, names.into_iter().map(Some).collect::<Vec<_>>());
         }
     }

@@ -16,13 +16,13 @@ use std::fmt;
 pub(crate) fn to_js<'js>(
     ctx: &Ctx<'js>,
     json: &Json,
-    location: Option<SchemaNode<'_>>,
+    node: Option<SchemaNode<'_>>,
 ) -> Result<Value<'js>, Error> {
     let text = json.as_str();
-    let location = location.filter(|location| !location.is_empty());
-    if location.is_some() || has_long_number(text.as_bytes()) {
+    let node = node.filter(|node| !node.is_empty());
+    if node.is_some() || has_long_number(text.as_bytes()) {
         let mut reader = serde_json::Deserializer::from_str(text);
-        return Build { ctx, node: location }
+        return Build { ctx, node }
             .deserialize(&mut reader)
             .map_err(|_| Error::Exception);
     }

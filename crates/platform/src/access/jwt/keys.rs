@@ -72,7 +72,7 @@ struct Document {
 impl Keys {
     /// The keys in a file or at a URL. Nothing is loaded yet.
     pub fn new(address: &str) -> Result<Keys, String> {
-        let address = match http_url(address) {
+        let source = match http_url(address) {
             Some(url) => Source::Address(url),
             None if address.is_empty() => {
                 return Err("is empty: set it to the file or URL of a JSON Web Key Set".into());
@@ -80,7 +80,7 @@ impl Keys {
             None => Source::File(address.into()),
         };
         Ok(Keys {
-            source: address,
+            source,
             known: ArcSwap::default(),
             is_missed: Notify::new(),
             loads: watch::Sender::default(),

@@ -123,20 +123,20 @@ async fn every_route_admits_only_authorized_callers() {
         ("POST /v1/hooks/stripe", ""),
         ("DELETE /v1/entities/account/alice", "admin"),
     ];
-    for (requested, expected) in cases {
-        let (method, path) = requested.split_once(' ').unwrap();
+    for (route, expected) in cases {
+        let (method, path) = route.split_once(' ').unwrap();
         let mut let_in = Vec::new();
         for caller in CALLERS {
             let (status, body) = call(&server, caller, method, path, "").await;
             match status {
                 401 => {
-                    assert!(caller == "stranger" || path.contains("/hooks/"), "{requested}: {body}")
+                    assert!(caller == "stranger" || path.contains("/hooks/"), "{route}: {body}")
                 }
-                403 => assert!(caller != "stranger" || expected.is_empty(), "{requested}: {body}"),
+                403 => assert!(caller != "stranger" || expected.is_empty(), "{route}: {body}"),
                 _ => let_in.push(caller),
             }
         }
-        assert_eq!(let_in.join(" "), expected, "{requested}");
+        assert_eq!(let_in.join(" "), expected, "{route}");
     }
     let is_of = |path: &str, resource: &str| {
         let path = path.split_once(' ').unwrap().1;

@@ -465,14 +465,14 @@ impl Writer<'_> {
     async fn respond(&mut self, waiting: Waiting, line: u64) -> Result<(), Gone> {
         let Waiting { pending, name, entity_type, entity_id, command_id } = waiting;
         let mut response = pin!(pending.answer());
-        let ready = match poll_immediate(response.as_mut()).await {
-            Some(ready) => ready,
+        let handled = match poll_immediate(response.as_mut()).await {
+            Some(handled) => handled,
             None => {
                 self.flush().await?;
                 response.await
             }
         };
-        match ready.result.and_then(|found| commands::may_see(self.access, found)) {
+        match handled.result.and_then(|found| commands::may_see(self.access, found)) {
             Ok((response, replay)) => {
                 commands::wait_for_sync_views(self.app, &response).await;
                 command_response::write_line(

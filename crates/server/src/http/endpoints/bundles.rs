@@ -55,8 +55,8 @@ pub(crate) async fn run(
     let handled = app.cluster.router().run_bundle(bundle.clone(), sender).await;
     let result = handled.result.and_then(|(responses, replay)| {
         // The same check as `commands::may_see`.
-        let is_hidden = |reply: &Arc<CommandResponse>| {
-            replay == Replay::Mismatch && !commands::allows_response(access, reply)
+        let is_hidden = |response: &Arc<CommandResponse>| {
+            replay == Replay::Mismatch && !commands::allows_response(access, response)
         };
         match responses.iter().position(is_hidden) {
             None => Ok((responses, replay)),
@@ -70,8 +70,8 @@ pub(crate) async fn run(
         Ok((responses, replay)) => {
             let positions: Vec<Position> = responses
                 .iter()
-                .filter(|reply| reply.is_recorded())
-                .map(|reply| reply.position.clone())
+                .filter(|response| response.is_recorded())
+                .map(|response| response.position.clone())
                 .collect();
             app.views.wait_for_sync_views(&positions).await;
             let shards = usize::from(app.partitions.log().shards().get());

@@ -32,7 +32,7 @@ fn shape_of(app: &App, entity_type: &EntityType) -> u32 {
     app.partitions.handlers().get(entity_type).map_or(0, |code| code.description().shape)
 }
 
-/// Like [`quokka_engine::rules::Reshaper::read`], but uses the replica if possible.
+/// Like [`quokka_engine::rules::Migrator::read`], but uses the replica if possible.
 async fn newest(
     app: &App,
     source: &Source,

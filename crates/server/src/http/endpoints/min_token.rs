@@ -16,13 +16,13 @@ pub(super) fn source<const N: usize>(
     let log = app.partitions.log();
     let mut given = known.into_iter().zip(request::parameters(query, known)?);
     let min = given.find_map(|(name, value)| value.filter(|_| name == "min"));
-    let locations = match min.as_deref() {
+    let min_positions = match min.as_deref() {
         None => return Ok(Source::primary(log)),
         Some("any") => Vec::new(),
         Some(token) => positions(log, read(log, token)?),
     };
     Ok(match app.feed.tail().replica() {
-        Some(replica) => Source::not_before(replica, locations),
+        Some(replica) => Source::not_before(replica, min_positions),
         None => Source::primary(log),
     })
 }
@@ -48,14 +48,14 @@ pub(super) fn positions(log: &Log, cut: Cut) -> Vec<(Partition, u64)> {
             vec![(log.partition_of(&entity), cut.event_id)]
         }
         Cut::Types(cut) => {
-            let mut locations = Vec::new();
+            let mut covered = Vec::new();
             for (entity_type, positions) in cut.positions {
                 for (shard, event_id) in (0..).zip(positions).filter(|(_, passed)| *passed > 0) {
                     let entity_type = entity_type.clone();
-                    locations.push((Partition { entity_type, shard: ShardId(shard) }, event_id));
+                    covered.push((Partition { entity_type, shard: ShardId(shard) }, event_id));
                 }
             }
-            locations
+            covered
         }
     }
 }

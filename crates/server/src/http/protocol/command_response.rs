@@ -152,21 +152,21 @@ mod tests {
         response: &str,
         replay: Replay,
     ) -> (u16, Vec<(String, String)>, String, String) {
-        let (reply, identity, request_id) =
+        let (original, identity, request_id) =
             (recorded(outcome, response), LogIdentity::new([7; 32]), RequestId::fresh());
-        let token = reply.position.token(&identity);
-        let responded = respond(&reply, replay, &identity, &request_id);
-        let mut headers: Vec<_> = responded
+        let token = original.position.token(&identity);
+        let http_response = respond(&original, replay, &identity, &request_id);
+        let mut headers: Vec<_> = http_response
             .headers()
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned()))
             .collect();
         headers.sort();
         let mut line = String::new();
-        write_line(&mut line, &reply, replay, &identity, &request_id, 5);
-        let text = String::from_utf8(responded.body().bytes().to_vec()).unwrap();
+        write_line(&mut line, &original, replay, &identity, &request_id, 5);
+        let text = String::from_utf8(http_response.body().bytes().to_vec()).unwrap();
         (
-            responded.status().as_u16(),
+            http_response.status().as_u16(),
             headers,
             text.replace(&token, "TOKEN"),
             line.replace(&token, "TOKEN"),

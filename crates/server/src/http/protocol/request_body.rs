@@ -110,10 +110,10 @@ async fn collect(
     if more.is_empty() {
         return Ok(first);
     }
-    let mut full = BytesMut::with_capacity(first.len() + more.len());
-    full.extend_from_slice(&first);
-    full.extend_from_slice(&more);
-    Ok(full.freeze())
+    let mut joined = BytesMut::with_capacity(first.len() + more.len());
+    joined.extend_from_slice(&first);
+    joined.extend_from_slice(&more);
+    Ok(joined.freeze())
 }
 
 #[cfg(test)]
@@ -183,9 +183,9 @@ mod tests {
             .await
             .map_err(|problem| problem.code());
         assert_eq!(read, Err(Code::ShuttingDown));
-        let full = read_body(chunks(&["a", "b"]), 8, Duration::from_secs(60), &stop_reading)
+        let complete = read_body(chunks(&["a", "b"]), 8, Duration::from_secs(60), &stop_reading)
             .await
             .map_err(|problem| problem.code());
-        assert_eq!(full, Ok(Bytes::from_static(b"ab")), "a complete body is read during shutdown");
+        assert_eq!(complete, Ok(Bytes::from_static(b"ab")), "a complete body is read during shutdown");
     }
 }

@@ -61,7 +61,7 @@ impl RequestId {
     }
 
     /// The context that commands propagate: `trace_id` of
-    /// [`quokka_engine::cluster::Asker::Client`].
+    /// [`quokka_engine::cluster::RequestSender::Client`].
     pub fn trace(&self) -> Option<&str> {
         self.trace.as_deref()
     }

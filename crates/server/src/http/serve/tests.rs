@@ -154,9 +154,9 @@ pub(crate) async fn start_for(auth: &Auth) -> Server {
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let base = format!("http://{}", listener.local_addr().unwrap());
-    let (shutdown, requested) = oneshot::channel();
+    let (shutdown, shutdown_requested) = oneshot::channel();
     let ended = tokio::spawn(serve(listener, app, async move {
-        let _ = requested.await;
+        let _ = shutdown_requested.await;
     }));
     Server { base, client: Client::new(), shutdown, ended, partitions }
 }

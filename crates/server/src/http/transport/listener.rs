@@ -142,8 +142,8 @@ where
             self.tasks.spawn(async move {
                 let _permit = permit;
                 let response = problem::too_many_connections();
-                let responded = timeout(LINGER, respond_and_close(stream, &response));
-                let _ = cut.run_until_cancelled(responded).await;
+                let respond = timeout(LINGER, respond_and_close(stream, &response));
+                let _ = cut.run_until_cancelled(respond).await;
             });
         }
     }

@@ -183,12 +183,12 @@ impl Serving {
     /// nodes are waited for as long as loading may take.
     async fn announce(&self, deployed: Deployed, expected: &[Member]) -> Deployed {
         let others = self.parts.cluster.others();
-        let request = async |node: &Member| {
+        let notify = async |node: &Member| {
             let limit = if expected.contains(node) { LOAD_WITHIN } else { REPORT_WITHIN };
             let reply = self.peers.request(node, CodeRequest::Follow, limit).await;
             (!matches!(reply, Reply::Done)).then(|| node.id.clone())
         };
-        let (own, missing) = tokio::join!(self.follow_now(), join_all(others.iter().map(request)));
+        let (own, missing) = tokio::join!(self.follow_now(), join_all(others.iter().map(notify)));
         let own = own.is_err().then(|| self.parts.cluster.identity().node);
         let missing_nodes: Vec<NodeId> =
             own.into_iter().chain(missing.into_iter().flatten()).collect();

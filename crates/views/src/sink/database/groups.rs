@@ -70,11 +70,11 @@ impl Database {
     fn compared(&self, query: &GroupQuery, field: GroupField) -> Vec<Expr> {
         let total = self.total_for(query);
         let (aggregate, column) = match field {
-            GroupField::Common(position) => {
-                return vec![self.column(Field::Column(query.by[position]))];
+            GroupField::Common(index) => {
+                return vec![self.column(Field::Column(query.by[index]))];
             }
             GroupField::Count => return vec![Expr::cust(self.count(total, None))],
-            GroupField::Figure(position) => query.figures[position],
+            GroupField::Figure(index) => query.figures[index],
         };
         let carried = |high: &str, low: &str| {
             [format!("{high} + ({low} >> 32)"), format!("{low} & 4294967295")]

@@ -27,8 +27,8 @@ impl SearchSink {
         }
         let body = self.request_body(query);
         let path = self.search_path();
-        let covered = self.server.send(Method::POST, &path, Body::Json(&body));
-        let response: Json = parse(&covered.await?.found()?)?;
+        let request = self.server.send(Method::POST, &path, Body::Json(&body));
+        let response: Json = parse(&request.await?.found()?)?;
         let aggregates = |response: &Json| {
             let read = |(number, (aggregate, column)): (usize, &(Aggregate, usize))| {
                 self.read_aggregate(*aggregate, *column, &response[format!("f{number}")])

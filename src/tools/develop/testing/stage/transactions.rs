@@ -25,9 +25,9 @@ impl World {
         };
         let load = async |key: &EntityKey, _| Ok(entities.get(key));
         let finished = transaction::run(&self.handlers, start.clone(), load).await?;
-        let Finished { writes, used: used_key, .. } = &finished;
+        let Finished { writes, used, .. } = &finished;
         let invalid_task = writes.iter().find_map(|write| {
-            self.targets.refuse(&used_key[write.entity].entity_type, &write.command, &write.outcome)
+            self.targets.refuse(&used[write.entity].entity_type, &write.command, &write.outcome)
         });
         let made = invalid_task
             .map(Outcome::Failed)
@@ -45,7 +45,7 @@ impl World {
             task.command
         );
         for write in writes {
-            self.append(&used_key[write.entity], write, &task);
+            self.append(&used[write.entity], write, &task);
         }
         let id = BundleId(self.next_id().into());
         self.commit(Some(id));
@@ -53,15 +53,15 @@ impl World {
     }
 
     fn append(&mut self, key: &EntityKey, write: &Write, root: &Invocation) {
-        let Ok((outcome, reply)) = again::response_of(&write.outcome) else { return };
+        let Ok((outcome, response)) = again::response_of(&write.outcome) else { return };
         let (before, Write { command_id, command, request, .. }) =
             (self.test.entities.get(key), write.clone());
         let after = again::state_after(&before, &write.outcome);
         let task = Invocation { command_id, command, request, ..root.clone() };
-        let (reply, tasks) = (reply.clone(), write.outcome.tasks().cloned());
+        let (response, tasks) = (response.clone(), write.outcome.tasks().cloned());
         self.test.unsettled_bytes +=
             COMMAND_OVERHEAD + task.request.len() + write.outcome.documents_len();
-        let happened = Happened { before, task, outcome, response: reply, after, tasks };
+        let happened = Happened { before, task, outcome, response, after, tasks };
         let values = write.outcome.unique().map(|it| it.after.iter().map(|one| one.hash).collect());
         self.test.entities.append(
             key,

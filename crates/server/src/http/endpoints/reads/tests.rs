@@ -61,8 +61,8 @@ fn key(id: &str) -> EntityKey {
     EntityKey { entity_type: EntityType::trusted("account"), entity_id: EntityId::trusted(id) }
 }
 
-fn shown(responded: HttpResult) -> String {
-    match responded {
+fn shown(result: HttpResult) -> String {
+    match result {
         Ok(response) => format!(
             "{} {}",
             response.status().as_u16(),

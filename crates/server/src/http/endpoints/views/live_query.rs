@@ -243,7 +243,7 @@ impl LiveQuery {
     /// subscribers are left, or with its error after failing for [`FAILING_MAX`].
     pub(super) async fn rerun(
         mut self,
-        responses: watch::Sender<Option<QueryResult>>,
+        results: watch::Sender<Option<QueryResult>>,
         joined: Arc<Notify>,
     ) {
         let (turns, mut notifications, mut failing_since) = (self.turn.clone(), None, None);
@@ -252,7 +252,7 @@ impl LiveQuery {
             let waits_since = Instant::now();
             let mut turn = tokio::select! {
                 biased;
-                () = responses.closed() => return,
+                () = results.closed() => return,
                 turn = turns.lock() => turn,
             };
             // Otherwise each query would wait in turn for a hung sink, the last one for hours.
@@ -261,17 +261,17 @@ impl LiveQuery {
                 break (Instant::now(), Problem::sink(cause));
             }
             let queried_at = Instant::now();
-            let queried = async {
+            let query = async {
                 self.renew(&mut notifications).await?;
                 self.run(Purpose::Update).await
             };
-            let queried = queried.await;
+            let outcome = query.await;
             let is_unavailable = |problem: &Problem| problem.code() == Code::StorageUnavailable;
-            if queried.as_ref().is_err_and(is_unavailable) && queried_at.elapsed() >= FAILING_MAX {
+            if outcome.as_ref().is_err_and(is_unavailable) && queried_at.elapsed() >= FAILING_MAX {
                 *turn = Some(Instant::now());
             }
             drop(turn);
-            let (event, charge) = match queried {
+            let (event, charge) = match outcome {
                 Ok(result) => result,
                 Err(problem)
                     if failing_since.get_or_insert(queried_at).elapsed() >= FAILING_MAX =>
@@ -285,7 +285,7 @@ impl LiveQuery {
             };
             failing_since = None;
             current.replace(charge);
-            responses.send_replace(Some(QueryResult { queried_at, event: Ok(event) }));
+            results.send_replace(Some(QueryResult { queried_at, event: Ok(event) }));
             sleep(PAUSE_MIN.max(queried_at.elapsed() * REST_FACTOR)).await;
             let changed = async {
                 match &mut notifications {
@@ -298,10 +298,10 @@ impl LiveQuery {
                 () = changed => {}
                 () = joined.notified() => {}
                 () = sleep(PAUSE_MAX) => {}
-                () = responses.closed() => return,
+                () = results.closed() => return,
             }
         };
         let event = Err(Arc::new(for_all_subscribers(problem)));
-        responses.send_replace(Some(QueryResult { queried_at, event }));
+        results.send_replace(Some(QueryResult { queried_at, event }));
     }
 }

@@ -29,13 +29,13 @@ pub async fn page_of(
     log: &LogIdentity,
     query: &str,
 ) -> Result<String, String> {
-    let response = async {
+    let render = async {
         let parameters = Parameters::read(fields_of(&view, |_| schema), Some(query))?;
         let budget = Budget { rows_max: scan::ROWS_DEFAULT_MAX, partitions: None };
         let page = Page::new(view, &Access::open(), parameters)?;
         Ok::<_, Problem>(page.render(log, page.first(log, &budget).await?).await)
     };
-    response.await.map_err(|problem| problem.detail().to_owned())
+    render.await.map_err(|problem| problem.detail().to_owned())
 }
 
 fn fields_of(view: &LiveView, schema_of: impl FnOnce(&str) -> Option<Json>) -> Fields {

@@ -340,8 +340,8 @@ fn add_once(order: &mut Vec<GroupOrdering>, ordering: GroupOrdering) {
     }
 }
 
-fn set_once(index: &mut Option<String>, name: &str, value: String) -> Result<(), Problem> {
-    match index.replace(value) {
+fn set_once(slot: &mut Option<String>, name: &str, value: String) -> Result<(), Problem> {
+    match slot.replace(value) {
         None => Ok(()),
         Some(_) => Err(Problem::invalid_query(name, format!("{name} is given more than once"))),
     }

@@ -78,18 +78,18 @@ pub(super) async fn results(
     let (first, first_charge) = query.run(Purpose::Start).await?;
     // A run that started earlier may have an older result, or an error that no longer applies.
     let since = Instant::now();
-    let task = shared.subscriptions.queries.join(query.signature, |responses, joined| async move {
-        query.rerun(responses, joined).await;
+    let task = shared.subscriptions.queries.join(query.signature, |sender, joined| async move {
+        query.rerun(sender, joined).await;
         drop(charge);
     });
     let start = Some((task.values.clone(), (first.clone(), Some(first_charge)), (task, slots)));
     let changes = stream::unfold(start, move |state| async move {
-        let (mut responses, mut sent, held) = state?;
-        while responses.changed().await.is_ok() {
-            let newest = responses.borrow_and_update().clone();
+        let (mut receiver, mut sent, held) = state?;
+        while receiver.changed().await.is_ok() {
+            let newest = receiver.borrow_and_update().clone();
             match newest
-                .filter(|response| response.queried_at >= since)
-                .map(|response| response.event)
+                .filter(|result| result.queried_at >= since)
+                .map(|result| result.event)
             {
                 Some(Err(problem)) => return Some((Err(problem), None)),
                 Some(Ok(event)) => {
@@ -97,7 +97,7 @@ pub(super) async fn results(
                     let is_changed = event != sent.0;
                     sent = (event, None);
                     if is_changed {
-                        return Some((Ok(sent.0.clone()), Some((responses, sent, held))));
+                        return Some((Ok(sent.0.clone()), Some((receiver, sent, held))));
                     }
                 }
                 None => {}
