@@ -117,9 +117,7 @@ fn check() -> impl TypedValueParser<Value = Override> {
 
 pub(super) async fn run(command: ReleaseCommand) -> anyhow::Result<()> {
     match command {
-        ReleaseCommand::Deploy { project, options } => {
-            deploy(read(&project)?, options).await
-        }
+        ReleaseCommand::Deploy { project, options } => deploy(read(&project)?, options).await,
         ReleaseCommand::Rollback { release, options } => {
             deploy(ReleaseRequest { rollback: Some(release), ..Default::default() }, options).await
         }

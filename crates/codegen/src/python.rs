@@ -121,8 +121,11 @@ impl Printer {
         let mut options = request.options().to_vec();
         for option in &mut options {
             let Type::Record(name) = option else { continue };
-            let Some(original) = records.iter().find(|record| record.name == *name) else { continue };
-            if original.others.is_none() && original.members.iter().any(|member| member.is_required) {
+            let Some(original) = records.iter().find(|record| record.name == *name) else {
+                continue;
+            };
+            if original.others.is_none() && original.members.iter().any(|member| member.is_required)
+            {
                 *name = self.scope.take(&format!("{name}Part"));
                 let description = Some("For `taking`, which fills in the rest.".to_owned());
                 let mut part = Record { name: name.clone(), description, ..original.clone() };

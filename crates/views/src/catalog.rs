@@ -2,8 +2,8 @@
 //! to apply).
 
 use super::definition::Definition;
+use super::fence;
 use super::rows::merge::CROWDED;
-use super::sink::fence;
 use quokka_core::{EntityId, EntityKey, EntityType, Version};
 use quokka_storage::store::table::{IfExists, create, insert, name, number, text};
 use quokka_storage::store::{SqlStore, StoreError};

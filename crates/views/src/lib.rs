@@ -14,6 +14,7 @@ pub mod catalog;
 pub mod code;
 pub mod collection;
 pub mod definition;
+pub(crate) mod fence;
 mod generations;
 mod lag;
 mod live_queries;

@@ -27,7 +27,7 @@ pub(super) struct TypesReader {
 
 /// An entry selected for a page, with the index of its partition.
 struct Taken {
-    position: usize,
+    index: usize,
     entry: Arc<Entry>,
 }
 
@@ -197,14 +197,14 @@ impl TypesReader {
                 };
                 self.cut.newest = Some(passed.newer(self.cut.newest.take()));
             }
-            for Taken { position: index, entry } in read {
+            for Taken { index, entry } in read {
                 Self::set_position(&mut self.cut, &self.requested, index, entry.event().event_id);
                 self.cut.turn = (index + 1) as u32;
                 scanned += 1;
                 let shows = filter.shows(tail.log(), &entry).await;
                 if shows.inspect_err(|_| self.cut = before.clone())? {
                     bytes += entry.weight();
-                    taken.push(Taken { position: index, entry });
+                    taken.push(Taken { index, entry });
                 }
             }
         };
@@ -239,7 +239,7 @@ impl TypesReader {
                     Ok(entries) => {
                         let fits = entries.into_iter().take(room - read.len());
                         let before = read.len();
-                        read.extend(fits.map(|entry| Taken { position: index, entry }));
+                        read.extend(fits.map(|entry| Taken { index, entry }));
                         bytes +=
                             read[before..].iter().map(|taken| taken.entry.weight()).sum::<usize>();
                     }
@@ -263,14 +263,14 @@ impl TypesReader {
         let mut keyed: Vec<(i64, Taken)> = taken
             .drain(..)
             .map(|taken| {
-                let time = newest.entry(taken.position).or_insert(i64::MIN);
+                let time = newest.entry(taken.index).or_insert(i64::MIN);
                 *time = taken.entry.stored.committed_at.max(*time);
                 (*time, taken)
             })
             .collect();
-        keyed.sort_by_key(|(time, taken)| (*time, taken.position, taken.entry.event().event_id));
+        keyed.sort_by_key(|(time, taken)| (*time, taken.index, taken.entry.event().event_id));
         let last = keyed.len().saturating_sub(1);
-        let give = |(number, (_, Taken { position: index, entry })): (usize, (i64, Taken))| {
+        let give = |(number, (_, Taken { index, entry })): (usize, (i64, Taken))| {
             Self::set_position(&mut cut, &self.requested, index, entry.event().event_id);
             let token = match tokens {
                 Tokens::None => None,
@@ -297,7 +297,7 @@ impl TypesReader {
         let mut ends: Vec<End> = (0..self.requested.len() * self.shards)
             .filter(|index| self.position(*index) > 0)
             .map(|index| End {
-                position: index,
+                index,
                 next: self.position(index),
                 oldest: i64::MAX,
                 newest: None,
@@ -315,7 +315,7 @@ impl TypesReader {
                 for ends in unknown.chunks_mut(READS) {
                     let fills = ends
                         .iter_mut()
-                        .map(|end| end.fill(tail, self.partition(end.position), share, bytes_max));
+                        .map(|end| end.fill(tail, self.partition(end.index), share, bytes_max));
                     join_all(fills).await.into_iter().collect::<Result<Vec<()>, _>>()?;
                     for end in ends {
                         held += end.bytes();
@@ -328,16 +328,16 @@ impl TypesReader {
             let newest = ends
                 .iter_mut()
                 .filter(|end| end.newest.is_some())
-                .max_by_key(|end| (end.newest, std::cmp::Reverse(end.position)));
+                .max_by_key(|end| (end.newest, std::cmp::Reverse(end.index)));
             let Some(end) = newest else { break };
             if end.read.is_empty() {
-                end.fill(tail, self.partition(end.position), 1, 1).await?;
+                end.fill(tail, self.partition(end.index), 1, 1).await?;
             }
             let Some(entry) = end.take() else { break };
             Self::set_position(
                 &mut self.cut,
                 &self.requested,
-                end.position,
+                end.index,
                 entry.event().event_id - 1,
             );
             scanned += 1;
@@ -352,7 +352,7 @@ impl TypesReader {
 
 /// The position in a partition that is read backwards.
 struct End {
-    position: usize,
+    index: usize,
     /// The event to be read next.
     next: u64,
     /// The time of the last event taken. Earlier events never sort as newer.

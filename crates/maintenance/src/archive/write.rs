@@ -280,8 +280,10 @@ impl Archiver {
             }
             let throttle = Throttle::start(&self.log);
             let bytes_max = READ_BYTES_MAX.min(BYTES_MAX - bytes);
-            let read =
-                self.log.read_self_contained(partition, last, limit, bytes_max, &mut full_versions).await?;
+            let read = self
+                .log
+                .read_self_contained(partition, last, limit, bytes_max, &mut full_versions)
+                .await?;
             throttle.pause().await;
             let count = read.len();
             bytes += read.iter().map(|stored| stored.event.weight()).sum::<usize>();

@@ -50,7 +50,7 @@ pub struct Tail {
     recent: Mutex<Recent>,
     followed: Mutex<Followed>,
     polls: watch::Sender<Polls>,
-    requested: Notify,
+    poll_requested: Notify,
 }
 
 /// The waiting followers, keyed by what they follow. An entry without receivers has no followers
@@ -124,7 +124,7 @@ impl Tail {
             recent: Mutex::new(Recent::new(options.memory_max)),
             followed: Mutex::default(),
             polls: watch::channel(Polls::default()).0,
-            requested: Notify::new(),
+            poll_requested: Notify::new(),
         }
     }
 
@@ -133,7 +133,7 @@ impl Tail {
         let mut interval = self.poll.lock();
         if poll < *interval {
             *interval = poll;
-            self.requested.notify_one();
+            self.poll_requested.notify_one();
         }
     }
 
@@ -232,7 +232,7 @@ impl Tail {
     /// The first follower starts the polling; later ones find it running.
     fn wake(&self, is_first: bool) {
         if is_first {
-            self.requested.notify_one();
+            self.poll_requested.notify_one();
         }
     }
 
@@ -241,7 +241,7 @@ impl Tail {
     pub async fn refresh(&self) -> Result<(), StoreError> {
         let mut polls = self.polls.subscribe();
         let begun = polls.borrow().begun;
-        self.requested.notify_one();
+        self.poll_requested.notify_one();
         match polls.wait_for(|polls| polls.ended > begun).await {
             Ok(polls) => polls.failed.clone().map_or(Ok(()), Err),
             Err(_) => Err(StoreError::Unavailable("the node is shutting down".into())),
@@ -261,7 +261,7 @@ impl Tail {
             }
             let wake = tokio::select! {
                 biased;
-                () = self.requested.notified(), if !is_requested => {
+                () = self.poll_requested.notified(), if !is_requested => {
                     is_requested = true;
                     // The next poll serves both new followers and callers of `refresh`.
                     continue;

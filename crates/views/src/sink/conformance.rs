@@ -438,9 +438,17 @@ pub async fn documents_are_found_by_what_they_hold(make: Make) {
         (vec![], vec![], "1 2 3 4 5 6 7"),
         (vec![("name", Test::Equal(text("bob")))], vec![], "2 7 1"),
         (vec![("name", Test::Equal(text("bob")))], vec!["-size"], "1 7 2"),
-        (vec![("name", Test::Equal(text("bob"))), ("size", above(integer(10), false))], vec![], "1"),
+        (
+            vec![("name", Test::Equal(text("bob"))), ("size", above(integer(10), false))],
+            vec![],
+            "1",
+        ),
         (vec![("name", Test::Equal(text("bob "))), ("size", above(integer(0), true))], vec![], ""),
-        (vec![("size", above(integer(10), true)), ("size", below(integer(20), true))], vec![], "2 4 7 3"),
+        (
+            vec![("size", above(integer(10), true)), ("size", below(integer(20), true))],
+            vec![],
+            "2 4 7 3",
+        ),
         (vec![("size", below(integer(10), false))], vec!["-size"], "6 5"),
         (
             vec![("name", Test::OneOf(vec![text("alice"), text("bobby"), text("nobody")]))],

@@ -10,7 +10,6 @@ pub mod conformance;
 mod contract;
 pub mod database;
 pub mod elasticsearch;
-pub(crate) mod fence;
 pub mod query;
 pub mod redis;
 mod source_index;

@@ -2,7 +2,7 @@
 
 use super::error::Stopped;
 use crate::code::mapper::Mapper;
-use crate::sink::fence::Fence;
+use crate::fence::Fence;
 use crate::sink::{Read, Sink};
 use quokka_core::EntityKey;
 use quokka_storage::store::SqlStore;

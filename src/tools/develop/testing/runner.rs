@@ -60,7 +60,9 @@ fn run_here(
         // Do not match parent directories, because they are in the path of every test.
         let is_file_wanted = is_wanted(&|filter| {
             let filter_path = filter.trim_start_matches("./");
-            short.contains(filter) || filter_path == file || filter_path == path.trim_start_matches("./")
+            short.contains(filter)
+                || filter_path == file
+                || filter_path == path.trim_start_matches("./")
         });
         let case = |name: &str, began: Instant, thrown: Option<Thrown>| Case {
             file: path.clone(),

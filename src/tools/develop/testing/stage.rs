@@ -407,7 +407,8 @@ impl World {
         };
         let reply = self.reply_for(key, &task.command, outcome, &response)?;
         let tasks = made.tasks().cloned();
-        let sizes = [&task.request, &response].into_iter().chain(&after).chain(&tasks).map(Json::len);
+        let sizes =
+            [&task.request, &response].into_iter().chain(&after).chain(&tasks).map(Json::len);
         self.test.unsettled_bytes += COMMAND_OVERHEAD + sizes.sum::<usize>();
         let happened = Happened { before, task, outcome, response, after, tasks };
         if made.event_outcome().is_some() {

@@ -243,7 +243,8 @@ impl<'js> Session<'_, 'js> {
             None
         };
         // Without a list of changes, serialize the full state.
-        let full_state = if changes.is_none() { Some(self.write(left, Document::State)?) } else { None };
+        let full_state =
+            if changes.is_none() { Some(self.write(left, Document::State)?) } else { None };
         // Script that ran during serialization may have changed parts that were already written.
         let is_final =
             recording.changes_made().map_err(|error| self.engine_failure(error))? == made;

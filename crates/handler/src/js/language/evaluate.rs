@@ -109,8 +109,7 @@ pub(super) fn evaluate<'js>(
         if let Some(problem) = imports.refused.borrow_mut().take() {
             return vec![problem];
         }
-        let Explained { location, mut message, .. } =
-            explain(error, &thrown, &imports.files);
+        let Explained { location, mut message, .. } = explain(error, &thrown, &imports.files);
         if message.ends_with("object is not extensible") || message.ends_with("' is read-only") {
             message.push_str(" (the global object and all built-in objects are frozen)");
         }

@@ -22,9 +22,7 @@ pub(crate) fn to_js<'js>(
     let node = node.filter(|node| !node.is_empty());
     if node.is_some() || has_long_number(text.as_bytes()) {
         let mut reader = serde_json::Deserializer::from_str(text);
-        return Build { ctx, node }
-            .deserialize(&mut reader)
-            .map_err(|_| Error::Exception);
+        return Build { ctx, node }.deserialize(&mut reader).map_err(|_| Error::Exception);
     }
     // One extra byte for the terminator that the engine requires.
     let mut bytes = Vec::with_capacity(text.len() + 1);

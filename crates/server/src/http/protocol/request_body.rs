@@ -186,6 +186,10 @@ mod tests {
         let complete = read_body(chunks(&["a", "b"]), 8, Duration::from_secs(60), &stop_reading)
             .await
             .map_err(|problem| problem.code());
-        assert_eq!(complete, Ok(Bytes::from_static(b"ab")), "a complete body is read during shutdown");
+        assert_eq!(
+            complete,
+            Ok(Bytes::from_static(b"ab")),
+            "a complete body is read during shutdown"
+        );
     }
 }

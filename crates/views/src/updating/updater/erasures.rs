@@ -1,9 +1,9 @@
-//! How an updater respects erasures: see [`crate::sink::fence`].
+//! How an updater respects erasures: see [`crate::fence`].
 
 use super::{Parts, Stopped, Updater};
 use crate::code::mapper::entity_of_source;
+use crate::fence::{self, Fence};
 use crate::rows::merge::Sourced;
-use crate::sink::fence::{self, Fence};
 use crate::updating::remove_source::{remove_entries, remove_source, sources_of};
 use quokka_core::{EntityId, EntityKey, Partition};
 use quokka_storage::store::prune;

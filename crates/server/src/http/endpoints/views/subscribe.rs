@@ -87,10 +87,7 @@ pub(super) async fn results(
         let (mut receiver, mut sent, held) = state?;
         while receiver.changed().await.is_ok() {
             let newest = receiver.borrow_and_update().clone();
-            match newest
-                .filter(|result| result.queried_at >= since)
-                .map(|result| result.event)
-            {
+            match newest.filter(|result| result.queried_at >= since).map(|result| result.event) {
                 Some(Err(problem)) => return Some((Err(problem), None)),
                 Some(Ok(event)) => {
                     // Replace even an equal result, so that all subscribers share one copy.

@@ -3,7 +3,7 @@
 //! A writer may read an entity's events, stall for the whole erasure, and then write the resulting
 //! rows. To prevent that, an erasure increments a fence number before it removes the entity from
 //! views, and writers load that number together with the entities that they must skip. A sink in
-//! the database rejects writes under an older number ([`super::Sink::fenced`]). With other
+//! the database rejects writes under an older number ([`super::sink::Sink::fenced`]). With other
 //! sinks, the writer checks the number after each write and undoes what it should not have written.
 
 use quokka_core::EntityKey;
@@ -14,8 +14,8 @@ use quokka_storage::store::{Dialect, Sql, SqlStore, StoreError};
 use std::collections::HashSet;
 
 const TABLE: &str = "quokka_views_fence";
-const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_views_fence.sql");
-const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_views_fence.sql");
+const ON_SERVERS: &str = include_str!("../assets/schema/mysql/quokka_views_fence.sql");
+const ON_SQLITE: &str = include_str!("../assets/schema/sqlite/quokka_views_fence.sql");
 /// The most attempts to increment the number, each of which waits for the locks of running writes.
 const RAISE_ATTEMPTS_MAX: usize = 10;
 
