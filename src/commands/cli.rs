@@ -80,7 +80,7 @@ pub(crate) enum Command {
     Migrate(cluster::ClusterArgs),
     /// Print the effective configuration, with defaults and without passwords
     #[command(after_help = config::EXAMPLES)]
-    Settings(ServerFlags),
+    Config(ServerFlags),
     /// Run a load test and verify the final versions
     #[command(after_help = bench::EXAMPLES)]
     Bench(bench::BenchArgs),
@@ -145,7 +145,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Check(args) => return block_on(check::run(&args)),
         Command::Explain { code } => explain::run(code.as_deref()),
         Command::Migrate(args) => block_on(migrate::run(&args)),
-        Command::Settings(settings) => config::run(&settings),
+        Command::Config(settings) => config::run(&settings),
         Command::Bench(args) => bench::run(&args),
         Command::Send(args) => block_on(send::run(&args)),
         Command::Cluster(args) => block_on(cluster::run(&args)),

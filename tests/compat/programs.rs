@@ -60,10 +60,11 @@ async fn a_server_uses_its_config_and_its_extended_settings() {
     let mut extended = Extended::default();
     extended.scan_max = 1;
     extended.hooks.insert("card".into(), hook);
-    let columns = json!({ "total": "integer" });
+    let columns = json!({ "name": "string", "total": "integer" });
     let definition = json!({ "from": ["counter"], "columns": columns, "scans": true });
     let view = View::new("totals", "1", definition, |event| {
-        Ok(json!({ "key": event.entity_id(), "set": event.state::<Value>()? }))
+        let (id, Counter { total }) = (event.entity_id(), event.state()?);
+        Ok(json!({ "key": id, "set": { "name": id, "total": total } }))
     });
     let counter = Entity::new("counter").creates_if_missing("add", add);
     let server = Quokka::builder().entity(counter).view(view).extended(extended);
@@ -81,7 +82,7 @@ async fn a_server_uses_its_config_and_its_extended_settings() {
             let row = row.await.unwrap().text().await.unwrap();
             assert!(row.contains(r#""total":2"#), "{row}");
         }
-        let scan = client.get(url("v1/views/totals?order=total")).send().await.unwrap();
+        let scan = client.get(url("v1/views/totals?by=name")).send().await.unwrap();
         let scan = scan.text().await.unwrap();
         assert!(scan.contains("views.scan_max"), "{scan}");
         let unsigned = client.post(url("v1/hooks/card")).json(&1).send().await.unwrap();

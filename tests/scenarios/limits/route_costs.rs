@@ -247,10 +247,10 @@ fn refusals() -> Vec<Case> {
     };
     vec![
         refused("Heartbeat", "/v1/cluster/heartbeat", 403),
-        refused("ViewQuestion", "/v1/cluster/view", 403),
-        refused("ChangesQuestion", "/v1/cluster/changes", 403),
-        refused("ArchiveQuestion", "/v1/cluster/archive", 403),
-        refused("CodeQuestion", "/v1/cluster/code", 403),
+        refused("NodeView", "/v1/cluster/view", 403),
+        refused("NodeChanges", "/v1/cluster/changes", 403),
+        refused("NodeArchive", "/v1/cluster/archive", 403),
+        refused("NodeCode", "/v1/cluster/code", 403),
         refused("Link", "/v1/cluster/link", 403),
         refused("MoveClock", "/v1/admin/clock", 404),
         case("ReadClock", "GET /v1/admin/clock", 404),

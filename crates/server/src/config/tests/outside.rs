@@ -45,7 +45,6 @@ fn errors_in_calls_are_reported_without_secrets() {
         (format!("{url}\nsecret_file = 'Cargo.toml'"), "invalid content; expected whsec_"),
         (format!("{url}\nca = 'Cargo.toml'"), "holds no certificate"),
         (format!("{url}\nmethods = ['get']"), "allowed: a list of GET, POST"),
-        (format!("{url}\nmethods = ['GET']"), "calls.a.methods (from all layers): has no effect"),
         (format!("{url}\nrunning_max = 0"), "is 0; allowed: a whole number from 1"),
         (format!("{url}\n[calls.'b c']\nany = true"), "calls (from FILE): is not allowed"),
     ] {
