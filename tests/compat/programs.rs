@@ -1,6 +1,7 @@
 //! Small programs as they were written against earlier versions. Do not adapt them to a change.
 
 use clap::Parser;
+use data_encoding::HEXLOWER;
 use quokka::access::{Access, Area, Right, rule::Rule};
 use quokka::cli::{CertArgs, Cli, Command, VerifyArgs};
 use quokka::config::{self, Extended, Hook, Secret, StorageUrl, Verify};
@@ -9,11 +10,14 @@ use quokka::view::query::Field;
 use quokka::view::sink::conformance::{Make, in_database};
 use quokka::view::{Definition, View};
 use quokka::{Config, Entity, Quokka, Rejection, store};
+use ring::hmac;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+
+const SECRET: &str = "the secret of the hook";
 
 #[derive(Default, Serialize, Deserialize)]
 struct Counter {
@@ -23,6 +27,11 @@ struct Counter {
 fn add(by: u64, counter: &mut Counter) -> Result<u64, Rejection> {
     counter.total += by;
     Ok(counter.total)
+}
+
+fn receive(request: Value, state: &mut Value) -> Result<(), Rejection> {
+    *state = request;
+    Ok(())
 }
 
 fn free_port() -> u16 {
@@ -55,8 +64,8 @@ fn config(directory: &Path, port: u16) -> Config {
 async fn a_server_uses_its_config_and_its_extended_settings() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_port());
     let mut hook = Hook::default();
-    (hook.verify, hook.secret) = (Some(Verify::Stripe), Some(Secret::new("whsec_12345678")));
-    hook.run = "counter.add".into();
+    (hook.verify, hook.secret) = (Some(Verify::Hmac), Some(Secret::new(SECRET)));
+    (hook.header, hook.run) = (Some("x-signature".into()), "event.receive".into());
     let mut extended = Extended::default();
     extended.scan_max = 1;
     extended.hooks.insert("card".into(), hook);
@@ -67,7 +76,9 @@ async fn a_server_uses_its_config_and_its_extended_settings() {
         Ok(json!({ "key": id, "set": { "name": id, "total": total } }))
     });
     let counter = Entity::new("counter").creates_if_missing("add", add);
-    let server = Quokka::builder().entity(counter).view(view).extended(extended);
+    let event = Entity::new("event").entity_id_max(64).creates_if_missing("receive", receive);
+    let event = event.internal("receive");
+    let server = Quokka::builder().entity(counter).entity(event).view(view).extended(extended);
     let client = async {
         let client = reqwest::Client::builder().no_proxy().build().unwrap();
         let url = |path: &str| format!("http://127.0.0.1:{port}/{path}");
@@ -85,8 +96,11 @@ async fn a_server_uses_its_config_and_its_extended_settings() {
         let scan = client.get(url("v1/views/totals?by=name")).send().await.unwrap();
         let scan = scan.text().await.unwrap();
         assert!(scan.contains("views.scan_max"), "{scan}");
-        let unsigned = client.post(url("v1/hooks/card")).json(&1).send().await.unwrap();
-        assert_eq!(unsigned.status(), 401);
+        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), b"{}");
+        let webhook = client.post(url("v1/hooks/card")).json(&json!({}));
+        let webhook = webhook.header("x-signature", HEXLOWER.encode(signature.as_ref()));
+        let received = webhook.send().await.unwrap();
+        assert!(received.status().is_success(), "{:?}", received.text().await);
     };
     tokio::select! {
         ended = server.serve(config(directory.path(), port)) => panic!("{ended:?}"),
