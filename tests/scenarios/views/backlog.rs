@@ -36,5 +36,5 @@ async fn view_catches_up_with_every_event_of_a_backlog() {
         until(&server, &format!("/v1/views/events/a{entity}.{VERSIONS}"), |row| !row.is_null())
             .await;
     }
-    assert_eq!(view(&server, "events?count").await["count"], ENTITIES * VERSIONS);
+    assert_eq!(view(&server, "events?count").await["groups"][0]["count"], ENTITIES * VERSIONS);
 }
