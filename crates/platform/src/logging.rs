@@ -1,5 +1,6 @@
 //! Structured logging to standard error, human-readable or as JSON.
 
+mod renamed;
 mod repeats;
 mod targets;
 

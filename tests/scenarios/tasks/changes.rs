@@ -61,14 +61,14 @@ async fn listed_while_changing(db: TestDb) {
     Bells::at(&server.base).ok("a/change", json!({"ring": {"in": "1h"}})).await;
     let toggle = "UPDATE quokka_tasks SET due_at = CASE WHEN due_at IS NULL THEN planned_at END";
     let changing = async {
-        for _ in 0..200 {
+        loop {
             execute(&db, toggle).await;
             tokio::task::yield_now().await;
         }
     };
     let listing = async {
         let client = client();
-        loop {
+        for _ in 0..200 {
             let page = get(&client, &server.base, "/v1/tasks").await.unwrap().json();
             assert_eq!(page["tasks"].as_array().map(Vec::len), Some(1), "{page}");
         }

@@ -2,6 +2,8 @@
 //!
 //! The target of a log line is the path of its module, such as `quokka_storage::store::mysql`.
 
+use super::renamed::RENAMED;
+
 /// Each component, and the module that holds it.
 const COMPONENTS: &[(&str, &str)] = &[
     ("access", "quokka_platform::access"),
@@ -30,18 +32,38 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("view", "quokka_views"),
 ];
 
-/// Adds a directive for the module behind each directive that names a component. The original
-/// stays, because some lines have an explicit target such as `quokka::handler::console`.
+/// Adds a directive for the module behind each directive that names a component or a renamed
+/// module. The original stays, because some lines have an explicit target such as
+/// `quokka::handler::console`.
 pub(super) fn expand(filter: &str) -> String {
     let mut directives = Vec::new();
     for directive in filter.split(',') {
+        let in_crate = in_crate(directive.trim_start());
+        let renamed = renamed(in_crate.as_deref().unwrap_or(directive.trim_start()));
         directives.push(directive.to_owned());
-        let Some(path) = directive.trim_start().strip_prefix("quokka::") else { continue };
-        let (name, rest) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
-        let module = COMPONENTS.iter().find(|(component, _)| *component == name);
-        directives.extend(module.map(|(_, module)| format!("{module}{rest}")));
+        directives.extend(in_crate.into_iter().chain(renamed));
     }
     directives.join(",")
+}
+
+/// The directive with the module of the component that it names.
+fn in_crate(directive: &str) -> Option<String> {
+    replace_prefix(directive.strip_prefix("quokka::")?, COMPONENTS)
+}
+
+/// The directive with the current path of the module that it names.
+fn renamed(directive: &str) -> Option<String> {
+    replace_prefix(directive, RENAMED)
+}
+
+/// Replaces the longest path of the table with which the directive begins.
+fn replace_prefix(directive: &str, table: &[(&str, &str)]) -> Option<String> {
+    let matches = table.iter().filter_map(|(path, replacement)| {
+        let rest = directive.strip_prefix(path)?;
+        (rest.is_empty() || rest.starts_with([':', '=', '['])).then_some((replacement, rest))
+    });
+    let (replacement, rest) = matches.min_by_key(|(_, rest)| rest.len())?;
+    Some(format!("{replacement}{rest}"))
 }
 
 #[cfg(test)]
@@ -56,6 +78,10 @@ mod tests {
             ("warn,quokka::audit=info", ""),
             ("info,quokka::store=debug", ",quokka_storage::store=debug"),
             ("quokka::view::code::module=off", ",quokka_views::code::module=off"),
+            ("quokka::view::module=off", ",quokka_views::module=off,quokka_views::code::module=off"),
+            ("quokka_views::updater::seed", ",quokka_views::updating::updater::seed"),
+            ("quokka_views::builder", ""),
+            ("quokka_server::server::deployment::serving", ",quokka_server::server::releases::switch"),
             ("quokka::log", ",quokka_storage::log"),
             ("quokka::http[request]=trace", ",quokka_server::http[request]=trace"),
         ] {
@@ -64,12 +90,12 @@ mod tests {
     }
 
     #[test]
-    fn every_component_is_where_the_table_says() {
+    fn every_module_is_where_the_tables_say() {
         let crates = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        for (_, module) in COMPONENTS {
+        for (_, module) in COMPONENTS.iter().chain(RENAMED) {
             let path = module.strip_prefix("quokka_").unwrap();
             let (name, module) = path.split_once("::").unwrap_or((path, "lib"));
-            let path = crates.join(name).join("src").join(module);
+            let path = crates.join(name).join("src").join(module.replace("::", "/"));
             assert!(path.is_dir() || path.with_extension("rs").is_file(), "{}", path.display());
         }
     }

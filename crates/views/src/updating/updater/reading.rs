@@ -19,8 +19,6 @@ pub(super) struct Batch {
     pub entries: Vec<Arc<Entry>>,
     /// The partitions that were corrupt, with the reasons. They do not block the others.
     corrupt: Vec<(Partition, String)>,
-    /// The number of the fence under which it was read. Under a later one, it may have erased data.
-    fence: u64,
     /// When the read began.
     pub read_start: ReadStart,
     pub started: Instant,
@@ -46,8 +44,8 @@ impl Updater {
         let ahead = self.ahead.take();
         check_length(&self.parts.tail, &self.offsets)?;
         let batch = match ahead {
-            Some(ahead) if ahead.fence == self.fence.number => ahead,
-            Some(_) | None => self.read_ranges(self.behind()).await?,
+            Some(ahead) => ahead,
+            None => self.read_ranges(self.behind()).await?,
         };
         self.turn = self.turn.wrapping_add(1);
         for entries in batch.entries.chunk_by(|one, next| one.partition == next.partition) {
@@ -86,7 +84,6 @@ impl Updater {
         let mut batch = Batch {
             entries: Vec::new(),
             corrupt: Vec::new(),
-            fence: self.fence.number,
             read_start: tail.log().read_start(),
             started: Instant::now(),
         };

@@ -1,0 +1,33 @@
+//! Modules that wrote log lines in a released version, and have been renamed since.
+
+/// The former path of each module, and its current one.
+pub(super) const RENAMED: &[(&str, &str)] = &[
+    ("quokka_engine::feed::tail", "quokka_storage::log::tail"),
+    ("quokka_engine::partition::group_commit", "quokka_engine::partition::commit"),
+    ("quokka_engine::rules::index", "quokka_engine::rules::unique_index"),
+    ("quokka_engine::rules::keeper", "quokka_engine::rules::activator"),
+    ("quokka_engine::rules::reshaper", "quokka_engine::rules::migrator"),
+    ("quokka_engine::tasks::lane", "quokka_engine::tasks::poller"),
+    ("quokka_engine::tasks::measure", "quokka_engine::tasks::gauges"),
+    ("quokka_handler::js::pool", "quokka_handler::js::process::pool"),
+    ("quokka_server::http::browser", "quokka_server::http::policy::cross_origin"),
+    ("quokka_server::http::bulk", "quokka_server::http::endpoints::bulk"),
+    ("quokka_server::http::connection", "quokka_server::http::transport::connection"),
+    ("quokka_server::http::feed", "quokka_server::http::endpoints::feed"),
+    ("quokka_server::http::health", "quokka_server::http::state::health"),
+    ("quokka_server::http::listener", "quokka_server::http::transport::listener"),
+    ("quokka_server::http::open_files", "quokka_server::http::transport::open_files"),
+    ("quokka_server::http::problem", "quokka_server::http::protocol::problem"),
+    ("quokka_server::server::deployment", "quokka_server::server::releases"),
+    ("quokka_server::server::deployment::serving", "quokka_server::server::releases::switch"),
+    ("quokka_server::server::roles", "quokka_server::server::ownership"),
+    ("quokka_storage::log::replica::admitted", "quokka_storage::log::replica::cooldown"),
+    ("quokka_storage::log::went_back", "quokka_storage::log::rollback"),
+    ("quokka_storage::log::whole", "quokka_storage::log::durable"),
+    ("quokka_views::build", "quokka_views::generations::build"),
+    ("quokka_views::erase", "quokka_views::updating::erase"),
+    ("quokka_views::module", "quokka_views::code::module"),
+    ("quokka_views::registry", "quokka_views::generations::registry"),
+    ("quokka_views::updater", "quokka_views::updating::updater"),
+    ("quokka_views::versions", "quokka_views::generations::versions"),
+];
