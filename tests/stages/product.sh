@@ -75,9 +75,10 @@ stage_examples() {
   run_examples "sqlite:$place/quokka.sqlite"
   QUOKKA=$binary run_example examples/bank/try.sh --secure
   QUOKKA=$binary run_example examples/tickets/try.sh --secure
-  start_database mariadb "${TEST_MARIADB_URL:-}"
-  run_examples "$url/quokka_examples"
   start_database mysql9 "${TEST_MYSQL_URL:-}"
+  run_examples "$url/quokka_examples"
+  [ -n "${TEST_LONG:-}" ] || return 0
+  start_database mariadb "${TEST_MARIADB_URL:-}"
   run_examples "$url/quokka_examples"
 }
 

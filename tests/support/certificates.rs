@@ -1,6 +1,6 @@
 //! Certificates for tests, and clients that trust them.
 
-use super::quokka::Setup;
+use super::quokka::{Setup, client_builder};
 use quokka_platform::tls::Pair;
 use quokka_platform::tls::issue::{self, Holder, Issued};
 use std::path::PathBuf;
@@ -59,9 +59,8 @@ impl Authority {
     /// A client that trusts only this CA.
     pub fn trusting(&self) -> reqwest::ClientBuilder {
         let ca = std::fs::read(self.ca()).unwrap();
-        reqwest::Client::builder()
+        client_builder()
             .timeout(Duration::from_secs(30))
-            .tls_built_in_root_certs(false)
             .add_root_certificate(reqwest::Certificate::from_pem(&ca).unwrap())
     }
 }

@@ -83,7 +83,7 @@ impl Etcd {
             // The health check works with or without authentication.
             let response = tokio::time::timeout(
                 Duration::from_secs(1),
-                reqwest::get(format!("{client}/health")),
+                super::quokka::client().get(format!("{client}/health")).send(),
             )
             .await;
             if matches!(response, Ok(Ok(reply)) if reply.status().is_success()) {

@@ -1,7 +1,7 @@
 //! Feed consumers that verify what they receive: no duplicates, no gaps, and each partition and
 //! entity in order.
 
-use crate::support::quokka::send;
+use crate::support::quokka::{client_builder, send};
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub struct Chain {
 
 impl Chain {
     pub fn new(base: &str, query: &str) -> Chain {
-        let client = reqwest::Client::builder().timeout(Duration::from_secs(60)).build().unwrap();
+        let client = client_builder().timeout(Duration::from_secs(60)).build().unwrap();
         Chain {
             client,
             base: base.into(),
@@ -82,8 +82,7 @@ pub struct Stream {
 
 impl Stream {
     pub async fn open(base: &str, query: &str, last: Option<&str>) -> Stream {
-        let client =
-            reqwest::Client::builder().read_timeout(Duration::from_secs(60)).build().unwrap();
+        let client = client_builder().read_timeout(Duration::from_secs(60)).build().unwrap();
         let request = client.get(format!("{base}/v1/feed?{query}"));
         let request =
             if let Some(last) = last { request.header("last-event-id", last) } else { request };

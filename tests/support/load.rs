@@ -1,7 +1,7 @@
 //! Clients that retry every command with the same id until it succeeds, and a check of the server's
 //! final state.
 
-use crate::support::quokka::{Reply, get, post};
+use crate::support::quokka::{Reply, client_builder, get, post};
 use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ async fn run_client(
     stop: &AtomicBool,
     responded: &AtomicUsize,
 ) -> Vec<Deposit> {
-    let client = reqwest::Client::builder().timeout(Duration::from_secs(15)).build().unwrap();
+    let client = client_builder().timeout(Duration::from_secs(15)).build().unwrap();
     let mut deposits = Vec::new();
     let mut target = number;
     for step in 0.. {

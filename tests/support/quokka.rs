@@ -312,9 +312,15 @@ pub fn limit_files(pid: u32, bytes: Option<u64>) {
     prlimit(pid, Resource::Fsize, Rlimit { current: bytes.or(maximum), maximum }).unwrap();
 }
 
+/// A builder that skips the system's root certificates, which take longer to load than most
+/// requests.
+pub fn client_builder() -> reqwest::ClientBuilder {
+    reqwest::Client::builder().tls_built_in_root_certs(false).no_proxy()
+}
+
 /// A client with a 30-second timeout that accepts any certificate.
 pub fn client() -> reqwest::Client {
-    let builder = reqwest::Client::builder().timeout(Duration::from_secs(30));
+    let builder = client_builder().timeout(Duration::from_secs(30));
     builder.danger_accept_invalid_certs(true).build().unwrap()
 }
 

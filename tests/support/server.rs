@@ -24,7 +24,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{OnceCell, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use tokio::sync::{MutexGuard, OnceCell};
 
 /// The password of test users. It contains every character that needs escaping in a URL or an SQL
 /// literal.
@@ -69,9 +69,8 @@ pub struct Server {
     admin: Opts,
     /// `None` if the tests did not start the server.
     own: Option<Own>,
-    /// Tests that share the server hold this for reading. Tests that affect the whole server hold
-    /// it for writing.
-    lock: RwLock<()>,
+    /// Held by a test that affects the whole server.
+    turn: tokio::sync::Mutex<()>,
 }
 
 struct Own {
@@ -85,8 +84,7 @@ pub struct Database {
     url: String,
     name: String,
     server: &'static Server,
-    _shared: Option<RwLockReadGuard<'static, ()>>,
-    _alone: Option<RwLockWriteGuard<'static, ()>>,
+    _turn: Option<MutexGuard<'static, ()>>,
 }
 
 /// Which global settings a server has.
@@ -100,15 +98,14 @@ pub enum Settings {
 
 static MARIADB: OnceCell<Option<Server>> = OnceCell::const_new();
 static MYSQL: OnceCell<Option<Server>> = OnceCell::const_new();
+/// Tests that need a whole server take turns on these, so that they wait for no other test.
+static MARIADB_EXCLUSIVE: OnceCell<Option<Server>> = OnceCell::const_new();
+static MYSQL_EXCLUSIVE: OnceCell<Option<Server>> = OnceCell::const_new();
 static MARIADB_WITH_DEFAULTS: OnceCell<Option<Server>> = OnceCell::const_new();
 static MYSQL_WITH_DEFAULTS: OnceCell<Option<Server>> = OnceCell::const_new();
 
 impl Engine {
     /// The shared server of this engine, or `None` if it is not installed.
-    pub async fn server(self) -> Option<&'static Server> {
-        self.server_with(Settings::Hostile).await
-    }
-
     async fn server_with(self, settings: Settings) -> Option<&'static Server> {
         let cell = match (self, settings) {
             (Engine::MariaDb, Settings::Hostile) => &MARIADB,
@@ -127,9 +124,7 @@ impl Engine {
     /// A fresh database on the shared server with these settings.
     pub async fn database_with(self, settings: Settings) -> Option<Database> {
         let server = self.server_with(settings).await?;
-        server.revive().await;
-        let shared = server.lock.read().await;
-        Some(Database { _shared: Some(shared), ..Database::make(server).await })
+        Some(Database::make(server).await)
     }
 
     /// A fresh database on a new server that no other test uses.
@@ -158,13 +153,17 @@ impl Engine {
     /// A fresh database with exclusive use of the server. Returns `None` if the server is missing
     /// or external.
     pub async fn database_alone(self) -> Option<Database> {
-        let server = self.server().await?;
+        let cell = match self {
+            Engine::MariaDb => &MARIADB_EXCLUSIVE,
+            Engine::MySql => &MYSQL_EXCLUSIVE,
+        };
+        let server = cell.get_or_init(|| Server::find(self, Settings::Hostile)).await.as_ref()?;
         if server.own.is_none() {
             return missing(self, "is external, so the test cannot stop or reconfigure it");
         }
+        let turn = server.turn.lock().await;
         server.revive().await;
-        let alone = server.lock.write().await;
-        Some(Database { _alone: Some(alone), ..Database::make(server).await })
+        Some(Database { _turn: Some(turn), ..Database::make(server).await })
     }
 }
 
@@ -186,7 +185,7 @@ impl Database {
             admin.query_drop(sql).await.unwrap();
         }
         admin.disconnect().await.unwrap();
-        Database { url: server.url(&name, &name), name, server, _shared: None, _alone: None }
+        Database { url: server.url(&name, &name), name, server, _turn: None }
     }
 
     /// The value for `storage.url`.
@@ -275,10 +274,7 @@ impl Server {
         let is_dead =
             |own: &Own| own.supervisor.lock().unwrap_or_else(PoisonError::into_inner).is_none();
         if self.own.as_ref().is_some_and(is_dead) {
-            let _alone = self.lock.write().await;
-            if self.own.as_ref().is_some_and(is_dead) {
-                self.start().await;
-            }
+            self.start().await;
         }
     }
 
@@ -310,7 +306,7 @@ impl Server {
                 port: admin.tcp_port(),
                 admin,
                 own: None,
-                lock: RwLock::default(),
+                turn: Default::default(),
             });
         }
         let dir = tempfile::Builder::new().prefix("quokka-test-").tempdir().unwrap().keep();
@@ -345,7 +341,7 @@ impl Server {
             port,
             admin,
             own: Some(Own { command, dir, supervisor: Mutex::default() }),
-            lock: RwLock::default(),
+            turn: Default::default(),
         };
         server.start().await;
         Some(server)
@@ -433,6 +429,7 @@ fn mariadb(dir: &Path) -> Option<Vec<String>> {
 fn mysql(dir: &Path) -> Option<Vec<String>> {
     let shown = dir.display();
     let named = std::env::var("TEST_MYSQLD").ok().map(|path| vec![path, "--no-defaults".into()]);
+    let is_named = named.is_some();
     let mut command = named.or_else(unpacked_mysql).or_else(|| {
         let server = find_program("mysqld")?;
         let version = Command::new(&server).arg("--version").output().ok()?;
@@ -441,8 +438,12 @@ fn mysql(dir: &Path) -> Option<Vec<String>> {
     })?;
     command.push(format!("--datadir={shown}/data"));
     command.extend(user());
-    let mut init = command.clone();
-    init.push("--initialize-insecure".into());
+    let init = if is_named {
+        [command.as_slice(), &["--initialize-insecure".into()]].concat()
+    } else {
+        let tool = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tools/mysql9");
+        vec![tool.into(), "init".into(), shown.to_string()]
+    };
     run(&init, dir);
     command.extend([format!("--socket={shown}/s.sock"), format!("--pid-file={shown}/pid")]);
     command.extend(

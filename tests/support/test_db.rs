@@ -95,6 +95,21 @@ macro_rules! on_each_engine {
 }
 pub(crate) use on_each_engine;
 
+/// Like `on_each_engine`, for logic that does not depend on the engine.
+macro_rules! on_sqlite {
+    ($name:ident, $test:path) => {
+        mod $name {
+            use super::*;
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn sqlite() {
+                $test(crate::support::test_db::TestDb::sqlite().unwrap()).await;
+            }
+        }
+    };
+}
+pub(crate) use on_sqlite;
+
 /// Generates a MariaDB and a MySQL test from a function that needs exclusive use of the server.
 macro_rules! alone_on_both {
     ($($name:ident: $test:path;)*) => {

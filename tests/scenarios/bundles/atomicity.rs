@@ -2,7 +2,7 @@
 
 use crate::support::load::history;
 use crate::support::proxy::{Fault, Proxy};
-use crate::support::quokka::{Reply, Server, Setup, client, get, send};
+use crate::support::quokka::{Reply, Server, Setup, client, client_builder, get, send};
 use crate::support::server::{Database, Engine};
 use crate::support::test_db::{TestDb, alone_on_both, on_each_engine};
 use rustix::process::Signal;
@@ -274,8 +274,7 @@ impl Movers {
         let start = |number: usize| {
             let (base, stop, moved) = (base.to_owned(), stop.clone(), moved.clone());
             tokio::spawn(async move {
-                let client =
-                    reqwest::Client::builder().timeout(Duration::from_secs(15)).build().unwrap();
+                let client = client_builder().timeout(Duration::from_secs(15)).build().unwrap();
                 let mut responded = Vec::new();
                 for step in 0.. {
                     if stop.load(Ordering::Relaxed) {

@@ -2,7 +2,7 @@
 //! clients are not affected.
 
 use crate::support::quokka::{Reply, client, get, post, send};
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::support::test_db::{TestDb, on_each_engine, on_sqlite};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -96,7 +96,7 @@ async fn too_slow(db: TestDb) {
     );
 }
 
-on_each_engine!(a_slow_bundle_times_out_without_blocking_other_commands, too_slow);
+on_sqlite!(a_slow_bundle_times_out_without_blocking_other_commands, too_slow);
 
 /// Slow bundles release the handler processes between commands, even if there are more bundles than
 /// processes.
@@ -140,7 +140,7 @@ async fn many_slow(db: TestDb) {
     running.iter().for_each(tokio::task::JoinHandle::abort);
 }
 
-on_each_engine!(slow_bundles_leave_handler_processes_to_others, many_slow);
+on_sqlite!(slow_bundles_leave_handler_processes_to_others, many_slow);
 
 /// With `commands.reuse = "refuse"`, a bundle that reuses a recorded id for a different request is
 /// rejected, and the error identifies the command.

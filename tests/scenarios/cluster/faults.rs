@@ -297,7 +297,12 @@ async fn clock_jumps_have_no_effect() {
         let mut dates = Vec::new();
         for base in nodes.bases() {
             dates.push(month(
-                reqwest::get(format!("{base}/health/live")).await.unwrap().headers()["date"]
+                crate::support::quokka::client()
+                    .get(format!("{base}/health/live"))
+                    .send()
+                    .await
+                    .unwrap()
+                    .headers()["date"]
                     .to_str()
                     .unwrap(),
             ));

@@ -2,7 +2,7 @@
 //! next node with the same command id.
 
 use crate::support::load::Deposit;
-use crate::support::quokka::post;
+use crate::support::quokka::{client_builder, post};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -81,7 +81,7 @@ async fn run(
     stop: &AtomicBool,
     responded: &AtomicUsize,
 ) -> (Vec<Deposit>, Vec<Call>) {
-    let client = reqwest::Client::builder().timeout(NODE_TIMEOUT).build().unwrap();
+    let client = client_builder().timeout(NODE_TIMEOUT).build().unwrap();
     let (mut deposits, mut calls, mut node) = (Vec::new(), Vec::new(), number % bases.len());
     for step in 0.. {
         if stop.load(Ordering::Relaxed) {

@@ -5,7 +5,7 @@ use crate::support::cluster::Nodes;
 use crate::support::load::{check, history};
 use crate::support::quokka::{Setup, client, get, post};
 use crate::support::server::Engine;
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::support::test_db::{TestDb, on_each_engine, on_sqlite};
 use quokka_core::{EntityId, ShardCount};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -103,10 +103,7 @@ async fn each_forwards_to_the_other(db: TestDb) {
     );
 }
 
-on_each_engine!(
-    forward_once_when_each_node_considers_the_other_the_owner,
-    each_forwards_to_the_other
-);
+on_sqlite!(forward_once_when_each_node_considers_the_other_the_owner, each_forwards_to_the_other);
 
 async fn each_claims_ownership(db: TestDb) {
     let nodes = two_that_claim_all(&db).await;

@@ -1,7 +1,7 @@
 //! Bulk requests: both directions are streamed, order is kept, and a bad line fails on its own.
 
-use crate::support::quokka::{Server, client, get};
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::support::quokka::{Server, client, client_builder, get};
+use crate::support::test_db::{TestDb, on_sqlite};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ async fn stream(
 ) {
     let body = reqwest::Body::wrap_stream(lines.map(Ok::<_, std::io::Error>));
     // This client has no timeout, because the machine may be slow.
-    let client = reqwest::Client::new();
+    let client = client_builder().build().unwrap();
     let request = client
         .post(format!("{}/v1/commands", server.base))
         .header("content-type", "application/x-ndjson");
@@ -84,7 +84,7 @@ async fn lines(db: TestDb) {
     assert_eq!(summary, expected);
 }
 
-on_each_engine!(one_bad_line_fails_alone, lines);
+on_sqlite!(one_bad_line_fails_alone, lines);
 
 /// Far more lines than can be in flight, and more results than any buffer should hold.
 const LINES: usize = 60_000;

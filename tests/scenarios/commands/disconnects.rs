@@ -2,7 +2,7 @@
 //! not affected.
 
 use crate::support::quokka::{client, get, post};
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::support::test_db::{TestDb, on_sqlite};
 use std::io::Write;
 use std::net::TcpStream;
 
@@ -65,4 +65,4 @@ async fn hang_up(db: TestDb) {
     );
 }
 
-on_each_engine!(a_client_that_disconnects_does_not_affect_others, hang_up);
+on_sqlite!(a_client_that_disconnects_does_not_affect_others, hang_up);

@@ -5,7 +5,7 @@
 
 use crate::support::follow::{Chain, Stream};
 use crate::support::load::{Load, check};
-use crate::support::quokka::{Server, Setup, client, get, post};
+use crate::support::quokka::{Server, Setup, client, client_builder, get, post};
 use crate::support::server::Database;
 use crate::support::test_db::{TestDb, alone_on_both, on_each_engine};
 use mysql_async::prelude::Queryable;
@@ -207,16 +207,7 @@ async fn idle_consumers(database: Database) {
         };
         let url = format!("{}/v1/feed?{scope}&timeout=4m", server.base);
         tokio::spawn(async move {
-            reqwest::Client::builder()
-                .build()
-                .unwrap()
-                .get(url)
-                .send()
-                .await
-                .unwrap()
-                .text()
-                .await
-                .unwrap()
+            client_builder().build().unwrap().get(url).send().await.unwrap().text().await.unwrap()
         })
     };
     let polls: Vec<_> = (0..500).map(poll).collect();

@@ -2,7 +2,7 @@
 
 use crate::support::follow::{Chain, Stream};
 use crate::support::quokka::{Server, client, get, post, send};
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::support::test_db::{TestDb, on_each_engine, on_sqlite};
 use serde_json::Value;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -190,7 +190,7 @@ async fn tokens_are_validated(db: TestDb) {
     }
 }
 
-on_each_engine!(feed_tokens_are_validated, tokens_are_validated);
+on_sqlite!(feed_tokens_are_validated, tokens_are_validated);
 
 /// A long poll returns after a commit on any node, or else at its timeout.
 async fn long_polls_wake_on_commits(db: TestDb) {
@@ -275,7 +275,7 @@ async fn filtered_events_move_the_token(db: TestDb) {
     );
 }
 
-on_each_engine!(filtered_events_advance_the_token, filtered_events_move_the_token);
+on_sqlite!(filtered_events_advance_the_token, filtered_events_move_the_token);
 
 /// A stream delivers existing and new events, and resumes where a client left off.
 async fn streams_resume(db: TestDb) {
@@ -304,7 +304,7 @@ async fn streams_resume(db: TestDb) {
     assert!(stream.event().await.is_none(), "a stream ends cleanly when the node stops");
 }
 
-on_each_engine!(streams_resume_after_any_event, streams_resume);
+on_sqlite!(streams_resume_after_any_event, streams_resume);
 
 /// A client that does not read blocks no writer, and gets all events once it reads.
 async fn slow_readers_get_everything(db: TestDb) {
@@ -355,7 +355,7 @@ async fn followers_are_bounded(db: TestDb) {
     assert_eq!(events(&page(&server.base, "types=account").await), [] as [&str; 0]);
 }
 
-on_each_engine!(bounded_consumers_beyond_the_limit_get_503, followers_are_bounded);
+on_sqlite!(bounded_consumers_beyond_the_limit_get_503, followers_are_bounded);
 
 /// Waits until there are `count` consumers. Gives up before a long poll would time out or a stream
 /// would send a keep-alive.

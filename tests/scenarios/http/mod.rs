@@ -6,6 +6,7 @@ mod described;
 mod hostile;
 mod served;
 
+use crate::support::quokka::client_builder;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -150,7 +151,7 @@ pub async fn pipelined_responses_are_in_order(base: &str) {
 
 /// HTTP/2 with prior knowledge, with many concurrent requests on one connection.
 pub async fn http2_is_supported(base: &str) {
-    let client = reqwest::Client::builder().http2_prior_knowledge().build().unwrap();
+    let client = client_builder().http2_prior_knowledge().build().unwrap();
     let responses = futures_util::future::join_all(
         (0..100).map(|_| client.get(format!("{base}/health/live")).send()),
     )
@@ -219,7 +220,7 @@ pub async fn early_errors_reach_the_client(base: &str) {
         response.starts_with("http/1.1 415 ") && response.contains("\r\nconnection: close\r\n"),
         "{response}"
     );
-    let client = reqwest::Client::builder().http2_prior_knowledge().build().unwrap();
+    let client = client_builder().http2_prior_knowledge().build().unwrap();
     for (kind, status) in [("application/json", 413), ("text/plain", 415)] {
         let request = client
             .post(format!("{base}/v1/entities/account/a/deposit"))

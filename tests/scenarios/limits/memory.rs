@@ -1,6 +1,6 @@
 //! Single requests that refer to a lot of data. The server's memory grows only a little.
 
-use crate::support::quokka::{Reply, Server, get, send};
+use crate::support::quokka::{Reply, Server, client_builder, get, send};
 use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn command(id: &str, name: &str, request: Value) -> Value {
 
 /// A client with a long timeout, because large responses are slow on a busy machine.
 fn slow_client() -> reqwest::Client {
-    reqwest::Client::builder().timeout(Duration::from_secs(300)).build().unwrap()
+    client_builder().timeout(Duration::from_secs(300)).build().unwrap()
 }
 
 async fn lines(server: &Server, commands: impl Iterator<Item = Value>) -> Vec<Value> {

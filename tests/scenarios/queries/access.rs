@@ -3,6 +3,7 @@
 use super::*;
 use crate::access::new_token;
 use crate::support::cluster::Nodes;
+use crate::support::quokka::client_builder;
 
 const ROLES: &str = "
 [auth.roles.own]
@@ -17,8 +18,7 @@ rules = ['view:*']
 
 fn with_token(base: &str, token: &str) -> Api {
     let header = (reqwest::header::AUTHORIZATION, format!("Bearer {token}").parse().unwrap());
-    let client =
-        reqwest::Client::builder().no_proxy().default_headers([header].into_iter().collect());
+    let client = client_builder().default_headers([header].into_iter().collect());
     Api(client.build().unwrap(), base.into())
 }
 

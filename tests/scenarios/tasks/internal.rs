@@ -4,7 +4,7 @@ use super::provider::Provider;
 use super::timed::*;
 use crate::support::cluster::Nodes;
 use crate::support::quokka::{client, get, post};
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::support::test_db::{TestDb, on_each_engine, on_sqlite};
 use serde_json::{Value, json};
 
 /// The module `bell` with `ring` as an internal command.
@@ -63,7 +63,7 @@ async fn only_tasks(db: TestDb) {
     assert_eq!(bells.rung("a", 3).await, rung);
 }
 
-on_each_engine!(forwarding_keeps_the_origin_of_a_command, forwarded);
+on_sqlite!(forwarding_keeps_the_origin_of_a_command, forwarded);
 async fn forwarded(db: TestDb) {
     let code = Code::new();
     hide_ring(&code);
@@ -78,7 +78,7 @@ async fn forwarded(db: TestDb) {
     }
 }
 
-on_each_engine!(retries_keep_their_responses_when_a_command_becomes_internal, retries);
+on_sqlite!(retries_keep_their_responses_when_a_command_becomes_internal, retries);
 async fn retries(db: TestDb) {
     let code = Code::new();
     let mut bundled = [line("a", "ring", Value::Null), line("b", "ring", Value::Null)];

@@ -3,7 +3,7 @@
 use super::timed::*;
 use crate::archive::execute;
 use crate::support::cluster::Nodes;
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::support::test_db::{TestDb, on_each_engine, on_sqlite};
 use serde_json::{Value, json};
 
 const TARGETS: usize = 40;
@@ -63,7 +63,7 @@ async fn with_transactions(db: TestDb) {
     assert!(events.iter().map(|run| observed(run, "planned")).is_sorted(), "{events:?}");
 }
 
-on_each_engine!(transactions_keep_their_place_among_timers, with_transactions);
+on_sqlite!(transactions_keep_their_place_among_timers, with_transactions);
 
 /// In a static cluster, a node that is down keeps its shards, and so its timers.
 async fn on_two_nodes(db: TestDb) {

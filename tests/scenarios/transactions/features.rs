@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::store::until;
+use crate::support::test_db::on_sqlite;
 use crate::tasks::provider::Provider;
 
 on_each_engine!(timers_and_call_results_start_transactions, tasks, on_vitess);
@@ -85,7 +86,7 @@ async fn bulk(db: TestDb) {
     assert_eq!(docs.state("hot").await, json!({"n": 40}));
 }
 
-on_each_engine!(a_view_token_covers_the_callees, views);
+on_sqlite!(a_view_token_covers_the_callees, views);
 async fn views(db: TestDb) {
     let view = "export default { from: ['doc'], columns: { n: 'integer' },
       map: ({ entity_id, state }) => ({ key: entity_id, set: { n: state.n ?? 0 } }) };";

@@ -1,6 +1,7 @@
 //! Errors that cannot be caught, and limits. They record nothing, and affect no other transaction.
 
 use super::*;
+use crate::support::quokka::client_builder;
 use futures_util::future::join_all;
 
 fn nested(depth: usize) -> Value {
@@ -64,7 +65,7 @@ async fn bounded_a_transaction_does_not_load_more_than_its_limit() {
     let server = setup(&db, &code).set("commands.cache_max", "4 MiB");
     let server = server.set("feed.memory_max", "1 MiB").set("commands.timeout", "5m").start();
     // Large states are slow on a busy machine, so this client has no timeout.
-    let docs = Docs(reqwest::Client::new(), server.base.clone());
+    let docs = Docs(client_builder().build().unwrap(), server.base.clone());
     for number in 0..24 {
         let filled =
             docs.send(&format!("d{number}/plain"), "", &json!([["fill", 3_000_000]])).await;
@@ -94,7 +95,7 @@ async fn bounded_a_transaction_does_not_load_more_than_its_limit() {
 async fn entities_that_a_transaction_does_not_use_do_not_count() {
     let (db, code) = (TestDb::sqlite().unwrap(), code());
     let server = setup(&db, &code).set("commands.timeout", "5m").start();
-    let docs = Docs(reqwest::Client::new(), server.base.clone());
+    let docs = Docs(client_builder().build().unwrap(), server.base.clone());
     let fill = async |ids: &[&str], bytes: usize| {
         for id in ids {
             let filled = docs.send(&format!("{id}/plain"), "", &json!([["fill", bytes]])).await;

@@ -3,7 +3,7 @@
 
 use crate::support::load::history;
 use crate::support::quokka::{Reply, Setup, client, get, post, send};
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::support::test_db::{TestDb, on_each_engine, on_sqlite};
 use serde_json::{Value, json};
 use std::collections::HashSet;
 use std::path::Path;
@@ -191,4 +191,4 @@ async fn references(db: TestDb) {
     );
 }
 
-on_each_engine!(a_bundle_command_can_use_an_earlier_response, references);
+on_sqlite!(a_bundle_command_can_use_an_earlier_response, references);

@@ -78,10 +78,16 @@ mod tests {
             ("warn,quokka::audit=info", ""),
             ("info,quokka::store=debug", ",quokka_storage::store=debug"),
             ("quokka::view::code::module=off", ",quokka_views::code::module=off"),
-            ("quokka::view::module=off", ",quokka_views::module=off,quokka_views::code::module=off"),
+            (
+                "quokka::view::module=off",
+                ",quokka_views::module=off,quokka_views::code::module=off",
+            ),
             ("quokka_views::updater::seed", ",quokka_views::updating::updater::seed"),
             ("quokka_views::builder", ""),
-            ("quokka_server::server::deployment::serving", ",quokka_server::server::releases::switch"),
+            (
+                "quokka_server::server::deployment::serving",
+                ",quokka_server::server::releases::switch",
+            ),
             ("quokka::log", ",quokka_storage::log"),
             ("quokka::http[request]=trace", ",quokka_server::http[request]=trace"),
         ] {
