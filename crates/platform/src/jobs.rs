@@ -84,7 +84,7 @@ jobs! {
     RollbackCheck = "rollback_check";
     /// Runs timers and outgoing calls.
     Tasks = "tasks";
-    /// Updates metrics, and evicts idle rate limits.
+    /// Updates metrics, evicts idle rate limits, and checks pending tasks at startup.
     Upkeep = "upkeep";
     /// Updates views, and notifies their live queries.
     Views = "views";

@@ -221,6 +221,8 @@ async fn stranded(db: TestDb) {
     code.write("seat.js", &SEAT.replace("expire", "end"));
     code.write("bell.js", &include_str!("timed.js").replace("count: {", "tally: {"));
     warns_of(&["2 pending tasks, such as bell/", "bell/c mail: bell has no command count"]).await;
+    server.stop();
+    setup.start().has_logged("bell/c mail: bell has no command count").await;
 }
 
-on_each_engine!(a_check_and_a_reload_name_tasks_that_new_code_cannot_run, stranded);
+on_each_engine!(a_check_a_reload_and_startup_name_tasks_that_new_code_cannot_run, stranded);

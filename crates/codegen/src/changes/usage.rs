@@ -53,6 +53,8 @@ struct Queries {
     indexes: BTreeSet<Vec<String>>,
     search: BTreeSet<String>,
     scans: bool,
+    /// The columns of the groups, and the column that is summed, or `None` for the count.
+    totals: BTreeSet<(Vec<String>, Option<String>)>,
 }
 
 impl Usage {
@@ -64,10 +66,15 @@ impl Usage {
                 usage.is_transaction.insert(format!("{name}.{command}"), is_transaction);
             }
         }
-        for (name, Definition { indexes, search, scans, .. }) in views {
+        for (name, Definition { indexes, search, scans, totals, .. }) in views {
             let (indexes, search) =
                 (indexes.iter().cloned().collect(), search.iter().cloned().collect());
-            usage.views.insert(name.to_string(), Queries { indexes, search, scans: *scans });
+            let aggregates = totals.iter().flat_map(|total| {
+                let sums = total.sum.iter().cloned().map(Some);
+                sums.chain([None]).map(|sum| (total.by.clone(), sum))
+            });
+            let queries = Queries { indexes, search, scans: *scans, totals: aggregates.collect() };
+            usage.views.insert(name.to_string(), queries);
         }
         usage
     }
@@ -95,6 +102,10 @@ impl Usage {
             for column in old.search.difference(&new.search) {
                 removed(format!("the search in {column}"));
             }
+            for (by, sum) in old.totals.difference(&new.totals) {
+                let what = sum.as_ref().map_or("count".into(), |sum| format!("sum of {sum}"));
+                removed(format!("the stored {what} by [{}]", by.join(", ")));
+            }
             if old.scans && !new.scans {
                 removed("`scans`".into());
             }
@@ -119,16 +130,20 @@ mod tests {
     fn only_what_callers_lose_is_a_change() {
         let more = json!({
             "is_transaction": {"a.pay": false},
-            "views": {"_a": {"indexes": [["x"], ["x", "y"]]}, "v": {"search": ["s"], "scans": true}},
+            "views": {
+                "_a": {"indexes": [["x"], ["x", "y"]], "totals": [[["x"], null], [["x"], "y"]]},
+                "v": {"search": ["s"], "scans": true},
+            },
         });
         let less = json!({
             "is_transaction": {"a.pay": true, "a.new": true},
-            "views": {"_a": {"indexes": [["x", "y"]]}, "v": {}},
+            "views": {"_a": {"indexes": [["x", "y"]], "totals": [[["x"], null]]}, "v": {}},
         });
         let found = changes(more.clone(), less.clone());
         let expected = [
             "breaks callers: a.pay: is now a transaction",
             "cannot tell: a: the index on x is removed",
+            "cannot tell: a: the stored sum of y by [x] is removed",
             "cannot tell: view v: the search in s is removed",
             "cannot tell: view v: `scans` is removed",
         ];

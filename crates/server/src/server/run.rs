@@ -270,6 +270,7 @@ async fn run(
     // These stop before the accepted commands are drained.
     let mut jobs = vec![
         Job::Upkeep.spawn(tasks.clone(), Tasks::keep_gauges),
+        Job::Upkeep.spawn(serving.clone(), |it| async move { it.check_tasks_at_startup().await }),
         Job::Deliveries.spawn(deliveries.clone(), |it| async move { it.run().await }),
         Job::Migrations.spawn(migrator.clone(), |it| async move { it.follow().await }),
     ];

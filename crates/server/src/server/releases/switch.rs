@@ -292,12 +292,20 @@ impl Serving {
         )]))
     }
 
+    /// Checks the pending tasks against the code that the node has started with, unless a deploy
+    /// has done so.
+    pub(crate) async fn check_tasks_at_startup(&self) {
+        if self.release().is_none() {
+            self.pending_warnings().await;
+        }
+    }
+
     /// Logs and returns why pending tasks cannot run under the code that is served.
     pub(super) async fn pending_warnings(&self) -> Vec<String> {
         let warnings =
             check_pending(&*self.parts.loader.store, &self.partitions().handlers()).await;
         for warning in &warnings {
-            tracing::warn!(warning, "pending tasks need attention after a reload");
+            tracing::warn!(warning, "pending tasks need attention");
         }
         warnings
     }
