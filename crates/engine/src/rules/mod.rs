@@ -2,10 +2,9 @@
 //!
 //! Modules declare them (`reshape`, `unique`), and the database records which are active on all
 //! nodes ([`quokka_storage::store::rules`]). [`RuleActivator`] activates new code: it compares it
-//! with the active code (`active`), tests it on stored documents (`trial`), builds the `index` of
-//! its unique values, and performs the `switch`. Other nodes then load that code from the database.
-//! A `release` does the same for the code of all types at once. [`Migrator`] migrates the
-//! documents.
+//! with the `active` code, tests it on stored documents (`dry_run`), builds its `unique_index`, and
+//! performs the `switch`. Other nodes then load that code from the database. A `release` does the
+//! same for the code of all types at once. [`Migrator`] migrates the documents.
 
 mod activator;
 pub mod active;
