@@ -18,6 +18,8 @@ const WRITE_BYTES_MAX: usize = 4 << 20;
 const WRITE_VALUES_MAX: usize = 30_000;
 /// How many rows are written concurrently when each needs its own statement.
 const WRITES: usize = 4;
+/// The fewest rows that are written as two halves.
+const SPLIT_ROWS_MIN: usize = 200;
 /// The most rows of a transaction in which each needs its own statement.
 const STATEMENTS_MAX: usize = 50;
 
@@ -49,20 +51,42 @@ impl Database {
         let expected: u64 = rows.iter().map(|row| if row.is_new { 1 } else { per_change }).sum();
         let is_separate = self.has_words() && self.store.dialect() == Dialect::MySql;
         let mut touched = 0;
-        if is_separate && self.totals.is_empty() {
+        if !is_separate {
+            for rows in self.for_statements(rows) {
+                touched += self.write_batch(&rows).await?;
+            }
+        } else if self.totals.is_empty() {
             touched = self.write_separately(rows).await?;
         } else {
-            let (per_transaction, per_statement) =
-                if is_separate { (STATEMENTS_MAX, 1) } else { (usize::MAX, usize::MAX) };
             for batch in self.for_statements(rows) {
-                for rows in batch.chunks(per_transaction) {
-                    let upserts = rows.chunks(per_statement).map(|rows| self.upsert_rows(rows));
+                for rows in batch.chunks(STATEMENTS_MAX) {
+                    let upserts = rows.chunks(1).map(|row| self.upsert_rows(row));
                     touched += self.commit(rows, upserts.collect()).await?;
                 }
             }
         }
         written.has_conflicts = touched != expected;
         Ok(written)
+    }
+
+    /// Writes rows that fit in one statement, and returns the number of affected rows. A server
+    /// runs a statement on one core, so many rows are written as two concurrent halves.
+    async fn write_batch(&self, rows: &[Row<'_>]) -> Result<u64, StoreError> {
+        // Writers take turns in SQLite, and on the lock of the totals.
+        let is_concurrent = self.store.dialect() != Dialect::Sqlite && self.totals.is_empty();
+        // A sync view changes the rows of a bundle together.
+        if rows.len() < SPLIT_ROWS_MIN || !is_concurrent || self.definition.sync {
+            return self.write_atomically(rows).await;
+        }
+        let (first, second) = rows.split_at(rows.len() / 2);
+        // Both finish even if one fails, so that neither lands after the next attempt.
+        let (first, second) =
+            tokio::join!(self.write_atomically(first), self.write_atomically(second));
+        Ok(first? + second?)
+    }
+
+    async fn write_atomically(&self, rows: &[Row<'_>]) -> Result<u64, StoreError> {
+        self.commit(rows, vec![self.upsert_rows(rows)]).await
     }
 
     /// Runs the statements that write these rows, and returns the number of affected rows.
@@ -134,7 +158,7 @@ impl Database {
         for rows in alone.chunks(WRITES) {
             let mut writes = Vec::new();
             for row in rows.chunks(1) {
-                writes.push(self.commit(row, vec![self.upsert_rows(row)]));
+                writes.push(self.write_atomically(row));
             }
             touched += try_join_all(writes).await?.into_iter().sum::<u64>();
         }
