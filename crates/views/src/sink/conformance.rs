@@ -14,8 +14,8 @@ mod groups;
 mod sources;
 
 pub use extremes::{
-    a_document_that_grows_stops_nothing, long_texts_are_compared,
-    pages_of_large_documents_are_shorter, sums_are_exact_or_refused,
+    a_document_that_grows_stops_nothing, a_large_write_reports_a_conflict_of_any_row,
+    long_texts_are_compared, pages_of_large_documents_are_shorter, sums_are_exact_or_refused,
     the_smallest_number_is_not_nothing,
 };
 pub use groups::{
@@ -64,6 +64,7 @@ macro_rules! sink_conformance {
             documents_have_room_for_many_entities_only
             only_the_revision_that_was_read_is_changed
             racing_appliers_come_to_the_same_end
+            a_large_write_reports_a_conflict_of_any_row
             offsets_are_kept
             a_document_that_grows_stops_nothing
             a_forgotten_document_is_as_if_it_never_was

@@ -40,6 +40,26 @@ pub async fn a_document_that_grows_stops_nothing(make: Make) {
     assert_eq!(read(&*sink, "large").await.unwrap().values[1], json_of(1));
 }
 
+/// A sink may split a write of many rows into parts.
+pub async fn a_large_write_reports_a_conflict_of_any_row(make: Make) {
+    let sink = make(Arc::new(Definition { search: Vec::new(), ..(*definition()).clone() })).await;
+    let keys = Vec::from_iter((100..400).map(|key| key.to_string()));
+    let keys = Vec::from_iter(keys.iter().map(String::as_str));
+    let sized = |key: &str, version| set(key, version, &[("size", Value::Integer(version as i64))]);
+    applied(&*sink, &Vec::from_iter(keys.iter().map(|key| sized(key, 1)))).await;
+    for (version, overtaken) in [(2, Some("100")), (4, Some("399")), (6, None)] {
+        let mut rows = sink.read(&keys).await.unwrap().documents;
+        assert_eq!(rows.len(), keys.len());
+        for row in &mut rows {
+            assert!(row.apply(&[&sized(&row.key, version)]));
+        }
+        applied(&*sink, &Vec::from_iter(overtaken.map(|key| sized(key, version + 1)))).await;
+        assert_eq!(sink.write(&rows).await.unwrap().has_conflicts, overtaken.is_some());
+    }
+    let rows = sink.read(&keys).await.unwrap().documents;
+    assert!(rows.iter().all(|row| row.values[5] == Value::Integer(6)));
+}
+
 /// The next page continues after a page that was cut short.
 pub async fn pages_of_large_documents_are_shorter(make: Make) {
     let sink = make(definition()).await;
