@@ -1,6 +1,7 @@
 //! `quokka cert`: creates certificates, and prints the settings that use them.
 
 use crate::tools::terminal::print;
+use anyhow::Context;
 use clap::{Args, Subcommand};
 use quokka_core::NodeId;
 use quokka_platform::tls::issue::{self, Holder, Issued};
@@ -62,7 +63,11 @@ pub(super) fn run(args: &CertArgs) -> anyhow::Result<()> {
     // The printed settings must work from any directory.
     let directory = &std::path::absolute(&args.dir)?;
     let issued = match &args.holder {
-        CertHolder::Ca => issue::authority(directory),
+        CertHolder::Ca => {
+            std::fs::create_dir_all(directory)
+                .with_context(|| format!("cannot create {}", directory.display()))?;
+            issue::authority(directory)
+        }
         CertHolder::Node { name, hosts } => {
             issue::certificate(directory, name, &Holder::Node(hosts.clone()))
         }

@@ -71,6 +71,8 @@ async fn certificates_for_a_first_server_take_three_commands() {
         let again = quokka(directory.path(), arguments);
         assert!(!again.status.success() && text(&again).contains("not overwritten"));
     }
+    let elsewhere = quokka(directory.path(), &["cert", "ca", "--dir", "new/keys"]);
+    assert!(directory.path().join("new/keys/ca.pem").is_file(), "{}", text(&elsewhere));
     let db = TestDb::sqlite().unwrap();
     let server = db
         .setup()

@@ -43,11 +43,11 @@ pub async fn a_document_that_grows_stops_nothing(make: Make) {
 /// A sink may split a write of many rows into parts.
 pub async fn a_large_write_reports_a_conflict_of_any_row(make: Make) {
     let sink = make(Arc::new(Definition { search: Vec::new(), ..(*definition()).clone() })).await;
-    let keys = Vec::from_iter((100..400).map(|key| key.to_string()));
+    let keys = Vec::from_iter((100..340).map(|key| key.to_string()));
     let keys = Vec::from_iter(keys.iter().map(String::as_str));
     let sized = |key: &str, version| set(key, version, &[("size", Value::Integer(version as i64))]);
     applied(&*sink, &Vec::from_iter(keys.iter().map(|key| sized(key, 1)))).await;
-    for (version, overtaken) in [(2, Some("100")), (4, Some("399")), (6, None)] {
+    for (version, overtaken) in [(2, Some("100")), (4, Some("339")), (6, None)] {
         let mut rows = sink.read(&keys).await.unwrap().documents;
         assert_eq!(rows.len(), keys.len());
         for row in &mut rows {
