@@ -299,11 +299,13 @@ async fn fill(server: &Server) {
     assert_eq!(bundle.send(&server.base).await.0, 200);
 }
 
+/// Otherwise, the memory of an update or a rebuild would be charged to the next request.
 async fn wait_for_views(server: &Server) {
     until("the views have caught up", async || {
         let status = get(&client(), &server.base, "/v1/views").await.unwrap().json();
         let views = status["views"].as_array().unwrap();
-        views.len() == 2 && views.iter().all(|view| view["lag_events"] == 0)
+        let is_idle = |view: &Value| view["lag_events"] == 0 && view["status"] == "running";
+        views.len() == 2 && views.iter().all(is_idle)
     })
     .await;
 }
