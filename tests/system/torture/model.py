@@ -99,9 +99,9 @@ def refusal(code, text, **details):
 
 
 def mark(document):
-    """A checksum of a document, or None. It omits `level`, because a read may return a newer
-    schema version than the stored one."""
+    """A checksum of a document, or None. It omits the fields that migrations set, because a read
+    may return a newer schema version than the stored one."""
     if document is None:
         return None
-    fields = {name: value for name, value in document.items() if name != "level"}
+    fields = {name: value for name, value in document.items() if name not in ("level", "edit")}
     return zlib.crc32(json.dumps(fields, sort_keys=True, separators=(",", ":")).encode())

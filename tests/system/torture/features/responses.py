@@ -207,7 +207,9 @@ def lost_event(history):
 
 @plants("responses")
 def changed_replay(history):
-    replay = next(attempt for attempt in history.commands if attempt.get("is_replay"))
+    responded = [attempt for attempt in history.commands if attempt.kind == "yes"]
+    counts = collections.Counter((attempt.entity, attempt.id) for attempt in responded)
+    replay = next(it for it in responded if it.get("is_replay") and counts[it.entity, it.id] > 1)
     replay.response_text = replay.response_text.replace('"token":"', '"token":"x')
 
 
