@@ -61,3 +61,16 @@ async fn replay_does_not_blame_the_code_for_reads_of_uncertain_order() {
     project.replace(FILE, "found && (found.n ?? 0)", "found && found.n + 5");
     has(&replay(1), &["doc/b version 1", "or are erased): 1"]);
 }
+
+#[tokio::test]
+async fn replay_does_not_blame_the_code_for_a_value_that_was_taken() {
+    let (db, project) = (TestDb::sqlite().unwrap(), Project::with(&[(FILE, DOC)]));
+    let server = db.setup().entities(&project.path().join("entities")).start();
+    let (docs, name) = (Docs::at(&server.base), json!([["set", "name", "x"]]));
+    assert_eq!(docs.run("holder", name.clone()).await, json!([]));
+    let (accepted, taken) = (json!(["run", "b", []]), json!(["try", ["run", "b", name]]));
+    assert_eq!(docs.run("a", json!([accepted, taken])).await, json!([[], "not-unique"]));
+    assert_eq!(docs.run("a", json!([taken, accepted])).await, json!(["not-unique", []]));
+    let report = project.run(&["replay", "--storage", &db.url()], 0);
+    has(&report, &["0 would differ", "or are erased): 2"]);
+}

@@ -10,7 +10,7 @@ use crate::tools::develop::show::differences;
 use crate::tools::develop::transaction::{self, Start};
 use anyhow::Context;
 use quokka_core::origin::Via;
-use quokka_core::transaction::{Finished, Root};
+use quokka_core::transaction::{Finished, Root, Write};
 use quokka_core::{CommandId, EntityKey, Event, EventOutcome, EventPosition, StoredEvent, Version};
 use quokka_storage::log::{BundleMember, Sequence, VersionLookup, When};
 use quokka_storage::store::Content;
@@ -133,8 +133,11 @@ impl Replay<'_> {
         for write in &finished.writes {
             let count = write.outcome.unique().map_or(0, |change| change.wanted().count());
             let key = &finished.used[write.entity];
-            let was_written =
-                callees.iter().any(|it| it.entity == *key && it.command == write.command);
+            // If only some calls of a command on an entity have events, it is unknown which.
+            let events =
+                callees.iter().filter(|it| it.entity == *key && it.command == write.command);
+            let is_alike = |it: &&Write| it.entity == write.entity && it.command == write.command;
+            let was_written = events.count() >= finished.writes.iter().filter(is_alike).count();
             if count > 0
                 && (was_written || self.recorded(key, write.command_id.clone()).await?.is_some())
             {
