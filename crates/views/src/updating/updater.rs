@@ -97,7 +97,8 @@ pub(crate) struct Updater {
     applied: HashMap<(EntityKey, Version), Instant>,
     /// The partition at which the next step starts, so that a busy one cannot starve the others.
     turn: usize,
-    /// The events after the offsets, if they were read during the previous write.
+    /// The events after the offsets, if they were read during the previous write. Only a step that
+    /// succeeds leaves them, so they are never older than the fence.
     ahead: Option<Batch>,
     /// Taken before anything was compared with the log.
     read_start: log::ReadStart,
@@ -252,6 +253,7 @@ impl Updater {
     }
 
     async fn apply_next(&mut self) -> Result<usize, Stopped> {
+        let ahead = self.ahead.take();
         if self.saved_at.elapsed() >= SAVE_EVERY {
             self.save().await?;
         }
@@ -263,7 +265,7 @@ impl Updater {
         if self.is_seeding() {
             return self.seed_next().await;
         }
-        let Batch { entries, read_start: before, started, .. } = self.read().await?;
+        let Batch { entries, read_start: before, started, .. } = self.read(ahead).await?;
         let is_deletion = |entry: &Arc<Entry>| self.parts.module.is_undone_by(entry.event());
         if is_indexing && (entries.is_empty() || entries.iter().any(is_deletion)) {
             return Ok(1);
@@ -288,7 +290,6 @@ impl Updater {
                 );
                 self.unsaved.insert(partition.clone());
             }
-            self.ahead = ahead;
             if started.elapsed() >= FAILOVER_MIN || self.parts.tail.log().read_start() != before {
                 self.check_log(&entries).await?;
             }
@@ -299,6 +300,7 @@ impl Updater {
             {
                 self.save().await?;
             }
+            self.ahead = ahead;
         }
         Ok(entries.len())
     }

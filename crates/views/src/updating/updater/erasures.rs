@@ -23,7 +23,6 @@ impl Updater {
         // An erasure may have begun and ended since the last load, and this node may not know yet.
         tail.log().refresh_catalog().await?;
         tail.recent().forget();
-        self.ahead = None;
         let own = |partition| self.offsets.get(partition).map_or(0, |offset| offset.event_id);
         let stored = sink.offsets().await?;
         if stored.iter().any(|(partition, stored)| stored.event_id > own(partition)) {

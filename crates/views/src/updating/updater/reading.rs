@@ -27,8 +27,8 @@ pub(super) struct Batch {
 impl Updater {
     /// Reads the next events. For a sync view, the events of a bundle are read together, provided
     /// that they are at the end of the log.
-    pub(super) async fn read(&mut self) -> Result<Batch, Stopped> {
-        let batch = self.read_next().await?;
+    pub(super) async fn read(&mut self, ahead: Option<Batch>) -> Result<Batch, Stopped> {
+        let batch = self.read_next(ahead).await?;
         if !self.parts.module.definition.sync
             || batch.entries.len() >= EVENTS_MAX
             || !has_part_of_bundle(&batch.entries)
@@ -37,11 +37,10 @@ impl Updater {
         }
         // The rest may have been committed after this node last polled its partition.
         self.parts.tail.refresh().await?;
-        self.read_next().await
+        self.read_next(None).await
     }
 
-    async fn read_next(&mut self) -> Result<Batch, Stopped> {
-        let ahead = self.ahead.take();
+    async fn read_next(&mut self, ahead: Option<Batch>) -> Result<Batch, Stopped> {
         check_length(&self.parts.tail, &self.offsets)?;
         let batch = match ahead {
             Some(ahead) => ahead,
