@@ -252,7 +252,12 @@ impl End {
 
 /// Encodes a message with a length prefix.
 pub(crate) fn frame(message: &Message<'_>) -> Result<Vec<u8>, postcard::Error> {
-    let mut bytes = postcard::to_extend(message, vec![0; 4])?;
+    let mut bytes = vec![0; 4];
+    if let Message::Load(_) = message {
+        // A growing buffer would copy the sources once more.
+        bytes.reserve_exact(postcard::experimental::serialized_size(message)?);
+    }
+    let mut bytes = postcard::to_extend(message, bytes)?;
     let length =
         u32::try_from(bytes.len() - 4).map_err(|_| postcard::Error::SerializeBufferFull)?;
     bytes[..4].copy_from_slice(&length.to_le_bytes());
