@@ -1,5 +1,5 @@
-//! Real database servers. All tests of a run share one server of each kind, which is started on
-//! first use with its own data directory.
+//! Real database servers. The tests of a run share one server of each kind, and those that need
+//! exclusive use take turns on another. Each is started on first use with its own data directory.
 //!
 //! A server ignores SIGXFSZ, so a file size limit causes write errors instead of killing it. Tests
 //! use this to simulate a full disk.

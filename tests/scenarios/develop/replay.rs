@@ -2,11 +2,11 @@
 
 use super::project::{Project, has};
 use crate::support::quokka::{client, post, send};
-use crate::support::test_db::{TestDb, on_sqlite};
+use crate::support::test_db::{TestDb, on_each_engine};
 
 const FILE: &str = "entities/thing.js";
 
-on_sqlite!(only_code_changes_cause_differences, differences);
+on_each_engine!(only_code_changes_cause_differences, differences);
 async fn differences(position: TestDb) {
     let project = Project::with(&[(FILE, include_str!("thing.js"))]);
     let server = position.setup().entities(&project.path().join("entities")).start();

@@ -30,9 +30,13 @@ async fn a_new_transaction_and_a_removed_index_are_found_for_releases_and_files(
     let query = |indexes| {
         shop(1, &format!("export const query = {{ columns: {{ price: 'integer' }}, {indexes} }};"))
     };
-    let (indexed, plain) = (query("indexes: [['price']]"), query(""));
+    let (indexed, plain) = (query("indexes: [['price']], totals: [{ sum: ['price'] }]"), query(""));
     let transaction = plain.replace("creates:", "uses: ['shop'], creates:");
-    let findings = ["shop.price: is now a transaction", "shop: the index on price is removed"];
+    let findings = [
+        "shop.price: is now a transaction",
+        "shop: the index on price is removed",
+        "shop: the stored sum of price by [] is removed",
+    ];
     code.write("entities/shop.js", &indexed);
     let server = code.on(&db).set("handlers.deploy", "true").start();
     let node = Api::at(&server.base);
@@ -44,7 +48,7 @@ async fn a_new_transaction_and_a_removed_index_are_found_for_releases_and_files(
     let dry_run = ["deploy", "--dry-run", "--entities", &entities];
     node.cli(&dry_run, false, &[findings[0], "pass --allow callers"]);
     code.write("entities/shop.js", &plain);
-    node.cli(&dry_run, true, &[findings[1]]);
+    node.cli(&dry_run, true, &findings[1..]);
     code.write("entities/shop.js", &transaction);
     let reloaded = node.reload().await;
     findings.iter().for_each(|finding| has(&reloaded, 200, finding));

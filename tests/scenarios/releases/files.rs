@@ -1,10 +1,9 @@
 //! Nodes that serve their own files.
 
 use super::*;
-use crate::support::test_db::on_sqlite;
 use rustix::process::Signal;
 
-on_sqlite!(different_code_is_visible_and_old_files_do_not_revert_a_view, old_files);
+on_each_engine!(different_code_is_visible_and_old_files_do_not_revert_a_view, old_files);
 async fn old_files(db: TestDb) {
     let codes = [version(1), version(1)];
     let (mut cluster, nodes) = elected(codes.iter().map(|code| code.on(&db))).await;

@@ -9,6 +9,7 @@ mod sinks;
 mod totals;
 mod watch;
 mod watch_limits;
+mod writes;
 
 use crate::support::front::Front;
 use crate::support::server::{Database, Engine};
