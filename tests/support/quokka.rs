@@ -324,6 +324,11 @@ pub fn client() -> reqwest::Client {
     builder.danger_accept_invalid_certs(true).build().unwrap()
 }
 
+/// A client for requests that keep an unoptimized server busy for ten seconds or more.
+pub fn patient_client() -> reqwest::Client {
+    client_builder().timeout(Duration::from_secs(180)).build().unwrap()
+}
+
 /// An HTTP response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Reply {

@@ -1,7 +1,7 @@
 //! How events are batched into statements, with a `max_allowed_packet` of 4 MiB and with the
 //! engine's defaults.
 
-use crate::support::quokka::{Reply, Server, client, get, post, send};
+use crate::support::quokka::{Reply, Server, client, get, patient_client, post, send};
 use crate::support::server::{Engine, Settings};
 use crate::support::test_db::{TestDb, on_each_engine};
 use serde_json::{Value, json};
@@ -65,7 +65,7 @@ async fn events_too_large_to_share_a_statement_are_written_one_by_one(db: TestDb
     // About 25 MB go through one entity, which takes a while on a slow machine.
     let server = db.setup().entities(directory.path()).set("commands.timeout", "60s").start();
     let text = r#"'\""#.repeat(180_000);
-    let (client, base) = (client(), server.base.as_str());
+    let (client, base) = (patient_client(), server.base.as_str());
     let put = |number: usize| {
         let request = json!({ "text": format!("{number}{text}") }).to_string();
         let client = &client;

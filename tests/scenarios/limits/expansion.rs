@@ -1,7 +1,7 @@
 //! Small requests that expand into huge values. The server runs under a memory cap. It rejects them
 //! or processes them in parts, and its memory grows only a little.
 
-use crate::support::quokka::{Reply, Server, client, get, post, send};
+use crate::support::quokka::{Reply, Server, client, get, patient_client, post, send};
 use serde_json::{Map, Value, json};
 use std::process::Command;
 
@@ -164,7 +164,7 @@ async fn bounded_retries_of_commands_with_large_responses() {
         (0..count).map(with_id).collect()
     };
     let stream = async |lines: String| {
-        let request = client().post(format!("{}/v1/commands", node.server.base));
+        let request = patient_client().post(format!("{}/v1/commands", node.server.base));
         send(request.header("content-type", "application/x-ndjson").body(lines)).await.unwrap()
     };
     for id in 0..200 {
