@@ -30,6 +30,12 @@ stage_lint() {
     fail "etcd-client needs protoc, so only the feature etcd may depend on it"
   python3 -m pip --version >/dev/null 2>&1 || tests/tools/packages pip3:python3-pip
   tests/checks/lint-python
+  if has go && printf '%s\n' go1.25 "$(go env GOVERSION)" | sort -CV; then
+    [ -z "$(gofmt -l benches/tpcc)" ] || fail "benches/tpcc needs gofmt"
+    go vet -C benches/tpcc/driver
+  else
+    echo "skipped: go vet of benches/tpcc (needs Go 1.25)"
+  fi
   if has cargo-deny; then
     cargo deny check bans licenses sources
   else

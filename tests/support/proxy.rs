@@ -27,6 +27,8 @@ pub enum Fault {
     CutReply(&'static str),
     /// The statement reaches the server after [`DELAY`], which simulates a slow commit.
     Delay(&'static str),
+    /// The first text is replaced with the second, which has the same length.
+    Rewrite(&'static str, &'static str),
 }
 
 /// The minimum duration of a delayed statement.
@@ -166,6 +168,11 @@ async fn requests(
             Fault::Delay(text) if has(text) => {
                 shared.delays.fetch_add(1, Ordering::SeqCst);
                 tokio::time::sleep(DELAY).await;
+            }
+            Fault::Rewrite(text, other) => {
+                if let Some(at) = memchr::memmem::find(&packet, text.as_bytes()) {
+                    packet[at..at + text.len()].copy_from_slice(other.as_bytes());
+                }
             }
             Fault::PassThrough
             | Fault::CutBeforeRequest(_)

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use quokka_core::execute::Execute;
-use quokka_core::transaction::{Entry, Progress, Uses};
+use quokka_core::transaction::Uses;
 use quokka_core::{
     CommandName, Creates, EntityId, EntityType, HandlerVersion, Json, Outcome, State, Work,
 };
@@ -161,12 +161,6 @@ pub trait Handlers: Any + Send + Sync {
     /// JavaScript handlers are stopped at their resource limits. The call as a whole fails only if
     /// no handler could run, for example because no process can be started. It then has no effect.
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable>;
-
-    /// Runs one command of a transaction, until it finishes or needs a result that is not in its
-    /// journal.
-    async fn step(&self, work: Work, _journal: &[Entry]) -> Result<Progress, HandlersUnavailable> {
-        Ok(Progress::Finished(self.run(work).await?.outcomes.pop().unwrap_or(Outcome::NoRoom)))
-    }
 }
 
 /// The contents of source files, by path.
@@ -198,6 +192,17 @@ impl Ran {
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("cannot run handlers: {0}")]
 pub struct HandlersUnavailable(pub String);
+
+impl HandlersUnavailable {
+    /// The source of a transaction's entities has aborted it.
+    pub(crate) fn not_fetched() -> HandlersUnavailable {
+        HandlersUnavailable("an entity of the transaction could not be loaded".into())
+    }
+}
+
+/// Why a command with `uses` fails at its first call if no driver runs it.
+pub(crate) const NEEDS_TRANSACTION: &str =
+    "the command uses other entities, so it must run as a transaction";
 
 /// The handlers of all entity types. A reload replaces the whole set.
 pub type HandlerSet = BTreeMap<EntityType, Arc<dyn Handlers>>;

@@ -3,6 +3,7 @@
 use crate::{HandlerSet, Handlers};
 use quokka_core::transaction::{Interface, Signature, Uses};
 use quokka_core::{CommandName, EntityType, Json};
+use std::collections::BTreeMap;
 
 /// A command whose `uses` is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -28,6 +29,25 @@ pub fn reach(handlers: &HandlerSet, entity_type: &EntityType, command: &CommandN
         callers.extend(new.map(|(entity_type, command)| (entity_type, command)));
     }
     all
+}
+
+/// The family of each type, named after its first member. A family is a set of types that
+/// transactions write together.
+pub fn families(handlers: &HandlerSet) -> BTreeMap<EntityType, EntityType> {
+    let mut families: BTreeMap<_, _> = handlers.keys().map(|it| (it.clone(), it.clone())).collect();
+    let writes = |(name, command): &&(EntityType, CommandName)| {
+        handlers.get(name).is_some_and(|code| !code.description().reads.contains(command))
+    };
+    for (caller, code) in handlers {
+        let uses = code.commands().keys().filter_map(|command| code.uses(command));
+        for (callee, _) in uses.flat_map(|uses| &uses.commands).filter(writes) {
+            let mut names = [families[caller].clone(), families[callee].clone()];
+            names.sort();
+            let merged = families.values_mut().filter(|family| **family == names[1]);
+            merged.for_each(|family| *family = names[0].clone());
+        }
+    }
+    families
 }
 
 /// Finds unknown targets, cycles, and read-only commands that use commands that write.

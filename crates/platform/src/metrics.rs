@@ -295,6 +295,20 @@ pub enum Conflict {
     Unknown,
 }
 
+/// Why the result of a transaction's run was discarded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Discarded {
+    /// It needed an entity or a unique value that was not loaded, or was stale.
+    Cold,
+    /// It saw the changes of a discarded run.
+    Dependent,
+    /// Its group could not commit.
+    Conflict,
+    /// It was too slow for its group.
+    Slow,
+}
+
 /// The metrics of batches. Create them once; all partitions share them.
 #[derive(Debug, Clone)]
 pub struct BatchMetrics {
@@ -302,8 +316,10 @@ pub struct BatchMetrics {
     pub rows: Histogram,
     /// Seconds until they were durable.
     pub commit_seconds: Histogram,
-    /// Runs of transactions that were repeated because they used something that was not loaded.
-    pub transaction_reruns: Counter,
+    /// Runs of transactions, including discarded ones.
+    pub transaction_runs: Counter,
+    transaction_reruns: Counter,
+    discarded: [Counter; 4],
     conflicts: [Counter; 4],
 }
 
@@ -313,9 +329,20 @@ impl BatchMetrics {
         BatchMetrics {
             rows: histogram!(BATCH_ROWS),
             commit_seconds: histogram!(COMMIT_SECONDS),
+            transaction_runs: counter!(TRANSACTION_RUNS_TOTAL),
             transaction_reruns: counter!(TRANSACTION_RERUNS_TOTAL),
+            discarded: ["cold", "dependent", "conflict", "slow"]
+                .map(|reason| counter!(TRANSACTION_DISCARDED_TOTAL, "reason" => reason)),
             conflicts: ["position", "key", "interrupted", "unknown"]
                 .map(|reason| counter!(CONFLICTS_TOTAL, "reason" => reason)),
+        }
+    }
+
+    /// Counts a discarded run of a transaction.
+    pub fn discard(&self, reason: Discarded) {
+        self.discarded[reason as usize].increment(1);
+        if matches!(reason, Discarded::Cold | Discarded::Dependent) {
+            self.transaction_reruns.increment(1);
         }
     }
 

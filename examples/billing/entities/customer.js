@@ -94,7 +94,7 @@ export const commands = {
     handle(state, request, context) {
       const { zone } = state;
       for (let issued = 0; state.month < monthOf(context.now, zone); issued++) {
-        // A transaction can make only 64 calls, so a long backlog continues in another one.
+        // A transaction should be short, so a long backlog continues in another one.
         if (issued === 12) return context.schedule("catch_up", { in: 0, run: "close" });
         const { month } = state;
         const days = Object.entries(state.usage).filter(([day]) => day.slice(0, 7) <= month);

@@ -251,6 +251,7 @@ fn refusals() -> Vec<Case> {
         refused("NodeChanges", "/v1/cluster/changes", 403),
         refused("NodeArchive", "/v1/cluster/archive", 403),
         refused("NodeCode", "/v1/cluster/code", 403),
+        refused("NodeGather", "/v1/cluster/gather", 403),
         refused("Link", "/v1/cluster/link", 403),
         refused("MoveClock", "/v1/admin/clock", 404),
         case("ReadClock", "GET /v1/admin/clock", 404),

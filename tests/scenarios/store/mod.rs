@@ -1,6 +1,7 @@
 //! Stores on real engines: the conformance suite, and engine-specific tests.
 
 mod faults;
+mod guards;
 mod literals;
 pub mod old_schemas;
 mod privileges;

@@ -2,17 +2,28 @@
 // response lists the results of those steps that have one.
 const DEPTH = 10;
 
+function deepest(depth = 0) {
+  try {
+    return deepest(depth + 1);
+  } catch {
+    return depth;
+  }
+}
+
 function perform(depth, state, steps, context, results = []) {
   const actions = {
     add: (amount) => (state.n = (state.n ?? 0) + amount),
     set: (name, value) => void (state[name] = value),
     fill: (bytes) => void (state.text = "x".repeat(bytes)),
+    log: (text) => console.log(text, context.entityId, state.n),
+    // A resident state cannot record this, so the handler starts again.
+    define: () => void Object.defineProperty(state, "n", { value: state.n ?? 0, writable: true, enumerable: true, configurable: true }),
     delete: () => context.delete(),
     reject(code) {
       throw reject(code, "rejected", { n: state.n ?? 0 });
     },
-    throw() {
-      throw new Error("broken");
+    throw(n = state.n) {
+      if (n === state.n) throw new Error("broken");
     },
     run: (id, steps, kind = "any") => context.run("doc", id, `${kind}${depth + 1}`, steps),
     // The target depends on the state.
@@ -48,6 +59,12 @@ function perform(depth, state, steps, context, results = []) {
     hang: () => "x".repeat(4e6).indexOf("x".repeat(2e6) + "y"),
     work(rounds) {
       for (let index = 0; index < rounds; index++);
+    },
+    // Runs a step while the handler holds much of its memory and most of its stack.
+    strain(step) {
+      const [memory, most] = [new Uint8Array(48 << 20).fill(1), deepest()];
+      const descend = (left) => (left ? descend(left - 1) : actions[step[0]](...step.slice(1)));
+      return [most, memory[0], ...(descend(Math.floor(most * 0.8)) ?? [])].flat(9);
     },
     spin() {
       for (;;);

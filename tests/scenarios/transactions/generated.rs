@@ -2,18 +2,20 @@
 
 use super::*;
 use crate::handlers::small_and_large;
+use async_trait::async_trait;
 use futures_util::future::join_all;
 use quokka_core::patch::Draft;
-use quokka_core::transaction::{Finished, Limits, Root, Setup as States};
+use quokka_core::transaction::{Fetched, Finished, Limits, Root, Setup as States, Wanted};
 use quokka_core::{
     Change, CommandId, CommandName, EntityId, EntityKey, EntityType, Invocation, Json,
     LoadedEntity, Outcome,
 };
 use quokka_handler::js::{Options, load};
-use quokka_handler::transactions::{self, Sequence};
+use quokka_handler::transactions::{self, Sequence, Source};
 use quokka_handler::uses_graph;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use std::sync::Arc;
 use std::time::Duration;
 
 const DOCS: usize = 6;
@@ -21,7 +23,7 @@ const DOCS: usize = 6;
 fn program(rng: &mut StdRng, depth: usize) -> Value {
     let step = |rng: &mut StdRng| {
         let id = format!("d{}", rng.random_range(0..DOCS));
-        match rng.random_range(0..16) {
+        match rng.random_range(0..18) {
             0..4 if depth < 2 => json!(["try", ["run", id, program(rng, depth + 1)]]),
             4 if depth < 2 => json!(["run", id, program(rng, depth + 1), "old"]),
             5 | 6 if depth < 2 => json!(["try", ["next", DOCS, program(rng, depth + 1)]]),
@@ -30,6 +32,8 @@ fn program(rng: &mut StdRng, depth: usize) -> Value {
             9..12 => json!(["set", "name", rng.random_range(0..DOCS)]),
             12 => json!(["fill", rng.random_range(0..2) * 9000]),
             13 if depth > 0 => json!(["delete"]),
+            14 => json!(["log", rng.random_range(0..9)]),
+            15 => json!(["define"]),
             _ => json!(["add", rng.random_range(1..5)]),
         }
     };
@@ -60,40 +64,61 @@ fn expand(results: &mut [Finished]) {
     }
 }
 
-#[tokio::test]
-async fn a_process_and_the_server_drive_transactions_alike() {
-    let (code, doc) = (code(), EntityType::trusted("doc"));
+/// Has no entities.
+struct Empty;
+
+#[async_trait]
+impl Source for Empty {
+    async fn fetch(&self, wanted: Wanted) -> Option<Fetched> {
+        Some(Fetched::Entity(LoadedEntity::new(wanted.key.entity_id)))
+    }
+}
+
+fn sequence(handlers: &quokka_handler::HandlerSet, seed: u64) -> Sequence {
+    let (doc, mut rng) = (EntityType::trusted("doc"), StdRng::seed_from_u64(seed));
     let id = |number: usize| EntityId::trusted(&format!("d{number}"));
+    let root = |number: usize| Root {
+        entity: EntityKey { entity_type: doc.clone(), entity_id: id(number % 3) },
+        invocation: Invocation::new(
+            CommandId::trusted(&number.to_string()),
+            CommandName::trusted("any0"),
+            Json::trusted(program(&mut rng, 0).to_string()),
+        ),
+        keeps_writes: false,
+    };
+    let setup = States {
+        interfaces: [(doc.clone(), uses_graph::interface(&*handlers[&doc]))].into(),
+        entities: (0..3).map(|at| (doc.clone(), LoadedEntity::new(id(at)))).collect(),
+        holders: Default::default(),
+        limits: Limits { row_bytes_max: 1 << 20, transaction_bytes_max: 8 << 20 },
+    };
+    Sequence { setup, roots: (0..12).map(root).collect(), bytes_max: 8 << 20, slow: None }
+}
+
+#[tokio::test]
+async fn results_depend_neither_on_the_place_of_the_driver_nor_on_resident_states() {
+    let (code, mut all, mut compared) = (code(), Vec::new(), 0);
     for options in small_and_large() {
         let options = Options { time_limit: Duration::from_secs(10), ..options };
-        let handlers = load(code.path(), &options).await.unwrap();
-        for seed in 0..12 {
-            let mut rng = StdRng::seed_from_u64(seed);
-            let root = |number: usize| Root {
-                entity: EntityKey { entity_type: doc.clone(), entity_id: id(number % DOCS) },
-                invocation: Invocation::new(
-                    CommandId::trusted(&number.to_string()),
-                    CommandName::trusted("any0"),
-                    Json::trusted(program(&mut rng, 0).to_string()),
-                ),
-            };
-            let setup = States {
-                interfaces: [(doc.clone(), uses_graph::interface(&*handlers[&doc]))].into(),
-                entities: (0..DOCS).map(|at| (doc.clone(), LoadedEntity::new(id(at)))).collect(),
-                holders: Default::default(),
-                limits: Limits { row_bytes_max: 1 << 20, transaction_bytes_max: 8 << 20 },
-            };
-            let sequence =
-                Sequence { setup, roots: (0..12).map(root).collect(), bytes_max: 8 << 20 };
-            let limit = Duration::from_secs(600);
-            let mut both = [
-                transactions::run(&handlers, sequence.clone(), limit).await.unwrap().finished,
-                transactions::stepwise(&handlers, sequence, limit).await.unwrap().finished,
-            ];
-            both.iter_mut().for_each(|results| expand(results));
-            // Each stops at the end of its time slice.
-            let count = both[0].len().min(both[1].len());
-            assert!(count > 0 && both[0][..count] == both[1][..count], "seed {seed}: {both:?}");
+        all.push(load(code.path(), &options).await.unwrap());
+    }
+    // A sequence stops at the end of its time slice, so a busy machine needs more of them.
+    for seed in 0.. {
+        let ran = [
+            transactions::run(&all[0], sequence(&all[0], seed), Arc::new(Empty)).await,
+            transactions::run(&all[1], sequence(&all[1], seed), Arc::new(Empty)).await,
+            transactions::run_in_server(&all[0], sequence(&all[0], seed), Arc::new(Empty)).await,
+        ];
+        let mut results =
+            ran.map(|ran| Vec::from_iter(ran.unwrap().finished.into_iter().map(|it| it.0)));
+        results.iter_mut().for_each(|results| expand(results));
+        let count = results.iter().map(Vec::len).min().unwrap();
+        for other in &results[1..] {
+            assert_eq!(other[..count], results[0][..count], "seed {seed}");
+        }
+        compared += count;
+        if compared >= 300 {
+            break;
         }
     }
 }

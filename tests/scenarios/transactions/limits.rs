@@ -13,9 +13,6 @@ async fn a_failed_transaction_records_nothing_and_logs_the_cause() {
     let (db, code) = (TestDb::sqlite().unwrap(), code());
     let server = setup(&db, &code).start();
     let docs = Docs::at(&server.base);
-    let large = json!(["run", "b", [["set", "n", 1], ["delete"], ["fill", 1]]]);
-    let large =
-        json!(["run", "c", [["run", "d", [["fill", 900_000]]], ["run", "d", [["delete"]]], large]]);
     for (step, cause) in [
         (json!(["run", "b", [["throw"]]]), "broken"),
         (json!(["run", "b", [["set", "n", "text"]]]), "doc.any1: the new state is invalid"),
@@ -23,17 +20,75 @@ async fn a_failed_transaction_records_nothing_and_logs_the_cause() {
         (json!(["read", 7]), "the entity id must be a string"),
         (json!(["undeclared"]), "which is not in `uses`"),
         (json!(["later", ["run", "b", [["reject", "no"]]]]), "must not use promises"),
-        (json!(["repeat", 64, ["read", "b"]]), "at most 64 calls and reads"),
-        (nested(9)[0].take(), "at most 8 levels"),
-        (json!(["repeat", 12, large]), "states of the transaction exceed"),
+        (json!(["retry", ["run", "b", [["throw"]]]]), "broken"),
     ] {
         let steps = json!([["run", "first", [["add", 1]]], ["try", step]]);
         assert_eq!(docs.run("a", steps).await, "500 handler-failed", "{cause}");
         server.has_logged(cause).await;
     }
     assert_eq!(docs.get("feed?rejected=true").await.json()["events"], json!([]));
-    assert_eq!(docs.run("a", json!([["repeat", 64, ["read", "b"]]])).await, json!([]));
-    assert!(docs.run("a", nested(8)).await.is_array());
+}
+
+/// Whether large states are resident, cached or neither makes no difference.
+#[tokio::test]
+async fn an_exceeded_limit_is_named_whatever_is_cached() {
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let setup = setup(&db, &code).set("commands.timeout", "5m").set("handlers.time_limit", "20s");
+    let fills = |count| {
+        Value::from_iter(
+            (0..count).map(|at| json!(["run", format!("f{at}"), [["fill", 1_000_000]]])),
+        )
+    };
+    let repeat = |count, step| json!([["repeat", count, step]]);
+    let add = json!(["run", "large", [["add", 1]]]);
+    for cache in ["128 MiB", "1 KiB"] {
+        let server = setup.clone().set("commands.cache_max", cache).start();
+        let docs = Docs(client_builder().build().unwrap(), server.base.clone());
+        assert_eq!(docs.send("large/plain", "", &json!([["fill", 320_000]])).await.status, 200);
+        for (within, beyond, limit) in [
+            (repeat(1000, json!(["read", "b"])), repeat(1001, json!(["read", "b"])), "1000 calls"),
+            (nested(8), nested(9), "8 levels"),
+            (fills(2), fills(9), "8388608 bytes of requests, results and new states"),
+            (repeat(40, add.clone()), repeat(27, json!(["read", "large"])), "8388608 bytes of"),
+            // This turns recording off for the next runs of that command.
+            (json!([["run", "large", [["define"]]], ["repeat", 40, add]]), nested(9), "8 levels"),
+        ] {
+            assert!(docs.run("a", within.clone()).await.is_array(), "{within}");
+            let reply = docs.send("a/any0", "", &beyond).await;
+            let detail = format!("the transaction exceeded a limit: {limit}");
+            assert!(reply.status == 500 && reply.body.contains(&detail), "{}", reply.body);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_thousand_callees_commit_together() {
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server =
+        setup(&db, &code).set("commands.timeout", "5m").set("handlers.time_limit", "20s").start();
+    let docs = Docs(client_builder().build().unwrap(), server.base.clone());
+    let steps =
+        Value::from_iter((0..1000).map(|at| json!(["run", format!("c{at}"), [["add", 1]]])));
+    for round in 1..=2 {
+        assert_eq!(docs.run("a", steps.clone()).await, json!(vec![[round]; 1000]));
+    }
+}
+
+#[tokio::test]
+async fn each_nested_command_has_its_own_stack_and_memory() {
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server =
+        setup(&db, &code).set("commands.timeout", "5m").set("handlers.time_limit", "20s").start();
+    let docs = Docs(client_builder().build().unwrap(), server.base.clone());
+    let innermost = json!([["strain", ["repeat", 0, []]]]);
+    let steps = (0..8)
+        .fold(innermost, |steps, level| json!([["strain", ["run", format!("l{level}"), steps]]]));
+    let result = docs.run("a", steps).await;
+    let levels: Vec<[u64; 2]> = match result[0].as_array() {
+        Some(all) => all.chunks(2).map(|it| [0, 1].map(|at| it[at].as_u64().unwrap())).collect(),
+        None => panic!("{result}: {}", server.log()),
+    };
+    assert_eq!(levels, [levels[0]; 9]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,7 +164,7 @@ async fn entities_that_a_transaction_does_not_use_do_not_count() {
         assert_eq!(docs.run("a", reads.clone()).await, json!([0, 0, 0]));
     }
     fill(&["x", "y", "z"], 3_600_000).await;
-    // A first run assumes that `small` does not exist.
+    // Their size counts only if they are used.
     assert_eq!(docs.run("a", json!([["unless", "small", reads]])).await, json!([]));
     assert_eq!(docs.run("a", reads).await, "500 handler-failed");
 }

@@ -1,6 +1,8 @@
 //! Transactions: commands that run and read other entities.
 
+mod cached;
 mod features;
+mod gathering;
 mod generated;
 mod in_rust;
 mod limits;

@@ -53,7 +53,7 @@ async fn calls(db: TestDb) {
 }
 
 #[tokio::test]
-async fn a_handler_cannot_catch_its_suspension() {
+async fn a_call_in_a_try_block_runs_once() {
     let (db, code) = (TestDb::sqlite().unwrap(), code());
     let server = setup(&db, &code).start();
     let docs = Docs::at(&server.base);

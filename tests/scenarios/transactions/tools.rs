@@ -15,9 +15,16 @@ fn tests_run_transactions_with_their_timers_and_unique_values() {
       advance('1m');
       b.is({ name: 'x' });
       c.is({ n: 2 });
+    });
+    test('limits', () => {
+      const [a, large] = ['a', 'large'].map((id) => entity('doc', id));
+      large.any0([['fill', 320000]]);
+      a.any0([['repeat', 40, ['run', 'large', [['add', 1]]]]]);
+      large.is({ n: 40, text: 'x'.repeat(320000) });
+      a.any0([['repeat', 1001, ['read', 'b']]]);
     });";
     let project = Project::with(&[(FILE, DOC), ("entities/tests/doc.js", test)]);
-    has(&project.run(&["test"], 0), &["1 test passed"]);
+    has(&project.run(&["test"], 1), &["exceeded a limit: 1000 calls and reads"]);
 }
 
 #[tokio::test]
@@ -33,6 +40,18 @@ async fn replay_reports_changed_calls() {
     has(&replay(1), &["the request to doc/d1 any1 had", "1 command of 3 would differ"]);
     project.write(FILE, &DOC.replace("index < count", "index < 0"));
     has(&replay(1), &["it no longer runs doc/b any1", "1 command of 3 would differ"]);
+}
+
+#[tokio::test]
+async fn replay_finds_no_difference_in_large_states() {
+    let (db, project) = (TestDb::sqlite().unwrap(), Project::with(&[(FILE, DOC)]));
+    let server = db.setup().entities(&project.path().join("entities")).start();
+    let (docs, fill) = (Docs::at(&server.base), json!(["fill", 100_000]));
+    let twice = json!([["add", 1], ["repeat", 2, ["run", "b", [["add", 1]]]]]);
+    for steps in [json!([fill, ["run", "b", [fill]]]), twice.clone(), twice] {
+        assert!(docs.run("a", steps).await.is_array());
+    }
+    has(&project.run(&["replay", "--storage", &db.url()], 0), &["8 commands, 0 would differ"]);
 }
 
 #[tokio::test]
@@ -73,4 +92,18 @@ async fn replay_does_not_blame_the_code_for_a_value_that_was_taken() {
     assert_eq!(docs.run("a", json!([taken, accepted])).await, json!(["not-unique", []]));
     let report = project.run(&["replay", "--storage", &db.url()], 0);
     has(&report, &["0 would differ", "or are erased): 2"]);
+}
+
+/// Version 0.18.0 wrote this log. It restarted a handler at each call.
+#[test]
+fn replay_finds_no_difference_in_a_released_log() {
+    let project = Project::with(&[("entities/shop.js", include_str!("released/shop.js"))]);
+    let file = project.path().join("released.sqlite");
+    rusqlite::Connection::open(&file)
+        .unwrap()
+        .execute_batch(include_str!("released/log.sql"))
+        .unwrap();
+    let report = project.run(&["replay", "--storage", &format!("sqlite:{}", file.display())], 0);
+    has(&report, &["shop: 9 commands, 0 would differ"]);
+    assert!(!report.contains("not checked"), "{report}");
 }

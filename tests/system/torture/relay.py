@@ -30,6 +30,7 @@ class Route:
         self.held = {"up": 0.0, "down": 0.0}  # each direction is blocked until this time
         self.fates = []  # (pattern, fate, seconds) for the next writes that match
         self.delays = []  # (pattern, probability, longest delay); the first match applies
+        self.rewrite = None  # two texts of equal length; statements get the second for the first
         self.trap = None  # the pattern of the next statement to report and hold
         self.released = asyncio.Event()
         self.cleared = 0  # counts the orders that end all delays
@@ -56,6 +57,8 @@ class Route:
             self.fates.append((order["pattern"].encode(), order["fate"], order["seconds"]))
         if "delays" in order:
             self.delays = [(pattern.encode(), *rest) for pattern, *rest in order["delays"]]
+        if "rewrite" in order:
+            self.rewrite = [text.encode() for text in order["rewrite"]]
         if "trap" in order:
             self.trap = order["trap"] and order["trap"].encode()
         if "release" in order:
@@ -171,6 +174,8 @@ class Session(Connection):
             request = self.with_number(request)
             await self.route.delay(request[5:])
             await self.route.pass_trap(request[5:])
+            if self.route.rewrite:
+                request = request.replace(*self.route.rewrite)
             await self.respond(request, *self.route.take_fate(request[5:]))
             if request[5:9] == b"SET ":
                 self.settings = [setting for setting in self.settings if setting != request] + [

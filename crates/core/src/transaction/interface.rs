@@ -61,6 +61,26 @@ pub struct Interface {
     pub commands: BTreeMap<CommandName, Signature>,
 }
 
+impl Interface {
+    /// The schema of the result of a call or, without `command`, a read, if it has 64-bit integers.
+    pub(super) fn integers_of(
+        &self,
+        command: Option<&str>,
+        result: &Result<Json, Json>,
+    ) -> Option<Json> {
+        match (command.and_then(|name| self.commands.get(name)), result) {
+            (None, Ok(_)) => self.integers.clone(),
+            (Some(command), Ok(_)) => command.integers.clone(),
+            (command, Err(rejection)) => {
+                let is_its = |(code, _): &(&String, &Json)| {
+                    rejection.as_str().starts_with(&format!(r#"{{"code":"{code}""#))
+                };
+                command?.integers_of_details.iter().find(is_its).map(|(_, schema)| schema.clone())
+            }
+        }
+    }
+}
+
 /// A command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signature {

@@ -1,22 +1,27 @@
 //! Transactions: commands that run commands of other entities and read their states.
 //!
-//! A handler cannot wait for a call. A call that is not in its `journal` yet suspends it: the run
-//! is discarded, the `driver` runs the callee, and the handler starts again with one more result.
-//! Handlers are deterministic, so each run repeats the previous one and then goes further.
+//! Calls are nested: the `driver` runs a callee while its caller waits, so each handler runs once.
+//! It does no I/O. Its [`Host`] runs each command as a [`Work`](crate::Work) and supplies entities,
+//! so the server and its handler processes get identical results.
 //!
-//! The driver does no I/O, and each of its steps is a [`Work`](crate::Work) with one command. The
-//! server and its handler processes therefore get identical results. Transactions run one after
-//! another in a `world` of states in memory. An entity that is not in it is assumed not to exist,
-//! and an unknown unique value to be free. The host must check both before it uses a result.
+//! Transactions run one after another in a `world` of states in memory. A host may guess an entity
+//! instead of loading it ([`Fetched`]), and an unknown unique value is assumed to be free. Both
+//! must be checked before a result is used.
 
+mod call;
 mod driver;
+mod frames;
 mod interface;
-mod journal;
+mod limits;
+mod result;
 mod revisions;
 mod world;
 
-pub use driver::{CALLS_MAX, DEPTH_MAX, Finished, Root, Transaction, Write};
+pub use call::{Reply, Request, TargetRejection, Wanted};
+pub use driver::{Halt, Host, Transaction};
+pub use frames::Step;
 pub use interface::{Interface, Interfaces, Signature, Uses};
-pub use journal::{Cursor, Entry, Progress, Request, TargetRejection};
+pub use limits::{CALLS_MAX, DEPTH_MAX, Limit, Limits, STATES_BYTES_MAX};
+pub use result::{Finished, Root, Write};
 pub use revisions::Revisions;
-pub use world::{Limits, Setup, World};
+pub use world::{Fetched, Setup, World};

@@ -2,8 +2,12 @@
 //!
 //! A large state changes by patches. Its text is rebuilt only when it is needed.
 
+use crate::difference::difference;
 use crate::patch::{Draft, PatchError};
 use crate::{Change, Json, LoadedEntity, Outcome, State};
+
+/// The size from which [`Revisions::push_compact`] looks for a patch.
+const PATCH_MIN: usize = 1 << 10;
 
 /// An entity as it was loaded, and the versions that follow.
 #[derive(Debug, Clone)]
@@ -32,11 +36,6 @@ impl Revisions {
         &self.loaded
     }
 
-    /// Whether there is an uncommitted version.
-    pub fn is_written(&self) -> bool {
-        !self.later.is_empty()
-    }
-
     /// Adds the version that an accepted or rejected command creates. `shape` is its code's.
     pub fn push(&mut self, outcome: &Outcome, shape: u32) {
         let revision = match outcome {
@@ -57,6 +56,29 @@ impl Revisions {
             }
         };
         self.later.push(revision);
+    }
+
+    /// Like [`Revisions::push`], but replaces a large state with a patch if that is much smaller.
+    pub(super) fn push_compact(&mut self, mut outcome: Outcome, shape: u32) -> Outcome {
+        let mut rebuilt = None;
+        if let Outcome::Accepted { state, .. } = &mut outcome
+            && let Change::Whole(text) = state
+            && text.len() >= PATCH_MIN
+            && let Ok(LoadedEntity { state: Some(State::Whole(before)), .. }) = self.full()
+            && let Some(patch) = difference(&before, text, text.len() / 2)
+        {
+            rebuilt = Some((self.later.len() + 1, text.clone()));
+            *state = Change::Patch { patch, len: text.len() };
+        }
+        self.push(&outcome, shape);
+        self.rebuilt = rebuilt.or(self.rebuilt.take());
+        outcome
+    }
+
+    /// The size of the newest state.
+    pub(super) fn state_len(&self) -> usize {
+        let state = self.later.last().map_or(&self.loaded.state, |newest| &newest.state);
+        state.as_ref().map_or(0, State::len)
     }
 
     /// Removes the newest version.

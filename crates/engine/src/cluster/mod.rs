@@ -13,10 +13,12 @@
 //! - [`probe`] probes nodes at their advertised URLs.
 //! - [`router`] routes commands and bundles. [`link`] forwards them to their owner, and falls back
 //!   to the local node if the owner does not respond.
+//! - [`gather`] brings transactions that conflict to one node.
 //!
 //! [`Cluster::start`] starts all of this, and [`Cluster::leave`] shuts it down gracefully.
 
 pub mod election;
+pub mod gather;
 pub mod heartbeat;
 mod hot_entities;
 pub mod leader;

@@ -95,7 +95,14 @@ impl Cluster {
             });
         }
         let closing = CancellationToken::new();
-        Cluster(Arc::new(Inner { membership, stop, tasks, closing, is_elected }))
+        let cluster = Cluster(Arc::new(Inner { membership, stop, tasks, closing, is_elected }));
+        if !is_single {
+            let own = cluster.clone();
+            cluster.0.tasks.spawn(async move {
+                own.0.stop.run_until_cancelled(Job::Cluster.run(|| own.send_hints())).await
+            });
+        }
+        cluster
     }
 
     /// The router for commands and bundles.

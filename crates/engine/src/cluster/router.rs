@@ -1,5 +1,6 @@
-//! Routes each command to the worker of its partition, locally or on the shard's owner, and each
-//! bundle or transaction with a busy entity to that entity's owner.
+//! Routes each command to the worker of its partition, locally or on the shard's owner. A
+//! bundle with a busy entity goes to that entity's owner, and a transaction whose family is
+//! gathered to the node that has it.
 //!
 //! A command is handled locally if this node owns the shard, the shard has no owner, the owner is
 //! unreachable, or another node forwarded the command. No command is forwarded twice.

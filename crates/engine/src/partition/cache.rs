@@ -9,9 +9,10 @@ use super::snapshot::Snapshot;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use quokka_core::{
-    CommandId, CommandResponse, EntityId, EntityType, Json, LoadedEntity, Partition, State,
-    StateRows, Version,
+    CommandId, CommandResponse, EntityId, EntityType, Event, Head, Json, LoadedEntity, Partition,
+    State, StateRows, Version,
 };
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 /// The approximate size of a cache entry without its documents.
@@ -30,6 +31,8 @@ pub(super) struct CachedState {
     pub shape: u32,
     /// See [`quokka_core::LoadedEntity::seen`].
     pub seen: Option<i64>,
+    /// Identifies the event of a state that this node committed, whose commit time it lacks.
+    pub fingerprint: Option<u64>,
     /// How the state is stored: its last whole row and the patches since.
     pub rows: StateRows,
     /// The end of the partition's archive when this state was the newest. If more has been archived
@@ -40,17 +43,35 @@ pub(super) struct CachedState {
 }
 
 impl CachedState {
-    /// The state of an entity after a run has committed.
+    /// The state of an entity after a run has committed its `last` event.
     pub(super) fn committed<H>(
         partition: &Partition,
         after: &LoadedEntity,
+        last: &Event,
+        snapshot: &Snapshot<H>,
+    ) -> CachedState {
+        let fingerprint = Some(fingerprint(last.handled_at, &last.command_id));
+        CachedState { seen: None, fingerprint, ..CachedState::read(partition, after, snapshot) }
+    }
+
+    /// The state of an entity that a run has read.
+    pub(super) fn read<H>(
+        partition: &Partition,
+        entity: &LoadedEntity,
         snapshot: &Snapshot<H>,
     ) -> CachedState {
         let (archived, beginning) =
             (snapshot.catalog.end(partition), snapshot.read_start.beginning);
-        let state = after.state.as_ref().and_then(State::text).cloned();
-        let LoadedEntity { version, shape, rows, .. } = *after;
-        CachedState { version, state, shape, seen: None, rows, archived, beginning }
+        let state = entity.state.as_ref().and_then(State::text).cloned();
+        let LoadedEntity { version, shape, seen, rows, .. } = *entity;
+        CachedState { version, state, shape, seen, fingerprint: None, rows, archived, beginning }
+    }
+
+    /// Whether this is the state after an event that was committed at this time.
+    pub(super) fn is_after(&self, event: &Head, committed_at: i64) -> bool {
+        self.version == event.version
+            && (self.seen == Some(committed_at)
+                || self.fingerprint == Some(fingerprint(event.handled_at, &event.command_id)))
     }
 
     /// The entity, if a run with this snapshot can build on the cached state.
@@ -74,6 +95,11 @@ impl CachedState {
             rows,
         })
     }
+}
+
+/// Tells an event from one that has taken its version after a failover, as [`Head`] does.
+fn fingerprint(handled_at: i64, command_id: &CommandId) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((handled_at, command_id))
 }
 
 #[derive(Clone)]

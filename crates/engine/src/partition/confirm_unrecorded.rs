@@ -10,7 +10,7 @@
 use super::shared::Shared;
 use super::snapshot::{Accept, RunHandlers, Snapshot};
 use futures_util::future::try_join_all;
-use quokka_core::{EntityId, EntityType, LoadedEntity, Partition};
+use quokka_core::{EntityId, EntityType, EventPosition, Head, LoadedEntity, Partition};
 use quokka_storage::log::Log;
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,28 +49,53 @@ impl Shared {
         if basis.snapshot.check(&self.log, basis.accept).is_err() {
             return Ok(None);
         }
-        let changed = changed(&self.log, &basis.entities).await?;
-        changed.iter().for_each(|one| self.caches.evict_state(one.partition, &one.before.id));
+        let changed = self.evict_changed(&basis.entities).await?;
         if basis.needs_barrier && !self.log.is_durable_since(basis.snapshot.read_start).await? {
             return Ok(None);
         }
-        Ok(Some(changed.iter().map(|one| one.number).collect()))
+        Ok(Some(changed))
+    }
+
+    /// Returns the numbers of the entities whose newest version in the database is not the one that
+    /// was read, and evicts them from the cache.
+    pub(super) async fn evict_changed(
+        &self,
+        entities: &[ReadEntity<'_>],
+    ) -> Result<BTreeSet<usize>, StoreError> {
+        let mut by_type: BTreeMap<&EntityType, Vec<ReadEntity>> = BTreeMap::new();
+        for entity in entities {
+            by_type.entry(&entity.partition.entity_type).or_default().push(*entity);
+        }
+        let reads = by_type.iter().map(|(name, entities)| positions(&self.log, name, entities));
+        let positions = try_join_all(reads).await?.into_iter().flatten();
+        let mut changed = BTreeSet::new();
+        for (entity, position) in by_type.values().flatten().zip(positions) {
+            if !entity.before.is_still(position) {
+                self.caches.evict_state(entity.partition, &entity.before.id);
+                changed.insert(entity.number);
+            }
+        }
+        Ok(changed)
     }
 }
 
-/// Returns the entities whose newest version in the database is not the one that was read.
-pub(super) async fn changed<'r>(
+/// The position of each entity's newest event. It may be `None` if that is older than what was
+/// read.
+async fn positions(
     log: &Log,
-    entities: &[ReadEntity<'r>],
-) -> Result<Vec<ReadEntity<'r>>, StoreError> {
-    let mut by_type: BTreeMap<&EntityType, (Vec<ReadEntity>, Vec<EntityId>)> = BTreeMap::new();
-    for entity in entities {
-        let (entities, ids) = by_type.entry(&entity.partition.entity_type).or_default();
-        entities.push(*entity);
-        ids.push(entity.before.id.clone());
+    entity_type: &EntityType,
+    entities: &[ReadEntity<'_>],
+) -> Result<Vec<Option<EventPosition>>, StoreError> {
+    let versions =
+        Vec::from_iter(entities.iter().map(|it| (it.before.id.clone(), it.before.version)));
+    let position = |(Head { version, event_id, .. }, committed_at)| EventPosition {
+        version,
+        event_id,
+        committed_at,
+    };
+    if let Some(newest) = log.newest_since(entity_type, &versions).await? {
+        return Ok(newest.into_iter().map(|newest| newest.map(position)).collect());
     }
-    let reads = by_type.iter().map(|(name, (_, ids))| log.newest_places_seen(name, ids));
-    let positions = try_join_all(reads).await?.into_iter().flatten();
-    let all = by_type.values().flat_map(|(entities, _)| entities).zip(positions);
-    Ok(all.filter(|(one, position)| !one.before.is_still(*position)).map(|(one, _)| *one).collect())
+    let ids: Vec<EntityId> = versions.into_iter().map(|(id, _)| id).collect();
+    log.newest_places_seen(entity_type, &ids).await
 }

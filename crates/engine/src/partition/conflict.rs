@@ -127,7 +127,16 @@ impl PartitionContext {
                 LoadedEntity::read(base.before.id.clone(), stored);
             if let Some(State::Whole(state)) = state {
                 let state = Some(state);
-                let cached = CachedState { version, state, shape, seen, rows, archived, beginning };
+                let cached = CachedState {
+                    version,
+                    state,
+                    shape,
+                    seen,
+                    fingerprint: None,
+                    rows,
+                    archived,
+                    beginning,
+                };
                 caches.cache_state(&self.partition, &id, cached);
             } else {
                 caches.evict_state(&self.partition, &id);

@@ -17,6 +17,7 @@ mod append;
 mod batch;
 mod bundle;
 mod cache;
+mod cached_reads;
 mod cancelled_tasks;
 mod cause;
 mod command;
@@ -52,7 +53,8 @@ mod worker;
 mod worker_tests;
 
 pub use alarms::Alarms;
-pub use bundle::{BUNDLE_LATE_MAX, fill};
+pub use bundle::{BUNDLE_LATE_MAX, Gather, fill};
+pub use cached_reads::CachedDocument;
 pub use cancelled_tasks::TASK_IS_GONE;
 #[doc(hidden)]
 pub use cause::{Outage, Overload};

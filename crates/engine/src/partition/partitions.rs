@@ -2,8 +2,9 @@
 //! bundles and transactions to their scheduler.
 
 use super::alarms::Alarms;
-use super::bundle::BundleContext;
+use super::bundle::{BundleContext, Gathering};
 use super::cache::Caches;
+use super::cached_reads::CachedDocument;
 use super::command::{BundleResult, Bundled, Command, CommandError, WhenFull};
 use super::handlers::keeps;
 use super::in_flight::UnderWay;
@@ -218,13 +219,30 @@ impl Partitions {
             .is_some_and(|it| it.uses(command).is_some())
     }
 
-    /// The shard whose owner should run a command: that of its entity or, for a transaction, that
-    /// of a hot entity that its recent runs have written.
+    /// The shard whose owner should run a command: that of its entity or, for a transaction, the
+    /// one at which its family is gathered.
     pub(crate) fn shard_for(&self, entity_type: &EntityType, command: &Command) -> ShardId {
-        let is_transaction = self.is_transaction(entity_type, &command.name);
-        let hot =
-            is_transaction.then(|| self.0.bundles.hot_callee(entity_type, &command.name)).flatten();
-        self.log().shards().shard_of(hot.as_ref().map_or(&command.entity_id, |hot| &hot.entity_id))
+        let family = self
+            .is_transaction(entity_type, &command.name)
+            .then(|| self.0.registry.family_of(entity_type));
+        let gathered = family.and_then(|family| self.gathering().shard_of(&family));
+        gathered.unwrap_or_else(|| self.log().shards().shard_of(&command.entity_id))
+    }
+
+    pub(crate) fn gathering(&self) -> &Gathering {
+        &self.0.bundles.gathering
+    }
+
+    /// Reads those of the entities that are cached in the active schema version, up to a total
+    /// size. The caller must read the others from the log.
+    pub async fn read_cached(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+        bytes_max: usize,
+    ) -> Result<Vec<CachedDocument>, StoreError> {
+        let shape = self.handlers().get(entity_type).map_or(0, |code| code.description().shape);
+        self.0.shared.read_cached(entity_type, ids, shape, bytes_max).await
     }
 
     /// Attaches a trace to a sampled command. Called only once it has a queue slot, because a full

@@ -22,6 +22,7 @@ pub(super) struct Registry {
     /// The release of `handlers`.
     pub release: parking_lot::Mutex<Option<ReleaseId>>,
     types: ArcSwap<BTreeMap<EntityType, Arc<TypeQueues>>>,
+    families: ArcSwap<BTreeMap<EntityType, EntityType>>,
 }
 
 /// One entity type's queues and the active handlers for it.
@@ -46,6 +47,7 @@ impl Registry {
             handlers: ArcSwap::default(),
             release: Default::default(),
             types: ArcSwap::default(),
+            families: ArcSwap::default(),
         }
     }
 
@@ -68,6 +70,7 @@ impl Registry {
             });
         }
         self.types.store(Arc::new(types));
+        self.families.store(Arc::new(uses_graph::families(&handlers)));
         self.handlers.store(Arc::new(handlers));
         *self.release.lock() = release;
     }
@@ -75,6 +78,11 @@ impl Registry {
     /// Everything that a command uses under the active handlers.
     pub(super) fn reach(&self, entity_type: &EntityType, command: &CommandName) -> Uses {
         uses_graph::reach(&self.handlers.load(), entity_type, command)
+    }
+
+    /// See [`uses_graph::families`].
+    pub(super) fn family_of(&self, entity_type: &EntityType) -> EntityType {
+        self.families.load().get(entity_type).unwrap_or(entity_type).clone()
     }
 
     pub(super) fn longest_queue(&self) -> usize {

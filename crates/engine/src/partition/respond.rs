@@ -15,6 +15,7 @@ use super::state_encoder::EntityChange;
 use futures_util::FutureExt;
 use quokka_core::{CommandResponse, Event, Outcome, Replay, StoredEvent};
 use quokka_storage::log::ReadStart;
+use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::time::timeout_at;
 
@@ -68,11 +69,12 @@ impl PartitionContext {
             self.shared.caches.cache_response(run.snapshot.read_start.beginning, &response);
             batch.decide(*index, Verdict::Response(response, Replay::First));
         }
-        for EntityChange { before, after, .. } in
-            run.bases.iter().filter(|base| base.after.version > base.before.version)
-        {
-            let cached = CachedState::committed(&self.partition, after, &run.snapshot);
-            self.shared.caches.cache_state(&self.partition, &before.id, cached);
+        let last: HashMap<_, _> = events.iter().map(|event| (&event.entity_id, event)).collect();
+        for EntityChange { after, .. } in &run.bases {
+            if let Some(last) = last.get(&after.id) {
+                let cached = CachedState::committed(&self.partition, after, last, &run.snapshot);
+                self.shared.caches.cache_state(&self.partition, &after.id, cached);
+            }
         }
         // Commands that run again come after these events.
         if run.guards.is_some() {

@@ -1,7 +1,7 @@
 //! State shared by all partitions ([`Shared`]) and within one partition ([`PartitionContext`]).
 
 use super::alarms::Alarms;
-use super::cache::Caches;
+use super::cache::{CachedState, Caches};
 use super::cause::CODE_DIFFERS;
 use super::command::CommandError;
 use super::handlers::{ActiveHandlers, keeps};
@@ -123,6 +123,26 @@ impl Shared {
         snapshot: &Snapshot<H>,
     ) -> Option<LoadedEntity> {
         self.caches.state(partition, id)?.loaded(partition, id, snapshot)
+    }
+
+    /// Caches an entity that a run has read from the database, unless a newer version is cached.
+    pub(super) fn remember<H>(
+        &self,
+        partition: &Partition,
+        entity: &LoadedEntity,
+        snapshot: &Snapshot<H>,
+    ) {
+        let is_known = |known: LoadedEntity| {
+            known.version > entity.version
+                || (known.version, known.seen) == (entity.version, entity.seen)
+        };
+        if entity.seen.is_some()
+            && !entity.is_erased
+            && !self.cached(partition, &entity.id, snapshot).is_some_and(is_known)
+        {
+            let read = CachedState::read(partition, entity, snapshot);
+            self.caches.cache_state(partition, &entity.id, read);
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 pub(super) type HandlersByType = BTreeMap<EntityType, Arc<ActiveHandlers>>;
 
 /// What a node knew before a run read anything. `H` holds the handlers of a batch or of a group.
+#[derive(Clone)]
 pub(super) struct Snapshot<H = Arc<ActiveHandlers>> {
     pub read_start: ReadStart,
     pub catalog: Arc<Catalog>,

@@ -115,9 +115,9 @@ impl Turns {
         mut heads: BTreeMap<&Partition, Option<Head>>,
         fence: u64,
     ) {
+        let events: BTreeMap<_, _> = appends.iter().map(|(one, events)| (one, events)).collect();
         for (partition, mut turn) in self.0 {
-            let events = appends.iter().find(|(one, _)| *one == partition);
-            let last = events.and_then(|(_, events)| events.last()).map(Head::from);
+            let last = events.get(&partition).and_then(|events| events.last()).map(Head::from);
             turn.bundle_appends += u64::from(last.is_some());
             turn.head = last.map(Some).or(heads.remove(&partition)).map(|head| (head, fence));
         }

@@ -5,6 +5,7 @@ use crate::cluster::{Pending, RequestSender};
 use crate::partition::{Command, CommandError, TASK_IS_GONE, WhenFull};
 use quokka_core::execute::HandlerFaultKind;
 use quokka_core::tasks::{Firing, OutsideCall, Timer, Wanted};
+use quokka_core::transaction::Limit;
 use quokka_core::{
     CommandName, CommandResponse, EntityKey, Event, EventOutcome, Failure, Json, Replay,
 };
@@ -67,7 +68,10 @@ impl From<CommandError> for Unrecorded {
                 "entity-exists: the command is only for new entities".into()
             }
             Failure::InvalidRequest(errors) => format!("invalid-request: {}", first(&errors)),
-            Failure::HandlerFailed(fault) if fault.kind == HandlerFaultKind::Exception => {
+            Failure::HandlerFailed(fault)
+                if fault.kind == HandlerFaultKind::Exception
+                    && Limit::named_in(&fault).is_none() =>
+            {
                 let location =
                     fault.trace.map(|at| format!("{}:{}:{}: ", at.file, at.line, at.column));
                 return quoting("handler-failed", &location.unwrap_or_default(), &fault.message);

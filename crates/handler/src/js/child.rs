@@ -9,18 +9,20 @@
 //! has received, and runs the remaining commands in another process.
 
 use super::engine::Engine;
-use super::process::protocol::Message;
+use super::language::module::STACK_MAX;
+use super::process::protocol::{Input, Message};
 use super::process::sandbox;
-use super::process::watchdog::{Shared, end_process, watch};
+use super::process::watchdog::{NESTED_MAX, Shared, end_process, watch};
 use rustix::process::{Pid, getppid};
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::os::fd::AsFd;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// The stack size of the JavaScript thread: the JavaScript limit, plus room for native code.
-const THREAD_STACK: usize = 4 << 20;
+/// The stack size of the JavaScript thread: the JavaScript limit for each nested command, plus room
+/// for native code.
+const THREAD_STACK: usize = 2 * NESTED_MAX * STACK_MAX;
 
 /// Runs the handler process, and returns only on error. If the first argument is [`SUBCOMMAND`],
 /// call this before anything else.
@@ -66,9 +68,8 @@ fn start() -> Result<std::convert::Infallible, String> {
 
 /// Handles messages until the server closes the pipe.
 fn serve(shared: &Arc<Shared>) -> Result<(), String> {
-    let mut input = std::io::stdin().lock();
-    let mut buffer = Vec::new();
-    let Some(Message::Load(load)) = read(&mut input, &mut buffer)? else {
+    let mut input = Input::stdin();
+    let Some(Message::Load(load)) = input.read()? else {
         return Err("the first message must load the modules".into());
     };
     if getppid().map(Pid::as_raw_nonzero).map(|pid| pid.get().unsigned_abs()) != Some(load.parent) {
@@ -85,36 +86,20 @@ fn serve(shared: &Arc<Shared>) -> Result<(), String> {
         }
         Err(error) => eprintln!("handlers run without a system call filter: {error}"),
     }
-    let mut engine = Engine::load(load, shared)?;
-    while let Some(message) = read(&mut input, &mut buffer)? {
+    let engine = Engine::load(load, shared, input)?;
+    while let Some(message) = engine.read()? {
         match message {
-            Message::Load(_) => return Err("the modules are already loaded".into()),
             Message::Run { module, flush, keep, work } => {
                 engine.run(module, flush, keep, work.into_owned())?;
             }
-            Message::Step { module, work, journal } => {
-                engine.step(module, work.into_owned(), &journal)?
+            Message::Transact { sequence, may_keep } => {
+                engine.transact(sequence.into_owned(), may_keep);
             }
-            Message::Transact(sequence) => engine.transact(sequence.into_owned())?,
+            Message::Command { module, work } => engine.run_for_server(module, work.into_owned()),
+            Message::Load(_) | Message::Fetched(_) | Message::Reply(_) => {
+                return Err("the server sent an unexpected message".into());
+            }
         }
     }
     Ok(())
-}
-
-/// Reads a message, or returns `None` if the server has closed the pipe.
-fn read(input: &mut impl Read, buffer: &mut Vec<u8>) -> Result<Option<Message<'static>>, String> {
-    let mut length = [0; 4];
-    if let Err(error) = input.read_exact(&mut length) {
-        return if error.kind() == std::io::ErrorKind::UnexpectedEof {
-            Ok(None)
-        } else {
-            Err(error.to_string())
-        };
-    }
-    buffer.resize(u32::from_le_bytes(length) as usize, 0);
-    input.read_exact(buffer).map_err(|error| error.to_string())?;
-    let message = postcard::from_bytes(buffer).map_err(|error| error.to_string())?;
-    buffer.clear();
-    buffer.shrink_to(1 << 20);
-    Ok(Some(message))
 }

@@ -9,7 +9,7 @@ use super::process::protocol::Problem;
 use super::process::protocol::{self, End, Load, Manifest, Message, Report};
 use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, Texts, uses_graph};
 use async_trait::async_trait;
-use quokka_core::transaction::{Entry, Progress, Uses};
+use quokka_core::transaction::Uses;
 use quokka_core::{CommandName, EntityId, EntityType, HandlerVersion, Json, Work};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -306,9 +306,5 @@ impl Handlers for JsHandlers {
 
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
         self.pool.run(self.index, work).await
-    }
-
-    async fn step(&self, work: Work, journal: &[Entry]) -> Result<Progress, HandlersUnavailable> {
-        self.pool.step(self.index, work, journal).await
     }
 }

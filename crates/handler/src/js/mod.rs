@@ -34,4 +34,5 @@ pub use load::{LoadError, load, load_sources};
 pub use load::{load_view_wrappers, load_without_logging};
 pub use options::Options;
 pub use process::protocol::{Problem, SUBCOMMAND, VIEWS_DIRECTORY};
+pub(crate) use process::{lease::Lease, slots::hangs};
 pub use worker_hook::{exit_if_worker, run_if_worker};

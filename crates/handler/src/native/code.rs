@@ -3,20 +3,21 @@
 use super::failure::{exception, invalid};
 use super::merge;
 use super::{Context, Handle};
+use crate::contract::NEEDS_TRANSACTION;
 use crate::random::RandomKey;
 use crate::schema::Schema;
 use crate::{Description, Handlers, HandlersUnavailable, Ran};
 use async_trait::async_trait;
 use quokka_core::execute;
 use quokka_core::execute::{Decision, Execute, SchemaError};
-use quokka_core::transaction::{Cursor, Entry, Progress, Uses};
+use quokka_core::transaction::{Transaction, Uses};
 use quokka_core::unique::{UniqueChange, UniqueValue};
 use quokka_core::{
     Change, CommandName, Creates, EntityId, EntityType, Failure, Json, Outcome, Work,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -114,32 +115,34 @@ pub(crate) struct Code {
     pub(super) random: RandomKey,
 }
 
-/// Runs commands, with the journal of the one that is part of a transaction.
+/// Runs commands, which may be part of a transaction.
 struct Session<'a> {
     code: &'a Code,
-    cursor: Cursor<'a>,
+    transaction: Option<&'a Transaction>,
 }
 
 impl Code {
-    /// As [`Handlers::step`].
-    pub(crate) fn step(&self, mut work: Work, journal: &[Entry]) -> Progress {
-        let mut session = Session { code: self, cursor: Cursor::new(journal) };
-        let outcome = work.run_next(&mut session).unwrap_or(Outcome::NoRoom);
-        session.cursor.progress(outcome)
+    /// Runs one command of a transaction.
+    pub(crate) fn run_in(&self, transaction: &Transaction, mut work: Work) -> Outcome {
+        let mut session = Session { code: self, transaction: Some(transaction) };
+        work.run_next(&mut session).unwrap_or(Outcome::NoRoom)
     }
 
     fn call(
         &self,
         command: &Command,
         call: execute::Call<'_>,
-        cursor: &mut Cursor<'_>,
+        transaction: Option<&Transaction>,
     ) -> Result<Decision, Failure> {
         if let Some(schema) = &command.request {
             schema.check(call.request).map_err(Failure::InvalidRequest)?;
         }
-        *cursor = Cursor::new(cursor.journal());
-        let cursor = RefCell::new(cursor);
-        let results = |request| cursor.borrow_mut().next(request).map(|entry| entry.result.clone());
+        let is_halted = Cell::new(false);
+        let results = |request| {
+            let reply = transaction.and_then(|transaction| transaction.call(request));
+            is_halted.set(reply.is_none());
+            reply.map(|reply| reply.result)
+        };
         let context = Context::new(
             call,
             &self.entity_type,
@@ -150,7 +153,9 @@ impl Code {
         if let Some(reason) = context.misuse.take() {
             return Err(exception(format!("{}.{}: {reason}", self.entity_type, call.command)));
         }
-        cursor.borrow().check()?;
+        if is_halted.get() {
+            return Err(exception(NEEDS_TRANSACTION.into()));
+        }
         let (response, state) = match decision?? {
             Decision::Accept { state: Change::Deleted, .. } if command.reads => {
                 return Err(exception("delete: the command only reads".into()));
@@ -210,7 +215,7 @@ impl Execute for Session<'_> {
 
     fn execute(&mut self, call: execute::Call<'_>) -> Result<Decision, Failure> {
         let command = self.code.commands.get(call.command).ok_or(Failure::UnknownCommand)?;
-        self.code.call(command, call, &mut self.cursor)
+        self.code.call(command, call, self.transaction)
     }
 
     fn reads(&self, command: &CommandName) -> bool {
@@ -259,14 +264,8 @@ impl Handlers for NativeHandlers {
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
         let code = self.code.clone();
         let running = tokio::task::spawn_blocking(move || {
-            Ran::whole(work, &mut Session { code: &code, cursor: Cursor::default() })
+            Ran::whole(work, &mut Session { code: &code, transaction: None })
         });
-        running.await.map_err(|error| HandlersUnavailable(error.to_string()))
-    }
-
-    async fn step(&self, work: Work, journal: &[Entry]) -> Result<Progress, HandlersUnavailable> {
-        let (code, journal) = (self.code.clone(), journal.to_vec());
-        let running = tokio::task::spawn_blocking(move || code.step(work, &journal));
         running.await.map_err(|error| HandlersUnavailable(error.to_string()))
     }
 }

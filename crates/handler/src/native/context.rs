@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
 
-/// Returns the result of a call or read, or `None` if the handler must be suspended.
+/// Returns the result of a call or read, or `None` if the transaction has halted.
 type Results<'a> = &'a dyn Fn(Request) -> Option<Result<Json, Json>>;
 
 /// The optional third argument of a handler: information about the command, and its side effects.
@@ -149,8 +149,8 @@ impl<'a> Context<'a> {
     /// Runs a command of another entity in this transaction, and returns its response. The command
     /// must be declared with [`Entity::uses`](super::Entity::uses).
     ///
-    /// To get the response, quokka unwinds the handler, runs the callee, and starts the handler
-    /// again. The whole transaction fails if the callee does, or if the response is not a `T`.
+    /// The whole transaction fails if the callee does, or if the response is not a `T`. quokka
+    /// then unwinds the handler.
     ///
     /// # Errors
     ///

@@ -20,6 +20,10 @@ names! {
         "Appends that met a conflict or had an unknown outcome, by reason.";
     counter TRANSACTION_RERUNS_TOTAL = "quokka_transaction_reruns_total",
         "Runs of transactions that were repeated because an entity was not loaded yet.";
+    counter TRANSACTION_RUNS_TOTAL = "quokka_transaction_runs_total",
+        "Runs of transactions, including discarded ones.";
+    counter TRANSACTION_DISCARDED_TOTAL = "quokka_transaction_discarded_total",
+        "Runs of transactions whose result was discarded, by reason.";
     gauge QUEUE_DEPTH = "quokka_queue_depth", "Commands waiting in all queues.";
     gauge OLDEST_APPEND = "quokka_oldest_append_seconds",
         "Age of the oldest append in flight. It grows while another session locks its rows.";

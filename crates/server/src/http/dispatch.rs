@@ -252,6 +252,7 @@ async fn call(
         (Heartbeat, _) => cluster::heartbeat(shared, parts, body()?).boxed(),
         (NodeView, _) => cluster::confirm_view(shared, parts, body()?).boxed(),
         (NodeChanges, _) => cluster::report_changes(shared, parts, body()?).boxed(),
+        (NodeGather, _) => cluster::gather(shared, parts, body()?).boxed(),
         (NodeArchive, _) => cluster::confirm_archive(shared, parts, body()?).boxed(),
         (NodeCode, _) => cluster::report_code(shared, parts, body()?).boxed(),
         (Link, _) => cluster::link(app, parts, body()?).boxed(),

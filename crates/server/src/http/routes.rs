@@ -7,7 +7,7 @@
 use crate::http::policy::Needs;
 use hyper::Method;
 use percent_encoding::percent_decode_str;
-use quokka_engine::cluster::{heartbeat, link};
+use quokka_engine::cluster::{gather, heartbeat, link};
 use quokka_platform::access::{Area, Right};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -166,6 +166,7 @@ routes! {
     NodeChanges: [POST] CHANGES_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     NodeArchive: [POST] ARCHIVE_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     NodeCode: [POST] CODE_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
+    NodeGather: [POST] gather::PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     Link: [POST] link::PATH, "link", [Unlisted Untraced], |_| Needs::Node;
 }
 
@@ -303,6 +304,7 @@ mod tests {
             ("GET /v1/cluster", "ClusterStatus", read),
             ("POST /v1/cluster/heartbeat", "Heartbeat", "POST"),
             ("POST /v1/cluster/link", "Link", "POST"),
+            ("POST /v1/cluster/gather", "NodeGather", "POST"),
             ("POST /v1/cluster/view", "NodeView", "POST"),
             ("POST /v1/cluster/archive", "NodeArchive", "POST"),
             ("GET /v1/feed", "Feed", read),

@@ -488,6 +488,15 @@ impl Log {
         self.store().table().newest_places(entity_type, ids).await
     }
 
+    /// As [`crate::store::EventStore::newest_since`]. The events may not be durable yet.
+    pub async fn newest_since(
+        &self,
+        entity_type: &EntityType,
+        versions: &[(EntityId, Version)],
+    ) -> Result<Option<Vec<Option<(Head, i64)>>>, StoreError> {
+        self.store().table().newest_since(entity_type, versions).await
+    }
+
     /// The heads of all non-empty partitions of these types. They may not be durable yet.
     pub async fn heads_seen(
         &self,

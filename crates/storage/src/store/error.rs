@@ -125,6 +125,9 @@ mod mysql_code {
     pub(super) const PRIVILEGE_DENIED: u16 = 1227;
     /// The statement was killed.
     pub(super) const KILLED: u16 = 1317;
+    /// A subquery that must return one value has several rows, and a sum is out of range.
+    pub(super) const SEVERAL_ROWS: u16 = 1242;
+    pub(super) const OVERFLOW: u16 = 1690;
     /// NULL in a NOT NULL column.
     pub(super) const NULL: u16 = 1048;
     /// Invalid row data: NULL, out of range, wrong value, too long, invalid JSON, failed CHECK.
@@ -267,6 +270,11 @@ pub(super) fn mysql_append_error(error: &mysql_async::Error) -> AppendError {
         {
             AppendError::KeyTaken
         }
+        // `gap_guards` provoke these two.
+        mysql_code::SEVERAL_ROWS => AppendError::KeyTaken,
+        mysql_code::OVERFLOW if server.message.contains("REPEATABLE-READ") => {
+            AppendError::Refused(NO_GAP_LOCKS.into())
+        }
         code if mysql_code::INTERRUPTED.contains(&code) => AppendError::Interrupted(text),
         code if mysql_code::READ_ONLY.contains(&code) || mysql_code::NO_ACCESS.contains(&code) => {
             AppendError::Unavailable(text)
@@ -277,6 +285,9 @@ pub(super) fn mysql_append_error(error: &mysql_async::Error) -> AppendError {
         _ => AppendError::Unknown(text),
     }
 }
+
+/// Why an append whose guards are gap locks was refused.
+pub(super) const NO_GAP_LOCKS: &str = "a database session did not keep its isolation level";
 
 /// Classifies the failure of the procedure that runs appends in a transaction. It rolls back on
 /// error, but a kill may arrive after its commit.

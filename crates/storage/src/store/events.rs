@@ -203,6 +203,17 @@ pub trait EventStore: Send + Sync + 'static {
         ids: &[EntityId],
     ) -> Result<Vec<Option<EventPosition>>, StoreError>;
 
+    /// Validates cached states: identifies the newest event of each entity, with its commit time,
+    /// unless its version is below the given one. Returns `None` if that would be no cheaper than
+    /// [`EventStore::newest_places`].
+    async fn newest_since(
+        &self,
+        _entity_type: &EntityType,
+        _versions: &[(EntityId, Version)],
+    ) -> Result<Option<Vec<Option<(Head, i64)>>>, StoreError> {
+        Ok(None)
+    }
+
     /// Whether the first event of each entity is in the table, in the order given. For many new
     /// entities, this is far cheaper than reading their newest events.
     async fn have_begun(

@@ -10,7 +10,7 @@ use crate::tools::develop::show::differences;
 use crate::tools::develop::transaction::{self, Start};
 use anyhow::Context;
 use quokka_core::origin::Via;
-use quokka_core::transaction::{Finished, Root, Write};
+use quokka_core::transaction::{Finished, Root, Wanted, Write};
 use quokka_core::{CommandId, EntityKey, Event, EventOutcome, EventPosition, StoredEvent, Version};
 use quokka_storage::log::{BundleMember, Sequence, VersionLookup, When};
 use quokka_storage::store::Content;
@@ -81,16 +81,19 @@ impl Replay<'_> {
             root: Root {
                 entity: EntityKey { entity_type, entity_id },
                 invocation: then.task.clone(),
+                keeps_writes: false,
             },
             before: then.before.clone(),
             holders: Default::default(),
             row_bytes_max: ROW_BYTES_MAX,
         };
         let (mut is_ambiguous, mut changes, now) = (false, Vec::new(), stored.committed_at);
-        let load = async |key: &EntityKey, command_id| {
-            let written = match callees.iter().find(|member| member.entity == *key) {
-                Some(member) => Some(member.version),
-                None => self.recorded(key, command_id).await?.map(|event| event.version),
+        let load = async |Wanted { key, command }| {
+            let key = &key;
+            let written = match (callees.iter().find(|member| member.entity == *key), command) {
+                (Some(member), _) => Some(member.version),
+                (None, Some((_, id))) => self.recorded(key, id).await?.map(|event| event.version),
+                (None, None) => None,
             };
             if let Some(version) = written {
                 is_ambiguous |= self.event(key, version).await?.is_some_and(|it| it.is_erased());

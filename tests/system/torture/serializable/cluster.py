@@ -18,8 +18,9 @@ ENTITIES = pathlib.Path(__file__).resolve().parent / "entities"
 MODULES = {"red": "list", "blue": "list", "desk": "desk", "tag": "tag", "lib/steps": "lib/steps"}
 TOPOLOGY = "QUOKKA_CLUSTER__TOPOLOGY"
 GUARD = "'UNCHANGED'"  # the command name of the row that guards an entity which is only read
+GAP_GUARD = "UNION ALL SELECT 1 FROM DUAL WHERE"  # precedes the locking read of the other guards
 # Pattern, probability and longest delay. They widen the time between a read and what rests on it.
-DELAYS = [(GUARD, 0.4, 0.2), (faults.APPEND, 0.2, 0.03), ("", 0.03, 0.03)]
+DELAYS = [(f"{GUARD}|{GAP_GUARD}", 0.4, 0.2), (faults.APPEND, 0.2, 0.03), ("", 0.03, 0.03)]
 
 
 def sources(shape: int) -> dict[str, str]:
@@ -74,6 +75,9 @@ class ListCluster(Cluster):
         for name in self.relay.to_database:
             await self.relay.order(name, delays=DELAYS)
         if self.is_without_guards:
+            disabled = "FROM DUAL WHERE 0 AND".ljust(len(GAP_GUARD))
+            for name in self.relay.to_database:
+                await self.relay.order(name, rewrite=[GAP_GUARD, disabled])
             await self.engine.database.primary.run(
                 f"USE {databases.SCHEMA}", *map(disable_guards, ("red", "blue")), timeout=120
             )

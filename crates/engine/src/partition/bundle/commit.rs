@@ -2,7 +2,6 @@
 
 use super::group::{AttemptResult, Group};
 use super::outcome::GroupRun;
-use super::plan::Address;
 use super::request::Recorded;
 use super::run_ahead::Ahead;
 use crate::partition::append::Append;
@@ -50,7 +49,7 @@ impl Group {
         let has_guards = appends.iter().any(|(_, events)| Guards::of(events).is_some());
         let (mut tries_left, mut is_logged) = (APPENDS_MAX, false);
         let mut append = Append::begin(&context.shared);
-        let ahead = Arc::new(self.ahead_of(&run));
+        let ahead = Arc::new(self.ahead_of(&run, &appends));
         let mut shown = self.next.take().map(|next| {
             let shown = context.latest_ahead.show(&ahead);
             let _ = next.send(());
@@ -74,6 +73,11 @@ impl Group {
             };
             let appended = append.append_until_known(|| self.send(&appends), on_unknown).await;
             self.bundles.iter_mut().for_each(|bundle| bundle.is_unknown |= append.was_unknown);
+            if self.has_transactions() {
+                let is_lost =
+                    matches!(appended, Err(AppendError::PositionTaken | AppendError::KeyTaken));
+                self.note_append(&run, is_lost);
+            }
             let Err(error) = appended else {
                 self.publish(&appends);
                 if let Some(turns) = turns {
@@ -255,13 +259,16 @@ impl Group {
     }
 
     /// The states that the bundles write, for the next group.
-    fn ahead_of(&self, run: &GroupRun) -> Ahead {
-        let written =
-            self.plan.entities.iter().enumerate().filter(|(entity, _)| run.is_written(*entity));
-        Ahead::new(written.map(|(entity, Address { partition, id, .. })| {
-            let state =
-                CachedState::committed(partition, &run.entities[entity].after, &self.snapshot);
-            ((partition.clone(), id.clone()), state)
+    fn ahead_of(&self, run: &GroupRun, appends: &Appends) -> Ahead {
+        let mut last = HashMap::new();
+        for (partition, events) in appends {
+            last.extend(events.iter().map(|event| ((partition, &event.entity_id), event)));
+        }
+        Ahead::new(self.plan.entities.iter().zip(&run.entities).filter_map(|(address, entity)| {
+            let (partition, id) = (&address.partition, &address.id);
+            let last = last.get(&(partition, id))?;
+            let state = CachedState::committed(partition, &entity.after, last, &self.snapshot);
+            Some(((partition.clone(), id.clone()), state))
         }))
     }
 }

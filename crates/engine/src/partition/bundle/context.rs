@@ -2,6 +2,9 @@
 
 use super::blocked::BlockedPartitions;
 use super::callees::Callees;
+use super::costs::Costs;
+use super::gathering::Gathering;
+use super::guesses::Guesses;
 use super::queue::BundleQueue;
 use super::request::Bundle;
 use super::run_ahead::LatestAhead;
@@ -9,12 +12,15 @@ use crate::partition::command::BundleResult;
 use crate::partition::registry::Registry;
 use crate::partition::shared::Shared;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use tokio::sync::Semaphore;
 
 /// The maximum number of concurrent groups. Groups overlap only if some are slow.
 const GROUPS_MAX: usize = 8;
 /// The maximum number of bundles that run alone concurrently.
 const ALONE_MAX: usize = 32;
+/// After a cached state has turned out to be stale, this many runs validate those that they use.
+const DOUBTING_RUNS: u32 = 32;
 
 pub(in crate::partition) struct BundleContext {
     pub(super) shared: Arc<Shared>,
@@ -23,6 +29,11 @@ pub(in crate::partition) struct BundleContext {
     pub(super) latest_ahead: LatestAhead,
     pub(super) blocked: BlockedPartitions,
     pub(super) callees: Callees,
+    pub(super) guesses: Guesses,
+    pub(super) costs: Costs,
+    pub gathering: Gathering,
+    /// How many more runs of transactions validate the cached states that they use.
+    doubts: AtomicU32,
     /// Permits for groups, and for bundles that run alone.
     pub(super) groups: Arc<Semaphore>,
     pub(super) alone: Arc<Semaphore>,
@@ -33,7 +44,8 @@ pub(in crate::partition) struct BundleContext {
 impl BundleContext {
     pub(crate) fn new(shared: Arc<Shared>, registry: Arc<Registry>) -> BundleContext {
         let [groups, alone] = [GROUPS_MAX, ALONE_MAX].map(|most| Arc::new(Semaphore::new(most)));
-        let (queue, latest_ahead, blocked, callees, turns_gate) = Default::default();
+        let (queue, latest_ahead, blocked, turns_gate) = Default::default();
+        let (callees, guesses, costs, gathering, doubts) = Default::default();
         BundleContext {
             shared,
             registry,
@@ -41,10 +53,25 @@ impl BundleContext {
             latest_ahead,
             blocked,
             callees,
+            guesses,
+            costs,
+            gathering,
+            doubts,
             groups,
             alone,
             turns_gate,
         }
+    }
+
+    /// Records that another node may have written entities that are cached here. Without a
+    /// validation, each of them would cost a whole group its append.
+    pub(super) fn doubt_cache(&self) {
+        self.doubts.store(DOUBTING_RUNS, Relaxed);
+    }
+
+    /// Returns whether the next run of transactions must validate cached states.
+    pub(super) fn take_doubt(&self) -> bool {
+        self.doubts.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 
     /// Sends the caller of a bundle its result.

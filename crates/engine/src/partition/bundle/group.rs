@@ -14,16 +14,17 @@
 
 use super::context::BundleContext;
 use super::outcome::{GroupRun, LeftOut, Unrecorded};
-use super::plan::{self, Address, Plan};
+use super::plan::{self, Address, Expect, Plan};
 use super::request::{Bundle, Recorded};
 use super::run::BundleRun;
 use super::run_ahead::Ahead;
+use super::supply::Reader;
 use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError, Refusal};
-use crate::partition::confirm_unrecorded::{Basis, ReadEntity, changed};
+use crate::partition::confirm_unrecorded::{Basis, ReadEntity};
 use crate::partition::snapshot::{Accept, HandlersByType, Snapshot};
 use crate::partition::trace::{Phase, Step};
 use crate::partition::turns::Turns;
-use futures_util::future::try_join;
+use futures_util::future::{join, try_join};
 use quokka_core::{EntityType, Head, LoadedEntity, Partition};
 use quokka_storage::store::StoreError;
 use std::collections::BTreeMap;
@@ -46,7 +47,7 @@ const ATTEMPT_MIN: Duration = Duration::from_millis(500);
 /// How long a read must have taken, or half of a short timeout, to count as a database failure.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(1);
 /// The maximum total size of the states that a group reads before it runs.
-const STATES_BYTES_MAX: usize = 16 << 20;
+pub(super) const STATES_BYTES_MAX: usize = 16 << 20;
 
 /// Bundles, or transactions, that are attempted together.
 pub(super) struct Group {
@@ -184,14 +185,8 @@ impl Group {
             return Ok(Prepared::Ended(AttemptResult::Done));
         }
         let began = Instant::now();
-        let Some(mut run) = self.execute(found, left_out, true).await? else {
-            let is_certain = match self.has_transactions() {
-                true => self.stop_guessing(),
-                false => true,
-            };
-            let result =
-                if is_certain { self.blame(BundleError::TooLarge) } else { AttemptResult::TooMany };
-            return Ok(Prepared::Ended(result));
+        let Some(mut run) = self.execute(found, left_out).await? else {
+            return Ok(Prepared::Ended(self.blame(BundleError::TooLarge)));
         };
         let entities = &self.plan.entities;
         self.ahead.take_if(|ahead| !entities.iter().any(|it| ahead.holds(&it.partition, &it.id)));
@@ -199,7 +194,10 @@ impl Group {
             return Ok(Prepared::Ended(AttemptResult::Done));
         }
         let is_quick = began.elapsed() < self.held_run_max();
-        let turns = match self.take_turns().await {
+        let reader = self.reader();
+        let committed = self.complete_guards(&mut run, |address| !reader.is_ahead(address));
+        let (turns, are_guarded) = join(self.take_turns(), committed).await;
+        let turns = match turns {
             Ok(turns) => turns,
             Err(tried) => return Ok(Prepared::Ended(tried)),
         };
@@ -213,14 +211,19 @@ impl Group {
         // now, unless its outcome is unknown.
         let previous = self.ahead.take();
         let is_base_committed = previous.is_none_or(|previous| previous.is_committed());
-        let is_unchanged = is_base_committed && (are_own || self.is_unchanged(&run).await?);
+        let is_unchanged = are_guarded?
+            && is_base_committed
+            && self.complete_guards(&mut run, |_| true).await?
+            && (are_own || self.is_unchanged(&run).await?);
         if run.has_events() && is_unchanged && !self.has_moved(&run) {
             return Ok(Prepared::Ready { run: Box::new(run), heads, turns });
         }
         if !is_quick {
             return Ok(Prepared::Ended(self.too_slow(AttemptResult::Lost)));
         }
-        self.run_again(run.left_out, is_unchanged, heads, turns).await
+        // Transactions have many entities, of which only the changed ones are read again.
+        let may_use_cache = is_unchanged || self.has_transactions();
+        self.run_again(run.left_out, may_use_cache, heads, turns).await
     }
 
     fn held_run_max(&self) -> Duration {
@@ -295,7 +298,7 @@ impl Group {
             let mut again = std::pin::pin!(async {
                 // If the states have grown too large to read, the next attempt reports it.
                 let found = self.read(may_use_cache).await?;
-                self.execute(found, left_out, may_use_cache).await?.ok_or(StoreError::TooLarge)
+                self.execute(found, left_out).await?.ok_or(StoreError::TooLarge)
             });
             match timeout(limit, &mut again).await {
                 Ok(run) => (Some(run?), turns),
@@ -311,6 +314,9 @@ impl Group {
             return Ok(Prepared::Ended(self.too_slow(AttemptResult::TooMany)));
         };
         if run.has_events() {
+            if !self.complete_guards(&mut run, |_| true).await? {
+                return Ok(Prepared::Ended(AttemptResult::Lost));
+            }
             // Transactions may need other partitions now. They append to those without their turns,
             // or ids that come from a hot counter could starve them.
             if self.plan.partitions != partitions {
@@ -361,12 +367,11 @@ impl Group {
         &mut self,
         found: Option<Vec<LoadedEntity>>,
         left_out: BTreeMap<usize, LeftOut>,
-        may_use_cache: bool,
     ) -> Result<Option<GroupRun>, StoreError> {
         let Some(found) = found else { return Ok(None) };
         let _step = self.step(Phase::Handlers);
         let run = if self.has_transactions() {
-            self.run_transactions(found, left_out, may_use_cache).await?
+            self.run_transactions(found, left_out).await?
         } else {
             let Group { plan, bundles, context, snapshot, .. } = &*self;
             Some(BundleRun::run(plan, bundles, found, left_out, &context.shared, snapshot).await?)
@@ -408,32 +413,28 @@ impl Group {
     /// Loads the plan's entities. Returns `None` if they are too large.
     async fn read(&self, may_use_cache: bool) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
         let _step = self.step(Phase::Load);
-        self.read_some(&self.plan.entities, STATES_BYTES_MAX, may_use_cache).await
+        let (reader, log) = (self.reader(), &self.context.shared.log);
+        let known = |address: &Address| {
+            if may_use_cache && !address.is_condition { reader.known(address) } else { None }
+        };
+        let entities = &self.plan.entities;
+        plan::read(entities, Expect::Either, (log, &self.snapshot.catalog), STATES_BYTES_MAX, known)
+            .await
     }
 
-    /// Loads entities, from the cache if allowed and otherwise from the database.
-    pub(super) async fn read_some(
-        &self,
-        entities: &[Address],
-        bytes_max: usize,
-        may_use_cache: bool,
-    ) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
-        let shared = &self.context.shared;
-        let known = |Address { partition, id, .. }: &Address| {
-            let ahead =
-                self.ahead.as_ref().and_then(|ahead| ahead.state(partition, id, &self.snapshot));
-            ahead.or_else(|| shared.cached(partition, id, &self.snapshot))
-        };
-        plan::read(entities, (&shared.log, &self.snapshot.catalog), bytes_max, |address| {
-            if may_use_cache && !address.is_condition { known(address) } else { None }
-        })
-        .await
+    pub(super) fn reader(&self) -> Reader {
+        let Group { context, snapshot, ahead, .. } = self;
+        Reader { context: context.clone(), snapshot: snapshot.clone(), ahead: ahead.clone() }
     }
 
     /// Returns whether the entities are unchanged since the run read them, which proves that it saw
     /// a consistent snapshot.
     pub(super) async fn is_unchanged(&self, run: &GroupRun) -> Result<bool, StoreError> {
-        Ok(changed(&self.context.shared.log, &self.entities_read(run, |_| true)).await?.is_empty())
+        let changed = self.context.shared.evict_changed(&self.entities_read(run, |_| true)).await?;
+        if !changed.is_empty() {
+            self.context.doubt_cache();
+        }
+        Ok(changed.is_empty())
     }
 
     fn entities_read<'r>(
@@ -460,8 +461,11 @@ impl Group {
         })
     }
 
-    /// Evicts the entities from the cache, because another node may have written them.
+    /// Stops trusting the cached entities, because another node may have written them.
     pub(super) fn forget(&self) {
+        if self.has_transactions() {
+            return self.context.doubt_cache();
+        }
         self.plan.entities.iter().for_each(|address| {
             self.context.shared.caches.evict_state(&address.partition, &address.id)
         });
@@ -499,6 +503,9 @@ impl Group {
         let Some(changed) = self.context.shared.confirm_refusals(&basis).await? else {
             return Ok(false);
         };
+        if !changed.is_empty() {
+            self.context.doubt_cache();
+        }
         let confirmed = recorded.into_iter().filter(|(bundle, recorded)| {
             matches!(recorded, Recorded::Nothing)
                 && !entities_of(*bundle).any(|entity| changed.contains(&entity))

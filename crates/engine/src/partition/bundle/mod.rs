@@ -6,16 +6,24 @@
 //! (`commit`).
 //!
 //! A transaction is scheduled and committed as a bundle whose only known command is its root. It
-//! differs in how it runs (`transaction_run`), and in what is checked before (`transaction`).
+//! differs in how it runs (`transaction_run`), and in what is checked before (`transaction`). Its
+//! entities become known while it runs (`supply`, `loaded`). Recent runs predict its `callees`, the
+//! entities that are not cached (`guesses`) and its `costs`, and conflicts select its node
+//! (`gathering`).
 
 mod blocked;
 mod callees;
 mod commit;
 mod context;
+mod costs;
+mod gathering;
 mod group;
 #[cfg(test)]
 mod group_tests;
+mod guards;
+mod guesses;
 mod id;
+mod loaded;
 mod lookup;
 mod outcome;
 mod plan;
@@ -25,6 +33,7 @@ mod request;
 mod run;
 mod run_ahead;
 mod scheduler;
+mod supply;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -34,5 +43,7 @@ mod transaction_tests;
 mod unique;
 
 pub(super) use context::BundleContext;
+pub use gathering::Gather;
+pub(crate) use gathering::Gathering;
 pub use references::fill;
 pub use scheduler::BUNDLE_LATE_MAX;

@@ -131,16 +131,18 @@ impl GroupRun {
             .collect()
     }
 
-    /// The entities that the events depend on without changing them.
+    /// The numbers of the entities that the events depend on without changing them.
+    pub(super) fn guarded(&self) -> impl Iterator<Item = usize> {
+        (0..self.entities.len()).filter(|at| self.is_read[*at] && !self.is_written(*at))
+    }
+
     fn unchanged(&self, plan: &Plan) -> Vec<Unchanged> {
-        let numbers =
-            (0..self.entities.len()).filter(|at| self.is_read[*at] && !self.is_written(*at));
         let guard = |number: usize| {
             let before = &self.entities[number].before;
             let entity_type = plan.entities[number].partition.entity_type.clone();
             let entity = EntityKey { entity_type, entity_id: before.id.clone() };
             Unchanged { entity, version: before.version, committed_at: before.seen }
         };
-        numbers.map(guard).collect()
+        self.guarded().map(guard).collect()
     }
 }

@@ -31,14 +31,14 @@ pub(super) struct Address {
     pub id: EntityId,
     /// Whether several of the bundles touch it.
     pub is_shared: bool,
-    /// Whether a command only reads it. No event then validates a cached state.
+    /// Whether a command of a bundle only reads it. It is then not taken from the cache.
     pub is_condition: bool,
 }
 
 impl Address {
-    pub(super) fn new(log: &Log, key: &EntityKey, is_condition: bool) -> Address {
+    pub(super) fn new(log: &Log, key: &EntityKey) -> Address {
         let (partition, id) = (log.partition_of(key), key.entity_id.clone());
-        Address { partition, id, is_shared: false, is_condition }
+        Address { partition, id, is_shared: false, is_condition: false }
     }
 
     pub(super) fn key(&self) -> EntityKey {
@@ -129,10 +129,19 @@ impl Plan {
     }
 }
 
+/// Whether the entities that are read from the database are likely to be new.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Expect {
+    New,
+    Existing,
+    Either,
+}
+
 /// Loads entities from `known` or else from the database. Returns `None` if those in the database
 /// exceed `bytes_max`.
 pub(super) async fn read(
     entities: &[Address],
+    expect: Expect,
     (log, catalog): (&Log, &Catalog),
     bytes_max: usize,
     known: impl Fn(&Address) -> Option<LoadedEntity>,
@@ -140,7 +149,7 @@ pub(super) async fn read(
     let mut loaded: Vec<Option<LoadedEntity>> = entities.iter().map(known).collect();
     let mut bytes = 0;
     for (entity_type, (numbers, ids)) in missing_by_type(entities, &loaded) {
-        if ids.len() >= MANY {
+        if expect == Expect::New || (expect == Expect::Either && ids.len() >= MANY) {
             let may_exist = log.may_exist(catalog, entity_type, &ids).await?;
             for ((number, id), may_exist) in numbers.into_iter().zip(ids).zip(may_exist) {
                 loaded[number] = (!may_exist).then(|| LoadedEntity::read(id, None));

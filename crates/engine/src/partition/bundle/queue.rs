@@ -1,12 +1,13 @@
 //! The queue of a node's bundles. All that are waiting leave as one group, so a thousand callers of
 //! one entity cost little more than one. Each consecutive failure halves the next group. A group
-//! holds either bundles or transactions.
+//! holds either bundles or transactions, and only a share of the transactions of each command.
 
+use super::costs::Costs;
 use super::request::Bundle;
 use crate::partition::command::Bundled;
 use crate::partition::shared::{LARGE_MIN, STATES_BYTES_MAX};
 use parking_lot::Mutex;
-use std::collections::{HashSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use tokio::time::Instant;
 
 /// The maximum number of commands in a group, and in a bundle that may join a group.
@@ -102,7 +103,11 @@ impl BundleQueue {
     /// Takes the next group from the front. If the queue is empty, returns `None` and marks it as
     /// not served. `weigh` estimates the size of a bundle's states, or returns `None` if the bundle
     /// must run alone.
-    pub(super) fn take(&self, weigh: impl Fn(&Bundle) -> Option<usize>) -> Option<Taken> {
+    pub(super) fn take(
+        &self,
+        costs: &Costs,
+        weigh: impl Fn(&Bundle) -> Option<usize>,
+    ) -> Option<Taken> {
         let mut waiting = self.0.lock();
         if waiting.bundles.is_empty() {
             waiting.is_served = false;
@@ -111,11 +116,17 @@ impl BundleQueue {
         let most = (GROUP_MAX >> waiting.failures.min(GROUP_MAX.ilog2())).max(1);
         let mut taken = Taken::default();
         let (mut commands, mut bytes, mut ids) = (0, 0, HashSet::new());
-        let mut other_kind = Vec::new();
+        let (mut skipped, mut shares) = (Vec::new(), HashMap::new());
         while let Some(bundle) = waiting.bundles.front() {
-            if taken.group.first().is_some_and(|it| it.is_transaction() != bundle.is_transaction())
-            {
-                other_kind.extend(waiting.bundles.pop_front());
+            let is_other_kind = taken
+                .group
+                .first()
+                .is_some_and(|it| it.is_transaction() != bundle.is_transaction());
+            let mut share = bundle.is_transaction().then(|| {
+                shares.entry(bundle.root_command()).or_insert_with_key(|it| costs.share(it))
+            });
+            if is_other_kind || share.as_deref() == Some(&0) {
+                skipped.extend(waiting.bundles.pop_front());
                 continue;
             }
             let weight = weigh(bundle).filter(|weight| {
@@ -134,12 +145,13 @@ impl BundleQueue {
                     break;
                 }
                 ids.extend(bundle.commands.iter().map(key));
+                share.iter_mut().for_each(|left| **left -= 1);
             }
             // Bundles whose callers have gone are dropped without effect.
             let bundle = waiting.take_first().filter(|bundle| !bundle.is_abandoned());
             if weight.is_some() { taken.group.extend(bundle) } else { taken.alone.extend(bundle) }
         }
-        other_kind.into_iter().rev().for_each(|bundle| waiting.bundles.push_front(bundle));
+        skipped.into_iter().rev().for_each(|bundle| waiting.bundles.push_front(bundle));
         Some(taken)
     }
 

@@ -15,16 +15,19 @@ use crate::partition::metrics;
 use crate::partition::queue::{Envelope, RETRY_AFTER};
 use crate::partition::shared::Shared;
 use crate::partition::trace::Trace;
-use quokka_core::execute::HandlerFaultKind;
+use quokka_core::transaction::Limit;
 use quokka_core::{
-    BundleId, CommandId, CommandResponse, EntityKey, EntityType, EventOutcome, Failure,
-    HandlerFault, Replay, StoredEvent,
+    BundleId, CommandId, CommandName, CommandResponse, EntityKey, EntityType, EventOutcome, Replay,
+    StoredEvent,
 };
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+
+/// The type and name of a transaction's root.
+pub(super) type RootCommand = (EntityType, CommandName);
 
 /// A pending bundle.
 pub(super) struct Bundle {
@@ -57,10 +60,12 @@ pub(super) struct Bundle {
     pub trace: Option<Arc<Trace>>,
     /// The entities that a transaction used in its latest run, except that of its root.
     pub discovered: Vec<EntityKey>,
-    /// Whether a transaction was too slow to run inside a handler process, or may have killed one.
-    pub is_stuck: bool,
-    /// Whether a transaction must not load entities on speculation, because they were too large.
-    pub loads_on_demand: bool,
+    /// Whether a transaction was too slow or too large for a group, or may have killed a process.
+    pub is_slow: bool,
+    /// How many of a transaction's runs in a row have needed an entity that was not loaded.
+    pub misses: u32,
+    /// Whether the result of a transaction's latest run was accepted.
+    pub was_accepted: bool,
     /// How often a transaction's append conflicted on a key, and the commands that it ran last
     /// time.
     pub conflicts: u32,
@@ -117,8 +122,9 @@ impl Bundle {
             trace: None,
             commands,
             discovered: Vec::new(),
-            is_stuck: false,
-            loads_on_demand: false,
+            is_slow: false,
+            misses: 0,
+            was_accepted: false,
             conflicts: 0,
             callees: Vec::new(),
             is_transaction: matches!(caller, Caller::Transaction(_)),
@@ -129,6 +135,11 @@ impl Bundle {
     /// Returns whether its only command is the root of a transaction.
     pub(super) fn is_transaction(&self) -> bool {
         self.is_transaction
+    }
+
+    pub(super) fn root_command(&self) -> RootCommand {
+        let Bundled { entity_type, command, .. } = &self.commands[0];
+        (entity_type.clone(), command.name.clone())
     }
 
     /// Returns whether the response has been sent.
@@ -278,11 +289,7 @@ fn result_of_root(result: BundleResult) -> CommandResult {
         }
         Err(BundleError::Whole(error)) => error,
         Err(BundleError::TimedOut { .. }) => Overload::TimedOutRunning.error(),
-        Err(BundleError::TooLarge) => {
-            let message = "the transaction is too large: the states that it uses, or its events, exceed the limit";
-            let fault = HandlerFault::new(HandlerFaultKind::Exception, message);
-            CommandError::Failed(Failure::HandlerFailed(fault))
-        }
+        Err(BundleError::TooLarge) => CommandError::Failed(Limit::Commit.into()),
         Err(BundleError::Refused { reason, .. }) => match reason {
             Refusal::Failed(failure) => CommandError::Failed(failure),
             Refusal::UnknownEntityType => CommandError::UnknownEntityType,

@@ -12,7 +12,7 @@ use super::request::{Bundle, Caller};
 use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError};
 use crate::partition::queue::{Envelope, RETRY_AFTER};
 use crate::partition::trace::{Sampled, Trace};
-use quokka_core::{CommandName, EntityKey, EntityType, Partition};
+use quokka_core::{EntityType, Partition};
 use quokka_platform::backoff::Backoff;
 use quokka_platform::jobs::Job;
 use quokka_storage::store::StoreError;
@@ -115,15 +115,6 @@ impl BundleContext {
         self.queue.commands() >= self.shared.options.queue_max
     }
 
-    /// A hot entity that recent runs of a transaction have written.
-    pub(crate) fn hot_callee(
-        &self,
-        entity_type: &EntityType,
-        command: &CommandName,
-    ) -> Option<EntityKey> {
-        self.callees.hot(&(entity_type.clone(), command.clone()))
-    }
-
     fn serve(self: &Arc<Self>, must_serve: bool) {
         if must_serve {
             let context = self.clone();
@@ -142,7 +133,9 @@ impl BundleContext {
             else {
                 continue;
             };
-            let Some(Taken { group, alone }) = self.queue.take(|bundle| self.weigh(bundle)) else {
+            let Some(Taken { group, alone }) =
+                self.queue.take(&self.costs, |bundle| self.weigh(bundle))
+            else {
                 return;
             };
             alone.into_iter().for_each(|bundle| self.run_alone(bundle));

@@ -4,14 +4,16 @@
 use super::group::Group;
 use super::outcome::{GroupRun, Write};
 use super::plan::Address;
-use super::request::Bundle;
+use super::request::{Bundle, RootCommand};
+use super::supply::state_len;
 use crate::partition::cancelled_tasks::TASK_IS_GONE;
-use crate::partition::command::{BundleError, Bundled, CommandError};
+use crate::partition::command::{BundleError, CommandError};
 use crate::partition::shared::RECORDED_BYTES_MAX;
+use crate::partition::state_encoder::EntityChange;
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::origin::Via;
 use quokka_core::tasks::Firing;
-use quokka_core::{CommandName, EntityId, EntityKey, EntityType};
+use quokka_core::{EntityId, EntityKey, EntityType};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeSet, HashSet};
 
@@ -21,14 +23,8 @@ const CONFLICTS_MIN: u32 = 3;
 const REQUEST_BYTES_MAX: usize = 512;
 const GUESSES_MAX: usize = 4;
 const GUESS_BYTES_MAX: usize = 2048;
-
-impl Bundle {
-    /// The type and name of a transaction's root.
-    pub(super) fn root_command(&self) -> (EntityType, CommandName) {
-        let Bundled { entity_type, command, .. } = &self.commands[0];
-        (entity_type.clone(), command.name.clone())
-    }
-}
+/// The maximum total size of the callees that a group starts with.
+const PLANNED_BYTES_MAX: usize = 4 << 20;
 
 impl Group {
     /// Whether the group consists of transactions.
@@ -49,30 +45,35 @@ impl Group {
         types
     }
 
-    fn root_commands(&self) -> BTreeSet<(EntityType, CommandName)> {
+    pub(super) fn root_commands(&self) -> BTreeSet<RootCommand> {
         self.bundles.iter().map(Bundle::root_command).collect()
     }
 
-    /// Adds the entities that the transactions will probably use to the plan.
+    /// Adds the cached entities that the transactions will probably use to the plan, because a
+    /// fetch costs a round trip to their process.
     pub(super) fn plan_callees(&mut self) {
-        let mut entities = self.plan.entities[..self.plan.named()].to_vec();
-        entities.iter_mut().for_each(|address| address.is_condition = false);
+        let (mut entities, reader) =
+            (self.plan.entities[..self.plan.named()].to_vec(), self.reader());
         let mut known: HashSet<_> = entities.iter().map(Address::key).collect();
         let expected =
             self.root_commands().into_iter().flat_map(|it| self.context.callees.expected(&it));
-        let discovered = self.bundles.iter().flat_map(|bundle| &bundle.discovered);
         let named = self.bundles.iter().flat_map(|bundle| self.named_in_request(bundle));
-        let guesses = expected.chain(discovered.cloned().chain(named).map(|key| (key, true)));
-        for (key, may_write) in guesses.filter(|_| !self.loads_on_demand()) {
-            if self.snapshot.handlers.contains_key(&key.entity_type) && known.insert(key.clone()) {
-                entities.push(Address::new(&self.context.shared.log, &key, !may_write));
+        let mut bytes = 0;
+        for key in expected.chain(named) {
+            if self.snapshot.handlers.contains_key(&key.entity_type)
+                && known.insert(key.clone())
+                && let address = reader.address(&key)
+                && let Some(entity) = reader.known(&address)
+                && bytes + state_len(&entity) <= PLANNED_BYTES_MAX
+            {
+                bytes += state_len(&entity);
+                entities.push(address);
             }
         }
         self.plan.replace_entities(entities);
     }
 
-    /// The small cached entities whose ids are strings in a short request. Loading them needs no
-    /// query, and usually saves a round.
+    /// The small cached entities whose ids are strings in a short request.
     fn named_in_request(&self, bundle: &Bundle) -> Vec<EntityKey> {
         let (shared, request) = (&self.context.shared, &bundle.commands[0].command.request);
         if request.len() > REQUEST_BYTES_MAX {
@@ -95,18 +96,23 @@ impl Group {
         keys.filter(is_cached).take(GUESSES_MAX).collect()
     }
 
-    /// Whether it loads only entities that its transaction certainly uses, one in each round.
-    pub(super) fn loads_on_demand(&self) -> bool {
-        self.is_alone() && self.bundles[0].loads_on_demand
-    }
-
-    /// Called when the states have exceeded the size limit, perhaps because of entities that no
-    /// transaction really uses. Returns whether that was already ruled out.
-    pub(super) fn stop_guessing(&mut self) -> bool {
-        self.root_commands().iter().for_each(|command| self.context.callees.forget(command));
-        let [bundle] = &mut self.bundles[..] else { return false };
-        bundle.goes_alone = true;
-        std::mem::replace(&mut bundle.loads_on_demand, true)
+    /// Records whether the append of a run was lost to another writer.
+    pub(super) fn note_append(&self, run: &GroupRun, is_lost: bool) {
+        let partition = |entity: usize| &self.plan.entities[entity].partition;
+        let mut types: BTreeSet<&EntityType> = BTreeSet::new();
+        types.extend(run.writes.iter().map(|write| &partition(write.entity).entity_type));
+        let family_of = |name: &EntityType| self.context.registry.family_of(name);
+        for family in types.into_iter().map(family_of).collect::<BTreeSet<_>>() {
+            let written = (0..run.entities.len()).filter(|at| run.is_written(*at));
+            let members = written.filter(|at| family_of(&partition(*at).entity_type) == family);
+            // In a small group, the longer history identifies the hot entity.
+            let writes = |at: &usize| {
+                let EntityChange { before, after, .. } = &run.entities[*at];
+                (after.version - before.version, after.version)
+            };
+            let busiest = || partition(members.max_by_key(writes).unwrap_or(0)).shard;
+            self.context.gathering.note(family.clone(), is_lost, busiest);
+        }
     }
 
     /// Remembers the command ids of the callees after an append has conflicted on a key.

@@ -1,39 +1,49 @@
 //! Runs a group of transactions, in rounds.
 //!
-//! A round runs them one after another on the loaded entities, and assumes that all others do not
-//! exist and that unknown unique values are free. Those are then read together. A result is
-//! accepted if its assumptions were right, and if it saw nothing of a result that is not accepted.
-//! The other transactions run again in the next round. The order of acceptance is the serial order.
+//! A round runs them one after another. It guesses the entities that are not cached (see `supply`),
+//! and assumes that unknown unique values are free. Both are then read together. A result is
+//! accepted if its guesses were right, and if it saw nothing of a result that is not accepted. The
+//! other transactions run again in the next round. The order of acceptance is the serial order.
 
+use super::costs::Cost;
 use super::group::Group;
+use super::loaded::{Loaded, Wrong};
 use super::outcome::{GroupRun, LeftOut, Unrecorded, Write};
 use super::plan::Address;
+use super::request::RootCommand;
+use super::supply::{MayGuess, Supplied, Supply, state_len};
 use crate::partition::command::{BundleError, BundleResult, Command, Refusal};
 use crate::partition::run::task;
-use crate::partition::shared::LARGE_MIN;
 use crate::partition::state_encoder::EntityChange;
 use quokka_core::patch::PatchError;
 use quokka_core::tasks::EndedTasks;
 use quokka_core::transaction::{Finished, Limits, Revisions, Root, Setup};
 use quokka_core::unique::{Holders, Ledger, UniqueIndex, ValueHash};
-use quokka_core::{EntityKey, EntityType, Failure, LoadedEntity, Outcome, Replay, State};
+use quokka_core::{EntityKey, EntityType, Failure, LoadedEntity, Outcome, Replay};
 use quokka_handler::transactions::{self, Sequence, Transacted};
 use quokka_handler::{HandlerSet, uses_graph};
+use quokka_platform::metrics::Discarded;
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::Duration;
 
-/// After this many rounds, the accepted transactions commit, and the others wait for another group.
+/// After this many rounds, and one more for each further command in the group, the accepted
+/// transactions commit, and the others wait for another group.
 const ROUNDS_MAX: usize = 4;
-/// How often a run starts again because a cached state or a unique value turned out to be stale.
+/// How often a run starts again because the holder of a unique value has changed.
 const STARTS_MAX: usize = 3;
-/// The maximum total size of the states that a run loads.
-const STATES_BYTES_MAX: usize = 10 << 20;
+/// After this many misses, a scout keeps its writes until the round ends. Its ids may come from a
+/// counter that other scouts use too.
+const KEEPS_WRITES_FROM: u32 = 2;
+/// After this many misses, a transaction runs alone and waits for each entity. A long chain of
+/// dependent reads then takes linear time.
+const MISSES_MAX: u32 = 8;
 
 type Value = (EntityType, ValueHash);
 
 /// Why a run ends without a result.
 enum Abort {
-    /// The states exceed the size limit.
+    /// The holders of unique values exceed the size limit.
     TooLarge,
     Store(StoreError),
 }
@@ -53,24 +63,29 @@ impl From<PatchError> for Abort {
 /// A run in progress.
 struct Rounds<'g> {
     group: &'g Group,
-    may_use_cache: bool,
     handlers: HandlerSet,
-    /// The loaded entities, with the versions that accepted transactions add.
-    addresses: Vec<Address>,
-    entities: Vec<Revisions>,
-    numbers: HashMap<EntityKey, usize>,
+    loaded: Loaded,
     /// The unique values that were looked up, and the holders that were found.
     looked_up: HashSet<Value>,
     holders: BTreeMap<EntityType, Holders>,
     accepted: Vec<(usize, Finished)>,
     ended_tasks: EndedTasks,
     left_out: BTreeMap<usize, LeftOut>,
-    /// The entities of each transaction's latest result, and the transactions that got stuck.
-    discovered: BTreeMap<usize, Vec<EntityKey>>,
-    stuck: Vec<usize>,
+    /// One for each of the group's transactions.
+    progress: Vec<Progress>,
 }
 
-/// What the results of a round that are not accepted have changed, or have wrongly assumed.
+/// What the runs of a transaction have shown. See the fields of its `Bundle`.
+struct Progress {
+    discovered: Option<Vec<EntityKey>>,
+    is_slow: bool,
+    misses: u32,
+    was_accepted: bool,
+    /// How long its latest run took.
+    time: Duration,
+}
+
+/// What the results of a round that are not accepted have changed, or have wrongly guessed.
 #[derive(Default)]
 struct Tainted {
     entities: HashSet<EntityKey>,
@@ -106,15 +121,17 @@ impl Group {
         &mut self,
         found: Vec<LoadedEntity>,
         left_out: BTreeMap<usize, LeftOut>,
-        may_use_cache: bool,
     ) -> Result<Option<GroupRun>, StoreError> {
-        let mut rounds = Rounds::new(self, found, left_out, may_use_cache);
+        let mut rounds = Rounds::new(self, found, left_out);
         let ended = rounds.run().await;
-        let (discovered, stuck) =
-            (std::mem::take(&mut rounds.discovered), std::mem::take(&mut rounds.stuck));
+        rounds.note_accepted();
+        let progress = std::mem::take(&mut rounds.progress);
         let finished = ended.and_then(|()| rounds.finish());
-        stuck.into_iter().for_each(|bundle| self.bundles[bundle].is_stuck = true);
-        discovered.into_iter().for_each(|(bundle, keys)| self.bundles[bundle].discovered = keys);
+        for (bundle, progress) in self.bundles.iter_mut().zip(progress) {
+            let Progress { discovered, is_slow, misses, was_accepted, .. } = progress;
+            (bundle.is_slow, bundle.misses, bundle.was_accepted) = (is_slow, misses, was_accepted);
+            discovered.into_iter().for_each(|keys| bundle.discovered = keys);
+        }
         match finished {
             Ok((run, entities)) => {
                 self.plan.replace_entities(entities);
@@ -131,25 +148,26 @@ impl<'g> Rounds<'g> {
         group: &'g Group,
         found: Vec<LoadedEntity>,
         left_out: BTreeMap<usize, LeftOut>,
-        may_use_cache: bool,
     ) -> Rounds<'g> {
         let active = group.snapshot.handlers.iter();
-        let addresses = group.plan.entities.clone();
-        let (looked_up, holders, accepted, ended_tasks, discovered, stuck) = Default::default();
+        let progress = group.bundles.iter().map(|bundle| Progress {
+            discovered: None,
+            is_slow: bundle.is_slow,
+            misses: bundle.misses,
+            was_accepted: bundle.was_accepted,
+            time: Duration::ZERO,
+        });
+        let (looked_up, holders, accepted, ended_tasks) = Default::default();
         Rounds {
             group,
-            may_use_cache,
             handlers: active.map(|(name, it)| (name.clone(), it.handlers.clone())).collect(),
-            numbers: addresses.iter().map(Address::key).zip(0..).collect(),
-            addresses,
-            entities: found.into_iter().map(Revisions::new).collect(),
+            loaded: Loaded::new(group.reader(), group.plan.entities.clone(), found),
             looked_up,
             holders,
             accepted,
             ended_tasks,
             left_out,
-            discovered,
-            stuck,
+            progress: progress.collect(),
         }
     }
 
@@ -161,19 +179,21 @@ impl<'g> Rounds<'g> {
     }
 
     async fn run(&mut self) -> Result<(), Abort> {
+        let rounds_max = ROUNDS_MAX + self.group.root_commands().len() - 1;
         for _ in 0..STARTS_MAX {
             for round in 0.. {
                 let pending = self.pending();
-                if pending.is_empty() || (round >= ROUNDS_MAX && !self.accepted.is_empty()) {
+                if pending.is_empty() || (round >= rounds_max && !self.accepted.is_empty()) {
                     break;
                 }
                 self.round(pending).await?;
             }
-            if self.confirm().await? {
+            if self.confirm_holders().await? {
                 break;
             }
             (self.accepted, self.ended_tasks) = Default::default();
-            self.entities.iter_mut().for_each(|it| *it = Revisions::new(it.loaded().clone()));
+            let entities = self.loaded.entities.iter_mut();
+            entities.for_each(|it| *it = Revisions::new(it.loaded().clone()));
         }
         let waiting = self.pending().into_iter().map(|bundle| (bundle, LeftOut::Waits));
         self.left_out.extend(waiting);
@@ -181,20 +201,33 @@ impl<'g> Rounds<'g> {
     }
 
     async fn round(&mut self, pending: Vec<usize>) -> Result<(), Abort> {
-        let Transacted { finished, stuck } = self.execute(&pending).await?;
-        for bundle in pending[finished.len()..].iter().take(stuck) {
-            self.stuck.push(*bundle);
-            self.left_out.insert(*bundle, LeftOut::RunsAlone);
-        }
-        for (bundle, Finished { used, .. }) in pending.iter().zip(&finished) {
-            self.discovered.insert(*bundle, used[1..].to_vec());
-        }
-        let mut tainted = self.check_assumptions(&finished).await?;
-        for (bundle, finished) in pending.into_iter().zip(finished) {
-            if finished.is_provisional || tainted.affects(&finished) {
-                self.group.context.shared.metrics.transaction_reruns.increment(1);
+        let metrics = &self.group.context.shared.metrics;
+        let (Transacted { finished, stuck }, supplied) = self.execute(&pending).await?;
+        metrics.transaction_runs.increment((finished.len() + stuck.min(1)) as u64);
+        (stuck > 0).then(|| metrics.discard(Discarded::Slow));
+        pending[finished.len()..].iter().take(stuck).for_each(|bundle| self.run_alone(*bundle));
+        let (wrong, taken) = self.check_guesses(&finished, supplied).await?;
+        let mut tainted = Tainted::default();
+        for (bundle, (finished, time)) in pending.into_iter().zip(finished) {
+            let progress = &mut self.progress[bundle];
+            (progress.discovered, progress.time) = (Some(finished.used[1..].to_vec()), time);
+            std::mem::take(&mut progress.was_accepted)
+                .then(|| metrics.discard(Discarded::Conflict));
+            let uses = |keys: &HashSet<EntityKey>| {
+                !keys.is_empty() && finished.used.iter().any(|key| keys.contains(key))
+            };
+            if finished.is_scout
+                || uses(&wrong.entities)
+                || wanted(&finished).any(|(value, _)| taken.contains(&value))
+            {
+                metrics.discard(Discarded::Cold);
+                self.note_miss(bundle, uses(&wrong.too_large))?;
+                tainted.add(&finished);
+            } else if tainted.affects(&finished) {
+                metrics.discard(Discarded::Dependent);
                 tainted.add(&finished);
             } else if let Some(reason) = self.must_leave_out(bundle, &finished) {
+                metrics.discard(Discarded::Conflict);
                 self.left_out.insert(bundle, reason);
                 tainted.add(&finished);
             } else if let Some(failure) = self.invalid_task(&finished) {
@@ -208,20 +241,62 @@ impl<'g> Rounds<'g> {
         Ok(())
     }
 
-    async fn execute(&mut self, pending: &[usize]) -> Result<Transacted, Abort> {
+    fn run_alone(&mut self, bundle: usize) {
+        self.progress[bundle].is_slow = true;
+        self.left_out.insert(bundle, LeftOut::RunsAlone);
+    }
+
+    /// Decides where a transaction continues after a wrong guess.
+    fn note_miss(&mut self, bundle: usize, is_too_large: bool) -> Result<(), Abort> {
+        match (is_too_large, self.may_guess()) {
+            (true, MayGuess::Nothing) => return Err(Abort::TooLarge),
+            (true, _) if !self.accepted.is_empty() => {
+                _ = self.left_out.insert(bundle, LeftOut::Waits)
+            }
+            (true, _) => self.progress[bundle].misses = MISSES_MAX,
+            (false, _) => self.progress[bundle].misses += 1,
+        }
+        let Progress { misses, is_slow, .. } = self.progress[bundle];
+        if misses >= MISSES_MAX && !is_slow {
+            self.run_alone(bundle);
+        }
+        Ok(())
+    }
+
+    fn may_guess(&self) -> MayGuess {
+        let is_suspect = || {
+            let root = &self.group.bundles[0].commands[0];
+            let code = self.handlers.get(&root.entity_type);
+            code.is_some_and(|code| code.is_suspect(&root.command.entity_id, &root.command.name))
+        };
+        match self.progress[..] {
+            [Progress { is_slow: true, misses: MISSES_MAX.., .. }] => MayGuess::Nothing,
+            [Progress { is_slow, .. }] if is_slow || is_suspect() => MayGuess::New,
+            _ => MayGuess::Anything,
+        }
+    }
+
+    async fn execute(
+        &mut self,
+        pending: &[usize],
+    ) -> Result<(Transacted, HashMap<EntityKey, Supplied>), Abort> {
         let (shared, bundles) = (&self.group.context.shared, &self.group.bundles);
         let root = |bundle: &usize| {
-            let entity = self.addresses[self.group.plan.commands[*bundle].entity].key();
+            let entity = self.loaded.addresses[self.group.plan.commands[*bundle].entity].key();
             let mut invocation =
                 task(0, &bundles[*bundle].commands[0].command, bundles[*bundle].now);
             if let Some(active) = self.group.snapshot.handlers.get(&entity.entity_type) {
                 active.hide_if_internal(&mut invocation);
             }
-            Root { entity, invocation }
+            Root {
+                entity,
+                invocation,
+                keeps_writes: self.progress[*bundle].misses >= KEEPS_WRITES_FROM,
+            }
         };
         let roots: Vec<Root> = pending.iter().map(root).collect();
-        let mut entities = Vec::with_capacity(self.entities.len());
-        for (address, entity) in self.addresses.iter().zip(&mut self.entities) {
+        let mut entities = Vec::with_capacity(self.loaded.entities.len());
+        for (address, entity) in self.loaded.addresses.iter().zip(&mut self.loaded.entities) {
             entities.push((address.partition.entity_type.clone(), entity.full()?));
         }
         let interfaces =
@@ -238,81 +313,42 @@ impl<'g> Rounds<'g> {
             holders: holders.collect(),
             limits,
         };
-        let is_suspect = |Root { entity, invocation }: &Root| {
-            let code = self.handlers.get(&entity.entity_type);
-            code.is_some_and(|code| code.is_suspect(&entity.entity_id, &invocation.command))
-        };
-        let is_stepwise = self.group.is_alone() && (bundles[0].is_stuck || is_suspect(&roots[0]));
-        let sequence = Sequence { setup, roots, bytes_max: append_bytes_max / ROUNDS_MAX };
+        let may_guess = self.may_guess();
         // This leaves time to report the failure before the deadline.
-        let time_limit = shared.options.timeout / 2;
-        let ran = match is_stepwise {
-            true => transactions::stepwise(&self.handlers, sequence, time_limit).await,
-            false => transactions::run(&self.handlers, sequence, time_limit).await,
-        };
-        Ok(ran.map_err(|error| StoreError::Unavailable(error.to_string()))?)
+        let slow = (may_guess != MayGuess::Anything).then(|| shared.options.timeout / 2);
+        let sequence = Sequence { setup, roots, bytes_max: append_bytes_max / ROUNDS_MAX, slow };
+        let supply = Supply::new(self.loaded.reader.clone(), may_guess, self.loaded.bytes_left);
+        let ran = transactions::run(&self.handlers, sequence, supply.clone()).await;
+        let supplied = supply.finish()?;
+        Ok((ran.map_err(|error| StoreError::Unavailable(error.to_string()))?, supplied))
     }
 
-    /// Reads what a round has assumed. Returns the entities that exist and the values that are
-    /// taken.
-    async fn check_assumptions(&mut self, finished: &[Finished]) -> Result<Tainted, Abort> {
-        let mut tainted = Tainted::default();
-        let values = finished.iter().flat_map(wanted).map(|(value, _)| value);
+    /// Reads what a round has guessed. Returns the entities of which it had a wrong state, and the
+    /// values that are taken although it took them to be free.
+    async fn check_guesses(
+        &mut self,
+        finished: &[(Finished, Duration)],
+        supplied: HashMap<EntityKey, Supplied>,
+    ) -> Result<(Wrong, HashSet<Value>), Abort> {
+        let values = finished.iter().flat_map(|(it, _)| wanted(it)).map(|(value, _)| value);
         let values: Vec<Value> =
             values.filter(|value| self.looked_up.insert(value.clone())).collect();
-        let mut keys: Vec<EntityKey> = Vec::new();
-        for (entity_type, holders) in self.look_up(&values).await? {
-            for (hash, entity_id) in &holders {
-                tainted.values.insert((entity_type.clone(), *hash));
-                keys.push(EntityKey {
+        let (mut taken, mut holders) = (HashSet::new(), Vec::new());
+        for (entity_type, found) in self.look_up(&values).await? {
+            for (hash, entity_id) in &found {
+                taken.insert((entity_type.clone(), *hash));
+                holders.push(EntityKey {
                     entity_type: entity_type.clone(),
                     entity_id: entity_id.clone(),
                 });
             }
-            self.holders.entry(entity_type).or_default().extend(holders);
+            self.holders.entry(entity_type).or_default().extend(found);
         }
-        let keys: Vec<&EntityKey> =
-            keys.iter().chain(finished.iter().flat_map(|it| &it.used)).collect();
-        let on_demand = self.group.loads_on_demand();
-        for keys in keys.chunks(if on_demand { 1 } else { keys.len().max(1) }) {
-            tainted.entities.extend(self.add_entities(keys).await?);
-            // The calls after a wrong assumption may not be the real ones.
-            if on_demand && !tainted.entities.is_empty() {
-                break;
-            }
-        }
-        Ok(tainted)
-    }
-
-    /// Loads the entities that are not loaded yet, and returns those of them that exist.
-    async fn add_entities(&mut self, keys: &[&EntityKey]) -> Result<Vec<EntityKey>, Abort> {
-        let first = self.addresses.len();
-        for key in keys {
-            if !self.numbers.contains_key(key) {
-                self.numbers.insert((*key).clone(), self.addresses.len());
-                self.addresses.push(Address::new(&self.group.context.shared.log, key, false));
-            }
-        }
-        let found = self.load(&self.addresses[first..], self.may_use_cache).await?;
-        let existing = self.addresses[first..].iter().zip(&found).filter(|(_, it)| it.version > 0);
-        let existing = existing.map(|(address, _)| address.key()).collect();
-        self.entities.extend(found.into_iter().map(Revisions::new));
-        if self.states_bytes() > STATES_BYTES_MAX { Err(Abort::TooLarge) } else { Ok(existing) }
-    }
-
-    fn states_bytes(&self) -> usize {
-        self.entities.iter().filter_map(|it| it.loaded().state.as_ref()).map(State::len).sum()
-    }
-
-    async fn load(
-        &self,
-        addresses: &[Address],
-        may_use_cache: bool,
-    ) -> Result<Vec<LoadedEntity>, Abort> {
-        self.group
-            .read_some(addresses, STATES_BYTES_MAX, may_use_cache)
-            .await?
-            .ok_or(Abort::TooLarge)
+        // A transaction depends on the holder of a value that it wanted, without fetching it.
+        let claiming = finished.iter().filter(|(it, _)| !it.wanted.is_empty());
+        let used = claiming.flat_map(|(it, _)| &it.used);
+        holders.extend(used.filter(|key| !supplied.contains_key(key)).cloned());
+        Ok((self.loaded.add(supplied, holders).await?, taken))
     }
 
     fn indexes(&self) -> impl Iterator<Item = UniqueIndex> {
@@ -356,7 +392,8 @@ impl<'g> Rounds<'g> {
 
     fn must_leave_out(&self, bundle: usize, finished: &Finished) -> Option<LeftOut> {
         let blocked = &self.group.context.blocked;
-        let is_blocked = |key| blocked.holds(&self.addresses[self.numbers[key]].partition);
+        let is_blocked =
+            |key| blocked.holds(&self.loaded.addresses[self.loaded.numbers[key]].partition);
         if self.ended_tasks.have_fired(&self.group.bundles[bundle].commands[0].command.command_id) {
             // After this group, it is known whether its task is really gone.
             Some(LeftOut::Waits)
@@ -381,38 +418,27 @@ impl<'g> Rounds<'g> {
         for write in &finished.writes {
             let key = &finished.used[write.entity];
             let shape = self.handlers.get(&key.entity_type).map_or(0, |it| it.description().shape);
-            self.entities[self.numbers[key]].push(&write.outcome, shape);
+            self.loaded.entities[self.loaded.numbers[key]].push(&write.outcome, shape);
             self.ended_tasks.add(
                 (&key.entity_type, &key.entity_id),
                 &write.command_id,
                 write.outcome.tasks(),
             );
         }
+        transactions::log(&self.handlers, &finished);
+        let progress = &mut self.progress[bundle];
+        progress.was_accepted = true;
+        if !progress.is_slow {
+            progress.misses = 0;
+        }
         self.accepted.push((bundle, finished));
     }
 
-    /// Reads again what the append could not validate otherwise, and returns whether it is
-    /// unchanged.
-    ///
-    /// The guard of an entity that is only read names the commit time of its version, which a
-    /// cached state lacks. A value is taken at the commit if its holder has it after it was loaded,
-    /// because the holder is guarded too.
-    async fn confirm(&mut self) -> Result<bool, Abort> {
-        let mut cached: Vec<usize> =
-            self.committing().flat_map(|it| &it.used).map(|key| self.numbers[key]).collect();
-        cached.retain(|at| {
-            let (entity, loaded) = (&self.entities[*at], self.entities[*at].loaded());
-            !entity.is_written() && loaded.version > 0 && loaded.seen.is_none()
-        });
-        cached.sort_unstable();
-        cached.dedup();
-        let addresses: Vec<Address> = cached.iter().map(|at| self.addresses[*at].clone()).collect();
+    /// Looks up the values that were found taken again, and returns whether their holders are the
+    /// same. A value is taken at the commit if its holder has it after it was loaded, because the
+    /// holder is guarded.
+    async fn confirm_holders(&mut self) -> Result<bool, Abort> {
         let mut is_unchanged = true;
-        for (at, stored) in cached.into_iter().zip(self.load(&addresses, false).await?) {
-            let known = self.entities[at].loaded();
-            is_unchanged &= (stored.version, &stored.state) == (known.version, &known.state);
-            self.entities[at] = Revisions::new(stored);
-        }
         let taken = self.accepted.iter().flat_map(|(_, finished)| wanted(finished));
         let taken: Vec<Value> =
             taken.filter(|(_, is_taken)| *is_taken).map(|(value, _)| value).collect();
@@ -430,27 +456,39 @@ impl<'g> Rounds<'g> {
         Ok(is_unchanged)
     }
 
-    /// Reports the existing entities that a transaction has used, except large ones.
-    fn note_callees(&self, bundle: usize, Finished { used, writes, .. }: &Finished) {
-        let callees = used.iter().enumerate().skip(1).filter(|(_, key)| {
-            let state = self.entities[self.numbers[*key]].loaded().state.as_ref();
-            state.is_some_and(|state| state.len() <= LARGE_MIN)
-        });
-        let used = callees.map(|(at, key)| (key, writes.iter().any(|write| write.entity == at)));
-        let command = self.group.bundles[bundle].root_command();
-        self.group.context.callees.note(command, &used.collect::<Vec<_>>());
+    /// Records the callees and the cost of the accepted transactions, for later groups.
+    fn note_accepted(&self) {
+        let (context, loaded) = (&self.group.context, &self.loaded);
+        let mut costs: HashMap<RootCommand, Cost> = HashMap::new();
+        let mut is_counted = vec![false; loaded.entities.len()];
+        for (bundle, Finished { used, .. }) in &self.accepted {
+            let command = self.group.bundles[*bundle].root_command();
+            let cost = costs.entry(command.clone()).or_default();
+            (cost.transactions, cost.time) =
+                (cost.transactions + 1, cost.time + self.progress[*bundle].time);
+            let mut callees = Vec::with_capacity(used.len());
+            for key in &used[1..] {
+                let number = loaded.numbers[key];
+                let bytes = state_len(loaded.entities[number].loaded());
+                callees.extend((bytes > 0).then_some(key));
+                if !std::mem::replace(&mut is_counted[number], true) {
+                    cost.bytes += bytes;
+                }
+            }
+            context.callees.note(command, &callees);
+        }
+        costs.into_iter().for_each(|(command, cost)| context.costs.note(command, cost));
     }
 
     /// The result, and its entities: those of the roots, and those that accepted transactions saw.
     fn finish(mut self) -> Result<(GroupRun, Vec<Address>), Abort> {
-        self.accepted.iter().for_each(|(bundle, finished)| self.note_callees(*bundle, finished));
         let claims = self.ledgers().filter_map(|(index, ledger)| ledger.claims(index)).collect();
         let mut kept: Vec<usize> = (0..self.group.plan.named()).collect();
         let mut renumbered: HashMap<usize, usize> = kept.iter().map(|at| (*at, *at)).collect();
         let (mut writes, mut unrecorded, mut guarded) = (Vec::new(), BTreeMap::new(), Vec::new());
         for (bundle, finished) in std::mem::take(&mut self.accepted) {
             let renumber = |key: &EntityKey| {
-                *renumbered.entry(self.numbers[key]).or_insert_with_key(|old| {
+                *renumbered.entry(self.loaded.numbers[key]).or_insert_with_key(|old| {
                     kept.push(*old);
                     kept.len() - 1
                 })
@@ -486,11 +524,8 @@ impl<'g> Rounds<'g> {
             (Vec::new(), Vec::new(), vec![false; kept.len()]);
         guarded.into_iter().for_each(|at| is_read[at] = true);
         for old in kept {
-            let entity = &mut self.entities[old];
-            addresses.push(Address {
-                is_condition: !entity.is_written(),
-                ..self.addresses[old].clone()
-            });
+            let entity = &mut self.loaded.entities[old];
+            addresses.push(self.loaded.addresses[old].clone());
             entities.push(EntityChange {
                 before: entity.loaded().clone(),
                 is_read: true,

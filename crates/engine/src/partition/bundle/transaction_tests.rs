@@ -4,6 +4,7 @@
 
 mod model;
 mod program;
+mod runs;
 
 use super::tests::bundled;
 use crate::partition::fired_tests::{check as check_tasks, fired};
@@ -209,7 +210,11 @@ async fn simulate(seed: u64, faults: Faults) -> Vec<Event> {
     let store = MemoryStore::simulated(seed, 1 + (seed % 5) as u16 * 2, faults);
     let node = || {
         let handlers = program::handlers(RandomKey::of(store.identity()));
-        node_with(&store, handlers, |options| options.batch_bytes_max = 1 << 20)
+        node_with(&store, handlers, |options| {
+            options.batch_bytes_max = 1 << 20;
+            // With a small cache, most transactions first run on stand-ins.
+            options.cache_bytes_max = if seed % 4 == 1 { 3000 } else { 1 << 20 };
+        })
     };
     let cluster = Cluster { nodes: [node(), node()], store, observed: Mutex::default() };
     let mut rng = StdRng::seed_from_u64(seed);

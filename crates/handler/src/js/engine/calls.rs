@@ -1,14 +1,94 @@
-//! `context.run` and `context.read`: passes the results of earlier calls to a handler, and collects
-//! its requests.
+//! `context.run` and `context.read`: passes a handler's requests to the driver of its transaction,
+//! and the results back.
 
+use super::caller::{Caller, Calls};
+use super::limits::{Limits, Stop};
+use super::realms::Engine;
 use super::session::{Document, Session};
+use crate::contract::NEEDS_TRANSACTION;
 use crate::integers::Integers;
+use crate::js::language::host::Callees;
+use crate::js::language::module::Module;
 use crate::js::values::to_js;
-use quokka_core::transaction::{Cursor, Entry, Request};
-use quokka_core::{CommandName, Failure, Json};
-use rquickjs::{Array, Error, Value};
+use quokka_core::execute::HandlerFaultKind;
+use quokka_core::transaction::{Reply, Request, Transaction};
+use quokka_core::{CommandName, Failure, HandlerFault, Json, Outcome, Work};
+use rquickjs::function::Args;
+use rquickjs::{Array, Ctx, Error, Value};
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// Stops a handler that makes a call outside a transaction.
+struct NoCallees;
+
+impl Callees for NoCallees {
+    fn request<'js>(&self, _: &Ctx<'js>, _: &Array<'js>) -> Option<Array<'js>> {
+        None
+    }
+}
+
+impl Callees for Caller {
+    fn request<'js>(&self, ctx: &Ctx<'js>, arguments: &Array<'js>) -> Option<Array<'js>> {
+        let mut session = Session::new(ctx, &self.realm, &self.engine, self.limits).ok()?;
+        session.bytes_max = self.bytes_max;
+        let result = self.try_request(&mut session, arguments);
+        result.map_err(|failure| self.failure.replace(Some((failure, session.stop)))).ok()?
+    }
+}
+
+impl Caller {
+    fn try_request<'js>(
+        &self,
+        session: &mut Session<'_, 'js>,
+        arguments: &Array<'js>,
+    ) -> Result<Option<Array<'js>>, Failure> {
+        let request = session.request(&self.command, arguments)?;
+        if session.shared.is_overrun() {
+            return Ok(None);
+        }
+        self.calls.log(self.realm.host().take_lines());
+        self.realm.host().hold_lines();
+        let Some(reply) = session.shared.during_call(|| self.calls.call(request)) else {
+            return Ok(None);
+        };
+        self.rejections.borrow_mut().extend(reply.result.as_ref().err().cloned());
+        session.result(&reply).map(Some).map_err(|error| session.engine_failure(error))
+    }
+}
+
+impl Engine {
+    /// Runs one command of a transaction. It has no outcome if it must run in another process.
+    pub(super) fn run_with_calls(
+        self: &Rc<Self>,
+        realm: &Rc<Module>,
+        limits: Limits,
+        mut work: Work,
+        calls: Rc<dyn Calls>,
+    ) -> (Option<Outcome>, Stop) {
+        let caller = Rc::new(Caller {
+            engine: self.clone(),
+            realm: realm.clone(),
+            calls,
+            command: work.tasks[0].command.clone(),
+            limits,
+            bytes_max: work.row_bytes_max,
+            failure: RefCell::default(),
+            rejections: RefCell::default(),
+        });
+        let ran = self.with_session(realm, limits, |session| {
+            session.caller = Some(caller);
+            Ok((session.run_next(&mut work)?, session.stop))
+        });
+        // The driver's work between commands does not count towards a handler's time limit.
+        self.shared.idle();
+        ran.and_then(|ran| ran).unwrap_or_else(|error| {
+            eprintln!("{error}");
+            (None, Stop::NeedsNewProcess)
+        })
+    }
+}
 
 #[derive(Deserialize)]
 struct Details<'j> {
@@ -17,51 +97,64 @@ struct Details<'j> {
 }
 
 impl<'js> Session<'_, 'js> {
-    /// The results of the journal, as the prelude takes them.
-    pub(super) fn results(&self) -> Result<Array<'js>, Error> {
-        let results = Array::new(self.ctx.clone())?;
-        for (index, Entry { result, integers, .. }) in self.cursor.journal().iter().enumerate() {
-            let integers = integers.as_ref().and_then(|schema| self.schemas.integers(schema));
-            let typed = |json| to_js(self.ctx, json, integers.as_deref().map(Integers::root));
-            let value = match result {
-                Ok(response) => typed(response)?,
-                Err(rejection) => {
-                    let value = to_js(self.ctx, rejection, None)?;
-                    if let Some(object) = value.as_object().filter(|_| integers.is_some())
-                        && let Ok(Details { details }) = serde_json::from_str(rejection.as_str())
-                    {
-                        let details = Json::trusted(details.get());
-                        object.set(
-                            "details",
-                            to_js(self.ctx, &details, integers.as_deref().map(Integers::root))?,
-                        )?;
-                    }
-                    value
-                }
-            };
-            let pair = Array::new(self.ctx.clone())?;
-            pair.set(0, result.is_ok())?;
-            pair.set(1, value)?;
-            results.set(index, pair)?;
-        }
-        Ok(results)
-    }
-
-    /// Compares the requests of a run with the journal. Fails if the run must be discarded, unless
-    /// it `has_failed` by itself before it got to the end of the journal.
-    pub(super) fn follow(
+    /// Calls the prelude for a command that has `uses`. The outer error discards the run.
+    pub(super) fn invoke_with_calls(
         &mut self,
         command: &CommandName,
-        requests: &Array<'js>,
-        has_failed: bool,
-    ) -> Result<(), Failure> {
-        self.cursor = Cursor::new(self.cursor.journal());
-        for arguments in requests.iter::<Array<'js>>() {
-            let arguments = arguments.map_err(|error| self.engine_failure(error))?;
-            let request = self.request(command, &arguments)?;
-            self.cursor.next(request);
-        }
-        if has_failed && !self.cursor.is_suspended() { Ok(()) } else { self.cursor.check() }
+        mut arguments: Args<'js>,
+    ) -> Result<Result<Array<'js>, Error>, Failure> {
+        let callees: Rc<dyn Callees> = match &self.caller {
+            Some(caller) => caller.clone(),
+            None => Rc::new(NoCallees),
+        };
+        let promises = self.module.promises();
+        let (returned, is_halted) = self.module.host().with_callees(callees, || {
+            arguments.push_arg(true)?;
+            arguments.apply(&self.prelude.invoke)
+        });
+        let invalid = self.caller.as_ref().and_then(|caller| caller.failure.take());
+        let failure = if self.module.promises() != promises {
+            // A promise would swallow rejections, and the calls after an `await` would never run.
+            self.exception(&format!(
+                "command {command}: a transaction must not use promises or async functions; \
+                 context.run and context.read return their results directly"
+            ))
+        } else if let Some((failure, stop)) = invalid {
+            self.stop = stop;
+            failure
+        } else if is_halted {
+            // A driver that has halted ignores this.
+            Failure::HandlerFailed(HandlerFault::new(
+                HandlerFaultKind::Exception,
+                NEEDS_TRANSACTION,
+            ))
+        } else {
+            return Ok(returned);
+        };
+        self.ctx.catch();
+        Err(failure)
+    }
+
+    /// A result, as the prelude takes it.
+    fn result(&self, Reply { result, integers }: &Reply) -> Result<Array<'js>, Error> {
+        let integers = integers.as_ref().and_then(|schema| self.schemas.integers(schema));
+        let typed = |json: &Json| to_js(self.ctx, json, integers.as_deref().map(Integers::root));
+        let value = match result {
+            Ok(response) => typed(response)?,
+            Err(rejection) => {
+                let value = to_js(self.ctx, rejection, None)?;
+                if let Some(object) = value.as_object().filter(|_| integers.is_some())
+                    && let Ok(Details { details }) = serde_json::from_str(rejection.as_str())
+                {
+                    object.set("details", typed(&Json::trusted(details.get()))?)?;
+                }
+                value
+            }
+        };
+        let pair = Array::new(self.ctx.clone())?;
+        pair.set(0, result.is_ok())?;
+        pair.set(1, value)?;
+        Ok(pair)
     }
 
     fn request(
@@ -92,6 +185,19 @@ impl<'js> Session<'_, 'js> {
 
     /// Whether a rejection is that of a callee, which the handler has not caught.
     pub(super) fn is_passed_on(&self, rejection: &Json) -> bool {
-        self.cursor.journal().iter().any(|entry| entry.result.as_ref().err() == Some(rejection))
+        self.caller.as_ref().is_some_and(|caller| caller.rejections.borrow().contains(rejection))
+    }
+
+    /// The driver of the command's transaction, if it is in this process.
+    pub(super) fn transaction(&self) -> Option<&Transaction> {
+        self.caller.as_ref()?.calls.local()
+    }
+
+    /// Logs the lines of a run. Those of a transaction wait until its result is accepted.
+    pub(super) fn log(&self, lines: Vec<String>) {
+        match &self.caller {
+            Some(caller) => caller.calls.log(lines),
+            None => lines.iter().for_each(|line| self.module.host().print(line)),
+        }
     }
 }

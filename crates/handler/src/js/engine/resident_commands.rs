@@ -6,9 +6,11 @@
 //! runs again on a freshly parsed state. Handlers are deterministic, so a response never depends on
 //! whether the state was resident.
 
-use super::session::{Document, HandlerResult, Limits, Session, Stop, check};
+use super::limits::{Limits, Stop};
+use super::session::{Document, HandlerResult, Session, check};
 use quokka_core::event::ROW_OVERHEAD;
 use quokka_core::execute::{Call, Decision, HandlerFaultKind};
+use quokka_core::transaction::Transaction;
 
 use crate::integers::Integers;
 use crate::js::language::exports::Command;
@@ -88,8 +90,8 @@ enum RerunReason {
     Failed,
     /// It cannot be recorded, or recording is too slow.
     NotWorthRecording,
-    /// It waits for the result of a call, and runs again only when it has that.
-    Suspended(Failure),
+    /// One of its calls has ended the transaction, so it does not run again.
+    Halted(Failure),
 }
 
 impl From<Failure> for RerunReason {
@@ -131,6 +133,7 @@ impl<'js> Session<'_, 'js> {
         let resident = Resident {
             entity: call.entity_id.clone(),
             token: None,
+            stamp: None,
             len: text.len(),
             is_valid: false,
             is_only_copy: false,
@@ -172,26 +175,36 @@ impl<'js> Session<'_, 'js> {
         }
         recording.undo().map_err(|error| self.lost(error))?;
         let decision = match decided {
-            Err(RerunReason::Suspended(failure)) => return Err(failure),
+            Err(RerunReason::Halted(failure)) => {
+                self.log(lines);
+                return Err(failure);
+            }
             Err(again) => {
                 if matches!(again, RerunReason::NotWorthRecording) {
                     command.plain_next.set(self.limits.plain_next);
                 }
-                return Ok(None);
+                return Ok(self.start_again());
             }
             Ok(Decided::AsItIs(decision)) => decision,
             Ok(Decided::Changes { response, tasks, changes }) => {
                 let overhead = response.len() + tasks.as_ref().map_or(0, Json::len);
                 match self.commit(call, &recorder, changes, overhead, len)? {
                     Some(state) => Decision::Accept { response, state, unique: None, tasks },
-                    None => return Ok(None),
+                    None => return Ok(self.start_again()),
                 }
             }
         };
-        for line in lines {
-            eprintln!("{line}");
-        }
+        self.log(lines);
         Ok(Some(decision))
+    }
+
+    /// Undoes the calls of a recorded run.
+    fn start_again(&self) -> Option<Decision> {
+        if let Some(transaction) = self.transaction() {
+            transaction.restart();
+            self.module.host().hold_lines();
+        }
+        None
     }
 
     /// Runs the handler and collects its result. The changes are not undone yet.
@@ -212,8 +225,10 @@ impl<'js> Session<'_, 'js> {
             HandlerResult::Rejected(parts) => {
                 return Ok(Decided::AsItIs(self.rejection(call, parts)?));
             }
-            HandlerResult::Discarded(failure) if self.cursor.is_suspended() => {
-                return Err(RerunReason::Suspended(failure));
+            HandlerResult::Discarded(failure)
+                if self.transaction().is_some_and(Transaction::is_halted) =>
+            {
+                return Err(RerunReason::Halted(failure));
             }
             HandlerResult::Discarded(_) => return Err(RerunReason::Failed),
         };

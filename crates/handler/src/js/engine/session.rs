@@ -1,63 +1,28 @@
 //! Runs the commands of a batch in order, on one module. Resident states are handled in
 //! [`super::resident_commands`].
 
+use super::caller::Caller;
+use super::limits::{Limits, Stop};
+use super::realms::Engine;
 use super::schema_cache::SchemaCache;
 use crate::integers::Integers;
-use crate::js::language::context::LoadContext;
 use crate::js::language::exports::Command;
 use crate::js::language::module::Module;
 use crate::js::language::prelude::Prelude;
-use crate::js::large::residents;
-use crate::js::process::protocol::Keep;
+use crate::js::language::runtime;
 use crate::js::process::watchdog::Shared;
 use crate::js::values::{WriteError, Writer, to_js};
 use crate::schema::Schema;
 use quokka_core::execute::{Call, Decision, Execute, HandlerFaultKind, SchemaError};
 use quokka_core::json::write_string;
 use quokka_core::tasks::{Firing, Requested};
-use quokka_core::transaction::Cursor;
 use quokka_core::unique::{UniqueChange, UniqueValue};
 use quokka_core::{
     Change, CommandName, Creates, EntityId, Failure, HandlerFault, Json, Outcome, Work,
 };
 use rquickjs::function::Args;
 use rquickjs::{Array, Ctx, Error, Function, Object, Type, Value};
-
-/// Why a batch stopped running.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stop {
-    /// All commands have run.
-    Finished,
-    /// The last command left something behind in the realm, which must be recreated.
-    NeedsNewRealm,
-    /// The last command ran out of memory, so the process must be replaced.
-    NeedsNewProcess,
-    /// The last command could not finish for an unrelated reason, and must run in another process.
-    Retry,
-}
-
-/// Limits on resident states.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
-    /// The minimum serialized size of a resident state. `usize::MAX` disables them.
-    pub(super) resident_min: usize,
-    /// The maximum serialized size of all resident states together.
-    pub(super) bytes_max: usize,
-    /// How many runs of a command skip recording after it did not pay off.
-    pub(super) plain_next: u32,
-}
-
-impl Limits {
-    /// The limits for a batch.
-    pub(super) fn new(keep: &Keep, load: &LoadContext) -> Limits {
-        let resident_min = if *keep == Keep::Nothing { usize::MAX } else { load.resident_min };
-        Limits {
-            resident_min,
-            bytes_max: residents::bytes_max(load.memory_limit()),
-            plain_next: load.plain_after_useless,
-        }
-    }
-}
+use std::rc::Rc;
 
 /// A batch that runs on one module.
 pub(super) struct Session<'a, 'js> {
@@ -67,8 +32,8 @@ pub(super) struct Session<'a, 'js> {
     pub(super) shared: &'a Shared,
     pub(super) bytes_max: usize,
     pub(super) limits: Limits,
-    /// The journal of a command that is part of a transaction.
-    pub(super) cursor: Cursor<'a>,
+    /// Set if the command is part of a transaction.
+    pub(super) caller: Option<Rc<Caller>>,
     pub(super) schemas: &'a SchemaCache,
     /// Maps a recording proxy to its target. `None` unless a command is being recorded.
     pub(super) unwrap: Option<Function<'js>>,
@@ -82,7 +47,7 @@ pub(super) enum HandlerResult<'js> {
     Accepted(Accepted<'js>),
     /// Code, message, details, and the last rejection created, as in [`Accepted::forgotten`].
     Rejected([Value<'js>; 4]),
-    /// The run of a transaction does not count: it is suspended, or made an invalid call.
+    /// The run of a transaction does not count: a call has failed, or was invalid.
     Discarded(Failure),
 }
 
@@ -165,7 +130,44 @@ impl Execute for Session<'_, '_> {
     }
 }
 
-impl<'js> Session<'_, 'js> {
+impl Engine {
+    /// Enters a realm.
+    pub(super) fn with_session<T>(
+        &self,
+        realm: &Module,
+        limits: Limits,
+        run: impl FnOnce(&mut Session<'_, '_>) -> T,
+    ) -> Result<T, String> {
+        realm.context().with(|ctx| {
+            runtime::reset_stack(&ctx);
+            let session = Session::new(&ctx, realm, self, limits);
+            Ok(run(&mut session.map_err(|error| error.to_string())?))
+        })
+    }
+}
+
+impl<'a, 'js> Session<'a, 'js> {
+    pub(super) fn new(
+        ctx: &'a Ctx<'js>,
+        module: &'a Module,
+        engine: &'a Engine,
+        limits: Limits,
+    ) -> Result<Session<'a, 'js>, Error> {
+        Ok(Session {
+            module,
+            ctx,
+            prelude: module.prelude(ctx)?,
+            shared: &engine.shared,
+            bytes_max: 0,
+            limits,
+            caller: None,
+            schemas: &engine.schemas,
+            unwrap: None,
+            has_changed_resident: false,
+            stop: Stop::Finished,
+        })
+    }
+
     /// Runs the next command. Returns `None` if there is none, or if it must run in another
     /// process.
     pub(super) fn run_next(&mut self, work: &mut Work) -> Result<Option<Outcome>, String> {
@@ -184,7 +186,11 @@ impl<'js> Session<'_, 'js> {
     ) -> Result<T, Failure> {
         self.shared.begin();
         self.module.memory().forget();
+        if self.caller.is_some() {
+            self.module.host().hold_lines();
+        }
         let decided = run(self);
+        self.log(self.module.host().take_lines());
         // A handler that finishes after its time limit is treated as if it had been interrupted.
         let decided = if self.shared.is_overrun() && !self.has_changed_resident {
             Err(self.overrun())
@@ -250,14 +256,7 @@ impl<'js> Session<'_, 'js> {
             (None, None) => return Err(self.retry()),
         };
         let state = self.read_state(&text)?;
-        if !command.uses.is_empty() {
-            self.module.host().hold_lines();
-        }
         let result = self.invoke(call, state);
-        // Only the last run of a transaction logs.
-        for line in self.module.host().take_lines().iter().filter(|_| !self.cursor.is_suspended()) {
-            eprintln!("{line}");
-        }
         let mut accepted = match result.map_err(|error| self.handler_failure(error, command))? {
             HandlerResult::Accepted(accepted) => accepted,
             HandlerResult::Rejected(parts) => return self.rejection(call, parts),
@@ -405,7 +404,7 @@ impl<'js> Session<'_, 'js> {
             Some(firing) => to_js(self.ctx, &firing.for_handler(), None)?,
             None => Value::new_null(self.ctx.clone()),
         };
-        let mut arguments = Args::new(self.ctx.clone(), 12);
+        let mut arguments = Args::new(self.ctx.clone(), 11);
         arguments.push_args([handle, this, state, request])?;
         arguments.push_arg(call.entity_id.as_str())?;
         arguments.push_arg(call.version as f64)?;
@@ -415,25 +414,9 @@ impl<'js> Session<'_, 'js> {
         let returned: Array<'js> = if command.uses.is_empty() {
             arguments.apply(&self.prelude.invoke)?
         } else {
-            let requests = Array::new(self.ctx.clone())?;
-            arguments.push_args([self.results()?, requests.clone()])?;
-            let promises = self.module.promises();
-            let returned = self.module.host().suspendable(|| arguments.apply(&self.prelude.invoke));
-            // Serializing the requests may run script, which must not find an exception pending.
-            let thrown = matches!(returned, Err(Error::Exception)).then(|| self.ctx.catch());
-            // A promise would swallow rejections, and the calls after an `await` would never run.
-            let followed = match self.module.promises() == promises {
-                true => self.follow(call.command, &requests, returned.is_err()),
-                false => Err(self.exception(&format!(
-                    "command {}: a transaction must not use promises or async functions; \
-                     context.run and context.read return their results directly",
-                    call.command
-                ))),
-            };
-            match (followed, thrown) {
-                (Err(failure), _) => return Ok(HandlerResult::Discarded(failure)),
-                (Ok(()), Some(thrown)) => return Err(self.ctx.throw(thrown)),
-                (Ok(()), None) => returned?,
+            match self.invoke_with_calls(call.command, arguments) {
+                Ok(returned) => returned?,
+                Err(failure) => return Ok(HandlerResult::Discarded(failure)),
             }
         };
         let part = |index| returned.get::<Value<'js>>(index);

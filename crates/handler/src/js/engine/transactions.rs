@@ -1,128 +1,106 @@
-//! Runs transactions, or single steps of one, on the modules of a handler process.
+//! Runs sequences of transactions inside a handler process.
 //!
-//! Large states stay resident from step to step. The driver keeps their patches, so it can supply
-//! the text again after a rollback, or if a realm has been recreated.
+//! Large states stay resident from command to command. The driver keeps their patches, so it can
+//! supply the text again after a rollback, or to another realm.
 
-use super::batches::Engine;
-use super::session::{Limits, Stop};
-use crate::js::process::protocol::{End, Keep};
+use super::limits::{Limits, Stop};
+use super::realms::Engine;
+use crate::js::process::protocol::{End, Keep, Message, SequenceItem};
 use crate::js::process::slots::hangs;
 use crate::js::process::watchdog::cpu_time;
-use crate::sequence::{Sequence, TIME_SLICE};
-use quokka_core::transaction::{Entry, Finished, Progress, Transaction, World};
-use quokka_core::{EntityKey, Work};
-use std::ops::ControlFlow::{self, Break, Continue};
-use std::time::{Duration, Instant};
+use crate::sequence::{STUCK_AFTER, Sequence, Stopwatch};
+use quokka_core::transaction::{Fetched, Halt, Host, Step, Transaction, Wanted};
+use quokka_core::{Change, Failure, Outcome};
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
 
-/// A transaction that is still running when its sequence has used this much CPU time is stuck.
-const CPU_TIME_MAX: Duration = Duration::from_millis(250);
-
-/// When a sequence began, by the clock and in CPU time.
-struct Began(Instant, Duration);
+/// Runs the commands of one sequence.
+struct InProcess {
+    engine: Rc<Engine>,
+    limits: Limits,
+    stopwatch: Stopwatch,
+    /// The CPU time of the process when the sequence began.
+    cpu_time: Duration,
+    /// Set if the sequence ends for another reason than time or room.
+    end: Cell<Option<End>>,
+}
 
 impl Engine {
-    /// Runs one step, and sends its result to the server.
-    pub(crate) fn step(
-        &mut self,
-        module: usize,
-        work: Work,
-        journal: &[Entry],
-    ) -> Result<(), String> {
-        self.module(module)?.residents().clear();
-        let limits = Limits::new(&Keep::Nothing, &self.load);
-        let (progress, is_usable) = self.run_step(module, limits, work, journal)?;
-        self.shared.idle();
-        let mut output = self.shared.output();
-        progress.iter().try_for_each(|progress| output.push(progress))?;
-        output.flush(if is_usable { End::Done } else { End::NeedsNewProcess });
-        Ok(())
-    }
-
     /// Runs transactions one after another, and sends their results to the server.
-    pub(crate) fn transact(
-        &mut self,
-        Sequence { setup, roots, bytes_max }: Sequence,
-    ) -> Result<(), String> {
-        let (mut world, began) = (World::new(setup), Began(Instant::now(), cpu_time()));
-        let mut end = End::Done;
-        for (index, root) in roots.into_iter().enumerate() {
-            if index > 0 && (world.bytes() >= bytes_max || began.0.elapsed() >= TIME_SLICE) {
-                end = End::Paused;
-                break;
-            }
-            match self.run_transaction(Transaction::begin(&mut world, root), &began)? {
-                Continue(finished) => self.shared.output().push(&finished)?,
-                Break(reason) => {
-                    end = reason;
-                    break;
-                }
-            }
-        }
-        self.modules.iter().flatten().for_each(|module| module.residents().forget_unnamed());
-        self.shared.idle();
+    pub(crate) fn transact(self: &Rc<Self>, sequence: Sequence, may_keep: bool) {
+        let keep = if may_keep { Keep::Large(Vec::new()) } else { Keep::Nothing };
+        let host = Rc::new(InProcess {
+            engine: self.clone(),
+            limits: Limits::new(&keep, &self.load),
+            stopwatch: Stopwatch::start(&sequence),
+            cpu_time: cpu_time(),
+            end: Cell::new(None),
+        });
+        let mut left = sequence.roots.len();
+        // The host records why it aborts.
+        let _ = sequence.run(&(host.clone() as _), |finished, time| {
+            self.shared.send(&SequenceItem::Finished(finished, time), None);
+            left -= 1;
+        });
+        self.forget_unnamed();
+        let end = host.end.get().unwrap_or(if left == 0 { End::Done } else { End::Paused });
         self.shared.output().flush(end);
-        Ok(())
     }
+}
 
-    fn run_transaction(
-        &mut self,
-        mut transaction: Transaction<'_>,
-        began: &Began,
-    ) -> Result<ControlFlow<End, Finished>, String> {
-        let limits = Limits::new(&Keep::Large(Vec::new()), &self.load);
-        loop {
-            // Reading the CPU time is a system call.
-            if began.0.elapsed() > CPU_TIME_MAX && cpu_time() > began.1 + CPU_TIME_MAX {
-                return Ok(Break(End::Stuck));
-            }
-            let EntityKey { entity_type, entity_id } = transaction.entity();
-            let mut modules = self.modules.iter();
-            let module = modules
-                .position(|one| one.as_ref().is_some_and(|it| it.entity_type() == entity_type));
-            let module = module.ok_or("a module is not loaded")?;
-            let mut residents = self.module(module)?.residents();
-            if !transaction.is_continued() {
-                residents.forget(entity_id);
-            }
-            // The driver can rebuild every state, so any may be evicted between steps.
-            residents.allow_eviction();
-            let has_copy = residents.get(entity_id).is_some();
-            drop(residents);
-            let work = match transaction.work(has_copy) {
-                Ok(work) => work,
-                Err(failure) => return Ok(Continue(transaction.fail(failure))),
-            };
-            let progress = match self.run_step(module, limits, work, transaction.journal())? {
-                (None, _) | (_, false) => return Ok(Break(End::NeedsNewProcess)),
-                (Some(Progress::Finished(outcome)), _) if hangs(&outcome) => {
-                    return Ok(Break(End::Stuck));
-                }
-                (Some(progress), true) => progress,
-            };
-            if let Some(finished) = transaction.advance(progress) {
-                return Ok(Continue(finished));
-            }
+impl InProcess {
+    fn abort(&self, end: End) -> Halt {
+        self.end.set(self.end.get().filter(|first| *first == End::NeedsNewProcess).or(Some(end)));
+        Halt::Aborted
+    }
+}
+
+impl Host for InProcess {
+    fn run(&self, transaction: &Transaction) -> Result<Outcome, Halt> {
+        let Step { entity, stamp, next_stamp } = transaction.step();
+        let module = self.engine.module_of(&entity.entity_type).ok_or(Failure::UnknownCommand)?;
+        let realm = self.engine.take_realm(module);
+        let realm = realm.ok_or_else(|| self.abort(End::NeedsNewProcess))?;
+        if self.limits.resident_min == usize::MAX {
+            realm.residents().clear();
+        }
+        let has_copy = realm.residents().has_stamp(&entity.entity_id, stamp);
+        let (work, calls) = (transaction.work(has_copy)?, Rc::new(transaction.clone()));
+        let (outcome, stop) = self.engine.run_with_calls(&realm, self.limits, work, calls);
+        if let Some(resident) = realm.residents().get(&entity.entity_id) {
+            let is_patched =
+                matches!(outcome, Some(Outcome::Accepted { state: Change::Patch { .. }, .. }));
+            resident.stamp = Some(if is_patched { next_stamp } else { stamp });
+        }
+        match stop {
+            Stop::Finished => self.engine.keep_realm(module, realm),
+            Stop::NeedsNewRealm => {}
+            Stop::NeedsNewProcess | Stop::Retry => self.end.set(Some(End::NeedsNewProcess)),
+        }
+        match outcome {
+            Some(outcome) if self.stopwatch.slow.is_some() || !hangs(&outcome) => Ok(outcome),
+            _ => Err(self.abort(End::Stuck)),
         }
     }
 
-    /// Returns the result, unless the step must run elsewhere, and whether the process can
-    /// continue.
-    fn run_step(
-        &mut self,
-        module: usize,
-        limits: Limits,
-        mut work: Work,
-        journal: &[Entry],
-    ) -> Result<(Option<Progress>, bool), String> {
-        let (progress, stop) = self.with_session(module, limits, journal, |session| {
-            let outcome = session.run_next(&mut work)?;
-            let cursor = std::mem::take(&mut session.cursor);
-            Ok::<_, String>((outcome.map(|outcome| cursor.progress(outcome)), session.stop))
-        })??;
-        // The driver's work between steps does not count towards a handler's time limit.
-        self.shared.idle();
-        let is_usable =
-            stop == Stop::Finished || (stop == Stop::NeedsNewRealm && self.renew(module));
-        Ok((progress, is_usable))
+    fn fetch(&self, wanted: Wanted) -> Result<Fetched, Halt> {
+        self.engine.shared.send(&SequenceItem::Wants(wanted), Some(End::Waits));
+        match self.stopwatch.without(|| self.engine.read()) {
+            Ok(Some(Message::Fetched(Some(fetched)))) => Ok(fetched),
+            Ok(Some(Message::Fetched(None))) => Err(self.abort(End::Paused)),
+            _ => Err(self.abort(End::NeedsNewProcess)),
+        }
+    }
+
+    fn check(&self) -> Result<(), Halt> {
+        // Reading the CPU time is a system call.
+        if self.stopwatch.slow.is_none()
+            && self.stopwatch.elapsed() > STUCK_AFTER
+            && cpu_time() > self.cpu_time + STUCK_AFTER
+        {
+            return Err(self.abort(End::Stuck));
+        }
+        Ok(self.stopwatch.check_limit()?)
     }
 }

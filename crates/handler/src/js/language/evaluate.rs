@@ -8,7 +8,7 @@ use super::fresh::Forms;
 use super::imports::Imports;
 use super::prelude::Prelude;
 use super::sources::{locate, module_file};
-use super::{jobs, script};
+use super::{runtime, script};
 use crate::js::process::protocol::Problem;
 use quokka_core::{CommandName, EntityType};
 use rquickjs::object::Filter;
@@ -60,7 +60,7 @@ pub(super) fn prepare<'js>(
         && found.may_keep.is_some()
     {
         match compile(ctx, found, prelude, untried) {
-            Ok(_) if jobs::are_pending(ctx) => {
+            Ok(_) if runtime::has_jobs(ctx) => {
                 forms = Rc::new(Err(slow(&file, "its top level waits for a promise")))
             }
             Ok(array) => functions = Some(Persistent::save(ctx, array)),
@@ -125,7 +125,7 @@ pub(super) fn evaluate<'js>(
     let module = rquickjs::Module::declare(ctx.clone(), file, source).map_err(thrown)?;
     let (module, promise) = module.eval().map_err(thrown)?;
     let has_waited = promise.state() == PromiseState::Pending;
-    jobs::run(ctx);
+    runtime::run_jobs(ctx);
     match promise.state() {
         PromiseState::Resolved => {}
         PromiseState::Rejected => {
@@ -142,7 +142,7 @@ pub(super) fn evaluate<'js>(
     let mut names = BTreeMap::from([(file.to_owned(), keys(&namespace).map_err(thrown)?)]);
     for import in imports.found.borrow().clone() {
         let promise = rquickjs::Module::import(ctx, import.as_str()).map_err(thrown)?;
-        jobs::run(ctx);
+        runtime::run_jobs(ctx);
         if let Some(Ok(namespace)) = promise.result::<Object<'js>>() {
             names.insert(import, keys(&namespace).map_err(thrown)?);
         }

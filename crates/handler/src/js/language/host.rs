@@ -1,19 +1,25 @@
 //! The host functions available to handlers: deterministic random numbers, logging, and the
-//! suspension of a transaction.
+//! calls of a transaction.
 
 use super::web::Random;
-use crate::js::process::protocol::{ERROR_PREFIX, LOG_PREFIX};
+use crate::js::process::protocol::{COMPLAINTS_MAX, Complaints, ERROR_PREFIX, LOG_PREFIX};
 use crate::random::{Dice, RandomBytes, RandomKey};
 use quokka_core::{CommandId, EntityId, EntityType};
+use rquickjs::{Array, Ctx, Value};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::rc::Rc;
 
 /// The maximum length of a handler's log line, in characters.
 const LOG_LINE_MAX: usize = 1000;
 /// The maximum number of log lines per command.
 const LOG_LINES_MAX: u32 = 20;
-/// The maximum number of distinct handler errors logged per module.
-const COMPLAINTS_MAX: usize = 100;
+
+/// Runs the calls and reads of a handler.
+pub(crate) trait Callees {
+    /// Takes `[type, id, command, request]` or `[type, id]`, and returns `[true, value]` or
+    /// `[false, rejection]`. Returns `None` if the handler must stop.
+    fn request<'js>(&self, ctx: &Ctx<'js>, arguments: &Array<'js>) -> Option<Array<'js>>;
+}
 
 /// The state of the host functions of one module.
 pub(crate) struct Host {
@@ -25,18 +31,18 @@ pub(crate) struct Host {
     /// Whether the commands map the events of a view.
     is_view: bool,
     lines_left: Cell<u32>,
-    /// The errors that were already logged.
-    complaints: RefCell<BTreeSet<String>>,
+    complaints: RefCell<Complaints>,
     /// Buffered lines of a command that may run again. `None` if lines are written immediately.
     held: RefCell<Option<Vec<String>>>,
-    /// Whether the running transaction needs the result of a call. `None` if none is running.
-    suspension: Cell<Option<bool>>,
+    /// Set while the handler of a transaction runs.
+    callees: RefCell<Option<Rc<dyn Callees>>>,
+    is_halted: Cell<bool>,
 }
 
 impl Host {
     pub(crate) fn new(entity_type: &EntityType, random: RandomKey, is_view: bool) -> Host {
         let entity_type = entity_type.clone();
-        let (command, dice, bytes, complaints, held) = Default::default();
+        let (command, dice, bytes, complaints, held, callees, is_halted) = Default::default();
         Host {
             entity_type,
             random,
@@ -47,27 +53,35 @@ impl Host {
             lines_left: Cell::new(LOG_LINES_MAX),
             complaints,
             held,
-            suspension: Cell::new(None),
+            callees,
+            is_halted,
         }
     }
 
-    /// Runs a handler that may be suspended.
-    pub(crate) fn suspendable<T>(&self, handler: impl FnOnce() -> T) -> T {
-        self.suspension.set(Some(false));
+    /// Runs a handler that may make calls. Also returns whether one of them has stopped it.
+    pub(crate) fn with_callees<T>(
+        &self,
+        callees: Rc<dyn Callees>,
+        handler: impl FnOnce() -> T,
+    ) -> (T, bool) {
+        self.callees.replace(Some(callees));
         let result = handler();
-        self.suspension.set(None);
-        result
+        self.callees.take();
+        (result, self.is_halted.take())
     }
 
-    /// Marks the running handler as suspended. Returns false if none is running.
-    pub(crate) fn suspend(&self) -> bool {
-        self.suspension.set(self.suspension.get().map(|_| true));
-        self.is_suspended()
+    /// Runs a call or read. The prelude documents the result.
+    pub(crate) fn request<'js>(&self, ctx: Ctx<'js>, arguments: &Array<'js>) -> Value<'js> {
+        let Some(callees) = self.callees.borrow().clone() else { return Value::new_null(ctx) };
+        let result = if self.is_halted() { None } else { callees.request(&ctx, arguments) };
+        self.is_halted.set(self.is_halted() || result.is_none());
+        result.map_or_else(|| Value::new_undefined(ctx), Array::into_value)
     }
 
-    /// Whether the engine must interrupt the handler, which may have caught its suspension.
-    pub(crate) fn is_suspended(&self) -> bool {
-        self.suspension.get() == Some(true)
+    /// Whether the engine must interrupt the handler, which may have caught the end of its
+    /// transaction.
+    pub(crate) fn is_halted(&self) -> bool {
+        self.is_halted.get()
     }
 
     /// Starts buffering log lines.
@@ -120,17 +134,24 @@ impl Host {
 
     /// Logs a handler error. Each distinct message is logged once while the module is loaded.
     pub(crate) fn complain(&self, text: &str) {
-        let mut complaints = self.complaints.borrow_mut();
-        if complaints.len() < COMPLAINTS_MAX && !complaints.contains(text) {
-            complaints.insert(text.to_owned());
-            self.say(format!("{ERROR_PREFIX} {}: {text}", self.entity_type));
+        let line = format!("{ERROR_PREFIX} {}: {text}", self.entity_type);
+        let is_known = |held: &Vec<String>| held.len() >= COMPLAINTS_MAX || held.contains(&line);
+        if !self.held.borrow().as_ref().is_some_and(is_known) {
+            self.say(line);
         }
     }
 
     fn say(&self, line: String) {
         match self.held.borrow_mut().as_mut() {
             Some(held) => held.push(line),
-            None => eprintln!("{line}"),
+            None => self.print(&line),
+        }
+    }
+
+    /// Sends a line to the server's log.
+    pub(crate) fn print(&self, line: &str) {
+        if self.complaints.borrow_mut().admit(line) {
+            eprintln!("{line}");
         }
     }
 }

@@ -10,7 +10,7 @@ use super::memory::Memory;
 use super::prelude::{Prelude, SavedPrelude};
 use super::scratch::Scratch;
 use super::sources::{module_file, reachable_texts};
-use super::{jobs, web};
+use super::{runtime, web};
 use crate::contract::name_unique;
 use crate::integers::Integers;
 use crate::js::large::record::{Recorder, SavedRecorder};
@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// The JavaScript stack limit, in bytes.
-const STACK_MAX: usize = 1 << 20;
+pub(crate) const STACK_MAX: usize = 1 << 20;
 /// The built-ins of a realm. `Performance`, `WeakRef` and `DOMException` are deliberately omitted.
 type Intrinsics = (
     intrinsic::Date,
@@ -85,7 +85,7 @@ impl Module {
         let host = Rc::new(Host::new(entity_type, from.random, from.are_views));
         let (shared, watched) = (from.shared.clone(), host.clone());
         runtime.set_interrupt_handler(Some(Box::new(move || {
-            shared.is_overrun() || watched.is_suspended()
+            shared.is_overrun() || watched.is_halted()
         })));
         let promises = Rc::new(Cell::new(0));
         let counted = promises.clone();
@@ -290,7 +290,7 @@ impl Module {
     /// Whether a command has left something behind, so that the realm must be recreated. Commands
     /// never run the jobs of promises, which would otherwise accumulate.
     pub(crate) fn is_stained(&self, ctx: &Ctx<'_>) -> bool {
-        self.is_used_up.get() || jobs::are_pending(ctx)
+        self.is_used_up.get() || runtime::has_jobs(ctx)
     }
 
     /// Frees what a command has left on the scratch global, so that the next one has that memory

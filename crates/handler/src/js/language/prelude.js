@@ -2,7 +2,7 @@
 // commands share, disables code generation from strings, and makes time and randomness per-command.
 //
 // Handlers can catch errors from this file and store them. Do not change their text or position.
-(function (random, log, isDev, suspend, scratch, extendsDate) {
+(function (random, log, isDev, requestOf, scratch, extendsDate) {
   "use strict";
   const { apply, construct, defineProperty, deleteProperty, getOwnPropertyDescriptor, getPrototypeOf, ownKeys } = Reflect;
   const { freeze } = Object;
@@ -283,7 +283,7 @@
   const notFired = { value: null };
 
   // Runs one command. `Prelude::invoke` in prelude.rs documents the result.
-  const invoke = (handle, command, state, request, entityId, version, commandId, commandTime, caller, task, results, requests) => {
+  const invoke = (handle, command, state, request, entityId, version, commandId, commandTime, caller, task, isTransaction) => {
     now = commandTime;
     made = undefined;
     tasks = unnamedCalls = undefined;
@@ -323,7 +323,7 @@
     };
     // Not enumerable, so that a handler that stores its context keeps storing the same fields.
     defineProperty(context, "task", task ? { value: freeze(task) } : notFired);
-    freeze(results ? withTransaction(context, results, requests) : context);
+    freeze(isTransaction ? withTransaction(context) : context);
     try {
       const response = apply(handle, command, [state, request, context]);
       isRunning = false;
@@ -338,7 +338,7 @@
       noTasks = "the command is over";
       if (Rejection.isOne(thrown)) {
         return [false, thrown.code, thrown.message, thrown.details, made];
-      } else if (thrown === suspension) return []; // Cheaper than another throw.
+      } else if (thrown === halt) return []; // Cheaper than another throw.
       throw thrown;
     }
   };
@@ -377,17 +377,17 @@
     return value;
   };
 
-  // Adds `run` and `read` to a context. A result is [true, value] or [false, rejection]. The first
-  // request without one suspends the handler, which later starts again with one more result.
-  const suspension = freeze({});
-  const withTransaction = (context, results, requests) => {
+  // Adds `run` and `read` to a context. If a call ends the transaction, the handler gets this value
+  // as an exception, and is interrupted if it continues.
+  const halt = freeze({});
+  const withTransaction = (context) => {
     const next = (method, request) => {
-      if (requests.length <= results.length) {
-        requests.push(request);
-      }
-      const result = results[requests.length - 1];
-      if (result === undefined) {
-        throw suspend() ? suspension : new TypeError(`${method}: the command is over`);
+      // The result is [true, value] or [false, rejection].
+      // It is undefined if the transaction has ended.
+      // It is null if no handler is running.
+      const result = requestOf(request);
+      if (!result) {
+        throw result !== null ? halt : new TypeError(`${method}: the command is over`);
       }
       const value = result[1];
       if (result[0]) {

@@ -4,7 +4,7 @@
 use super::host::Host;
 use super::locale;
 use super::scratch::Scratch;
-use rquickjs::{Ctx, Error, Exception, Function, Object, Persistent};
+use rquickjs::{Array, Ctx, Error, Exception, Function, Object, Persistent};
 use std::rc::Rc;
 
 const PRELUDE: &str = include_str!("prelude.js");
@@ -20,8 +20,7 @@ pub(crate) struct Prelude<'js> {
     ///   all earlier tasks]`
     /// - `[false, code, message, details, last rejection created]`
     ///
-    /// For a transaction, it also takes the results of finished calls, and an array to which it
-    /// adds `[type, id, command, request]` for each call and `[type, id]` for each read.
+    /// With `true` as its last argument, the handler's context has `run` and `read`.
     pub invoke: Function<'js>,
     /// Runs a function of `reshape`.
     pub reshape: Function<'js>,
@@ -65,11 +64,13 @@ impl<'js> Prelude<'js> {
                 );
             },
         )?;
-        let suspended = host.clone();
-        let suspend = Function::new(ctx.clone(), move || suspended.suspend())?;
+        let caller = host.clone();
+        let request = Function::new(ctx.clone(), move |ctx: Ctx<'js>, arguments: Array<'js>| {
+            caller.request(ctx, &arguments)
+        })?;
         let extends_date = sources.iter().any(|text| may_extend_date(text));
         let made: Object<'js> =
-            prelude.call((random, log, is_dev, suspend, scratch.0.clone(), extends_date))?;
+            prelude.call((random, log, is_dev, request, scratch.0.clone(), extends_date))?;
         let plain = ctx.globals().get::<_, Object<'js>>("Object")?.get("prototype")?;
         Ok(Prelude {
             renew: made.get("renew")?,

@@ -20,6 +20,8 @@ pub(crate) struct Resident {
     pub entity: EntityId,
     /// The server's name for this exact state. `None` while a batch is changing it.
     pub token: Option<u64>,
+    /// The stamp of this state in the running sequence of transactions.
+    pub stamp: Option<u64>,
     /// The serialized size.
     pub len: usize,
     /// Whether it is known to match the state schema. A stored state may predate the schema.
@@ -65,9 +67,12 @@ impl Residents {
         true
     }
 
-    /// Marks all states as having another copy.
-    pub(crate) fn allow_eviction(&mut self) {
+    /// Prepares a command of a transaction, and returns whether its state is resident. The driver
+    /// can rebuild every state, so any may be evicted.
+    pub(crate) fn has_stamp(&mut self, entity: &EntityId, stamp: u64) -> bool {
+        self.0.retain(|resident| resident.entity != *entity || resident.stamp == Some(stamp));
         self.0.iter_mut().for_each(|resident| resident.is_only_copy = false);
+        self.get(entity).is_some()
     }
 
     /// Evicts all states.

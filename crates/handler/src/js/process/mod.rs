@@ -1,5 +1,6 @@
 //! Handler processes: the pool, its scheduling, the wire protocol, the watchdog and the sandbox.
 
+pub(super) mod lease;
 pub(super) mod pool;
 pub(super) mod protocol;
 pub(super) mod sandbox;

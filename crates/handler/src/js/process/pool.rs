@@ -12,8 +12,8 @@
 //! one, it says so and receives the full state.
 
 use super::protocol::{
-    ERROR_PREFIX, End, Flush, HEADER, Keep, LOG_PREFIX, Loading, Message, Named, Report,
-    SUBCOMMAND, frame,
+    Complaints, ERROR_PREFIX, End, Flush, HEADER, Keep, LOG_PREFIX, Loading, Message, Named,
+    Report, SUBCOMMAND, frame,
 };
 use super::shared_calls::{CALL_MAX, SharedCalls};
 use super::slots::{Slot, Slots};
@@ -230,15 +230,18 @@ async fn log(errors: ChildStderr, is_quiet: bool) {
             // Discard the rest of an overlong line.
             continue;
         }
-        let line = text.as_str();
-        match line.strip_prefix(LOG_PREFIX) {
-            Some(_) if is_quiet => {}
-            Some(line) => debug!(target: "quokka::handler::console", "{}", line.trim_start()),
-            None => match line.strip_prefix(ERROR_PREFIX) {
-                Some(line) => error!(target: "quokka::handler", "{}", line.trim_start()),
-                None => warn!(line, "handler process"),
-            },
-        }
+        log_line(&text, is_quiet);
+    }
+}
+
+fn log_line(line: &str, is_quiet: bool) {
+    match line.strip_prefix(LOG_PREFIX) {
+        Some(_) if is_quiet => {}
+        Some(line) => debug!(target: "quokka::handler::console", "{}", line.trim_start()),
+        None => match line.strip_prefix(ERROR_PREFIX) {
+            Some(line) => error!(target: "quokka::handler", "{}", line.trim_start()),
+            None => warn!(line, "handler process"),
+        },
     }
 }
 
@@ -250,6 +253,8 @@ pub(crate) struct Pool {
     shared_calls: SharedCalls,
     /// The last name assigned to a resident state.
     last_name: AtomicU64,
+    /// The errors that transactions have logged.
+    complaints: Mutex<Complaints>,
 }
 
 impl Pool {
@@ -261,7 +266,15 @@ impl Pool {
             slots: Slots::new(processes),
             shared_calls: SharedCalls::default(),
             last_name: AtomicU64::default(),
+            complaints: Mutex::default(),
         })
+    }
+
+    /// Logs a line that a process has sent with the result of a transaction.
+    pub(crate) fn log(&self, line: &str) {
+        if self.complaints.lock().admit(line) {
+            log_line(line, self.start.is_quiet);
+        }
     }
 
     pub(super) fn idle(&self) -> parking_lot::MutexGuard<'_, Vec<Worker>> {
@@ -464,9 +477,9 @@ impl Pool {
                     self.idle().push(worker);
                     continue;
                 }
-                Ended::Reported(End::NeedsNewProcess | End::More | End::Paused | End::Stuck) => {
-                    may_keep = may_keep && outcomes.len() > before
-                }
+                Ended::Reported(
+                    End::NeedsNewProcess | End::More | End::Paused | End::Stuck | End::Waits,
+                ) => may_keep = may_keep && outcomes.len() > before,
                 Ended::Reported(End::Overran) => {
                     outcomes.push(overran());
                     deaths = 0;

@@ -2,17 +2,19 @@
 //!
 //! The server sends one [`Message`] at a time: first [`Message::Load`], then batches. The process
 //! responds with length-prefixed frames of items, in order: the steps of [`Loading`], one
-//! [`quokka_core::Outcome`] per command, or one result per step or transaction. The last frame says
-//! how the response ended. Both sides are the same build, so the format is not versioned.
+//! [`quokka_core::Outcome`] per command, or one item per transaction. The last frame says
+//! how the response ended. While it runs a transaction, a process may also wait for a message
+//! ([`End::Waits`]). Both sides are the same build, so the format is not versioned.
 
 use crate::random::RandomKey;
 use crate::sequence::Sequence;
 use crate::{Functions, Schemas};
-use quokka_core::transaction::{Entry, Uses};
-use quokka_core::{CommandName, Creates, EntityType, Json, Work};
+use quokka_core::transaction::{Fetched, Finished, Reply, Request, Uses, Wanted};
+use quokka_core::{CommandName, Creates, EntityType, Json, Outcome, Work};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{ErrorKind, Read, StdinLock};
 use std::time::Duration;
 
 /// The first argument that starts the binary as a handler process.
@@ -25,6 +27,20 @@ pub const VIEWS_DIRECTORY: &str = "views/";
 pub(crate) const LOG_PREFIX: &str = "console";
 /// The prefix of each line that reports a handler error.
 pub(crate) const ERROR_PREFIX: &str = "handler-error";
+/// The maximum number of distinct handler errors that are logged.
+pub(crate) const COMPLAINTS_MAX: usize = 100;
+
+/// The handler errors that were already logged.
+#[derive(Default)]
+pub(crate) struct Complaints(BTreeSet<String>);
+
+impl Complaints {
+    /// Whether to log a line. Each distinct error is logged once.
+    pub(crate) fn admit(&mut self, line: &str) -> bool {
+        !line.starts_with(ERROR_PREFIX)
+            || (self.0.len() < COMPLAINTS_MAX && self.0.insert(line.to_owned()))
+    }
+}
 
 /// A message from the server.
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,17 +58,41 @@ pub(crate) enum Message<'a> {
         /// The batch.
         work: Cow<'a, Work>,
     },
-    /// Run one step of a transaction, without resident states.
-    Step {
+    /// Run transactions whose types are all among the modules. The items are [`SequenceItem`]s.
+    Transact {
+        /// The transactions.
+        sequence: Cow<'a, Sequence>,
+        /// Whether large states may stay resident between commands.
+        may_keep: bool,
+    },
+    /// The response to [`SequenceItem::Wants`]. `None` aborts the sequence.
+    Fetched(Option<Fetched>),
+    /// Run one command of a transaction that the server drives, without resident states. The items
+    /// are [`CommandItem`]s. A process that waits for a reply accepts this too, for the callee.
+    Command {
         /// The module's index in [`Load::modules`].
         module: usize,
         /// The command.
         work: Cow<'a, Work>,
-        /// The results of its calls so far.
-        journal: Cow<'a, [Entry]>,
     },
-    /// Run transactions whose types are all among the modules.
-    Transact(Cow<'a, Sequence>),
+    /// The response to [`CommandItem::Calls`]. `None` if the transaction has halted.
+    Reply(Option<Reply>),
+}
+
+/// An item of the response to [`Message::Transact`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum SequenceItem {
+    /// The result of the next transaction, and how long it took.
+    Finished(Finished, Duration),
+    /// The next transaction needs an entity.
+    Wants(Wanted),
+}
+
+/// An item of the response to [`Message::Command`], with the lines logged since the last one.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum CommandItem {
+    Finished(Outcome, Vec<String>),
+    Calls(Request, Vec<String>),
 }
 
 /// When a process reports outcomes.
@@ -209,6 +249,8 @@ pub(crate) enum End {
     Paused,
     /// The next transaction is too slow to run with others. The process waits for the next message.
     Stuck,
+    /// The last item is a request, and the process waits for the message that responds to it.
+    Waits,
 }
 
 /// The size of a frame header: the length of the rest, the [`End`], and the number of items.
@@ -227,6 +269,7 @@ impl End {
             End::Missing => 4,
             End::Paused => 5,
             End::Stuck => 6,
+            End::Waits => 7,
         };
         header[5..].copy_from_slice(&items.to_le_bytes());
         header
@@ -244,6 +287,7 @@ impl End {
             4 => End::Missing,
             5 => End::Paused,
             6 => End::Stuck,
+            7 => End::Waits,
             _ => return None,
         };
         Some((end, u32::from_le_bytes([e, f, g, h]), u32::from_le_bytes([a, b, c, d]) as usize))
@@ -262,4 +306,31 @@ pub(crate) fn frame(message: &Message<'_>) -> Result<Vec<u8>, postcard::Error> {
         u32::try_from(bytes.len() - 4).map_err(|_| postcard::Error::SerializeBufferFull)?;
     bytes[..4].copy_from_slice(&length.to_le_bytes());
     Ok(bytes)
+}
+
+/// The messages that a process receives.
+pub(crate) struct Input {
+    pipe: StdinLock<'static>,
+    buffer: Vec<u8>,
+}
+
+impl Input {
+    pub(crate) fn stdin() -> Input {
+        Input { pipe: std::io::stdin().lock(), buffer: Vec::new() }
+    }
+
+    /// Reads a message, or returns `None` if the server has closed the pipe.
+    pub(crate) fn read(&mut self) -> Result<Option<Message<'static>>, String> {
+        let mut length = [0; 4];
+        match self.pipe.read_exact(&mut length) {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(None),
+            read => read.map_err(|error| error.to_string())?,
+        }
+        self.buffer.resize(u32::from_le_bytes(length) as usize, 0);
+        self.pipe.read_exact(&mut self.buffer).map_err(|error| error.to_string())?;
+        let message = postcard::from_bytes(&self.buffer).map_err(|error| error.to_string())?;
+        self.buffer.clear();
+        self.buffer.shrink_to(1 << 20);
+        Ok(Some(message))
+    }
 }

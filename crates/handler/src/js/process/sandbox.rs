@@ -3,6 +3,7 @@
 //! After [`enter`], the process can only compute and use its existing pipes. It cannot open files
 //! or sockets, or start processes, even if a handler exploits a bug in the JavaScript engine.
 
+use super::watchdog::NESTED_MAX;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use seccompiler::{
     SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule,
@@ -19,7 +20,8 @@ pub(crate) fn limit_memory(memory_limit: usize) {
     let both = |limit: u64| Rlimit { current: Some(limit), maximum: Some(limit) };
     // These fail if a lower limit is already set, which is fine.
     let _ = setrlimit(Resource::Core, both(0));
-    let _ = setrlimit(Resource::As, both(ADDRESS_SPACE + 4 * memory_limit as u64));
+    let realms = NESTED_MAX as u64 + 3;
+    let _ = setrlimit(Resource::As, both(ADDRESS_SPACE + realms * memory_limit as u64));
 }
 
 /// Blocks every system call that is not needed to compute, wait or use open pipes.

@@ -59,6 +59,8 @@ pub(crate) struct Slot {
 
 struct Waiting {
     calls: Vec<Call>,
+    /// The suspicion that applies whatever the history of the calls.
+    least: Suspicion,
     since: Instant,
     reply: oneshot::Sender<Slot>,
 }
@@ -125,18 +127,23 @@ impl Slots {
     pub(crate) async fn take(self: &Arc<Self>, module: usize, work: &Work) -> Option<Slot> {
         match self.take_free() {
             Some(slot) => Some(slot),
-            None => self.wait(calls(module, work)).await,
+            None => self.wait(calls(module, work), Suspicion::None).await,
         }
     }
 
     /// Waits for a slot for a batch without suspect commands.
     pub(crate) async fn take_healthy(self: &Arc<Self>) -> Option<Slot> {
-        self.wait(Vec::new()).await
+        self.wait(Vec::new(), Suspicion::None).await
     }
 
-    async fn wait(self: &Arc<Self>, calls: Vec<Call>) -> Option<Slot> {
+    /// Waits for a slot for work that may keep it for long, and so is ranked as suspect.
+    pub(crate) async fn take_spare(self: &Arc<Self>) -> Option<Slot> {
+        self.wait(Vec::new(), Suspicion::Possible).await
+    }
+
+    async fn wait(self: &Arc<Self>, calls: Vec<Call>, least: Suspicion) -> Option<Slot> {
         let (reply, granted) = oneshot::channel();
-        self.state.lock().waiting.push_back(Waiting { calls, since: Instant::now(), reply });
+        self.state.lock().waiting.push_back(Waiting { calls, least, since: Instant::now(), reply });
         self.give();
         granted.await.ok()
     }
@@ -173,11 +180,18 @@ impl Slots {
         state.history.suspicion(&[call]) != Suspicion::None
     }
 
-    /// Records that a command has tied up a process on an entity.
-    pub(crate) fn note_failure(&self, module: usize, entity_id: &EntityId, command: &CommandName) {
+    /// Records whether a command has tied up a process on an entity.
+    pub(crate) fn note_one(
+        &self,
+        module: usize,
+        entity_id: &EntityId,
+        command: &CommandName,
+        has_failed: bool,
+    ) {
         let call = Call { module, command: command.clone(), entity: entity_id.clone() };
-        self.state.lock().history.note(call, true, Instant::now());
-        self.has_suspects.store(true, Relaxed);
+        let mut state = self.state.lock();
+        state.history.note(call, has_failed, Instant::now());
+        self.has_suspects.store(!state.history.commands.is_empty(), Relaxed);
     }
 
     /// Records the outcomes of a batch's commands, starting at index `first`.
@@ -226,7 +240,7 @@ impl State {
         let ranked: Vec<(Suspicion, usize)> = self
             .waiting
             .iter()
-            .map(|waiting| self.history.suspicion(&waiting.calls))
+            .map(|waiting| self.history.suspicion(&waiting.calls).max(waiting.least))
             .zip(0..)
             .collect();
         let healthy = ranked.iter().filter(|(suspicion, _)| *suspicion == Suspicion::None).min();

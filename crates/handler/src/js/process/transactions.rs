@@ -1,22 +1,24 @@
-//! Sends transactions, or single steps of one, to the processes of a pool.
+//! Sends a sequence of transactions to a process, and supplies the entities that it asks for.
 
-use super::pool::{Ended, Pool, failed, gone, overran};
-use super::protocol::{End, Message, frame};
+use super::pool::{Ended, Pool, failed, overran};
+use super::protocol::{End, Message, SequenceItem};
+use super::slots::hangs;
 use crate::HandlersUnavailable;
-use crate::sequence::{Sequence, Transacted};
+use crate::sequence::{Sequence, Source, Transacted};
 use quokka_core::execute::HandlerFaultKind;
-use quokka_core::transaction::{Entry, Progress, Root};
-use quokka_core::{EntityType, Work};
+use quokka_core::transaction::{Fetched, Finished, Root};
+use quokka_core::{EntityKey, EntityType};
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 use tracing::warn;
 
-/// A step fails as a crash once this many processes have ended without its result.
-const ATTEMPTS_MAX: u32 = 2;
-
-fn encode(message: &Message<'_>) -> Result<Vec<u8>, HandlersUnavailable> {
-    frame(message)
-        .map_err(|error| HandlersUnavailable(format!("cannot send a transaction: {error}")))
+/// What one process has made of a sequence.
+struct Attempt {
+    finished: Vec<(Finished, Duration)>,
+    ended: Ended,
+    fetched: Vec<EntityKey>,
+    has_stand_in: bool,
 }
 
 impl Pool {
@@ -24,73 +26,97 @@ impl Pool {
     pub(crate) async fn transact(
         self: &Arc<Self>,
         sequence: Sequence,
+        source: &dyn Source,
         module_of: impl Fn(&EntityType) -> Option<usize>,
     ) -> Result<Transacted, HandlersUnavailable> {
-        let slot = self.slots.take_healthy().await.ok_or_else(gone)?;
-        let mut worker = self.worker(|_| 0).await?;
-        let message = encode(&Message::Transact(Cow::Borrowed(&sequence)))?;
-        let Sequence { roots, .. } = sequence;
-        let mut finished = Vec::with_capacity(roots.len());
-        let ended = worker.exchange(&message, &mut finished, roots.len()).await;
-        let stuck = match &ended {
+        let note = |root: Option<&Root>, has_failed| {
+            if let Some(Root { entity, invocation, .. }) = root
+                && let Some(module) = module_of(&entity.entity_type)
+            {
+                self.slots.note_one(module, &entity.entity_id, &invocation.command, has_failed);
+            }
+        };
+        if sequence.slow.is_some() {
+            let (finished, time) = self.transact_slowly(&sequence, source).await?;
+            note(sequence.roots.first(), finished.outcome().is_some_and(hangs));
+            return Ok(Transacted { finished: vec![(finished, time)], stuck: 0 });
+        }
+        let Attempt { finished, ended, has_stand_in, .. } =
+            self.attempt(&sequence, source, true).await?;
+        let stuck = match ended {
             Ended::Reported(End::Done | End::Paused) => 0,
             Ended::Reported(_) => {
-                if let Some(Root { entity, invocation }) = roots.get(finished.len())
-                    && let Some(module) = module_of(&entity.entity_type)
-                {
-                    self.slots.note_failure(module, &entity.entity_id, &invocation.command);
-                }
+                // A made-up state may be the cause.
+                note(sequence.roots.get(finished.len()).filter(|_| !has_stand_in), true);
                 1
             }
             // Any of the rest may be the cause.
-            Ended::Died(error) => {
-                warn!(error, "a handler process died");
-                roots.len() - finished.len()
-            }
+            Ended::Died(_) => sequence.roots.len() - finished.len(),
         };
-        match ended {
-            Ended::Reported(End::Done | End::Paused | End::Stuck) => self.idle().push(worker),
-            Ended::Reported(_) | Ended::Died(_) => self.replace(slot),
-        }
         Ok(Transacted { finished, stuck })
     }
 
-    /// Runs one step of a transaction on a module.
-    pub(crate) async fn step(
+    /// Runs a transaction that may end its process. It fails as a crash if it ends a second one,
+    /// which has no resident states.
+    async fn transact_slowly(
         self: &Arc<Self>,
-        module: usize,
-        work: Work,
-        journal: &[Entry],
-    ) -> Result<Progress, HandlersUnavailable> {
-        let slot = self.slots.take(module, &work).await.ok_or_else(gone)?;
-        let message =
-            encode(&Message::Step { module, work: Cow::Borrowed(&work), journal: journal.into() })?;
-        let (mut results, mut attempts) = (Vec::new(), 0);
-        let (progress, worker) = loop {
-            let mut worker = self.worker(|_| 0).await?;
-            let ended = worker.exchange(&message, &mut results, 1).await;
-            attempts += 1;
-            let error = match (results.pop(), ended) {
-                (Some(progress), Ended::Reported(End::Done)) => break (progress, Some(worker)),
-                (Some(progress), _) => break (progress, None),
-                (None, Ended::Reported(End::Overran)) => {
-                    break (Progress::Finished(overran()), None);
-                }
-                (None, Ended::Reported(_)) => "the process sent no result".to_owned(),
-                (None, Ended::Died(error)) => error,
-            };
-            warn!(error, "a handler process died");
-            if attempts == ATTEMPTS_MAX {
-                break (Progress::Finished(failed(HandlerFaultKind::Crash, error)), None);
+        sequence: &Sequence,
+        source: &dyn Source,
+    ) -> Result<(Finished, Duration), HandlersUnavailable> {
+        let mut attempt = self.attempt(sequence, source, true).await?;
+        if attempt.finished.is_empty() && !matches!(attempt.ended, Ended::Reported(End::Overran)) {
+            attempt = self.attempt(sequence, source, false).await?;
+        }
+        let outcome = match (attempt.finished.pop(), attempt.ended) {
+            (Some(result), _) => return Ok(result),
+            (None, Ended::Reported(End::Overran)) => overran(),
+            (None, Ended::Reported(_)) => {
+                failed(HandlerFaultKind::Crash, "the process sent no result".into())
             }
+            (None, Ended::Died(error)) => failed(HandlerFaultKind::Crash, error),
         };
-        if let Progress::Finished(outcome) = &progress {
-            self.slots.note(module, &work, 0, std::slice::from_ref(outcome));
+        // The failure may depend on any entity that the process had.
+        let mut used: Vec<EntityKey> = sequence.roots.iter().map(|it| it.entity.clone()).collect();
+        for (entity_type, entity) in &sequence.setup.entities {
+            let key = EntityKey { entity_type: entity_type.clone(), entity_id: entity.id.clone() };
+            used.extend((used.first() != Some(&key)).then_some(key));
         }
-        match worker {
-            Some(worker) => self.idle().push(worker),
-            None => self.replace(slot),
+        used.extend(attempt.fetched);
+        Ok((Finished { unrecorded: Some(outcome), used, ..Finished::default() }, Duration::ZERO))
+    }
+
+    async fn attempt(
+        self: &Arc<Self>,
+        sequence: &Sequence,
+        source: &dyn Source,
+        may_keep: bool,
+    ) -> Result<Attempt, HandlersUnavailable> {
+        let lease = self.lease(sequence.slow.is_some()).await?;
+        let (mut items, mut fetched, mut has_stand_in) = (Vec::new(), Vec::new(), false);
+        let mut message = Message::Transact { sequence: Cow::Borrowed(sequence), may_keep };
+        let ended = loop {
+            let ended = lease.exchange(&message, &mut items, sequence.roots.len()).await;
+            if let Message::Fetched(None) = message {
+                return Err(HandlersUnavailable::not_fetched());
+            }
+            let is_request = |item: &mut _| matches!(item, SequenceItem::Wants(_));
+            let (Some(SequenceItem::Wants(wanted)), Ended::Reported(End::Waits)) =
+                (items.pop_if(is_request), &ended)
+            else {
+                break ended;
+            };
+            fetched.push(wanted.key.clone());
+            let entity = source.fetch(wanted).await;
+            has_stand_in |= matches!(entity, Some(Fetched::StandIn(_)));
+            message = Message::Fetched(entity);
+        };
+        if let Ended::Died(error) = &ended {
+            warn!(error, "a handler process died");
         }
-        Ok(progress)
+        let finished = items.into_iter().filter_map(|item| match item {
+            SequenceItem::Finished(finished, time) => Some((finished, time)),
+            SequenceItem::Wants(_) => None,
+        });
+        Ok(Attempt { finished: finished.collect(), ended, fetched, has_stand_in })
     }
 }

@@ -100,6 +100,11 @@ pub(crate) async fn report_changes(
     json::respond(&shared.app.views.changes(&read_node_request(shared, parts, body).await?))
 }
 
+/// `POST /v1/cluster/gather`: where to send the transactions of a family.
+pub(crate) async fn gather(shared: &Shared, parts: &Parts, body: impl RequestBody) -> HttpResult {
+    json::respond(&shared.app.cluster.gather(read_node_request(shared, parts, body).await?))
+}
+
 /// `POST /v1/cluster/archive`: whether this node can see a file that another node wrote.
 pub(crate) async fn confirm_archive(
     shared: &Shared,

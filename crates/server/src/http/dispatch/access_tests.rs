@@ -118,6 +118,7 @@ async fn every_route_admits_only_authorized_callers() {
         ("POST /v1/cluster/changes", ""),
         ("POST /v1/cluster/archive", ""),
         ("POST /v1/cluster/code", ""),
+        ("POST /v1/cluster/gather", ""),
         ("POST /v1/cluster/link", ""),
         // No token stands in for a signature.
         ("POST /v1/hooks/stripe", ""),

@@ -9,6 +9,7 @@ use crate::http::state::{App, Shared};
 use crate::http::transport::Outgoing;
 use hyper::http::request::Parts;
 use quokka_core::{EntityId, EntityKey, EntityType, Json, StoredEvent};
+use quokka_engine::partition::CachedDocument;
 use quokka_platform::access::{Access, Right};
 use quokka_storage::log::{Source, When};
 use quokka_storage::store::StoreError;
@@ -21,6 +22,8 @@ use tokio::time::Instant;
 
 /// The maximum number of documents in a batch read.
 const ENTITIES_MAX: usize = 1000;
+/// How much of a page may come from the cache at once.
+const CACHED_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -102,6 +105,42 @@ pub(crate) async fn list(
     Ok(turn.with(body::response(out)))
 }
 
+enum Document {
+    Cached(CachedDocument),
+    Stored(Option<Box<StoredEvent>>),
+}
+
+impl Document {
+    fn weight(&self) -> usize {
+        match self {
+            Document::Cached(cached) => cached.state.len(),
+            Document::Stored(newest) => newest.as_ref().map_or(0, |stored| stored.event.weight()),
+        }
+    }
+}
+
+/// Reads about a page of the documents, including the first one.
+async fn read_some(
+    app: &App,
+    source: &Source,
+    entity_type: &EntityType,
+    mut ids: Vec<EntityId>,
+) -> Result<HashMap<EntityId, Document>, StoreError> {
+    let mut found = HashMap::new();
+    if source.is_primary() {
+        let cached = app.partitions.read_cached(entity_type, &ids, CACHED_BYTES_MAX).await?;
+        found.extend(cached.into_iter().map(|it| (it.entity_id.clone(), Document::Cached(it))));
+        ids.retain(|id| !found.contains_key(id));
+    }
+    if !ids.is_empty() {
+        let stored = newest(app, source, entity_type, &ids, PAGE_BYTES).await?;
+        found.extend(
+            ids.into_iter().zip(stored.into_iter().map(|it| Document::Stored(it.map(Box::new)))),
+        );
+    }
+    Ok(found)
+}
+
 /// `POST /v1/reads`.
 pub(crate) async fn many(
     shared: &Shared,
@@ -118,7 +157,7 @@ pub(crate) async fn many(
     // The request itself has already been counted as one.
     shared.rates.take_content(access, ClientAddress::of(parts), wanted.len().saturating_sub(1))?;
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;
-    let mut found: HashMap<&EntityKey, Option<StoredEvent>> = HashMap::new();
+    let mut found: HashMap<EntityKey, Document> = HashMap::new();
     let (mut out, mut bytes, mut next) = (String::from("{\"entities\":["), 0, None);
     for (index, entity) in wanted.iter().enumerate() {
         let (entity_type, is_read) = (&entity.entity_type, found.contains_key(entity));
@@ -132,14 +171,20 @@ pub(crate) async fn many(
             let mut distinct = HashSet::new();
             rest.retain(|other| distinct.insert(*other));
             let ids: Vec<EntityId> = rest.iter().map(|other| other.entity_id.clone()).collect();
-            let read = newest(app, &source, entity_type, &ids, PAGE_BYTES)
-                .await
-                .map_err(Problem::store)?;
-            bytes += read.iter().flatten().map(|stored| stored.event.weight()).sum::<usize>();
-            found.extend(rest.into_iter().zip(read));
+            let read = read_some(app, &source, entity_type, ids).await.map_err(Problem::store)?;
+            for (entity_id, document) in read {
+                bytes += document.weight();
+                found.insert(EntityKey { entity_type: entity_type.clone(), entity_id }, document);
+            }
         }
         out.push_str(if index > 0 { "," } else { "" });
-        write_found(&mut out, entity, found.get(entity).and_then(Option::as_ref));
+        match &found[entity] {
+            Document::Stored(newest) => write_found(&mut out, entity, newest.as_deref()),
+            Document::Cached(CachedDocument { version, state, committed_at, shape, .. }) => {
+                reads::write_name(&mut out, entity_type, &entity.entity_id);
+                reads::write_state(&mut out, *version, state.as_str(), *committed_at, *shape);
+            }
+        }
     }
     let _ = write!(out, "],\"next\":{}}}", json!(next));
     Ok(turn.with(body::response(out)))

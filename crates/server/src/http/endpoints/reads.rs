@@ -142,11 +142,22 @@ pub(crate) fn write_entity(out: &mut String, entity_type: &EntityType, stored: &
     let state = event.state.as_ref().map_or("null", Json::as_str);
     out.reserve(160 + state.len());
     write_name(out, entity_type, &event.entity_id);
-    let _ = write!(out, ",\"version\":{},\"state\":{state},\"committed_at\":\"", event.version);
-    event_json::write_time(out, *committed_at);
+    write_state(out, event.version, state, *committed_at, event.shape);
+}
+
+/// Completes the object that [`write_name`] has started.
+pub(crate) fn write_state(
+    out: &mut String,
+    version: Version,
+    state: &str,
+    committed_at: i64,
+    shape: u32,
+) {
+    let _ = write!(out, ",\"version\":{version},\"state\":{state},\"committed_at\":\"");
+    event_json::write_time(out, committed_at);
     out.push('"');
-    if event.shape > 0 {
-        let _ = write!(out, ",\"shape\":{}", event.shape);
+    if shape > 0 {
+        let _ = write!(out, ",\"shape\":{shape}");
     }
     out.push('}');
 }

@@ -27,6 +27,11 @@ impl Source {
         Source { primary: replica.primary.clone(), replica: Some(replica.clone()), positions }
     }
 
+    /// Whether all reads go to the primary.
+    pub fn is_primary(&self) -> bool {
+        self.replica.is_none()
+    }
+
     async fn query_replica<T, F: Future<Output = Result<Option<T>, StoreError>>>(
         &self,
         read: impl FnOnce(Log) -> F,

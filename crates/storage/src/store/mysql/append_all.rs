@@ -9,14 +9,15 @@
 use super::failures::{append_error, append_error_by, read_error};
 use super::pool::{Failure, LockWait, Pool};
 use super::statement::{self, FenceCheck, Rows, Statement};
-use super::{guards, tasks};
+use super::{gap_guards, guards, tasks};
 use crate::store::error::{
-    AppendError, mysql_call_error, mysql_is_denied, mysql_is_read_only, mysql_is_unknown_procedure,
-    mysql_setup_text,
+    AppendError, NO_GAP_LOCKS, mysql_call_error, mysql_is_denied, mysql_is_read_only,
+    mysql_is_unknown_procedure, mysql_setup_text,
 };
 use quokka_core::tasks::Effects;
 use quokka_core::{EntityType, Event, Guards, LogIdentity, Partition};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::sync::OnceCell;
 
 const PROCEDURE: &str = include_str!("../../../assets/schema/mysql/quokka_append_all.sql");
@@ -30,13 +31,21 @@ const DENIED: &str = "timers, calls, unique values, conditions and \
     bundles of several entity types need the privileges CREATE ROUTINE and EXECUTE";
 const DROP: &str = "DROP PROCEDURE IF EXISTS quokka_append_all";
 
+/// What is known about the server's support for transactions in one round trip.
+#[derive(Default)]
+pub(super) struct Support {
+    /// Set once the procedure is known to be safe.
+    is_checked: OnceCell<()>,
+    /// Set once a session has lost its isolation level, as it may behind a proxy.
+    lacks_gap_locks: AtomicBool,
+}
+
 /// Writes the appends atomically. `statement_max` is the size limit of a statement, in bytes. Uses
 /// a short lock wait, so that another client's lock on one partition does not block the other
-/// partitions through the rows already written. `is_checked` is set once the procedure is known to
-/// be safe.
+/// partitions through the rows already written.
 pub(super) async fn append_all(
     pool: &Pool,
-    is_checked: &OnceCell<()>,
+    support: &Support,
     appends: &[(Partition, Vec<Event>)],
     log: &LogIdentity,
     statement_max: usize,
@@ -49,9 +58,28 @@ pub(super) async fn append_all(
     let mut statements: Vec<Statement> =
         (!is_of_one).then(statement::set_time).into_iter().collect();
     statements.extend(inserts(appends.iter(), time, fence));
+    let tasks = tasks::statements(&[&Effects::of_all(appends).in_database(log)], |_| true);
+    // At REPEATABLE READ, the statements for tasks and unique values would lock gaps too.
+    let only_reads = guards_of(appends).filter(|it| it.claims.is_empty() && tasks.is_empty());
+    if let Some(Guards { unchanged, .. }) = only_reads
+        && let Some(server) = pool.server()
+        && !support.lacks_gap_locks.load(Relaxed)
+    {
+        let count = statements.len();
+        statements.push(gap_guards::check_isolation(server.is_mariadb()));
+        statements.extend(gap_guards::statements(unchanged));
+        match send(pool, support, &statements, statement_max, LockWait::WithGaps).await {
+            Err(AppendError::Refused(reason)) if reason == NO_GAP_LOCKS => {}
+            outcome => return outcome,
+        }
+        if !support.lacks_gap_locks.swap(true, Relaxed) {
+            tracing::warn!("{NO_GAP_LOCKS}; using slower guards for entities that are only read");
+        }
+        statements.truncate(count);
+    }
     statements.extend(guards::statements(guards_of(appends).as_slice()));
-    statements.extend(tasks::statements(&[&Effects::of_all(appends).in_database(log)], |_| true));
-    send(pool, is_checked, &statements, statement_max, LockWait::Short).await
+    statements.extend(tasks);
+    send(pool, support, &statements, statement_max, LockWait::Short).await
 }
 
 /// Builds one INSERT per entity type. The first one checks the fence.
@@ -84,7 +112,7 @@ pub(super) fn fence_of(events: &[Event]) -> u64 {
 /// Runs the statements atomically, in one round trip.
 pub(super) async fn send(
     pool: &Pool,
-    is_checked: &OnceCell<()>,
+    support: &Support,
     statements: &[Statement],
     statement_max: usize,
     lock_wait: LockWait,
@@ -106,7 +134,7 @@ pub(super) async fn send(
     if takes_blocks {
         return pool.append(together.as_bytes(), lock_wait).await.map_err(call_error);
     }
-    is_checked.get_or_try_init(|| replace_unsafe(pool)).await?;
+    support.is_checked.get_or_try_init(|| replace_unsafe(pool)).await?;
     match pool.append(together.as_bytes(), lock_wait).await {
         Err(Failure::Sent(error)) if mysql_is_unknown_procedure(&error) => {
             set_up(pool, PROCEDURE, DENIED).await?;

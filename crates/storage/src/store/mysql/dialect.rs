@@ -93,6 +93,12 @@ impl Dialect {
         matches!(self, Dialect::Vitess(_))
     }
 
+    /// The assignment that makes a session's reads lock gaps, or restores its usual level.
+    pub(super) fn isolation(&self, locks_gaps: bool) -> String {
+        let name = if *self == Dialect::MariaDb { "tx_isolation" } else { "transaction_isolation" };
+        format!("{name} = '{}'", if locks_gaps { "REPEATABLE-READ" } else { "READ-COMMITTED" })
+    }
+
     /// The session setup, sent once per connection so that the server's defaults, which an operator
     /// may change at any time, have no effect. `lock_wait` is in seconds.
     pub(super) fn session(&self, lock_wait: u64) -> String {

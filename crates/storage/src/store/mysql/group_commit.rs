@@ -10,7 +10,7 @@
 //! therefore uses a short lock wait, and the locked partition is written separately for a while,
 //! without a turn. Statements are never killed, because they may be committing.
 
-use super::append_all::{self, fence_of};
+use super::append_all::{self, Support, fence_of};
 use super::failures::append_error;
 use super::pool::{LockWait, Pool};
 use super::statement::{self, FenceCheck, Rows};
@@ -23,7 +23,7 @@ use quokka_core::{EntityType, Event, Guards, LogIdentity, Partition};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// The number of append statements in flight. While one waits for the disk, the server executes the
 /// next.
@@ -47,8 +47,7 @@ pub(super) struct Combiner(Arc<Inner>);
 struct Inner {
     pool: Pool,
     identity: LogIdentity,
-    /// See [`append_all`].
-    is_procedure_checked: OnceCell<()>,
+    support: Support,
     turns: Arc<Semaphore>,
     state: Mutex<State>,
 }
@@ -85,7 +84,7 @@ impl Combiner {
         Combiner(Arc::new(Inner {
             pool,
             identity,
-            is_procedure_checked: OnceCell::new(),
+            support: Support::default(),
             turns: Arc::new(Semaphore::new(TURNS)),
             state: Mutex::default(),
         }))
@@ -97,8 +96,8 @@ impl Combiner {
         appends: &[(Partition, Vec<Event>)],
         statement_max: usize,
     ) -> Outcome {
-        let Inner { pool, identity, is_procedure_checked, .. } = &*self.0;
-        append_all::append_all(pool, is_procedure_checked, appends, identity, statement_max).await
+        let Inner { pool, identity, support, .. } = &*self.0;
+        append_all::append_all(pool, support, appends, identity, statement_max).await
     }
 
     /// Writes one append, possibly in a shared statement. `statement_max` is the size limit of a
@@ -324,14 +323,8 @@ impl Inner {
             let mut statements = vec![insert];
             statements.extend(guards::statements(&guards));
             statements.extend(tasks);
-            append_all::send(
-                &self.pool,
-                &self.is_procedure_checked,
-                &statements,
-                first.statement_max,
-                lock_wait,
-            )
-            .await
+            append_all::send(&self.pool, &self.support, &statements, first.statement_max, lock_wait)
+                .await
         };
         if outcome.is_ok() {
             let mut state = self.state.lock();

@@ -2,7 +2,8 @@
 //!
 //! To keep an entity unchanged, a placeholder row for its next version is inserted and deleted
 //! immediately. The unique key fails the insert if that version exists, and otherwise blocks other
-//! writers until the commit. No reader ever sees the row.
+//! writers until the commit. No reader ever sees the row. This needs no setting of the session, and
+//! survives the redo of a prepared transaction on Vitess. Elsewhere, `gap_guards` are cheaper.
 
 use super::statement::{self, Rows, Statement};
 use crate::store::{Dialect, unique};

@@ -60,6 +60,8 @@ pub(super) enum LockWait {
     Long,
     /// As short as the engines allow, for statements that block others while they wait.
     Short,
+    /// The same at REPEATABLE READ, where reads lock gaps. No other statement gets such a session.
+    WithGaps,
 }
 
 /// What a session is set up for.
@@ -70,11 +72,13 @@ enum Mode {
     Streams,
 }
 
+const WITH_GAPS: Mode = Mode::Waits(LockWait::WithGaps);
+
 impl LockWait {
     fn seconds(self, statement_timeout: Duration) -> u64 {
         match self {
             LockWait::Long => lock_wait(statement_timeout),
-            LockWait::Short => 1,
+            LockWait::Short | LockWait::WithGaps => 1,
         }
     }
 }
@@ -533,13 +537,20 @@ impl Pool {
                 Err(refused) => return Err(refused),
             }
         };
+        let wanted = wanted.or((mode == WITH_GAPS).then_some(Mode::Waits(LockWait::Long)));
         if let Some(wanted) = wanted.filter(|wanted| *wanted != mode) {
             let change = match (mode, wanted) {
                 (_, Mode::Streams) => "SET workload = 'olap'".into(),
                 (Mode::Streams, _) => "SET workload = 'oltp'".into(),
-                (_, Mode::Waits(wanted)) => {
-                    let seconds = wanted.seconds(pool.statement_timeout);
-                    format!("SET innodb_lock_wait_timeout = {seconds}")
+                (_, Mode::Waits(lock_wait)) => {
+                    let seconds = lock_wait.seconds(pool.statement_timeout);
+                    let change = format!("SET innodb_lock_wait_timeout = {seconds}");
+                    match pool.dialect.get().filter(|_| [mode, wanted].contains(&WITH_GAPS)) {
+                        Some(dialect) => {
+                            format!("{change}, {}", dialect.isolation(wanted == WITH_GAPS))
+                        }
+                        None => change,
+                    }
                 }
             };
             let changed = timeout(pool.statement_timeout, conn.query_drop(change)).await;
@@ -578,7 +589,8 @@ impl Pool {
         self.close_stale();
         let mut stack = self.0.idle.lock();
         let fitting = wanted.and_then(|wanted| stack.iter().rposition(|idle| idle.mode == wanted));
-        let index = fitting.or_else(|| stack.len().checked_sub(1))?;
+        let ordinary = || stack.iter().rposition(|idle| idle.mode != WITH_GAPS);
+        let index = fitting.or_else(ordinary).or_else(|| stack.len().checked_sub(1))?;
         Some(stack.remove(index))
     }
 

@@ -14,6 +14,7 @@ pub(super) use insert::{
     FenceCheck, NOW, Rows, SET_TIME, call_append_all, insert, set_time, transaction,
 };
 use quokka_core::{CommandId, EntityId, EntityType, Partition, Version};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 pub(super) use text::{Statement, table, with_values};
 
@@ -184,6 +185,36 @@ pub(super) fn newest_positions(
     statement
 }
 
+/// At most `limit` events of entities, from the given version of each.
+pub(super) fn since(
+    entity_type: &EntityType,
+    versions: &[(EntityId, Version)],
+    limit: usize,
+) -> Statement {
+    let columns = "event_id, entity_id, version, handled_at, command_id, \
+        TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)";
+    let mut statement = rows_since(columns, entity_type, versions.iter().map(|(id, it)| (id, *it)));
+    statement.sql(" LIMIT ").number(limit as u64);
+    statement
+}
+
+/// Selects the rows of entities from the given version of each, as one index range per entity.
+pub(super) fn rows_since<'v>(
+    columns: &str,
+    entity_type: &EntityType,
+    versions: impl Iterator<Item = (&'v EntityId, Version)>,
+) -> Statement {
+    let mut by_start: BTreeMap<Version, Vec<&EntityId>> = BTreeMap::new();
+    versions.for_each(|(id, version)| by_start.entry(version).or_default().push(id));
+    let mut statement = by_version(columns, entity_type);
+    for (at, (version, ids)) in by_start.iter().enumerate() {
+        statement.sql(if at == 0 { "(" } else { " OR (" }).sql("version >= ").number(*version);
+        statement.sql(" AND entity_id IN (");
+        statement.list(ids, |statement, id| _ = statement.text(id.as_str())).sql("))");
+    }
+    statement
+}
+
 /// The ids that have a first event. Neighboring uncommitted rows cost nothing here, whereas
 /// [`newest`] has to skip them.
 pub(super) fn have_begun(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
@@ -230,10 +261,9 @@ pub(super) fn states(
     entity_type: &EntityType,
     wanted: &[(EntityId, RangeInclusive<Version>)],
 ) -> Statement {
-    let select = by_version("entity_id, version, state, state_base", entity_type);
-    let mut statement = Statement(Vec::new());
+    let mut statement = by_version("entity_id, version, state, state_base", entity_type);
     for (at, (id, versions)) in wanted.iter().enumerate() {
-        statement.sql(if at == 0 { "(" } else { " UNION ALL (" }).append(&select);
+        statement.sql(if at == 0 { "(" } else { " OR (" });
         statement.sql("entity_id = ").text(id.as_str());
         statement.sql(&format!(
             " AND version BETWEEN {} AND {})",

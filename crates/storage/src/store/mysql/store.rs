@@ -7,12 +7,13 @@ use super::fence::{fence, fence_shapeless};
 use super::findings::{clock_offset, findings};
 use super::group_commit::Combiner;
 use super::migrate::migrate;
+use super::newest::{self, CHUNK, Newest, rows_within, sorted_unique};
 use super::open::{self, Changes};
 use super::pool::{Abort, Failure, Pool};
 use super::requirements;
 use super::requirements::{INCARNATION, IS_READ_ONLY, Responder};
 use super::rows::Cells;
-use super::shared_reads::{ByEntity, ReadRows, SharedReads};
+use super::shared_reads::SharedReads;
 use super::statement;
 use super::statement::{ReadMode, Statement};
 use crate::store::error::{AppendError, OpenError, StoreError, mysql_is_killed};
@@ -24,16 +25,14 @@ use async_trait::async_trait;
 use mysql_async::Row;
 use quokka_core::tasks::Firing;
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, EventPosition, LogIdentity, Partition, ShardCount,
-    ShardId, StoredEvent, Version,
+    CommandId, EntityId, EntityType, Event, EventPosition, Head, LogIdentity, Partition,
+    ShardCount, ShardId, StoredEvent, Version,
 };
 use rand::seq::IndexedRandom;
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-/// The maximum number of entities or commands in one statement.
-const CHUNK: usize = 500;
 /// The number of index entries that one statement of a listing scans per requested entity.
 const ENTRIES_PER_ID: usize = 8;
 /// The minimum number of ids per statement of a listing, to skip nonexistent entities quickly.
@@ -178,54 +177,6 @@ impl MysqlStore {
     }
 }
 
-/// Reads the rows of some entities. Fails if there are several and they exceed `bytes_max`.
-async fn rows_within(
-    pool: &Pool,
-    statement: Statement,
-    entities: usize,
-    bytes_max: usize,
-) -> Result<Vec<Row>, StoreError> {
-    let bytes_max = if entities == 1 { usize::MAX } else { bytes_max };
-    let (rows, is_all) =
-        pool.query_up_to(statement.as_bytes(), bytes_max).await.map_err(read_error)?;
-    if is_all { Ok(rows) } else { Err(StoreError::TooLarge) }
-}
-
-/// Reads the newest event of entities.
-#[derive(Clone)]
-struct Newest(Pool);
-
-impl ReadRows for Newest {
-    type Row = StoredEvent;
-
-    async fn read(
-        &self,
-        entity_type: &EntityType,
-        ids: &[EntityId],
-        bytes_max: usize,
-    ) -> Result<ByEntity<StoredEvent>, StoreError> {
-        let wanted = sorted_unique(ids);
-        let (mut found, mut bytes_left) = (HashMap::with_capacity(wanted.len()), bytes_max);
-        for chunk in wanted.chunks(CHUNK) {
-            let statement = statement::newest(entity_type, chunk);
-            for row in rows_within(&self.0, statement, wanted.len(), bytes_left).await? {
-                let stored = Cells::new(row).event()?;
-                bytes_left = bytes_left.saturating_sub(stored.event.weight());
-                found.insert(stored.event.entity_id.clone(), stored);
-            }
-        }
-        Ok(found)
-    }
-}
-
-/// The ids, sorted and deduplicated.
-fn sorted_unique(ids: &[EntityId]) -> Vec<EntityId> {
-    let mut wanted = ids.to_vec();
-    wanted.sort();
-    wanted.dedup();
-    wanted
-}
-
 #[async_trait]
 impl EventStore for MysqlStore {
     fn identity(&self) -> &LogIdentity {
@@ -311,6 +262,14 @@ impl EventStore for MysqlStore {
             }
         }
         Ok(ids.iter().map(|id| found.get(id).copied()).collect())
+    }
+
+    async fn newest_since(
+        &self,
+        entity_type: &EntityType,
+        versions: &[(EntityId, Version)],
+    ) -> Result<Option<Vec<Option<(Head, i64)>>>, StoreError> {
+        newest::since(&self.pool, entity_type, versions).await
     }
 
     async fn have_begun(

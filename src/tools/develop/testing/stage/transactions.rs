@@ -4,7 +4,7 @@ use super::{COMMAND_OVERHEAD, World, location_of, refusal};
 use crate::tools::develop::again::{self, Happened};
 use crate::tools::develop::transaction::{self, Start};
 use anyhow::{Context, ensure};
-use quokka_core::transaction::{Finished, Root, Write};
+use quokka_core::transaction::{Finished, Root, Wanted, Write};
 use quokka_core::{BundleId, EntityKey, Invocation, LoadedEntity, Outcome};
 use quokka_handler::js::test_file::Reply;
 
@@ -18,12 +18,12 @@ impl World {
     ) -> anyhow::Result<Reply> {
         let entities = &self.test.entities;
         let start = Start {
-            root: Root { entity: key.clone(), invocation: task.clone() },
+            root: Root { entity: key.clone(), invocation: task.clone(), keeps_writes: false },
             before,
             holders: entities.holders().clone(),
             row_bytes_max: self.config.limits.document_max.as_usize(),
         };
-        let load = async |key: &EntityKey, _| Ok(entities.get(key));
+        let load = async |wanted: Wanted| Ok(entities.get(&wanted.key));
         let finished = transaction::run(&self.handlers, start.clone(), load).await?;
         let Finished { writes, used, .. } = &finished;
         let invalid_task = writes.iter().find_map(|write| {

@@ -3,6 +3,7 @@
 use super::code::RETRY_SOON;
 use super::{Code, Problem};
 use quokka_core::execute::{HandlerFaultKind, SchemaError, Trace};
+use quokka_core::transaction::Limit;
 use quokka_core::{
     CommandResponse, EntityType, Failure, IdError, Json, JsonError, LogIdentity, Version,
 };
@@ -240,7 +241,8 @@ impl Problem {
                     }
                     HandlerFaultKind::Crash => "the handler process crashed; nothing was changed",
                 };
-                Problem::new(Code::HandlerFailed, detail)
+                let limit = Limit::named_in(&fault).map(|it| format!("{it}; nothing was changed"));
+                Problem::new(Code::HandlerFailed, limit.unwrap_or_else(|| detail.into()))
                     .with_handler(&Fault { message: &fault.message, trace: fault.trace.as_deref() })
                     .with_cause(fault.message)
             }

@@ -1,0 +1,127 @@
+//! How often the handler of a transaction runs, and when.
+
+use crate::partition::simulation::{account, command, node_with, to_string};
+use crate::partition::{Partitions, WhenFull};
+use futures_util::future::join_all;
+use quokka_handler::native::{Context, Entity, Rejection};
+use quokka_handler::{HandlerSet, RandomKey};
+use quokka_storage::store::EventStore;
+use quokka_storage::store::memory::MemoryStore;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+/// The entities `e0` to `e99`, each of which holds the number of the next, and a counter.
+struct Fixture {
+    store: Arc<MemoryStore>,
+    runs: Arc<AtomicUsize>,
+}
+
+type Outcome = Result<u32, Rejection>;
+
+fn read(context: &Context<'_>, number: u32) -> Outcome {
+    Ok(context.read("account", &format!("e{number}"))?.unwrap_or(0))
+}
+
+impl Fixture {
+    async fn new() -> Fixture {
+        let fixture = Fixture { store: MemoryStore::holding(Vec::new()), runs: Arc::default() };
+        let lines = (0..100).map(|at| (format!("e{at}"), format!("set {}", at + 1)));
+        fixture.run_all(&fixture.node(), lines.chain([("counter".into(), "set 0".into())])).await;
+        fixture
+    }
+
+    /// A node with an empty cache.
+    fn node(&self) -> Partitions {
+        type Handler = fn(u32, &Context<'_>) -> Outcome;
+        let transactions: [(&str, Handler); 4] = [
+            ("sum", |count, context| (0..count).map(|at| read(context, at)).sum()),
+            ("chain", |count, context| (0..count).try_fold(0, |at, _| read(context, at))),
+            ("next", |_, context| read(context, context.run("account", "counter", "take", &())?)),
+            ("slow", |_, _| {
+                std::thread::sleep(Duration::from_millis(30));
+                Ok(0)
+            }),
+        ];
+        let mut entity = Entity::new("account")
+            .creates_if_missing("set", |value: u32, state: &mut u32| {
+                Outcome::Ok(std::mem::replace(state, value))
+            })
+            .command("take", |(): (), state: &mut u32| {
+                Outcome::Ok(std::mem::replace(state, *state + 1))
+            });
+        for (name, handler) in transactions {
+            let runs = self.runs.clone();
+            let counted = move |count: u32, _: &mut u32, context: &Context<'_>| {
+                runs.fetch_add(1, Relaxed);
+                handler(count, context)
+            };
+            entity =
+                entity.creates_if_missing(name, counted).uses(name, ["account", "account.take"]);
+        }
+        let code = entity.build(RandomKey::of(self.store.identity())).unwrap();
+        node_with(&self.store, HandlerSet::from([(account(), code)]), |options| {
+            (options.timeout, options.queue_max) = (Duration::from_secs(600), 1000);
+        })
+    }
+
+    /// Queues all commands before any runs. Returns their responses, and the number of runs.
+    async fn run_all(
+        &self,
+        node: &Partitions,
+        lines: impl IntoIterator<Item = (String, String)>,
+    ) -> (Vec<String>, usize) {
+        let mut pending = Vec::new();
+        for (entity, line) in lines {
+            let command = command(&entity, &xid::new().to_string(), &line);
+            pending.push(node.submit(&account(), command, WhenFull::Wait).await.unwrap().answer());
+        }
+        (join_all(pending).await.into_iter().map(to_string).collect(), self.runs.swap(0, Relaxed))
+    }
+
+    async fn run(&self, node: &Partitions, root: &str, line: &str) -> (String, usize) {
+        let (mut responses, runs) = self.run_all(node, [(root.into(), line.into())]).await;
+        (responses.remove(0), runs)
+    }
+}
+
+#[tokio::test]
+async fn a_handler_runs_once_if_its_entities_are_cached_and_twice_if_not() {
+    let fixture = Fixture::new().await;
+    let node = fixture.node();
+    assert_eq!(fixture.run(&node, "a", "sum 100").await, ("v1 5050 First".into(), 2));
+    assert_eq!(fixture.run(&node, "b", "sum 100").await, ("v1 5050 First".into(), 1));
+}
+
+#[tokio::test]
+async fn a_long_chain_of_cold_reads_needs_few_runs() {
+    let fixture = Fixture::new().await;
+    let (response, runs) = fixture.run(&fixture.node(), "a", "chain 100").await;
+    assert_eq!(response, "v1 100 First");
+    assert!(runs <= 9, "{runs}");
+}
+
+#[tokio::test]
+async fn cold_entities_behind_a_counter_are_found_together() {
+    let fixture = Fixture::new().await;
+    let lines = (0..32).map(|at| (format!("a{at}"), "next 0".to_owned()));
+    let (mut responses, runs) = fixture.run_all(&fixture.node(), lines).await;
+    let mut expected = Vec::from_iter((1..=32).map(|number| format!("v1 {number} First")));
+    responses.sort();
+    expected.sort();
+    assert_eq!(responses, expected);
+    assert!(runs <= 6 * 32, "{runs}");
+}
+
+#[tokio::test]
+async fn a_transaction_overtakes_a_backlog_of_slow_ones() {
+    let fixture = Fixture::new().await;
+    let slow = (0..40).map(|at| (format!("slow{at}"), "slow 0".to_owned()));
+    let (_, runs) =
+        fixture.run_all(&fixture.node(), slow.chain([("a".into(), "sum 0".into())])).await;
+    let rows = fixture.store.rows();
+    let overtaken =
+        rows.iter().rev().take_while(|row| row.event.command.as_str() == "slow").count();
+    assert!(overtaken >= 20, "{overtaken}");
+    assert_eq!(runs, 41);
+}
