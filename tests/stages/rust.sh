@@ -126,6 +126,6 @@ stage_mysql8() {
   for version in 8.0.33 8.4.2; do
     tests/tools/mysql8 install "$version" || fail "MySQL $version cannot be installed"
     tests/tools/mysql8 run "$version" cargo test --workspace "${features[@]}" --test scenarios -- \
-      store::mysql store::servers::mysql:: views::mysql::
+      store::mysql store::guards store::servers::mysql:: views::mysql::
   done
 }

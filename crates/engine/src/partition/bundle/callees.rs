@@ -1,69 +1,145 @@
-//! The entities that most recent runs of a transaction have used. A group starts with them, which
-//! saves fetching them. A wrong guess only costs performance.
+//! Predicts the callees of a transaction from those of recent runs of its command. A group starts
+//! with them, which saves fetching them, and those that are not cached are read ahead. A wrong
+//! prediction only costs performance.
 
+use super::id_pattern::{IdPattern, IdSources};
 use super::request::RootCommand;
+use crate::partition::command::Command;
 use parking_lot::Mutex;
 use quokka_core::EntityKey;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
-/// The maximum number of entities per command.
-const ENTITIES_MAX: usize = 8;
-/// A score rises by `GAIN` in a run that uses the entity, and otherwise falls by 1. So it grows if
-/// more than a quarter of the runs do.
+/// The maximum number of patterns per command, and of predicted entities per transaction.
+const PATTERNS_MAX: usize = 32;
+const ENTITIES_MAX: usize = 128;
+/// A score rises by `GAIN` in a run that uses most of the pattern's entities, and otherwise falls
+/// by 1. So it grows if more than a quarter of the runs do.
 const GAIN: u8 = 3;
 const SCORE_MAX: u8 = 30;
-/// The score from which an entity counts as frequent.
-const FREQUENT_MIN: u8 = 6;
+/// The score from which a pattern is used for predictions.
+const RELIABLE_MIN: u8 = 6;
 
-/// The frequent callees of each command that has run as a transaction, with their scores.
 #[derive(Default)]
-pub(super) struct Callees(Mutex<HashMap<RootCommand, Vec<(EntityKey, u8)>>>);
+pub(super) struct Callees(Mutex<HashMap<RootCommand, Learned>>);
+
+#[derive(Default)]
+struct Learned {
+    scores: Vec<(IdPattern, u8)>,
+    reliable: Arc<[IdPattern]>,
+    runs: usize,
+}
 
 impl Callees {
-    /// Records the existing entities that one run has used.
-    pub(super) fn note(&self, command: RootCommand, used: &[&EntityKey]) {
-        let mut all = self.0.lock();
-        let callees = all.entry(command).or_default();
-        for key in used {
-            if callees.len() < ENTITIES_MAX && callees.iter().all(|(known, _)| known != *key) {
-                callees.push(((*key).clone(), 0));
-            }
-        }
-        callees.retain_mut(|(key, score)| {
-            *score =
-                if used.contains(&&*key) { (*score + GAIN).min(SCORE_MAX) } else { *score - 1 };
-            *score > 0
-        });
+    /// Learns from the existing entities that one run has used.
+    pub(super) fn note(&self, name: RootCommand, command: &Command, used: &[&EntityKey]) {
+        let sources = IdSources::of(command, !used.is_empty());
+        self.0.lock().entry(name).or_default().note(&sources, used);
     }
 
-    /// The entities that a command will probably use.
-    pub(super) fn expected(&self, command: &RootCommand) -> Vec<EntityKey> {
-        let all = self.0.lock();
-        let callees = all.get(command).into_iter().flatten();
-        callees.filter(|(_, score)| *score >= FREQUENT_MIN).map(|(key, _)| key.clone()).collect()
+    /// The entities that a transaction will probably use.
+    pub(super) fn expected(&self, name: &RootCommand, command: &Command) -> Vec<EntityKey> {
+        let Some(patterns) = self.0.lock().get(name).map(|it| it.reliable.clone()) else {
+            return Vec::new();
+        };
+        let sources = IdSources::of(command, patterns.iter().any(IdPattern::needs_request));
+        patterns.iter().flat_map(|pattern| pattern.keys(&sources)).take(ENTITIES_MAX).collect()
+    }
+}
+
+impl Learned {
+    fn note(&mut self, sources: &IdSources, used: &[&EntityKey]) {
+        let all: HashSet<&EntityKey> = used.iter().copied().collect();
+        let mut explained = HashSet::new();
+        self.scores.retain_mut(|(pattern, score)| {
+            let (hits, misses): (Vec<_>, Vec<_>) =
+                pattern.keys(sources).partition(|key| all.contains(key));
+            if hits.len() > misses.len() {
+                *score = (*score + GAIN).min(SCORE_MAX);
+                explained.extend(hits);
+            } else {
+                *score -= 1;
+            }
+            *score > 0
+        });
+        // Each run starts elsewhere, so that unpredictable ids cannot keep out those after them.
+        self.runs = self.runs.wrapping_add(1);
+        let (first, last) = used.split_at(self.runs.wrapping_mul(PATTERNS_MAX) % used.len().max(1));
+        for key in last.iter().chain(first).filter(|key| !explained.contains(**key)) {
+            if self.scores.len() == PATTERNS_MAX {
+                break;
+            }
+            let pattern = IdPattern::explaining(key, sources);
+            if self.scores.iter().all(|(known, _)| *known != pattern) {
+                self.scores.push((pattern, GAIN));
+            }
+        }
+        let reliable = self.scores.iter().filter(|(_, score)| *score >= RELIABLE_MIN);
+        self.reliable = reliable.map(|(pattern, _)| pattern.clone()).collect();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quokka_core::{CommandName, EntityId, EntityType};
+    use crate::partition::simulation::{account, command};
+    use quokka_core::{CommandName, EntityId, Json};
+    use serde_json::{Value, json};
 
-    fn key(id: &str) -> EntityKey {
-        EntityKey { entity_type: EntityType::trusted("account"), entity_id: EntityId::trusted(id) }
+    fn name() -> RootCommand {
+        (account(), CommandName::trusted("pay"))
+    }
+
+    fn pay(root: &str, request: &Value) -> Command {
+        Command { request: Json::from_serialize(request).unwrap(), ..command(root, "c", "pay") }
+    }
+
+    fn note(callees: &Callees, command: &Command, ids: &[String]) {
+        let key =
+            |id: &String| EntityKey { entity_type: account(), entity_id: EntityId::trusted(id) };
+        let keys = Vec::from_iter(ids.iter().map(key));
+        callees.note(name(), command, &Vec::from_iter(&keys));
+    }
+
+    fn expected(callees: &Callees, command: &Command) -> Vec<String> {
+        let keys = callees.expected(&name(), command);
+        let mut ids = Vec::from_iter(keys.iter().map(|key| key.entity_id.to_string()));
+        ids.sort();
+        ids
     }
 
     #[test]
-    fn frequent_callees_are_found_among_others_and_forgotten() {
-        let callees = Callees::default();
-        let command = (EntityType::trusted("payment"), CommandName::trusted("make"));
-        let (shop, rates) = (key("shop"), key("rates"));
+    fn frequent_callees_are_found_among_many_others_and_forgotten() {
+        let (callees, command) = (Callees::default(), pay("a", &json!({})));
         for run in 0..100 {
-            let payer = key(&format!("payer-{run}"));
-            callees.note(command.clone(), &[&payer, &rates, &shop][..2 + run % 2]);
+            let mut ids = Vec::from_iter((0..50).map(|at| format!("payer{run}x{at}")));
+            ids.extend(["rates", "shop"][..1 + run % 2].iter().map(|id| (*id).to_owned()));
+            note(&callees, &command, &ids);
         }
-        assert_eq!(callees.expected(&command), [rates, shop]);
-        (0..SCORE_MAX).for_each(|_| callees.note(command.clone(), &[]));
-        assert_eq!(callees.expected(&command), []);
+        assert_eq!(expected(&callees, &command), ["rates", "shop"]);
+        (0..SCORE_MAX).for_each(|_| note(&callees, &command, &[]));
+        assert_eq!(expected(&callees, &command), [""; 0]);
+    }
+
+    #[test]
+    fn ids_are_predicted_from_the_root_and_the_request() {
+        let callees = Callees::default();
+        let order = |shop: usize, buyer: &str, [first, second]: [usize; 2]| {
+            let lines = json!([{"sku": first, "count": 7}, {"sku": second, "count": 1}]);
+            pay(&format!("s{shop}-till"), &json!({"buyer": buyer, "lines": lines}))
+        };
+        for run in 0..10 {
+            // In one run, an id also equals another field.
+            let (buyer, skus) = (format!("b-{run}"), [run, run + 100]);
+            let mut ids = vec![format!("s{run}"), buyer.clone(), format!("receipt{}", run * run)];
+            ids.extend(skus.map(|sku| format!("s{run}-stock_{sku}")));
+            note(&callees, &order(run, &buyer, skus), &ids);
+        }
+        assert_eq!(
+            expected(&callees, &order(77, "ann", [55, 66])),
+            ["ann", "s77", "s77-stock_55", "s77-stock_66"]
+        );
+        let invalid = order(77, "not an id", [55, 55]);
+        assert_eq!(expected(&callees, &invalid), ["s77", "s77-stock_55", "s77-stock_55"]);
     }
 }

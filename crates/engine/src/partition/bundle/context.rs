@@ -5,6 +5,7 @@ use super::callees::Callees;
 use super::costs::Costs;
 use super::gathering::Gathering;
 use super::guesses::Guesses;
+use super::prefetch::Prefetcher;
 use super::queue::BundleQueue;
 use super::request::Bundle;
 use super::run_ahead::LatestAhead;
@@ -29,6 +30,7 @@ pub(in crate::partition) struct BundleContext {
     pub(super) latest_ahead: LatestAhead,
     pub(super) blocked: BlockedPartitions,
     pub(super) callees: Callees,
+    pub(super) prefetcher: Arc<Prefetcher>,
     pub(super) guesses: Guesses,
     pub(super) costs: Costs,
     pub gathering: Gathering,
@@ -45,7 +47,7 @@ impl BundleContext {
     pub(crate) fn new(shared: Arc<Shared>, registry: Arc<Registry>) -> BundleContext {
         let [groups, alone] = [GROUPS_MAX, ALONE_MAX].map(|most| Arc::new(Semaphore::new(most)));
         let (queue, latest_ahead, blocked, turns_gate) = Default::default();
-        let (callees, guesses, costs, gathering, doubts) = Default::default();
+        let (callees, prefetcher, guesses, costs, gathering, doubts) = Default::default();
         BundleContext {
             shared,
             registry,
@@ -53,6 +55,7 @@ impl BundleContext {
             latest_ahead,
             blocked,
             callees,
+            prefetcher,
             guesses,
             costs,
             gathering,

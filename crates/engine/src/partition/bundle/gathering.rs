@@ -2,24 +2,36 @@
 //!
 //! They start at the owners of their roots. If groups of several nodes conflict, on entities or on
 //! event ids, a node that loses tells the others to gather the family at the owner of one shard for
-//! a while. This is a hint: if nodes disagree, they only conflict again.
+//! a while. That owner renews the hint as long as its transactions would conflict if they were
+//! spread. If nodes disagree about a hint, they only conflict again.
 
 use parking_lot::Mutex;
 use quokka_core::{EntityType, ShardId};
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// A family is gathered if it loses this many appends within [`WINDOW`], and more than one in
-/// [`LOST_PART`].
-const LOST_MIN: u32 = 3;
-const LOST_PART: u32 = 10;
-const WINDOW: Duration = Duration::from_secs(1);
-/// How long it stays gathered. That doubles if the conflicts return within the same time.
-const DURATION_MIN: Duration = Duration::from_secs(10);
-const DURATION_MAX: Duration = Duration::from_secs(300);
+/// A score rises by this for each append with a conflict, and falls by 1 for any other. So it grows
+/// if more than a tenth of them conflict.
+const CONFLICT_SCORE: u32 = 9;
+/// The score at which a family is gathered: that of three conflicts with a few appends between.
+const GATHER_SCORE: u32 = 2 * CONFLICT_SCORE + 1;
+/// How long a hint lasts. It is renewed in the second half of that time.
+const DURATION: Duration = Duration::from_secs(10);
+
+/// How an append has met other transactions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Contention {
+    /// Another writer was faster.
+    Lost,
+    /// It has committed transactions that wrote one partition from roots in different shards. On
+    /// different nodes, they would have conflicted.
+    Overlap,
+    None,
+}
 
 /// Tells a node to send the transactions of a family to the owner of a shard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,24 +49,16 @@ pub(crate) struct Gathering {
 
 #[derive(Default)]
 struct Family {
-    window: Option<Window>,
-    /// The current or the last hint.
+    score: u32,
     hint: Option<Hint>,
     /// Whether the other nodes must be told.
     is_unsent: bool,
-}
-
-struct Window {
-    began: Instant,
-    appends: u32,
-    lost: u32,
 }
 
 #[derive(Clone, Copy)]
 struct Hint {
     shard: ShardId,
     ends: Instant,
-    duration: Duration,
 }
 
 impl Family {
@@ -63,20 +67,20 @@ impl Family {
     }
 
     fn message(&self, family: &EntityType) -> Option<Gather> {
-        let Hint { shard, ends, .. } = self.active()?;
+        let Hint { shard, ends } = self.active()?;
         let duration = ends.saturating_duration_since(Instant::now());
         Some(Gather { family: family.clone(), shard: shard.0, duration })
     }
 
-    /// Counts an append, and returns whether too many were lost.
-    fn count(&mut self, is_lost: bool) -> bool {
-        self.window.take_if(|window| window.began.elapsed() >= WINDOW);
-        let window =
-            self.window.get_or_insert(Window { began: Instant::now(), appends: 0, lost: 0 });
-        window.appends += 1;
-        window.lost += u32::from(is_lost);
-        let is_bad = |it: &mut Window| it.lost >= LOST_MIN && it.lost * LOST_PART > it.appends;
-        self.window.take_if(is_bad).is_some()
+    /// Counts an append, and returns whether too many have had conflicts.
+    fn count(&mut self, is_conflict: bool) -> bool {
+        self.score =
+            if is_conflict { self.score + CONFLICT_SCORE } else { self.score.saturating_sub(1) };
+        let is_reached = self.score >= GATHER_SCORE;
+        if is_reached {
+            self.score = 0;
+        }
+        is_reached
     }
 }
 
@@ -90,38 +94,42 @@ impl Gathering {
     pub(super) fn note(
         &self,
         family: EntityType,
-        is_lost: bool,
+        contention: Contention,
         busiest: impl FnOnce() -> ShardId,
     ) {
         let (mut families, now) = (self.families.lock(), Instant::now());
         let family = families.entry(family).or_default();
-        if !family.count(is_lost) {
+        let active = family.active();
+        let is_conflict = match contention {
+            Contention::Lost => true,
+            Contention::Overlap => active.is_some(),
+            Contention::None => false,
+        };
+        if !family.count(is_conflict) {
             return;
         }
-        // An active hint is repeated, because a node may have missed it.
-        if family.active().is_none() {
-            let recent = family.hint.filter(|last| now < last.ends + last.duration);
-            let duration = recent.map_or(DURATION_MIN, |last| 2 * last.duration);
-            let duration = duration.clamp(DURATION_MIN, DURATION_MAX);
-            family.hint = Some(Hint { shard: busiest(), ends: now + duration, duration });
-        }
+        let shard = match (active, contention) {
+            (None, _) => busiest(),
+            (Some(hint), Contention::Overlap) if hint.ends > now + DURATION / 2 => return,
+            // After a loss, the hint is repeated early, because a node may have missed it.
+            (Some(hint), _) => hint.shard,
+        };
+        family.hint = Some(Hint { shard, ends: now + DURATION });
         family.is_unsent = true;
         self.has_unsent.notify_one();
     }
 
     /// Takes the hint of another node, and returns the one that is active now. Of two hints, that
-    /// with the lower shard wins.
+    /// with the lower shard wins, and then the longer one.
     pub(crate) fn receive(
         &self,
         Gather { family: name, shard, duration }: Gather,
     ) -> Option<Gather> {
         let mut families = self.families.lock();
         let family = families.entry(name.clone()).or_default();
-        if family.active().is_none_or(|own| shard < own.shard.0) {
-            let duration = duration.min(DURATION_MAX);
-            family.hint =
-                Some(Hint { shard: ShardId(shard), ends: Instant::now() + duration, duration });
-        }
+        let hint = Hint { shard: ShardId(shard), ends: Instant::now() + duration.min(DURATION) };
+        let rank = |hint: Hint| (Reverse(hint.shard.0), hint.ends);
+        family.hint = family.active().into_iter().chain([hint]).max_by_key(|hint| rank(*hint));
         family.message(&name)
     }
 
@@ -146,50 +154,70 @@ impl Gather {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures_util::FutureExt;
     use tokio::time::advance;
 
     fn shop() -> EntityType {
         EntityType::trusted("shop")
     }
 
-    fn append(node: &Gathering, count: u32, is_lost: bool, shard: u16) {
-        (0..count).for_each(|_| node.note(shop(), is_lost, || ShardId(shard)));
+    fn append(node: &Gathering, count: u32, contention: Contention, shard: u16) {
+        (0..count).for_each(|_| node.note(shop(), contention, || ShardId(shard)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn rare_conflicts_leave_a_family_spread() {
         let node = Gathering::default();
-        for (won, lost) in [(0, 2), (0, 2), (90, 10)] {
-            append(&node, won, false, 1);
-            append(&node, lost, true, 1);
-            assert_eq!(node.shard_of(&shop()), None);
-            advance(WINDOW).await;
+        for _ in 0..100 {
+            append(&node, 2, Contention::Lost, 1);
+            append(&node, 10, Contention::Overlap, 1);
+            append(&node, 10, Contention::None, 1);
         }
+        assert_eq!(node.shard_of(&shop()), None);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_hint_lasts_longer_while_conflicts_return() {
+    async fn a_family_is_gathered_however_slow_its_appends_are() {
         let node = Gathering::default();
-        let rounds = [(10, 0), (20, 0), (40, 39), (80, 0), (160, 0), (300, 0), (300, 300), (10, 0)];
-        for (seconds, pause) in rounds {
-            append(&node, 3, true, 7);
-            // Further conflicts neither move nor extend it.
-            append(&node, 3, true, 2);
-            let duration = Duration::from_secs(seconds);
-            assert_eq!(node.unsent().await, [Gather { family: shop(), shard: 7, duration }]);
-            assert_eq!(node.shard_of(&EntityType::trusted("other")), None);
-            advance(duration).await;
-            assert_eq!(node.shard_of(&shop()), None);
-            advance(Duration::from_secs(pause)).await;
+        for _ in 0..3 {
+            advance(DURATION).await;
+            append(&node, 2, Contention::None, 7);
+            append(&node, 1, Contention::Lost, 7);
         }
+        let hint = Gather { family: shop(), shard: 7, duration: DURATION };
+        assert_eq!(node.unsent().await, std::slice::from_ref(&hint));
+        assert_eq!(node.shard_of(&EntityType::trusted("other")), None);
+        // Further losses repeat the hint, and do not move it.
+        append(&node, 3, Contention::Lost, 2);
+        assert_eq!(node.unsent().await, [hint]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_family_stays_gathered_only_while_its_transactions_overlap() {
+        let (owner, other) = (Gathering::default(), Gathering::default());
+        append(&owner, 3, Contention::Lost, 7);
+        let mut messages = 0;
+        for (contention, shard) in [(Contention::Overlap, Some(7)), (Contention::None, None)] {
+            for _ in 0..60 {
+                for hint in owner.unsent().now_or_never().into_iter().flatten() {
+                    messages += 1;
+                    other.receive(hint);
+                }
+                advance(Duration::from_secs(1)).await;
+                append(&owner, 30, contention, 2);
+            }
+            let shards = [&owner, &other].map(|node| node.shard_of(&shop()));
+            assert_eq!(shards, [shard.map(ShardId); 2]);
+        }
+        assert_eq!(messages, 13);
     }
 
     #[tokio::test(start_paused = true)]
     async fn nodes_agree_whichever_hint_arrives() {
         for sender in [0, 1] {
             let nodes = [Gathering::default(), Gathering::default()];
-            append(&nodes[0], 3, true, 9);
-            append(&nodes[1], 3, true, 4);
+            append(&nodes[0], 3, Contention::Lost, 9);
+            append(&nodes[1], 3, Contention::Lost, 4);
             let hint = nodes[sender].unsent().await.remove(0);
             nodes[sender].receive(nodes[1 - sender].receive(hint).unwrap());
             assert_eq!(nodes.map(|node| node.shard_of(&shop())), [Some(ShardId(4)); 2]);

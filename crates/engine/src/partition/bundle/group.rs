@@ -12,9 +12,10 @@
 //! A rejection is serialized at the commit, in the order of the group. Entities that a rejected
 //! bundle read and the group did not write must be unchanged before and after the commit.
 
+use super::address::Address;
 use super::context::BundleContext;
 use super::outcome::{GroupRun, LeftOut, Unrecorded};
-use super::plan::{self, Address, Expect, Plan};
+use super::plan::{self, Expect, Plan};
 use super::request::{Bundle, Recorded};
 use super::run::BundleRun;
 use super::run_ahead::Ahead;
@@ -134,7 +135,7 @@ impl Group {
     }
 
     /// The deadline of an attempt that has not sent its append.
-    fn limit(&self) -> Instant {
+    pub(super) fn limit(&self) -> Instant {
         let first =
             self.bundles.iter().map(|bundle| bundle.deadline).min().unwrap_or_else(Instant::now);
         if self.is_alone() { first } else { first.max(Instant::now() + ATTEMPT_MIN) }
@@ -149,6 +150,7 @@ impl Group {
                 return if self.is_alone() { Err(error) } else { Ok(AttemptResult::HeldUp) };
             }
         }
+        self.wait_for_prefetch().await;
         let (handlers, left_out) = self.handlers();
         self.snapshot = Snapshot::take(&self.context.shared.log, handlers);
         self.bundles.iter_mut().for_each(|bundle| bundle.was_tried = true);

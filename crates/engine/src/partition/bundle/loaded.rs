@@ -1,8 +1,9 @@
 //! The entities of a run of transactions. After each round, it adds those that the round has used,
 //! and finds out which of them differ from what the round got.
 
+use super::address::Address;
 use super::guesses::Target;
-use super::plan::{Address, Expect};
+use super::plan::Expect;
 use super::supply::{Reader, SMALL_MAX, Supplied, state_len};
 use crate::partition::confirm_unrecorded::ReadEntity;
 use futures_util::future::try_join_all;

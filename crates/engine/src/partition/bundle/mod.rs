@@ -7,10 +7,11 @@
 //!
 //! A transaction is scheduled and committed as a bundle whose only known command is its root. It
 //! differs in how it runs (`transaction_run`), and in what is checked before (`transaction`). Its
-//! entities become known while it runs (`supply`, `loaded`). Recent runs predict its `callees`, the
-//! entities that are not cached (`guesses`) and its `costs`, and conflicts select its node
-//! (`gathering`).
+//! entities become known while it runs (`supply`, `loaded`). Recent runs predict its `callees`
+//! (`id_pattern`, `prefetch`), the entities that are not cached (`guesses`) and its `costs`, and
+//! conflicts select its node (`gathering`).
 
+mod address;
 mod blocked;
 mod callees;
 mod commit;
@@ -23,10 +24,12 @@ mod group_tests;
 mod guards;
 mod guesses;
 mod id;
+mod id_pattern;
 mod loaded;
 mod lookup;
 mod outcome;
 mod plan;
+mod prefetch;
 mod queue;
 mod references;
 mod request;

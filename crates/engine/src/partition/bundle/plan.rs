@@ -1,8 +1,9 @@
 //! The plan of a group: the entities and partitions that it touches, and its command order.
 
+use super::address::Address;
 use super::request::Bundle;
 use crate::partition::command::Bundled;
-use quokka_core::{EntityId, EntityKey, EntityType, LoadedEntity, Partition};
+use quokka_core::{EntityId, EntityType, LoadedEntity, Partition};
 use quokka_storage::log::{Catalog, Log};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -22,28 +23,6 @@ pub(super) struct Plan {
     pub partitions: BTreeSet<Partition>,
     /// Each step is a list of commands of one entity type. Steps run in order.
     pub steps: Vec<Vec<usize>>,
-}
-
-/// The location of an entity's events.
-#[derive(Clone)]
-pub(super) struct Address {
-    pub partition: Partition,
-    pub id: EntityId,
-    /// Whether several of the bundles touch it.
-    pub is_shared: bool,
-    /// Whether a command of a bundle only reads it. It is then not taken from the cache.
-    pub is_condition: bool,
-}
-
-impl Address {
-    pub(super) fn new(log: &Log, key: &EntityKey) -> Address {
-        let (partition, id) = (log.partition_of(key), key.entity_id.clone());
-        Address { partition, id, is_shared: false, is_condition: false }
-    }
-
-    pub(super) fn key(&self) -> EntityKey {
-        EntityKey { entity_type: self.partition.entity_type.clone(), entity_id: self.id.clone() }
-    }
 }
 
 /// A command: its bundle's number, its index in the bundle, and its entity's number.

@@ -4,6 +4,7 @@
 //! A bundle is committed if all its command ids are recorded. If only some are, they were used
 //! outside the bundle, or the database has lost the others (see `id`).
 
+use super::address::Address;
 use super::id;
 use super::references::{BUNDLE_BYTES_MAX, Filler};
 use crate::partition::cause::Overload;
@@ -25,6 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// The type and name of a transaction's root.
 pub(super) type RootCommand = (EntityType, CommandName);
@@ -58,6 +60,10 @@ pub(super) struct Bundle {
     pub outage: Option<String>,
     /// Set while a sampled bundle has no response.
     pub trace: Option<Arc<Trace>>,
+    /// The entities that a transaction will probably use, and the read of those that were not
+    /// cached.
+    pub expected: Vec<Address>,
+    pub prefetch: Option<CancellationToken>,
     /// The entities that a transaction used in its latest run, except that of its root.
     pub discovered: Vec<EntityKey>,
     /// Whether a transaction was too slow or too large for a group, or may have killed a process.
@@ -121,6 +127,8 @@ impl Bundle {
             outage: None,
             trace: None,
             commands,
+            expected: Vec::new(),
+            prefetch: None,
             discovered: Vec::new(),
             is_slow: false,
             misses: 0,

@@ -4,6 +4,7 @@
 //! Bundles that would delay others run alone, concurrently with the groups: long ones, those with
 //! large states or a command that is likely to hang, and those that need a blocked partition.
 
+use super::address::Address;
 use super::blocked::Admission;
 use super::context::BundleContext;
 use super::group::{AttemptResult, Group};
@@ -107,6 +108,9 @@ impl BundleContext {
         let trace = envelope.trace.clone();
         let mut bundle = Bundle::new(vec![root], timeout, Caller::Transaction(Box::new(envelope)));
         bundle.trace = trace;
+        let expected = self.callees.expected(&bundle.root_command(), &bundle.commands[0].command);
+        bundle.expected = expected.iter().map(|key| Address::new(&self.shared.log, key)).collect();
+        bundle.prefetch = self.prefetcher.start(&self.shared, &bundle.expected);
         self.serve(self.queue.put(vec![bundle]));
     }
 

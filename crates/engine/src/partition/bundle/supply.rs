@@ -4,9 +4,10 @@
 //! gets a stand-in, which makes its transaction a scout. Only a slow transaction, which runs alone,
 //! waits for the database.
 
+use super::address::Address;
 use super::context::BundleContext;
 use super::guesses::Target;
-use super::plan::{self, Address, Expect};
+use super::plan::{self, Expect};
 use super::run_ahead::Ahead;
 use crate::partition::snapshot::{HandlersByType, Snapshot};
 use async_trait::async_trait;

@@ -1,28 +1,27 @@
 //! What a group of transactions does before it runs: it collects the code that they can reach,
-//! guesses their entities, and ends those that can never commit.
+//! plans their entities, and ends those that can never commit.
 
+use super::gathering::Contention;
 use super::group::Group;
 use super::outcome::{GroupRun, Write};
-use super::plan::Address;
 use super::request::{Bundle, RootCommand};
-use super::supply::state_len;
+use super::supply::{SMALL_MAX, state_len};
 use crate::partition::cancelled_tasks::TASK_IS_GONE;
 use crate::partition::command::{BundleError, CommandError};
 use crate::partition::shared::RECORDED_BYTES_MAX;
 use crate::partition::state_encoder::EntityChange;
-use quokka_core::ids::ENTITY_ID_LIMIT;
+use quokka_core::EntityType;
 use quokka_core::origin::Via;
 use quokka_core::tasks::Firing;
-use quokka_core::{EntityId, EntityKey, EntityType};
 use quokka_storage::store::StoreError;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 /// After this many key conflicts, the command ids of a transaction's callees are looked up.
 const CONFLICTS_MIN: u32 = 3;
-/// The limits for guessing entities from a request: its size, their number, and the size of each.
-const REQUEST_BYTES_MAX: usize = 512;
-const GUESSES_MAX: usize = 4;
-const GUESS_BYTES_MAX: usize = 2048;
+/// How long a group waits for the reads of its predicted callees.
+const PREFETCH_WAIT_MAX: Duration = Duration::from_millis(100);
 /// The maximum total size of the callees that a group starts with.
 const PLANNED_BYTES_MAX: usize = 4 << 20;
 
@@ -49,69 +48,64 @@ impl Group {
         self.bundles.iter().map(Bundle::root_command).collect()
     }
 
-    /// Adds the cached entities that the transactions will probably use to the plan, because a
-    /// fetch costs a round trip to their process.
+    /// Waits for the reads of the predicted callees, which would otherwise be read twice.
+    pub(super) async fn wait_for_prefetch(&mut self) {
+        let end = self.limit().min(Instant::now() + PREFETCH_WAIT_MAX);
+        for read in self.bundles.iter_mut().filter_map(|bundle| bundle.prefetch.take()) {
+            let _ = timeout_at(end, read.cancelled()).await;
+        }
+    }
+
+    /// Adds the small cached entities that the transactions will probably use to the plan, because
+    /// a fetch costs a round trip to their process.
     pub(super) fn plan_callees(&mut self) {
-        let (mut entities, reader) =
-            (self.plan.entities[..self.plan.named()].to_vec(), self.reader());
-        let mut known: HashSet<_> = entities.iter().map(Address::key).collect();
-        let expected =
-            self.root_commands().into_iter().flat_map(|it| self.context.callees.expected(&it));
-        let named = self.bundles.iter().flat_map(|bundle| self.named_in_request(bundle));
-        let mut bytes = 0;
-        for key in expected.chain(named) {
-            if self.snapshot.handlers.contains_key(&key.entity_type)
-                && known.insert(key.clone())
-                && let address = reader.address(&key)
-                && let Some(entity) = reader.known(&address)
-                && bytes + state_len(&entity) <= PLANNED_BYTES_MAX
+        let (named, reader) = (&self.plan.entities[..self.plan.named()], self.reader());
+        let mut known: HashSet<_> = named.iter().map(|it| (&it.partition, &it.id)).collect();
+        let (mut entities, mut bytes) = (named.to_vec(), 0);
+        for address in self.bundles.iter().flat_map(|bundle| &bundle.expected) {
+            if bytes < PLANNED_BYTES_MAX
+                && self.snapshot.handlers.contains_key(&address.partition.entity_type)
+                && known.insert((&address.partition, &address.id))
+                && let Some(entity) = reader.known(address)
+                && state_len(&entity) <= SMALL_MAX
             {
                 bytes += state_len(&entity);
-                entities.push(address);
+                entities.push(address.clone());
             }
         }
         self.plan.replace_entities(entities);
     }
 
-    /// The small cached entities whose ids are strings in a short request.
-    fn named_in_request(&self, bundle: &Bundle) -> Vec<EntityKey> {
-        let (shared, request) = (&self.context.shared, &bundle.commands[0].command.request);
-        if request.len() > REQUEST_BYTES_MAX {
-            return Vec::new();
-        }
-        let values = request.as_str().split('"').skip(1).step_by(2);
-        let ids = values.filter_map(|text| EntityId::new(text, ENTITY_ID_LIMIT).ok());
-        let keys = ids.flat_map(|id| {
-            let key = move |name: &EntityType| EntityKey {
-                entity_type: name.clone(),
-                entity_id: id.clone(),
-            };
-            self.snapshot.handlers.keys().map(key)
-        });
-        let is_cached = |key: &EntityKey| {
-            let found =
-                shared.cached(&shared.log.partition_of(key), &key.entity_id, &self.snapshot);
-            found.and_then(|it| it.state).is_some_and(|state| state.len() <= GUESS_BYTES_MAX)
-        };
-        keys.filter(is_cached).take(GUESSES_MAX).collect()
-    }
-
-    /// Records whether the append of a run was lost to another writer.
+    /// Records how the append of a run has met other writers.
     pub(super) fn note_append(&self, run: &GroupRun, is_lost: bool) {
         let partition = |entity: usize| &self.plan.entities[entity].partition;
-        let mut types: BTreeSet<&EntityType> = BTreeSet::new();
-        types.extend(run.writes.iter().map(|write| &partition(write.entity).entity_type));
-        let family_of = |name: &EntityType| self.context.registry.family_of(name);
-        for family in types.into_iter().map(family_of).collect::<BTreeSet<_>>() {
-            let written = (0..run.entities.len()).filter(|at| run.is_written(*at));
-            let members = written.filter(|at| family_of(&partition(*at).entity_type) == family);
+        let mut by_type: BTreeMap<&EntityType, Vec<&Write>> = BTreeMap::new();
+        for write in &run.writes {
+            by_type.entry(&partition(write.entity).entity_type).or_default().push(write);
+        }
+        let mut by_family: BTreeMap<EntityType, Vec<&Write>> = BTreeMap::new();
+        for (name, writes) in by_type {
+            by_family.entry(self.context.registry.family_of(name)).or_default().extend(writes);
+        }
+        for (family, writes) in by_family {
+            let mut first_roots = HashMap::new();
+            let overlaps = |write: &&Write| {
+                let root = self.partition_of(write.bundle).shard;
+                *first_roots.entry(partition(write.entity)).or_insert(root) != root
+            };
+            let contention = match (is_lost, writes.iter().any(overlaps)) {
+                (true, _) => Contention::Lost,
+                (false, true) => Contention::Overlap,
+                (false, false) => Contention::None,
+            };
             // In a small group, the longer history identifies the hot entity.
-            let writes = |at: &usize| {
+            let events = |at: &usize| {
                 let EntityChange { before, after, .. } = &run.entities[*at];
                 (after.version - before.version, after.version)
             };
-            let busiest = || partition(members.max_by_key(writes).unwrap_or(0)).shard;
-            self.context.gathering.note(family.clone(), is_lost, busiest);
+            let entities = writes.iter().map(|write| write.entity);
+            let busiest = || partition(entities.max_by_key(events).unwrap_or(0)).shard;
+            self.context.gathering.note(family, contention, busiest);
         }
     }
 

@@ -5,13 +5,13 @@
 //! accepted if its guesses were right, and if it saw nothing of a result that is not accepted. The
 //! other transactions run again in the next round. The order of acceptance is the serial order.
 
+use super::address::Address;
 use super::costs::Cost;
 use super::group::Group;
 use super::loaded::{Loaded, Wrong};
 use super::outcome::{GroupRun, LeftOut, Unrecorded, Write};
-use super::plan::Address;
 use super::request::RootCommand;
-use super::supply::{MayGuess, Supplied, Supply, state_len};
+use super::supply::{MayGuess, SMALL_MAX, Supplied, Supply, state_len};
 use crate::partition::command::{BundleError, BundleResult, Command, Refusal};
 use crate::partition::run::task;
 use crate::partition::state_encoder::EntityChange;
@@ -38,6 +38,8 @@ const KEEPS_WRITES_FROM: u32 = 2;
 /// After this many misses, a transaction runs alone and waits for each entity. A long chain of
 /// dependent reads then takes linear time.
 const MISSES_MAX: u32 = 8;
+/// How many transactions of each command in a group are used to predict callees.
+const SAMPLES_MAX: u32 = 2;
 
 type Value = (EntityType, ValueHash);
 
@@ -462,20 +464,22 @@ impl<'g> Rounds<'g> {
         let mut costs: HashMap<RootCommand, Cost> = HashMap::new();
         let mut is_counted = vec![false; loaded.entities.len()];
         for (bundle, Finished { used, .. }) in &self.accepted {
-            let command = self.group.bundles[*bundle].root_command();
-            let cost = costs.entry(command.clone()).or_default();
+            let root = &self.group.bundles[*bundle];
+            let cost = costs.entry(root.root_command()).or_default();
             (cost.transactions, cost.time) =
                 (cost.transactions + 1, cost.time + self.progress[*bundle].time);
             let mut callees = Vec::with_capacity(used.len());
             for key in &used[1..] {
                 let number = loaded.numbers[key];
                 let bytes = state_len(loaded.entities[number].loaded());
-                callees.extend((bytes > 0).then_some(key));
+                callees.extend((1..=SMALL_MAX).contains(&bytes).then_some(key));
                 if !std::mem::replace(&mut is_counted[number], true) {
                     cost.bytes += bytes;
                 }
             }
-            context.callees.note(command, &callees);
+            if cost.transactions <= SAMPLES_MAX {
+                context.callees.note(root.root_command(), &root.commands[0].command, &callees);
+            }
         }
         costs.into_iter().for_each(|(command, cost)| context.costs.note(command, cost));
     }

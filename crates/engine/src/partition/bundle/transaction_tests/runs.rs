@@ -34,7 +34,8 @@ impl Fixture {
     /// A node with an empty cache.
     fn node(&self) -> Partitions {
         type Handler = fn(u32, &Context<'_>) -> Outcome;
-        let transactions: [(&str, Handler); 4] = [
+        let transactions: [(&str, Handler); 5] = [
+            ("get", |at, context| read(context, at)),
             ("sum", |count, context| (0..count).map(|at| read(context, at)).sum()),
             ("chain", |count, context| (0..count).try_fold(0, |at, _| read(context, at))),
             ("next", |_, context| read(context, context.run("account", "counter", "take", &())?)),
@@ -91,6 +92,19 @@ async fn a_handler_runs_once_if_its_entities_are_cached_and_twice_if_not() {
     let node = fixture.node();
     assert_eq!(fixture.run(&node, "a", "sum 100").await, ("v1 5050 First".into(), 2));
     assert_eq!(fixture.run(&node, "b", "sum 100").await, ("v1 5050 First".into(), 1));
+}
+
+#[tokio::test]
+async fn a_handler_runs_once_if_its_cold_entities_follow_from_its_request() {
+    let fixture = Fixture::new().await;
+    let (node, mut runs) = (fixture.node(), Vec::new());
+    for at in [10, 20, 30, 40, 100] {
+        let (response, count) = fixture.run(&node, &format!("a{at}"), &format!("get {at}")).await;
+        assert_eq!(response, format!("v1 {} First", (at + 1) % 101));
+        runs.push(count);
+    }
+    // The last one does not exist, so it is not cached.
+    assert_eq!(runs, [2, 2, 1, 1, 2]);
 }
 
 #[tokio::test]

@@ -1,0 +1,82 @@
+//! Reads the predicted callees of queued transactions into the cache, while earlier groups run.
+//! A read that fails or is too large has no effect, because a run finds its entities anyway.
+
+use super::address::Address;
+use super::plan::{self, Expect};
+use crate::partition::shared::Shared;
+use crate::partition::snapshot::{HandlersByType, Snapshot};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use quokka_core::{EntityId, EntityType};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+
+/// The limits of one read: the number of entities of a type, and their total size.
+const ENTITIES_MAX: usize = 1000;
+const BYTES_MAX: usize = 1 << 20;
+
+/// One batch is read at a time, and the next one is collected meanwhile.
+#[derive(Default)]
+pub(super) struct Prefetcher {
+    next: Mutex<Option<Batch>>,
+    reading: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct Batch {
+    entities: BTreeMap<EntityType, BTreeMap<EntityId, Address>>,
+    ended: CancellationToken,
+}
+
+fn is_cold(shared: &Shared, Address { partition, id, .. }: &Address) -> bool {
+    shared.caches.state(partition, id).is_none()
+}
+
+impl Prefetcher {
+    /// Starts to read those of the entities that are not cached, if there are any. The token is
+    /// cancelled when that has ended.
+    pub(super) fn start(
+        self: &Arc<Self>,
+        shared: &Arc<Shared>,
+        entities: &[Address],
+    ) -> Option<CancellationToken> {
+        let cold = Vec::from_iter(entities.iter().filter(|it| is_cold(shared, it)));
+        if cold.is_empty() {
+            return None;
+        }
+        let mut next = self.next.lock();
+        let batch = next.get_or_insert_with(|| {
+            let (prefetcher, shared_by_task) = (self.clone(), shared.clone());
+            shared.workers.spawn(async move {
+                let shared = &shared_by_task;
+                shared.closing.run_until_cancelled(prefetcher.read_next(shared)).await
+            });
+            Batch::default()
+        });
+        for address in cold {
+            let of_type = batch.entities.entry(address.partition.entity_type.clone()).or_default();
+            if of_type.len() < ENTITIES_MAX {
+                of_type.insert(address.id.clone(), address.clone());
+            }
+        }
+        Some(batch.ended.clone())
+    }
+
+    async fn read_next(&self, shared: &Shared) {
+        let _reading = self.reading.lock().await;
+        let Some(Batch { entities, ended }) = self.next.lock().take() else { return };
+        let _ended = ended.drop_guard();
+        let snapshot = Snapshot::take(&shared.log, HandlersByType::new());
+        let read = async |of_type: BTreeMap<EntityId, Address>| {
+            // The previous batch may have read some of them.
+            let addresses = Vec::from_iter(of_type.into_values().filter(|it| is_cold(shared, it)));
+            let source = (&shared.log, &*snapshot.catalog);
+            let found = plan::read(&addresses, Expect::Existing, source, BYTES_MAX, |_| None).await;
+            for (address, entity) in addresses.iter().zip(found.iter().flatten().flatten()) {
+                shared.remember(&address.partition, entity, &snapshot);
+            }
+        };
+        join_all(entities.into_values().map(read)).await;
+    }
+}
