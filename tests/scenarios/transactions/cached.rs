@@ -62,3 +62,13 @@ async fn a_scout_neither_logs_nor_fails() {
     let metrics = get(&docs.0, &docs.1, "/metrics").await.unwrap().body;
     assert!(metrics.contains("quokka_transaction_discarded_total{reason=\"cold\"} 2"), "{metrics}");
 }
+
+#[tokio::test]
+async fn the_log_says_that_it_has_omitted_lines() {
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server = setup(&db, &code).set("log.level", "info,quokka::handler::console=debug").start();
+    let steps = json!([["repeat", 300, ["run", "callee", [["log", "saw"]]]]]);
+    Docs::at(&server.base).run("a", steps).await;
+    server.has_logged("the transaction has logged more than 200 lines").await;
+    assert_eq!(server.log().matches("saw callee").count(), 200);
+}

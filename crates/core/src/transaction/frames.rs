@@ -146,8 +146,12 @@ impl Frames {
     }
 
     pub(super) fn log(&mut self, lines: Vec<String>) {
-        let room = LINES_MAX - self.finished.lines.len();
-        self.finished.lines.extend(lines.into_iter().take(room));
+        let held = &mut self.finished.lines;
+        held.extend(lines);
+        if held.len() > LINES_MAX {
+            held.truncate(LINES_MAX);
+            held.push(format!("the transaction has logged more than {LINES_MAX} lines"));
+        }
     }
 
     pub(super) fn restart(&mut self) {

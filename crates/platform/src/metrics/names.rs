@@ -19,7 +19,7 @@ names! {
     counter CONFLICTS_TOTAL = "quokka_conflicts_total",
         "Appends that met a conflict or had an unknown outcome, by reason.";
     counter TRANSACTION_RERUNS_TOTAL = "quokka_transaction_reruns_total",
-        "Runs of transactions that were repeated because an entity was not loaded yet.";
+        "Runs of transactions that were discarded as cold or dependent.";
     counter TRANSACTION_RUNS_TOTAL = "quokka_transaction_runs_total",
         "Runs of transactions, including discarded ones.";
     counter TRANSACTION_DISCARDED_TOTAL = "quokka_transaction_discarded_total",

@@ -129,8 +129,8 @@ mod tests {
             pay(&format!("s{shop}-till"), &json!({"buyer": buyer, "lines": lines}))
         };
         for run in 0..10 {
-            // In one run, an id also equals another field.
-            let (buyer, skus) = (format!("b-{run}"), [run, run + 100]);
+            // In two runs, the id of the shop happens to end with a count.
+            let (buyer, skus) = (format!("b-{run}"), [run + 20, run + 100]);
             let mut ids = vec![format!("s{run}"), buyer.clone(), format!("receipt{}", run * run)];
             ids.extend(skus.map(|sku| format!("s{run}-stock_{sku}")));
             note(&callees, &order(run, &buyer, skus), &ids);
