@@ -20,7 +20,7 @@ async fn bounded_depth_of_code_never_ends_the_server() {
         assert!([200, 422].contains(&reply.status), "{}", reply.body);
     }
     for (directory, file, text) in [
-        ("entities", "till.js", shop(1, &sum(300_000))),
+        ("entities", "till.js", shop(1, &sum(600_000))),
         ("entities", "till.ts", shop(1, &nested(100_000))),
         ("views", "deep.ts", format!("{}\n{}", nested(100_000), tagged(1))),
     ] {
