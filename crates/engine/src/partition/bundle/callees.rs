@@ -27,7 +27,8 @@ pub(super) struct Callees(Mutex<HashMap<RootCommand, Learned>>);
 struct Learned {
     scores: Vec<(IdPattern, u8)>,
     reliable: Arc<[IdPattern]>,
-    runs: usize,
+    /// Where the search for new patterns continues.
+    next: usize,
 }
 
 impl Callees {
@@ -62,12 +63,15 @@ impl Learned {
             }
             *score > 0
         });
-        // Each run starts elsewhere, so that unpredictable ids cannot keep out those after them.
-        self.runs = self.runs.wrapping_add(1);
-        let (first, last) = used.split_at(self.runs.wrapping_mul(PATTERNS_MAX) % used.len().max(1));
-        for key in last.iter().chain(first).filter(|key| !explained.contains(**key)) {
+        // Round-robin, so that unpredictable ids cannot keep out those after them.
+        for _ in 0..used.len() {
             if self.scores.len() == PATTERNS_MAX {
                 break;
+            }
+            self.next = (self.next + 1) % used.len();
+            let key = used[self.next];
+            if explained.contains(key) {
+                continue;
             }
             let pattern = IdPattern::explaining(key, sources);
             if self.scores.iter().all(|(known, _)| *known != pattern) {
@@ -110,15 +114,18 @@ mod tests {
 
     #[test]
     fn frequent_callees_are_found_among_many_others_and_forgotten() {
-        let (callees, command) = (Callees::default(), pay("a", &json!({})));
-        for run in 0..100 {
-            let mut ids = Vec::from_iter((0..50).map(|at| format!("payer{run}x{at}")));
-            ids.extend(["rates", "shop"][..1 + run % 2].iter().map(|id| (*id).to_owned()));
-            note(&callees, &command, &ids);
+        for others in [14, 30, 31, 32, 50, 62, 64, 200] {
+            let (callees, command) = (Callees::default(), pay("a", &json!({})));
+            for run in 0..200 {
+                let mut ids = Vec::from_iter((0..others).map(|at| format!("payer{run}x{at}")));
+                ids.push("rates".into());
+                ids.push(if run % 4 > 0 { "shop".into() } else { format!("other{run}") });
+                note(&callees, &command, &ids);
+            }
+            assert_eq!(expected(&callees, &command), ["rates", "shop"], "{others}");
+            (0..SCORE_MAX).for_each(|_| note(&callees, &command, &[]));
+            assert_eq!(expected(&callees, &command), [""; 0]);
         }
-        assert_eq!(expected(&callees, &command), ["rates", "shop"]);
-        (0..SCORE_MAX).for_each(|_| note(&callees, &command, &[]));
-        assert_eq!(expected(&callees, &command), [""; 0]);
     }
 
     #[test]
