@@ -3,6 +3,8 @@
 use super::address::Address;
 use super::request::Bundle;
 use crate::partition::command::Bundled;
+use crate::partition::shared::Shared;
+use crate::partition::snapshot::Snapshot;
 use quokka_core::{EntityId, EntityType, LoadedEntity, Partition};
 use quokka_storage::log::{Catalog, Log};
 use quokka_storage::store::StoreError;
@@ -147,6 +149,21 @@ pub(super) async fn read(
         }
     }
     Ok(Some(loaded.into_iter().flatten().collect()))
+}
+
+/// Reads entities from the database, and caches them. Returns `None` if they exceed `bytes_max`.
+pub(super) async fn read_into_cache<H>(
+    entities: &[Address],
+    expect: Expect,
+    (shared, snapshot): (&Shared, &Snapshot<H>),
+    bytes_max: usize,
+) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
+    let found =
+        read(entities, expect, (&shared.log, &snapshot.catalog), bytes_max, |_| None).await?;
+    for (address, entity) in entities.iter().zip(found.iter().flatten()) {
+        shared.remember(&address.partition, entity, snapshot);
+    }
+    Ok(found)
 }
 
 /// The numbers and ids of the entities that are not loaded, grouped by type.

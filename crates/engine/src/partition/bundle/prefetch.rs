@@ -12,9 +12,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// The limits of one read: the number of entities of a type, and their total size.
+/// The limits of one read: the number of entities of a type, and their total size. That many fit if
+/// they are as small as those from which the predictions were learned.
 const ENTITIES_MAX: usize = 1000;
-const BYTES_MAX: usize = 1 << 20;
+const BYTES_MAX: usize = 16 << 20;
 
 /// One batch is read at a time, and the next one is collected meanwhile.
 #[derive(Default)]
@@ -29,8 +30,8 @@ struct Batch {
     ended: CancellationToken,
 }
 
-fn is_cold(shared: &Shared, Address { partition, id, .. }: &Address) -> bool {
-    shared.caches.state(partition, id).is_none()
+fn is_cold(shared: &Shared, snapshot: &Snapshot<HandlersByType>, address: &Address) -> bool {
+    shared.cached(&address.partition, &address.id, snapshot).is_none()
 }
 
 impl Prefetcher {
@@ -41,7 +42,8 @@ impl Prefetcher {
         shared: &Arc<Shared>,
         entities: &[Address],
     ) -> Option<CancellationToken> {
-        let cold = Vec::from_iter(entities.iter().filter(|it| is_cold(shared, it)));
+        let snapshot = Snapshot::take(&shared.log, HandlersByType::new());
+        let cold = Vec::from_iter(entities.iter().filter(|it| is_cold(shared, &snapshot, it)));
         if cold.is_empty() {
             return None;
         }
@@ -70,12 +72,9 @@ impl Prefetcher {
         let snapshot = Snapshot::take(&shared.log, HandlersByType::new());
         let read = async |of_type: BTreeMap<EntityId, Address>| {
             // The previous batch may have read some of them.
-            let addresses = Vec::from_iter(of_type.into_values().filter(|it| is_cold(shared, it)));
-            let source = (&shared.log, &*snapshot.catalog);
-            let found = plan::read(&addresses, Expect::Existing, source, BYTES_MAX, |_| None).await;
-            for (address, entity) in addresses.iter().zip(found.iter().flatten().flatten()) {
-                shared.remember(&address.partition, entity, &snapshot);
-            }
+            let cold = of_type.into_values().filter(|it| is_cold(shared, &snapshot, it));
+            let (cold, source) = (Vec::from_iter(cold), (shared, &snapshot));
+            let _ = plan::read_into_cache(&cold, Expect::Existing, source, BYTES_MAX).await;
         };
         join_all(entities.into_values().map(read)).await;
     }

@@ -53,14 +53,8 @@ impl Reader {
         expect: Expect,
         bytes_max: usize,
     ) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
-        let (shared, snapshot) = (&self.context.shared, &self.snapshot);
-        let found =
-            plan::read(addresses, expect, (&shared.log, &snapshot.catalog), bytes_max, |_| None)
-                .await?;
-        for (address, entity) in addresses.iter().zip(found.iter().flatten()) {
-            shared.remember(&address.partition, entity, snapshot);
-        }
-        Ok(found)
+        let source = (&*self.context.shared, &self.snapshot);
+        plan::read_into_cache(addresses, expect, source, bytes_max).await
     }
 }
 
