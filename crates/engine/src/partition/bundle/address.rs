@@ -24,3 +24,11 @@ impl Address {
         EntityKey { entity_type: self.partition.entity_type.clone(), entity_id: self.id.clone() }
     }
 }
+
+/// Whether entities that are not cached are likely to be new.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Expect {
+    New,
+    Existing,
+    Either,
+}

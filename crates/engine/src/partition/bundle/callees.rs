@@ -1,7 +1,8 @@
 //! Predicts the callees of a transaction from those of recent runs of its command. A group starts
-//! with them, which saves fetching them, and those that are not cached are read ahead. A wrong
-//! prediction only costs performance.
+//! with them, which saves fetching them. One that is not cached is read ahead if it probably
+//! exists, and is otherwise assumed to be new. A wrong prediction only costs performance.
 
+use super::address::Expect;
 use super::id_pattern::{IdPattern, IdSources};
 use super::request::RootCommand;
 use crate::partition::command::Command;
@@ -20,41 +21,50 @@ const SCORE_MAX: u8 = 30;
 /// The score from which a pattern is used for predictions.
 const RELIABLE_MIN: u8 = 6;
 
+/// How to find some callees, and whether they exist before the transaction.
+type Pattern = (IdPattern, Expect);
+
 #[derive(Default)]
 pub(super) struct Callees(Mutex<HashMap<RootCommand, Learned>>);
 
 #[derive(Default)]
 struct Learned {
-    scores: Vec<(IdPattern, u8)>,
-    reliable: Arc<[IdPattern]>,
+    scores: Vec<(Pattern, u8)>,
+    reliable: Arc<[Pattern]>,
     /// Where the search for new patterns continues.
     next: usize,
 }
 
 impl Callees {
-    /// Learns from the existing entities that one run has used.
-    pub(super) fn note(&self, name: RootCommand, command: &Command, used: &[&EntityKey]) {
+    /// Learns from the entities that one run has used.
+    pub(super) fn note(&self, name: RootCommand, command: &Command, used: &[(&EntityKey, Expect)]) {
         let sources = IdSources::of(command, !used.is_empty());
         self.0.lock().entry(name).or_default().note(&sources, used);
     }
 
     /// The entities that a transaction will probably use.
-    pub(super) fn expected(&self, name: &RootCommand, command: &Command) -> Vec<EntityKey> {
+    pub(super) fn expected(
+        &self,
+        name: &RootCommand,
+        command: &Command,
+    ) -> Vec<(EntityKey, Expect)> {
         let Some(patterns) = self.0.lock().get(name).map(|it| it.reliable.clone()) else {
             return Vec::new();
         };
-        let sources = IdSources::of(command, patterns.iter().any(IdPattern::needs_request));
-        patterns.iter().flat_map(|pattern| pattern.keys(&sources)).take(ENTITIES_MAX).collect()
+        let sources = IdSources::of(command, patterns.iter().any(|(ids, _)| ids.needs_request()));
+        let keys =
+            patterns.iter().flat_map(|(ids, expect)| ids.keys(&sources).map(|key| (key, *expect)));
+        keys.take(ENTITIES_MAX).collect()
     }
 }
 
 impl Learned {
-    fn note(&mut self, sources: &IdSources, used: &[&EntityKey]) {
-        let all: HashSet<&EntityKey> = used.iter().copied().collect();
+    fn note(&mut self, sources: &IdSources, used: &[(&EntityKey, Expect)]) {
+        let all: HashMap<&EntityKey, Expect> = used.iter().copied().collect();
         let mut explained = HashSet::new();
-        self.scores.retain_mut(|(pattern, score)| {
+        self.scores.retain_mut(|((ids, expect), score)| {
             let (hits, misses): (Vec<_>, Vec<_>) =
-                pattern.keys(sources).partition(|key| all.contains(key));
+                ids.keys(sources).partition(|key| all.get(key) == Some(expect));
             if hits.len() > misses.len() {
                 *score = (*score + GAIN).min(SCORE_MAX);
                 explained.extend(hits);
@@ -69,11 +79,11 @@ impl Learned {
                 break;
             }
             self.next = (self.next + 1) % used.len();
-            let key = used[self.next];
+            let (key, expect) = used[self.next];
             if explained.contains(key) {
                 continue;
             }
-            let pattern = IdPattern::explaining(key, sources);
+            let pattern = (IdPattern::explaining(key, sources), expect);
             if self.scores.iter().all(|(known, _)| *known != pattern) {
                 self.scores.push((pattern, GAIN));
             }
@@ -102,12 +112,16 @@ mod tests {
         let key =
             |id: &String| EntityKey { entity_type: account(), entity_id: EntityId::trusted(id) };
         let keys = Vec::from_iter(ids.iter().map(key));
-        callees.note(name(), command, &Vec::from_iter(&keys));
+        callees.note(
+            name(),
+            command,
+            &Vec::from_iter(keys.iter().map(|key| (key, Expect::Existing))),
+        );
     }
 
     fn expected(callees: &Callees, command: &Command) -> Vec<String> {
         let keys = callees.expected(&name(), command);
-        let mut ids = Vec::from_iter(keys.iter().map(|key| key.entity_id.to_string()));
+        let mut ids = Vec::from_iter(keys.iter().map(|(key, _)| key.entity_id.to_string()));
         ids.sort();
         ids
     }

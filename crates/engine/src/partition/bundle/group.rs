@@ -12,10 +12,10 @@
 //! A rejection is serialized at the commit, in the order of the group. Entities that a rejected
 //! bundle read and the group did not write must be unchanged before and after the commit.
 
-use super::address::Address;
+use super::address::{Address, Expect};
 use super::context::BundleContext;
 use super::outcome::{GroupRun, LeftOut, Unrecorded};
-use super::plan::{self, Expect, Plan};
+use super::plan::{self, Plan};
 use super::request::{Bundle, Recorded};
 use super::run::BundleRun;
 use super::run_ahead::Ahead;

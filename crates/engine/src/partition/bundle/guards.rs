@@ -4,10 +4,9 @@
 //! after a failover. A node does not know the commit times of its own events. So such a version is
 //! read once, and is then cached with its time.
 
-use super::address::Address;
+use super::address::{Address, Expect};
 use super::group::{Group, STATES_BYTES_MAX};
 use super::outcome::GroupRun;
-use super::plan::Expect;
 use quokka_storage::store::StoreError;
 
 impl Group {

@@ -1,9 +1,8 @@
 //! The entities of a run of transactions. After each round, it adds those that the round has used,
 //! and finds out which of them differ from what the round got.
 
-use super::address::Address;
+use super::address::{Address, Expect};
 use super::guesses::Target;
-use super::plan::Expect;
 use super::supply::{Reader, SMALL_MAX, Supplied, state_len};
 use crate::partition::confirm_unrecorded::ReadEntity;
 use futures_util::future::try_join_all;
@@ -72,7 +71,7 @@ impl Loaded {
         for (key, supplied) in supplied {
             match supplied {
                 Supplied::Entity(entity) => self.put(self.reader.address(&key), entity),
-                Supplied::Guess(target, expect) => drop(wanted.insert(key, (expect, Some(target)))),
+                Supplied::Guess(target, expect) => drop(wanted.insert(key, (expect, target))),
                 Supplied::TooLarge => drop(wrong.too_large.insert(key)),
             }
         }

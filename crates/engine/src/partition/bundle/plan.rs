@@ -1,6 +1,6 @@
 //! The plan of a group: the entities and partitions that it touches, and its command order.
 
-use super::address::Address;
+use super::address::{Address, Expect};
 use super::request::Bundle;
 use crate::partition::command::Bundled;
 use crate::partition::shared::Shared;
@@ -108,14 +108,6 @@ impl Plan {
         self.partitions = entities.iter().map(|address| address.partition.clone()).collect();
         self.entities = entities;
     }
-}
-
-/// Whether the entities that are read from the database are likely to be new.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Expect {
-    New,
-    Existing,
-    Either,
 }
 
 /// Loads entities from `known` or else from the database. Returns `None` if those in the database

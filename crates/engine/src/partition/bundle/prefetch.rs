@@ -1,8 +1,8 @@
 //! Reads the predicted callees of queued transactions into the cache, while earlier groups run.
 //! A read that fails or is too large has no effect, because a run finds its entities anyway.
 
-use super::address::Address;
-use super::plan::{self, Expect};
+use super::address::{Address, Expect};
+use super::plan;
 use crate::partition::shared::Shared;
 use crate::partition::snapshot::{HandlersByType, Snapshot};
 use futures_util::future::join_all;
@@ -35,15 +35,16 @@ fn is_cold(shared: &Shared, snapshot: &Snapshot<HandlersByType>, address: &Addre
 }
 
 impl Prefetcher {
-    /// Starts to read those of the entities that are not cached, if there are any. The token is
-    /// cancelled when that has ended.
+    /// Starts to read those of the entities that probably exist and are not cached, if there are
+    /// any. The token is cancelled when that has ended.
     pub(super) fn start(
         self: &Arc<Self>,
         shared: &Arc<Shared>,
-        entities: &[Address],
+        entities: &[(Address, Expect)],
     ) -> Option<CancellationToken> {
         let snapshot = Snapshot::take(&shared.log, HandlersByType::new());
-        let cold = Vec::from_iter(entities.iter().filter(|it| is_cold(shared, &snapshot, it)));
+        let existing = entities.iter().filter(|(_, expect)| *expect == Expect::Existing);
+        let cold = Vec::from_iter(existing.filter(|(it, _)| is_cold(shared, &snapshot, it)));
         if cold.is_empty() {
             return None;
         }
@@ -56,7 +57,7 @@ impl Prefetcher {
             });
             Batch::default()
         });
-        for address in cold {
+        for (address, _) in cold {
             let of_type = batch.entities.entry(address.partition.entity_type.clone()).or_default();
             if of_type.len() < ENTITIES_MAX {
                 of_type.insert(address.id.clone(), address.clone());

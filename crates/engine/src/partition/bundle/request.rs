@@ -4,7 +4,7 @@
 //! A bundle is committed if all its command ids are recorded. If only some are, they were used
 //! outside the bundle, or the database has lost the others (see `id`).
 
-use super::address::Address;
+use super::address::{Address, Expect};
 use super::id;
 use super::references::{BUNDLE_BYTES_MAX, Filler};
 use crate::partition::cause::Overload;
@@ -62,7 +62,7 @@ pub(super) struct Bundle {
     pub trace: Option<Arc<Trace>>,
     /// The entities that a transaction will probably use, and the read of those that were not
     /// cached.
-    pub expected: Vec<Address>,
+    pub expected: Vec<(Address, Expect)>,
     pub prefetch: Option<CancellationToken>,
     /// The entities that a transaction used in its latest run, except that of its root.
     pub discovered: Vec<EntityKey>,

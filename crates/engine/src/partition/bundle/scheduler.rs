@@ -109,7 +109,8 @@ impl BundleContext {
         let mut bundle = Bundle::new(vec![root], timeout, Caller::Transaction(Box::new(envelope)));
         bundle.trace = trace;
         let expected = self.callees.expected(&bundle.root_command(), &bundle.commands[0].command);
-        bundle.expected = expected.iter().map(|key| Address::new(&self.shared.log, key)).collect();
+        let locate = |(key, expect)| (Address::new(&self.shared.log, &key), expect);
+        bundle.expected = expected.into_iter().map(locate).collect();
         bundle.prefetch = self.prefetcher.start(&self.shared, &bundle.expected);
         self.serve(self.queue.put(vec![bundle]));
     }

@@ -4,10 +4,10 @@
 //! gets a stand-in, which makes its transaction a scout. Only a slow transaction, which runs alone,
 //! waits for the database.
 
-use super::address::Address;
+use super::address::{Address, Expect};
 use super::context::BundleContext;
 use super::guesses::Target;
-use super::plan::{self, Expect};
+use super::plan;
 use super::run_ahead::Ahead;
 use crate::partition::snapshot::{HandlersByType, Snapshot};
 use async_trait::async_trait;
@@ -74,8 +74,8 @@ pub(super) enum MayGuess {
 /// What a round got for an entity.
 pub(super) enum Supplied {
     Entity(LoadedEntity),
-    /// It was assumed to be new, or got a stand-in.
-    Guess(Target, Expect),
+    /// It was assumed to be new, or got a stand-in. The target is that of the call that fetched it.
+    Guess(Option<Target>, Expect),
     /// It got a stand-in, because the run has no room for it.
     TooLarge,
 }
@@ -97,6 +97,20 @@ impl Supply {
     pub(super) fn new(reader: Reader, may_guess: MayGuess, bytes_left: usize) -> Arc<Supply> {
         let state = Mutex::new(Progress { bytes_left, ..Progress::default() });
         Arc::new(Supply { reader, may_guess, state })
+    }
+
+    /// Supplies an entity that is probably new before the round asks for it, unless it is cached or
+    /// was supplied already.
+    pub(super) fn assume_new(&self, address: &Address) -> Option<LoadedEntity> {
+        if self.may_guess == MayGuess::Nothing
+            || !self.reader.snapshot.handlers.contains_key(&address.partition.entity_type)
+            || self.reader.known(address).is_some()
+        {
+            return None;
+        }
+        let guess = Supplied::Guess(None, Expect::New);
+        let earlier = self.state.lock().supplied.insert(address.key(), guess);
+        earlier.is_none().then(|| LoadedEntity::new(address.id.clone()))
     }
 
     /// What was supplied, or the error that has aborted the round.
@@ -124,8 +138,10 @@ impl Supply {
         let is_new =
             self.reader.context.guesses.is_new(&target, *creates.unwrap_or(&Creates::Never));
         match (self.may_guess, is_new) {
-            (MayGuess::Anything | MayGuess::New, true) => Ok(Supplied::Guess(target, Expect::New)),
-            (MayGuess::Anything, false) => Ok(Supplied::Guess(target, Expect::Existing)),
+            (MayGuess::Anything | MayGuess::New, true) => {
+                Ok(Supplied::Guess(Some(target), Expect::New))
+            }
+            (MayGuess::Anything, false) => Ok(Supplied::Guess(Some(target), Expect::Existing)),
             (MayGuess::New, false) | (MayGuess::Nothing, _) => {
                 let found = self.reader.read(&[address], Expect::Existing, usize::MAX).await?;
                 found

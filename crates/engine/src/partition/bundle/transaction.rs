@@ -62,7 +62,7 @@ impl Group {
         let (named, reader) = (&self.plan.entities[..self.plan.named()], self.reader());
         let mut known: HashSet<_> = named.iter().map(|it| (&it.partition, &it.id)).collect();
         let (mut entities, mut bytes) = (named.to_vec(), 0);
-        for address in self.bundles.iter().flat_map(|bundle| &bundle.expected) {
+        for (address, _) in self.bundles.iter().flat_map(|bundle| &bundle.expected) {
             if bytes < PLANNED_BYTES_MAX
                 && self.snapshot.handlers.contains_key(&address.partition.entity_type)
                 && known.insert((&address.partition, &address.id))

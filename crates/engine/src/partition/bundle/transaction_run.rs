@@ -5,7 +5,7 @@
 //! accepted if its guesses were right, and if it saw nothing of a result that is not accepted. The
 //! other transactions run again in the next round. The order of acceptance is the serial order.
 
-use super::address::Address;
+use super::address::{Address, Expect};
 use super::costs::Cost;
 use super::group::Group;
 use super::loaded::{Loaded, Wrong};
@@ -301,6 +301,16 @@ impl<'g> Rounds<'g> {
         for (address, entity) in self.loaded.addresses.iter().zip(&mut self.loaded.entities) {
             entities.push((address.partition.entity_type.clone(), entity.full()?));
         }
+        let may_guess = self.may_guess();
+        let supply = Supply::new(self.loaded.reader.clone(), may_guess, self.loaded.bytes_left);
+        for (address, expect) in pending.iter().flat_map(|bundle| &bundles[*bundle].expected) {
+            if *expect == Expect::New
+                && !self.loaded.numbers.contains_key(&address.key())
+                && let Some(entity) = supply.assume_new(address)
+            {
+                entities.push((address.partition.entity_type.clone(), entity));
+            }
+        }
         let interfaces =
             self.handlers.iter().map(|(name, it)| (name.clone(), uses_graph::interface(&**it)));
         let holders = self.ledgers().map(|(index, ledger)| (index.entity_type, ledger.holders()));
@@ -315,11 +325,9 @@ impl<'g> Rounds<'g> {
             holders: holders.collect(),
             limits,
         };
-        let may_guess = self.may_guess();
         // This leaves time to report the failure before the deadline.
         let slow = (may_guess != MayGuess::Anything).then(|| shared.options.timeout / 2);
         let sequence = Sequence { setup, roots, bytes_max: append_bytes_max / ROUNDS_MAX, slow };
-        let supply = Supply::new(self.loaded.reader.clone(), may_guess, self.loaded.bytes_left);
         let ran = transactions::run(&self.handlers, sequence, supply.clone()).await;
         let supplied = supply.finish()?;
         Ok((ran.map_err(|error| StoreError::Unavailable(error.to_string()))?, supplied))
@@ -468,16 +476,18 @@ impl<'g> Rounds<'g> {
             let cost = costs.entry(root.root_command()).or_default();
             (cost.transactions, cost.time) =
                 (cost.transactions + 1, cost.time + self.progress[*bundle].time);
-            let mut callees = Vec::with_capacity(used.len());
-            for key in &used[1..] {
-                let number = loaded.numbers[key];
-                let bytes = state_len(loaded.entities[number].loaded());
-                callees.extend((1..=SMALL_MAX).contains(&bytes).then_some(key));
+            for number in used[1..].iter().map(|key| loaded.numbers[key]) {
                 if !std::mem::replace(&mut is_counted[number], true) {
-                    cost.bytes += bytes;
+                    cost.bytes += state_len(loaded.entities[number].loaded());
                 }
             }
             if cost.transactions <= SAMPLES_MAX {
+                let callees = used[1..].iter().filter_map(|key| {
+                    let entity = loaded.entities[loaded.numbers[key]].loaded();
+                    let expect = if entity.version == 0 { Expect::New } else { Expect::Existing };
+                    (state_len(entity) <= SMALL_MAX).then_some((key, expect))
+                });
+                let callees = Vec::from_iter(callees);
                 context.callees.note(root.root_command(), &root.commands[0].command, &callees);
             }
         }

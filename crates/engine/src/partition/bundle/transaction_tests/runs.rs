@@ -34,8 +34,9 @@ impl Fixture {
     /// A node with an empty cache.
     fn node(&self) -> Partitions {
         type Handler = fn(u32, &Context<'_>) -> Outcome;
-        let transactions: [(&str, Handler); 5] = [
+        let transactions: [(&str, Handler); 6] = [
             ("get", |at, context| read(context, at)),
+            ("probe", |at, context| read(context, at)),
             ("sum", |count, context| (0..count).map(|at| read(context, at)).sum()),
             ("chain", |count, context| (0..count).try_fold(0, |at, _| read(context, at))),
             ("next", |_, context| read(context, context.run("account", "counter", "take", &())?)),
@@ -105,6 +106,20 @@ async fn a_handler_runs_once_if_its_cold_entities_follow_from_its_request() {
     }
     // The last one does not exist, so it is not cached.
     assert_eq!(runs, [2, 2, 1, 1, 2]);
+}
+
+#[tokio::test]
+async fn each_command_learns_whether_its_callees_are_new() {
+    let fixture = Fixture::new().await;
+    let (node, mut runs) = (fixture.node(), Vec::new());
+    // Most cold entities of the type exist.
+    fixture.run(&node, "a", "sum 10").await;
+    for (at, value) in [(200, 0), (300, 0), (400, 0), (50, 51), (50, 51), (500, 0)] {
+        let (response, count) = fixture.run(&node, "b", &format!("probe {at}")).await;
+        assert_eq!(response, format!("v{} {value} First", runs.len() + 1));
+        runs.push(count);
+    }
+    assert_eq!(runs, [2, 2, 1, 2, 1, 1]);
 }
 
 #[tokio::test]
