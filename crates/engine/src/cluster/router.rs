@@ -196,12 +196,12 @@ impl Router {
         if command.caller.is_some() && !self.has_callers.load(Relaxed) {
             self.has_callers.store(true, Relaxed);
         }
-        let shard = partitions.shard_for(entity_type, &command);
         let deadline = Instant::now() + timeout;
+        let (shard, in_flight) = partitions.shard_for(entity_type, &command).await;
         let left = || deadline.saturating_duration_since(Instant::now());
         let route = self.current_route(&routes[usize::from(shard.0)], shard, deadline).await?;
         let session = Route::clone(&route);
-        let kept: HeldUntilResponse = Some(Box::new(route));
+        let kept: HeldUntilResponse = Some(Box::new((route, in_flight)));
         let Some(session) = session else {
             let pending = here(command, left(), kept).await?;
             return Ok(Pending(Destination::Local(pending)));

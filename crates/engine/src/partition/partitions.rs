@@ -28,6 +28,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 /// How long a node may take to load the code of new rules and still count as ready.
 const LOADING_MAX: Duration = Duration::from_secs(5);
@@ -220,13 +221,19 @@ impl Partitions {
     }
 
     /// The shard whose owner should run a command: that of its entity or, for a transaction, the
-    /// one at which its family is gathered.
-    pub(crate) fn shard_for(&self, entity_type: &EntityType, command: &Command) -> ShardId {
-        let family = self
-            .is_transaction(entity_type, &command.name)
-            .then(|| self.0.registry.family_of(entity_type));
-        let gathered = family.and_then(|family| self.gathering().shard_of(&family));
-        gathered.unwrap_or_else(|| self.log().shards().shard_of(&command.entity_id))
+    /// one at which its family is gathered. A transaction must keep the token until it completes.
+    pub(crate) async fn shard_for(
+        &self,
+        entity_type: &EntityType,
+        command: &Command,
+    ) -> (ShardId, Option<TaskTrackerToken>) {
+        let own = self.log().shards().shard_of(&command.entity_id);
+        if !self.is_transaction(entity_type, &command.name) {
+            return (own, None);
+        }
+        let (gathered, token) =
+            self.gathering().route(self.0.registry.family_of(entity_type)).await;
+        (gathered.unwrap_or(own), Some(token))
     }
 
     pub(crate) fn gathering(&self) -> &Gathering {

@@ -73,11 +73,9 @@ impl Group {
             };
             let appended = append.append_until_known(|| self.send(&appends), on_unknown).await;
             self.bundles.iter_mut().for_each(|bundle| bundle.is_unknown |= append.was_unknown);
-            if self.has_transactions() {
-                let is_lost =
-                    matches!(appended, Err(AppendError::PositionTaken | AppendError::KeyTaken));
-                self.note_append(&run, is_lost);
-            }
+            let is_lost =
+                matches!(appended, Err(AppendError::PositionTaken | AppendError::KeyTaken));
+            self.note_contention(&run, is_lost);
             let Err(error) = appended else {
                 self.publish(&appends);
                 if let Some(turns) = turns {
@@ -88,7 +86,7 @@ impl Group {
                 drop(shown);
                 return self.respond_committed(run, &appends).await;
             };
-            if matches!(error, AppendError::PositionTaken | AppendError::KeyTaken) {
+            if is_lost {
                 self.note_conflict(&appends, append.was_unknown && !run.claims.is_empty());
             }
             if matches!(error, AppendError::PositionTaken)

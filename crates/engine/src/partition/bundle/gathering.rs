@@ -4,6 +4,9 @@
 //! event ids, a node that loses tells the others to gather the family at the owner of one shard for
 //! a while. That owner renews the hint as long as its transactions would conflict if they were
 //! spread. If nodes disagree about a hint, they only conflict again.
+//!
+//! When a family is gathered, new transactions wait for those that were routed before. Otherwise,
+//! those on other nodes would keep losing against a busy owner.
 
 use parking_lot::Mutex;
 use quokka_core::{EntityType, ShardId};
@@ -12,24 +15,31 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
-/// A score rises by this for each append with a conflict, and falls by 1 for any other. So it grows
+/// A score rises by this for each group with a conflict, and falls by 1 for any other. So it grows
 /// if more than a tenth of them conflict.
 const CONFLICT_SCORE: u32 = 9;
-/// The score at which a family is gathered: that of three conflicts with a few appends between.
-const GATHER_SCORE: u32 = 2 * CONFLICT_SCORE + 1;
+/// A family is gathered after this many conflicts, with a few other groups between them.
+const CONFLICTS_MIN: u32 = 3;
+const GATHER_SCORE: u32 = (CONFLICTS_MIN - 1) * CONFLICT_SCORE + 1;
 /// How long a hint lasts. It is renewed in the second half of that time.
 const DURATION: Duration = Duration::from_secs(10);
+/// How long new transactions wait for those on the previous route.
+const DRAIN_MAX: Duration = Duration::from_secs(1);
 
-/// How an append has met other transactions.
+/// How a group has met other transactions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Contention {
     /// Another writer was faster.
     Lost,
-    /// It has committed transactions that wrote one partition from roots in different shards. On
+    /// It has transactions that wrote one partition from roots in different shards. On
     /// different nodes, they would have conflicted.
     Overlap,
+    /// Both, so the next groups would conflict too.
+    LostWithOverlap,
     None,
 }
 
@@ -53,6 +63,10 @@ struct Family {
     hint: Option<Hint>,
     /// Whether the other nodes must be told.
     is_unsent: bool,
+    /// Where this node has sent its latest transaction, and those in flight on that route.
+    route: (Option<ShardId>, TaskTracker),
+    /// The transactions on the previous route, and until when new ones wait for them.
+    draining: Option<(TaskTracker, Instant)>,
 }
 
 #[derive(Clone, Copy)]
@@ -66,16 +80,29 @@ impl Family {
         self.hint.filter(|hint| Instant::now() < hint.ends)
     }
 
+    fn route(&mut self) -> (Option<ShardId>, TaskTrackerToken) {
+        let (shard, now) = (self.active().map(|hint| hint.shard), Instant::now());
+        self.draining.take_if(|(previous, until)| previous.is_empty() || *until <= now);
+        if shard != self.route.0 {
+            let (_, previous) = std::mem::replace(&mut self.route, (shard, TaskTracker::new()));
+            previous.close();
+            self.draining = shard.map(|_| (previous, now + DRAIN_MAX));
+        }
+        (shard, self.route.1.token())
+    }
+
     fn message(&self, family: &EntityType) -> Option<Gather> {
         let Hint { shard, ends } = self.active()?;
         let duration = ends.saturating_duration_since(Instant::now());
         Some(Gather { family: family.clone(), shard: shard.0, duration })
     }
 
-    /// Counts an append, and returns whether too many have had conflicts.
-    fn count(&mut self, is_conflict: bool) -> bool {
-        self.score =
-            if is_conflict { self.score + CONFLICT_SCORE } else { self.score.saturating_sub(1) };
+    /// Counts a group with that many conflicts, and returns whether there have been too many.
+    fn count(&mut self, conflicts: u32) -> bool {
+        self.score = match conflicts {
+            0 => self.score.saturating_sub(1),
+            _ => self.score + conflicts * CONFLICT_SCORE,
+        };
         let is_reached = self.score >= GATHER_SCORE;
         if is_reached {
             self.score = 0;
@@ -85,12 +112,21 @@ impl Family {
 }
 
 impl Gathering {
-    /// The shard at which a family is gathered.
-    pub(crate) fn shard_of(&self, family: &EntityType) -> Option<ShardId> {
-        Some(self.families.lock().get(family)?.active()?.shard)
+    /// Returns the shard at which a family is gathered, once a transaction may be sent there. The
+    /// token must be kept until that transaction has completed.
+    pub(crate) async fn route(&self, family: EntityType) -> (Option<ShardId>, TaskTrackerToken) {
+        let (route, draining) = {
+            let mut families = self.families.lock();
+            let family = families.entry(family).or_default();
+            (family.route(), family.draining.clone())
+        };
+        if let Some((previous, until)) = draining {
+            let _ = timeout_at(until, previous.wait()).await;
+        }
+        route
     }
 
-    /// Records an append. `busiest` finds the shard of the entity that it writes most often.
+    /// Records a group. `busiest` finds the shard of the entity that it writes most often.
     pub(super) fn note(
         &self,
         family: EntityType,
@@ -100,12 +136,13 @@ impl Gathering {
         let (mut families, now) = (self.families.lock(), Instant::now());
         let family = families.entry(family).or_default();
         let active = family.active();
-        let is_conflict = match contention {
-            Contention::Lost => true,
-            Contention::Overlap => active.is_some(),
-            Contention::None => false,
+        let conflicts = match contention {
+            Contention::LostWithOverlap => CONFLICTS_MIN,
+            Contention::Lost => 1,
+            Contention::Overlap => u32::from(active.is_some()),
+            Contention::None => 0,
         };
-        if !family.count(is_conflict) {
+        if !family.count(conflicts) {
             return;
         }
         let shard = match (active, contention) {
@@ -161,6 +198,10 @@ mod tests {
         EntityType::trusted("shop")
     }
 
+    async fn shard_of(node: &Gathering, family: EntityType) -> Option<ShardId> {
+        node.route(family).await.0
+    }
+
     fn append(node: &Gathering, count: u32, contention: Contention, shard: u16) {
         (0..count).for_each(|_| node.note(shop(), contention, || ShardId(shard)));
     }
@@ -173,7 +214,7 @@ mod tests {
             append(&node, 10, Contention::Overlap, 1);
             append(&node, 10, Contention::None, 1);
         }
-        assert_eq!(node.shard_of(&shop()), None);
+        assert_eq!(shard_of(&node, shop()).await, None);
     }
 
     #[tokio::test(start_paused = true)]
@@ -186,7 +227,7 @@ mod tests {
         }
         let hint = Gather { family: shop(), shard: 7, duration: DURATION };
         assert_eq!(node.unsent().await, std::slice::from_ref(&hint));
-        assert_eq!(node.shard_of(&EntityType::trusted("other")), None);
+        assert_eq!(shard_of(&node, EntityType::trusted("other")).await, None);
         // Further losses repeat the hint, and do not move it.
         append(&node, 3, Contention::Lost, 2);
         assert_eq!(node.unsent().await, [hint]);
@@ -206,8 +247,9 @@ mod tests {
                 advance(Duration::from_secs(1)).await;
                 append(&owner, 30, contention, 2);
             }
-            let shards = [&owner, &other].map(|node| node.shard_of(&shop()));
-            assert_eq!(shards, [shard.map(ShardId); 2]);
+            for node in [&owner, &other] {
+                assert_eq!(shard_of(node, shop()).await, shard.map(ShardId));
+            }
         }
         assert_eq!(messages, 13);
     }
@@ -220,7 +262,27 @@ mod tests {
             append(&nodes[1], 3, Contention::Lost, 4);
             let hint = nodes[sender].unsent().await.remove(0);
             nodes[sender].receive(nodes[1 - sender].receive(hint).unwrap());
-            assert_eq!(nodes.map(|node| node.shard_of(&shop())), [Some(ShardId(4)); 2]);
+            for node in &nodes {
+                assert_eq!(shard_of(node, shop()).await, Some(ShardId(4)));
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn gathered_transactions_wait_briefly_for_those_on_the_previous_route() {
+        for (takes, waited) in [(DRAIN_MAX / 4, DRAIN_MAX / 4), (DRAIN_MAX * 4, DRAIN_MAX)] {
+            let (node, began) = (Gathering::default(), Instant::now());
+            let (_, earlier) = node.route(shop()).await;
+            tokio::spawn(tokio::time::sleep(takes).map(|()| drop(earlier)));
+            append(&node, 1, Contention::LostWithOverlap, 7);
+            assert_eq!(shard_of(&node, EntityType::trusted("other")).await, None);
+            assert_eq!(began.elapsed(), Duration::ZERO);
+            let (first, _) = tokio::join!(node.route(shop()), node.route(shop()));
+            assert_eq!(shard_of(&node, shop()).await, Some(ShardId(7)));
+            assert_eq!((first.0, began.elapsed()), (Some(ShardId(7)), waited));
+            // The end of a hint delays nothing.
+            advance(DURATION).await;
+            assert_eq!(shard_of(&node, shop()).now_or_never(), Some(None));
         }
     }
 }

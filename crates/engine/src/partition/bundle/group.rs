@@ -220,6 +220,9 @@ impl Group {
         if run.has_events() && is_unchanged && !self.has_moved(&run) {
             return Ok(Prepared::Ready { run: Box::new(run), heads, turns });
         }
+        if is_base_committed && !is_unchanged {
+            self.note_contention(&run, true);
+        }
         if !is_quick {
             return Ok(Prepared::Ended(self.too_slow(AttemptResult::Lost)));
         }

@@ -76,8 +76,11 @@ impl Group {
         self.plan.replace_entities(entities);
     }
 
-    /// Records how the append of a run has met other writers.
-    pub(super) fn note_append(&self, run: &GroupRun, is_lost: bool) {
+    /// Records how a run of transactions has met other writers.
+    pub(super) fn note_contention(&self, run: &GroupRun, is_lost: bool) {
+        if !self.has_transactions() {
+            return;
+        }
         let partition = |entity: usize| &self.plan.entities[entity].partition;
         let mut by_type: BTreeMap<&EntityType, Vec<&Write>> = BTreeMap::new();
         for write in &run.writes {
@@ -94,7 +97,8 @@ impl Group {
                 *first_roots.entry(partition(write.entity)).or_insert(root) != root
             };
             let contention = match (is_lost, writes.iter().any(overlaps)) {
-                (true, _) => Contention::Lost,
+                (true, true) => Contention::LostWithOverlap,
+                (true, false) => Contention::Lost,
                 (false, true) => Contention::Overlap,
                 (false, false) => Contention::None,
             };

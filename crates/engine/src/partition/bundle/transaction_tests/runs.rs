@@ -1,15 +1,17 @@
-//! How often the handler of a transaction runs, and when.
+//! How often the handler of a transaction runs, when, and where.
 
 use crate::partition::simulation::{account, command, node_with, to_string};
 use crate::partition::{Partitions, WhenFull};
 use futures_util::future::join_all;
+use quokka_core::EntityId;
 use quokka_handler::native::{Context, Entity, Rejection};
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_storage::store::EventStore;
-use quokka_storage::store::memory::MemoryStore;
+use quokka_storage::store::memory::{MemoryStore, NO_FAULTS};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The entities `e0` to `e99`, each of which holds the number of the next, and a counter.
 struct Fixture {
@@ -25,7 +27,11 @@ fn read(context: &Context<'_>, number: u32) -> Outcome {
 
 impl Fixture {
     async fn new() -> Fixture {
-        let fixture = Fixture { store: MemoryStore::holding(Vec::new()), runs: Arc::default() };
+        Fixture::on(MemoryStore::holding(Vec::new())).await
+    }
+
+    async fn on(store: Arc<MemoryStore>) -> Fixture {
+        let fixture = Fixture { store, runs: Arc::default() };
         let lines = (0..100).map(|at| (format!("e{at}"), format!("set {}", at + 1)));
         fixture.run_all(&fixture.node(), lines.chain([("counter".into(), "set 0".into())])).await;
         fixture
@@ -106,6 +112,34 @@ async fn a_handler_runs_once_if_its_cold_entities_follow_from_its_request() {
     }
     // The last one does not exist, so it is not cached.
     assert_eq!(runs, [2, 2, 1, 1, 2]);
+}
+
+#[tokio::test]
+async fn a_failed_prefetch_changes_no_result_and_the_next_one_works() {
+    let fixture = Fixture::new().await;
+    let node = fixture.node();
+    for at in [10, 20] {
+        fixture.run(&node, "a", &format!("get {at}")).await;
+    }
+    *fixture.store.away_until.lock() = Some(Instant::now() + Duration::from_millis(50));
+    assert_eq!(fixture.run(&node, "a", "get 30").await.0, "v3 31 First");
+    assert_eq!(fixture.run(&node, "a", "get 40").await, ("v4 41 First".into(), 1));
+}
+
+#[tokio::test]
+async fn one_conflict_gathers_a_family_only_if_its_transactions_overlap() {
+    let fixture = Fixture::on(MemoryStore::simulated(1, 8, NO_FAULTS)).await;
+    let of_counter = fixture.store.shards().shard_of(&EntityId::trusted("counter"));
+    for (roots, gathered) in [(1, None), (8, Some(of_counter))] {
+        let node = fixture.node();
+        fixture.run_all(&node, (0..100).map(|at| (format!("e{at}"), "set 1".into()))).await;
+        fixture.run(&node, "a0", "next 0").await;
+        fixture.store.rivals.store(1, Relaxed);
+        fixture
+            .run_all(&node, (0..8).map(|at| (format!("a{}", at % roots), "next 0".into())))
+            .await;
+        assert_eq!(node.gathering().route(account()).await.0, gathered);
+    }
 }
 
 #[tokio::test]
