@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 /// The session with a shard's owner, or `None` for the local queues. A new session with the same
 /// owner is a different route, because commands left over from the previous session may still be in
@@ -197,9 +197,14 @@ impl Router {
             self.has_callers.store(true, Relaxed);
         }
         let deadline = Instant::now() + timeout;
-        let (shard, in_flight) = partitions.shard_for(entity_type, &command).await;
         let left = || deadline.saturating_duration_since(Instant::now());
-        let route = self.current_route(&routes[usize::from(shard.0)], shard, deadline).await?;
+        let find_route = async {
+            let (shard, in_flight) = partitions.shard_for(entity_type, &command).await;
+            (self.current_route(&routes[usize::from(shard.0)], shard).await, in_flight)
+        };
+        let Ok((route, in_flight)) = timeout_at(deadline, find_route).await else {
+            return Err(Overload::TimedOutWaiting.error());
+        };
         let session = Route::clone(&route);
         let kept: HeldUntilResponse = Some(Box::new((route, in_flight)));
         let Some(session) = session else {
@@ -264,34 +269,30 @@ impl Router {
         &self,
         ShardRoute { route, change }: &ShardRoute,
         shard: ShardId,
-        deadline: Instant,
-    ) -> Result<OwnedRwLockReadGuard<Route>, CommandError> {
-        let find = async {
-            let link = self.link_to_owner(shard);
-            let wanted = match &link {
-                Some(link) => self.session(link).await,
-                None => None,
-            };
-            if link.is_some() && wanted.is_none() {
-                self.context.metrics.fell_back(Fallback::Unreachable);
-            }
-            let current = route.clone().read_owned().await;
-            if *current == wanted {
-                return current;
-            }
-            drop(current);
-            let _change = change.lock().await;
-            let current = route.clone().read_owned().await;
-            if *current == wanted {
-                return current;
-            }
-            drop(current);
-            // The write lock waits for all commands on the old route and blocks all later ones.
-            let mut current = route.clone().write_owned().await;
-            *current = wanted;
-            OwnedRwLockWriteGuard::downgrade(current)
+    ) -> OwnedRwLockReadGuard<Route> {
+        let link = self.link_to_owner(shard);
+        let wanted = match &link {
+            Some(link) => self.session(link).await,
+            None => None,
         };
-        tokio::time::timeout_at(deadline, find).await.map_err(|_| Overload::TimedOutWaiting.error())
+        if link.is_some() && wanted.is_none() {
+            self.context.metrics.fell_back(Fallback::Unreachable);
+        }
+        let current = route.clone().read_owned().await;
+        if *current == wanted {
+            return current;
+        }
+        drop(current);
+        let _change = change.lock().await;
+        let current = route.clone().read_owned().await;
+        if *current == wanted {
+            return current;
+        }
+        drop(current);
+        // The write lock waits for all commands on the old route and blocks all later ones.
+        let mut current = route.clone().write_owned().await;
+        *current = wanted;
+        OwnedRwLockWriteGuard::downgrade(current)
     }
 
     /// Looks up a command's recorded response, after all commands already queued at the entity's

@@ -8,7 +8,9 @@ use super::tests_support::{
     sent_by,
 };
 use crate::partition::{BundleError, BundleResult, Bundled, Command, CommandError, WhenFull};
+use futures_util::FutureExt;
 use quokka_core::{Epoch, Member, NodeId, ShardId, ShardMap, Term};
+use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,6 +81,16 @@ impl Net {
         for id in ["a", "b", "c", "d"] {
             assert_eq!(self.bundle_later(id, "note").await.unwrap(), is("First", None));
         }
+    }
+
+    async fn submit_transaction(&self) -> Result<Pending, CommandError> {
+        self.router.submit(&account(), command("e", "a", "pay"), WhenFull::Refuse, CLIENT).await
+    }
+
+    /// Receives the hint of another node that the transactions are gathered.
+    fn gather(&self) {
+        let hint = json!({"family": "account", "shard": 0, "duration": LONG});
+        self.router.partitions().gathering().receive(serde_json::from_value(hint).unwrap());
     }
 
     /// Submits a command in the background.
@@ -262,6 +274,28 @@ async fn bounded_waiting_for_a_route_change_times_out() {
     // On a busy machine, the first attempt may time out.
     assert!([is("1 \"c\" First", None), is("1 \"c\" Again", None)].contains(&third), "{third:?}");
     alive.abort();
+}
+
+#[tokio::test]
+async fn a_transaction_holds_its_route_until_its_response_arrives() {
+    let (net, mut session) = Net::new(LONG).await;
+    let pending = net.submit_transaction().await.unwrap();
+    let request = session.command().await;
+    net.gather();
+    let is_drained = || net.router.partitions().gathering().route(account()).now_or_never();
+    assert!(is_drained().is_none(), "a transaction overtook one on the old route");
+    session.respond(&request, handle(&net.here.another_node(), &request).await).await;
+    assert_eq!(response_of(pending).await, is("1 null First", Some("there")));
+    assert!(is_drained().is_some());
+}
+
+#[tokio::test]
+async fn bounded_waiting_for_a_family_to_be_gathered_times_out() {
+    let (net, _session) = Net::new(Duration::from_millis(400)).await;
+    tokio::time::pause();
+    let _on_old_route = net.router.partitions().gathering().route(account()).await;
+    net.gather();
+    assert!(matches!(net.submit_transaction().await, Err(CommandError::Overloaded { .. })));
 }
 
 /// A lookup goes to the owner and falls back to the database.

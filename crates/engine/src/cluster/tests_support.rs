@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 use quokka_core::{
     CommandId, CommandName, EntityId, EntityType, Json, Member, NodeId, Precondition, ShardCount,
 };
-use quokka_handler::native::{Entity, Rejection};
+use quokka_handler::native::{Context, Entity, Rejection};
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_platform::metrics::ForwardMetrics;
 use quokka_platform::tls::Connector;
@@ -44,7 +44,7 @@ pub(super) fn account() -> EntityType {
 }
 
 /// `note TEXT` creates the entity if it is missing and returns all notes so far. `open` only
-/// creates it. `tear` requires it to exist.
+/// creates it. `tear` requires it to exist. `pay` is a transaction.
 fn handlers(store: &dyn Store) -> HandlerSet {
     let note = |text: String, notes: &mut Notes| {
         notes.texts.push(text);
@@ -57,6 +57,8 @@ fn handlers(store: &dyn Store) -> HandlerSet {
         notes.texts.clear();
         Ok::<_, Rejection>(())
     });
+    let pay = |(): (), _: &mut Notes, _: &Context<'_>| Ok::<_, Rejection>(());
+    let entity = entity.creates_if_missing("pay", pay).uses("pay", ["account"]);
     BTreeMap::from([(account(), entity.build(RandomKey::of(store.identity())).unwrap())])
 }
 

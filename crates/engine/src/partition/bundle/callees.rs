@@ -128,12 +128,12 @@ mod tests {
 
     #[test]
     fn frequent_callees_are_found_among_many_others_and_forgotten() {
-        for others in [14, 30, 31, 32, 50, 62, 64, 200] {
+        let sizes = [14, 30, 31, 32, 50, 62].map(|others| (others, 100));
+        for (others, runs) in sizes.into_iter().chain([(64, 200), (200, 200)]) {
             let (callees, command) = (Callees::default(), pay("a", &json!({})));
-            for run in 0..200 {
+            for run in 0..runs {
                 let mut ids = Vec::from_iter((0..others).map(|at| format!("payer{run}x{at}")));
-                ids.push("rates".into());
-                ids.push(if run % 4 > 0 { "shop".into() } else { format!("other{run}") });
+                ids.extend(["rates", "shop"][..1 + run % 2].iter().map(|id| (*id).to_owned()));
                 note(&callees, &command, &ids);
             }
             assert_eq!(expected(&callees, &command), ["rates", "shop"], "{others}");

@@ -8,6 +8,7 @@ use crate::partition::snapshot::{HandlersByType, Snapshot};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quokka_core::{EntityId, EntityType};
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -42,7 +43,7 @@ impl Prefetcher {
         shared: &Arc<Shared>,
         entities: &[(Address, Expect)],
     ) -> Option<CancellationToken> {
-        let snapshot = Snapshot::take(&shared.log, HandlersByType::new());
+        let snapshot = LazyCell::new(|| Snapshot::take(&shared.log, HandlersByType::new()));
         let existing = entities.iter().filter(|(_, expect)| *expect == Expect::Existing);
         let cold = Vec::from_iter(existing.filter(|(it, _)| is_cold(shared, &snapshot, it)));
         if cold.is_empty() {

@@ -485,7 +485,8 @@ impl<'g> Rounds<'g> {
                 let callees = used[1..].iter().filter_map(|key| {
                     let entity = loaded.entities[loaded.numbers[key]].loaded();
                     let expect = if entity.version == 0 { Expect::New } else { Expect::Existing };
-                    (state_len(entity) <= SMALL_MAX).then_some((key, expect))
+                    // An erased entity is never cached.
+                    (state_len(entity) <= SMALL_MAX && !entity.is_erased).then_some((key, expect))
                 });
                 let callees = Vec::from_iter(callees);
                 context.callees.note(root.root_command(), &root.commands[0].command, &callees);

@@ -40,11 +40,12 @@ impl Fixture {
     /// A node with an empty cache.
     fn node(&self) -> Partitions {
         type Handler = fn(u32, &Context<'_>) -> Outcome;
-        let transactions: [(&str, Handler); 6] = [
+        let transactions: [(&str, Handler); 7] = [
             ("get", |at, context| read(context, at)),
             ("probe", |at, context| read(context, at)),
             ("sum", |count, context| (0..count).map(|at| read(context, at)).sum()),
             ("chain", |count, context| (0..count).try_fold(0, |at, _| read(context, at))),
+            ("count", |_, context| context.run("account", "counter", "take", &())),
             ("next", |_, context| read(context, context.run("account", "counter", "take", &())?)),
             ("slow", |_, _| {
                 std::thread::sleep(Duration::from_millis(30));
@@ -114,7 +115,7 @@ async fn a_handler_runs_once_if_its_cold_entities_follow_from_its_request() {
     assert_eq!(runs, [2, 2, 1, 1, 2]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failed_prefetch_changes_no_result_and_the_next_one_works() {
     let fixture = Fixture::new().await;
     let node = fixture.node();
@@ -122,23 +123,43 @@ async fn a_failed_prefetch_changes_no_result_and_the_next_one_works() {
         fixture.run(&node, "a", &format!("get {at}")).await;
     }
     *fixture.store.away_until.lock() = Some(Instant::now() + Duration::from_millis(50));
-    assert_eq!(fixture.run(&node, "a", "get 30").await.0, "v3 31 First");
+    let (response, runs) = fixture.run(&node, "a", "get 30").await;
+    assert_eq!(response, "v3 31 First");
+    assert!(runs > 1, "the prefetch has not failed");
     assert_eq!(fixture.run(&node, "a", "get 40").await, ("v4 41 First".into(), 1));
 }
 
-#[tokio::test]
+/// The node has not measured the command, so all its transactions form one group.
+#[tokio::test(start_paused = true)]
 async fn one_conflict_gathers_a_family_only_if_its_transactions_overlap() {
-    let fixture = Fixture::on(MemoryStore::simulated(1, 8, NO_FAULTS)).await;
-    let of_counter = fixture.store.shards().shard_of(&EntityId::trusted("counter"));
-    for (roots, gathered) in [(1, None), (8, Some(of_counter))] {
+    #[derive(Debug, Clone, Copy)]
+    enum Conflict {
+        None,
+        /// The append loses its event id.
+        EventId,
+        /// The validation before the append finds that the counter has changed.
+        StaleState,
+    }
+    for (conflict, roots, is_gathered) in [
+        (Conflict::None, 8, false),
+        (Conflict::EventId, 1, false),
+        (Conflict::EventId, 8, true),
+        (Conflict::StaleState, 1, false),
+        (Conflict::StaleState, 8, true),
+    ] {
+        let fixture = Fixture::on(MemoryStore::simulated(1, 8, NO_FAULTS)).await;
         let node = fixture.node();
-        fixture.run_all(&node, (0..100).map(|at| (format!("e{at}"), "set 1".into()))).await;
-        fixture.run(&node, "a0", "next 0").await;
-        fixture.store.rivals.store(1, Relaxed);
-        fixture
-            .run_all(&node, (0..8).map(|at| (format!("a{}", at % roots), "next 0".into())))
-            .await;
-        assert_eq!(node.gathering().route(account()).await.0, gathered);
+        fixture.run(&node, "counter", "take").await;
+        match conflict {
+            Conflict::None => {}
+            Conflict::EventId => fixture.store.rivals.store(1, Relaxed),
+            Conflict::StaleState => drop(fixture.run(&fixture.node(), "counter", "take").await),
+        }
+        let lines = (0..8).map(|at| (format!("a{}", at % roots), "count 0".into()));
+        fixture.run_all(&node, lines).await;
+        let of_counter = fixture.store.shards().shard_of(&EntityId::trusted("counter"));
+        let (gathered, _) = node.gathering().route(account()).await;
+        assert_eq!(gathered, is_gathered.then_some(of_counter), "{conflict:?}, {roots} roots");
     }
 }
 
