@@ -186,9 +186,8 @@ class Client:
 
     async def pause(self, seconds):
         """Sleeps for this long on average."""
-        await asyncio.sleep(
-            min(self.random.expovariate(1 / seconds), 10 * seconds) * self.cluster.pace
-        )
+        await asyncio.sleep(min(self.random.expovariate(1 / seconds), 10 * seconds))
+        await self.cluster.until_load_resumes()
 
 
 def send_lines(connection, commands):

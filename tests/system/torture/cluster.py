@@ -139,7 +139,7 @@ class Cluster:
         self.nodes, self.tasks, self.former_primaries = [], [], []
         self.is_stopping = False  # clients send no new commands
         self.ending = asyncio.Event()  # the log is complete, and followers read it to its end
-        self.pace = 1  # a factor for the pauses of clients
+        self.load_held = asyncio.Lock()  # clients and operators wait while this is locked
         self.used = []  # commands that may be sent again
         self.state = history.Record()  # state that features keep during the run
         self.phases = {"start": 0}  # the start time of each phase
@@ -168,6 +168,10 @@ class Cluster:
     @property
     def is_overdue(self):
         return self.history.now() > self.deadline
+
+    async def until_load_resumes(self):
+        async with self.load_held:
+            pass
 
     async def until_ending(self, work):
         """Runs `work`, and cancels it once the log is complete."""

@@ -22,10 +22,10 @@ async def fail_over(storm):
     async with storm.database_turn:
         if storm.is_over:
             return None
-        cluster.pace *= 10  # otherwise a new replica may never catch up
         replicated_at = history.now()
-        await database.catch_up()
-        cluster.pace /= 10
+        # A new replica replays the whole run. Under load, it may be slower than the primary.
+        async with cluster.load_held:
+            await database.catch_up()
         before = await losses(cluster)
         way, is_port = storm.random.choice(["cut", "kept", "kept"]), storm.random.random() < 0.25
         await database.pause()

@@ -69,6 +69,7 @@ async def operate(cluster, action, mean_pause, faults):
 
     pause = me.random.uniform(0, min(mean_pause, cluster.seconds / 2))
     while not (await asyncio.wait([faults], timeout=pause))[0]:
+        await cluster.until_load_resumes()
         await attempt()
         pause = me.random.uniform(0, 2 * mean_pause)
     await cluster.ready(cluster.time_limit)

@@ -70,9 +70,6 @@ def brief(document: Record) -> list:
 
 
 async def rebuild(me: Client) -> bool:
-    # Rebuilds slow down a replica that must catch up. Afterwards, they run into its failover.
-    while me.cluster.pace > 1 and not me.cluster.is_stopping:
-        await asyncio.sleep(0.05)
     path = f"/v1/admin/views/_{me.random.choice(['member', *COLUMNS])}/rebuild"
     return (await me.request(me.any_node(), "POST", path, timeout=5))[0] in (200, 202)
 
