@@ -25,10 +25,15 @@ pub trait Owners: Send + Sync + 'static {
 pub struct ProgressRequest {
     /// The view's name.
     pub view: EntityType,
-    /// The generation.
+    /// The generation, or [`ProgressRequest::IN_USE`].
     pub generation: u32,
     /// The entity type, shard and last required event id of each partition.
     pub places: Vec<(EntityType, u16, u64)>,
     /// How long to wait, in milliseconds.
     pub wait_ms: u64,
+}
+
+impl ProgressRequest {
+    /// As a generation, asks whether the node uses the view at all. Nodes before 0.21.0 say no.
+    pub const IN_USE: u32 = 0;
 }

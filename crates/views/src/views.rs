@@ -71,6 +71,8 @@ pub(crate) struct Inner {
     pub unavailable: ArcSwap<BTreeMap<EntityType, String>>,
     /// By view and generation.
     pub update_tasks: Mutex<HashMap<(EntityType, u32), UpdateTask>>,
+    /// The view of each task that has not ended. A task that is stopped still saves its offsets.
+    pub running: watch::Sender<Vec<EntityType>>,
     /// For each view, how many consecutive times its owner failed to confirm that it updates it.
     pub without_updater: Mutex<HashMap<EntityType, u32>>,
     /// Sync views that have timed out, and until when commands do not wait for them.

@@ -228,6 +228,9 @@ impl Views {
 
     /// Responds to another node's [`ProgressRequest`] about a view that this node updates.
     pub async fn confirm_progress(&self, request: &ProgressRequest) -> bool {
+        if request.generation == ProgressRequest::IN_USE {
+            return self.is_in_use(&request.view).await;
+        }
         let key = (request.view.clone(), request.generation);
         let Some(mut progress) = self.update_tasks().get(&key).map(UpdateTask::progress) else {
             return false;

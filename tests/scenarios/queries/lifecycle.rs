@@ -220,10 +220,15 @@ async fn dropping(db: TestDb) {
     };
     nodes[0].put_items((0..20).map(|n| (format!("i{n}"), json!({"n": n})))).await;
     has(&drop_view(&nodes[0], "_item").await, 409, "view-in-use");
-    export(0, "").await;
-    has(&drop_view(&nodes[0], "_item").await, 409, "view-in-use");
+    // One of them is the owner. Without its code, no node updates the view for some seconds.
+    for (number, node) in nodes.iter().enumerate() {
+        export(number, "").await;
+        has(&drop_view(node, "_item").await, 409, "view-in-use");
+        export(number, QUERY).await;
+    }
     has(&drop_view(&nodes[0], "other").await, 404, "unknown-view");
     has(&drop_view(&nodes[0], "a%20b").await, 404, "unknown-view");
+    export(0, "").await;
     export(1, "").await;
     // Until it is dropped, erasure reaches its rows.
     nodes[0].erase("item/i3").await;
@@ -238,7 +243,7 @@ async fn dropping(db: TestDb) {
     assert_eq!(select(&db, left).await, "0 0");
     has(&drop_view(&nodes[1], "_item").await, 404, "unknown-view");
 
-    // An updater may save its offsets just after the drop.
+    // The updater of an older node may save its offsets just after the drop.
     let late = "INSERT INTO quokka_views_offsets VALUES ('_item', 1, 'item', 0, 1, '')";
     assert!(execute(&db, late).await);
     export(0, QUERY).await;

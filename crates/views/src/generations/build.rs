@@ -71,7 +71,7 @@ pub(crate) fn start(views: Views, view: EntityType, generation: Generation) -> U
         journal: journal.clone(),
         views: views.clone(),
         metrics: ViewMetrics::new(&view),
-        view,
+        view: view.clone(),
         generation,
         status: current_status,
         stored_reason,
@@ -79,8 +79,17 @@ pub(crate) fn start(views: Views, view: EntityType, generation: Generation) -> U
         pause: pause.subscribe(),
     };
     let run = ServerPin::current().scope(builder.run(stop.clone()));
-    // After a panic, the registry starts a new task.
-    views.0.tasks.spawn(async move { Supervisor::new(Job::Views).attempt(run).await });
+    let running = views.0.running.clone();
+    running.send_modify(|views| views.push(view.clone()));
+    views.0.tasks.spawn(async move {
+        // After a panic, the registry starts a new task.
+        let _ = Supervisor::new(Job::Views).attempt(run).await;
+        running.send_modify(|views| {
+            if let Some(at) = views.iter().position(|other| *other == view) {
+                views.swap_remove(at);
+            }
+        });
+    });
     UpdateTask { status, reason, progress, pause, journal, _stop: stop.drop_guard() }
 }
 

@@ -53,6 +53,7 @@ impl Views {
             live: ArcSwap::default(),
             unavailable: ArcSwap::default(),
             update_tasks: Mutex::default(),
+            running: watch::Sender::default(),
             without_updater: Mutex::default(),
             slow: Mutex::default(),
             queries: QuerySlots::default(),
@@ -82,9 +83,12 @@ impl Views {
     /// Waits until the views were refreshed with the newest code, but at most for `wait_max`: the
     /// database may hang, and commands do not depend on views.
     pub async fn wait_until_ready(&self, wait_max: Duration) {
-        let mut refreshes = self.0.refreshes.subscribe();
+        let _ = timeout(wait_max, self.until_refreshed()).await;
+    }
+
+    pub(super) async fn until_refreshed(&self) {
         let is_ready = |_: &u64| self.0.modules.load().is_refreshed.load(Ordering::Acquire);
-        let _ = timeout(wait_max, refreshes.wait_for(is_ready)).await;
+        let _ = self.0.refreshes.subscribe().wait_for(is_ready).await;
     }
 
     /// Whether this node has code for a view, even if the view is not live yet.

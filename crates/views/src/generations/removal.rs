@@ -4,6 +4,11 @@ use crate::sink::SinkError;
 use crate::views::Views;
 use quokka_core::EntityType;
 use quokka_storage::store::StoreError;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long the tasks of a view whose code was removed may take to end.
+const STOP_MAX: Duration = Duration::from_secs(2);
 
 /// Why a view was not dropped, or not completely. The call can be repeated.
 #[derive(Debug, thiserror::Error)]
@@ -17,6 +22,16 @@ pub enum DropError {
 }
 
 impl Views {
+    /// Whether this node has the view's code, or may still write to the view. A node that has the
+    /// code need not update it: while its owner changes, none does.
+    pub async fn is_in_use(&self, view: &EntityType) -> bool {
+        let stopped = async {
+            self.until_refreshed().await;
+            let _ = self.0.running.subscribe().wait_for(|views| !views.contains(view)).await;
+        };
+        self.has_code(view.as_str()) || timeout(STOP_MAX, stopped).await.is_err()
+    }
+
     /// The numbers of a view's stored generations, even if this node has no code for it.
     pub async fn generation_numbers(&self, view: &EntityType) -> Result<Vec<u32>, StoreError> {
         // A server without views has no tables for them yet.

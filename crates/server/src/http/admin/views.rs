@@ -5,7 +5,7 @@ use crate::http::policy::LongIds;
 use crate::http::protocol::{Code, HttpResult, Problem, body, json, request, uncached};
 use crate::http::routes::VIEW_PATH;
 use crate::http::state::App;
-use quokka_core::{EntityId, EntityType, Member, Version};
+use quokka_core::{EntityId, EntityType, Version};
 use quokka_platform::access::{Access, Area, Right};
 use quokka_views::collection::documents::type_of;
 use quokka_views::status::ViewsStatus;
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 /// The maximum number of dead letters in a response.
 const LETTERS_MAX: usize = 1000;
-/// How long another node has to say whether it updates a view.
+/// How long another node has to say whether it uses a view.
 const REQUEST_MAX: Duration = Duration::from_secs(3);
 
 /// `GET /v1/views`.
@@ -122,15 +122,13 @@ pub(crate) async fn drop(app: &App, name: &str, query: Option<&str>) -> HttpResu
     Ok(uncached(body::response(format!("{{\"view\":\"{view}\"}}"))))
 }
 
-/// Says which node may still have the view's code. If any has it, one of those updates the view.
+/// Says which node may still use the view. An older node tells only which generations it updates.
 async fn possible_use(app: &App, view: &EntityType, generations: &[u32]) -> Option<String> {
-    let status = app.cluster.status();
-    if app.views.has_code(view.as_str()) {
+    if app.views.is_in_use(view).await {
         return Some("this node still serves the view".into());
     }
-    for node in status.nodes.into_iter().filter(|node| node.id != status.node) {
-        let node = Member { id: node.id, url: node.url };
-        for &generation in generations {
+    for node in app.cluster.others() {
+        for &generation in [ProgressRequest::IN_USE].iter().chain(generations) {
             let request =
                 ProgressRequest { view: view.clone(), generation, places: Vec::new(), wait_ms: 0 };
             match timeout(REQUEST_MAX, app.cluster.ask(&node, VIEW_PATH, &request)).await {
