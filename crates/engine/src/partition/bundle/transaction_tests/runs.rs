@@ -3,7 +3,7 @@
 use crate::partition::simulation::{account, command, node_with, to_string};
 use crate::partition::{Partitions, WhenFull};
 use futures_util::future::join_all;
-use quokka_core::EntityId;
+use quokka_core::{EntityId, EntityKey};
 use quokka_handler::native::{Context, Entity, Rejection};
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_storage::store::EventStore;
@@ -113,6 +113,20 @@ async fn a_handler_runs_once_if_its_cold_entities_follow_from_its_request() {
     }
     // The last one does not exist, so it is not cached.
     assert_eq!(runs, [2, 2, 1, 1, 2]);
+}
+
+#[tokio::test]
+async fn erased_callees_are_not_learned() {
+    let fixture = Fixture::new().await;
+    let (node, mut runs) = (fixture.node(), Vec::new());
+    for id in ["e10", "e20"] {
+        let entity = EntityKey { entity_type: account(), entity_id: EntityId::trusted(id) };
+        node.close(&entity).await.unwrap().unwrap();
+    }
+    for at in [10, 20, 30, 40, 50] {
+        runs.push(fixture.run(&node, &format!("a{at}"), &format!("get {at}")).await.1);
+    }
+    assert_eq!(runs[2..], [2, 2, 1]);
 }
 
 #[tokio::test(start_paused = true)]
