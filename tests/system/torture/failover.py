@@ -23,9 +23,7 @@ async def fail_over(storm):
         if storm.is_over:
             return None
         replicated_at = history.now()
-        # A new replica replays the whole run. Under load, it may be slower than the primary.
-        async with cluster.load_held:
-            await database.catch_up()
+        await catch_up(cluster, database)
         before = await losses(cluster)
         way, is_port = storm.random.choice(["cut", "kept", "kept"]), storm.random.random() < 0.25
         await database.pause()
@@ -55,6 +53,18 @@ async def fail_over(storm):
         await asyncio.gather(resend(cluster, entry), database.replicate())
         await cluster.relay.order("replica", target=database.replica.port)
     return {"way": way, "is_port": is_port}
+
+
+async def catch_up(cluster, database):
+    """Holds the load if the replica is far behind. A new one replays the whole run, and under load
+    it may be slower than the primary."""
+    catching_up = asyncio.create_task(database.catch_up())
+    try:
+        await asyncio.wait([catching_up], timeout=2)
+        async with cluster.load_held:
+            await catching_up
+    finally:
+        catching_up.cancel()
 
 
 async def direct(cluster, **order):
