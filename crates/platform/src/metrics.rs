@@ -428,7 +428,9 @@ mod tests {
         metrics::with_local_recorder(&recorder, || {
             describe();
             let (charge, odd) = (CommandName::trusted("charge"), CommandName::trusted("odd"));
-            let counters = CommandCounters::new(&EntityType::trusted("account"), [&charge]);
+            let unused = CommandName::trusted("unused");
+            let counters =
+                CommandCounters::new(&EntityType::trusted("account"), [&charge, &unused]);
             counters.count(&charge, CommandOutcome::Accepted, Duration::from_millis(3));
             counters.count(&odd, CommandOutcome::Refused, Duration::from_millis(3));
             counters.count(
@@ -461,6 +463,8 @@ mod tests {
             assert!(text.lines().any(|shown| shown == line), "{line} is not in\n{text}");
         }
         assert!(!text.contains("odd"), "{text}");
+        let unused = Vec::from_iter(text.lines().filter(|line| line.contains("unused")));
+        assert_eq!(unused.len(), 7, "only the counters of its outcomes: {unused:?}");
     }
 
     #[test]

@@ -71,7 +71,7 @@ async fn metrics_start_at_zero_and_show_a_database_outage() {
     for line in [
         &*format!("{failed} 0"),
         r#"quokka_commands_total{type="account",command="deposit",outcome="unknown"} 0"#,
-        r#"quokka_command_duration_seconds_count{type="account",command="deposit"} 0"#,
+        r#"quokka_command_duration_seconds_count{type="account",command="(unknown)"} 0"#,
         r#"quokka_forward_fallbacks_total{reason="unreachable"} 0"#,
         "\nquokka_storage_up 1",
         "quokka_storage_connections_max 16",

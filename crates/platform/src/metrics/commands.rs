@@ -5,7 +5,7 @@ use metrics::{Counter, Histogram, counter, histogram};
 use parking_lot::Mutex;
 use quokka_core::{CommandName, EntityId, EntityType};
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The label of commands that the handlers do not know.
@@ -74,8 +74,10 @@ pub struct CommandCounters {
 
 #[derive(Debug)]
 struct PerCommand {
+    labels: [(&'static str, String); 2],
     outcomes: [Counter; CommandOutcome::ALL.len()],
-    seconds: Histogram,
+    /// Registered on first use, because it has twice as many series as the counters.
+    seconds: OnceLock<Histogram>,
 }
 
 #[derive(Debug)]
@@ -94,7 +96,11 @@ impl PerCommand {
             let [of_type, command] = labels.clone();
             counter!(COMMANDS_TOTAL, &[of_type, command, ("outcome", outcome.label().to_owned())])
         });
-        PerCommand { outcomes, seconds: histogram!(COMMAND_DURATION, &labels) }
+        PerCommand { labels, outcomes, seconds: OnceLock::new() }
+    }
+
+    fn seconds(&self) -> &Histogram {
+        self.seconds.get_or_init(|| histogram!(COMMAND_DURATION, &self.labels))
     }
 }
 
@@ -107,10 +113,13 @@ impl CommandCounters {
         let of = |command: &CommandName| {
             (command.clone(), PerCommand::new(entity_type, command.as_str()))
         };
+        let unknown = PerCommand::new(entity_type, UNKNOWN);
+        // Dashboards must find the metric before the first command.
+        let _ = unknown.seconds();
         CommandCounters {
             entity_type: entity_type.clone(),
             known: commands.into_iter().map(of).collect(),
-            unknown: PerCommand::new(entity_type, UNKNOWN),
+            unknown,
             seconds: histogram!(COMMAND_SECONDS),
             slowest: Arc::default(),
         }
@@ -120,7 +129,7 @@ impl CommandCounters {
     pub fn count(&self, command: &CommandName, outcome: CommandOutcome, time: Duration) {
         let of_command = self.known.get(command).unwrap_or(&self.unknown);
         of_command.outcomes[outcome as usize].increment(1);
-        of_command.seconds.record(time);
+        of_command.seconds().record(time);
         self.seconds.record(time);
     }
 
