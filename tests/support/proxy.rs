@@ -47,6 +47,8 @@ struct Shared {
     connections: AtomicUsize,
     cuts: AtomicUsize,
     delays: AtomicUsize,
+    /// The statements since the recording began.
+    recorded: Mutex<Option<Vec<String>>>,
 }
 
 impl Proxy {
@@ -60,6 +62,7 @@ impl Proxy {
             connections: AtomicUsize::new(0),
             cuts: AtomicUsize::new(0),
             delays: AtomicUsize::new(0),
+            recorded: Mutex::default(),
         });
         let stop = CancellationToken::new();
         tokio::spawn(stop.clone().run_until_cancelled_owned(accept(
@@ -78,6 +81,13 @@ impl Proxy {
     /// Sets the fault for both new and existing connections.
     pub fn set(&self, fault: Fault) {
         *self.shared.fault.lock().unwrap_or_else(PoisonError::into_inner) = fault;
+    }
+
+    /// The statements that are sent during an action.
+    pub async fn record(&self, action: impl Future<Output = ()>) -> Vec<String> {
+        *self.shared.recorded.lock().unwrap() = Some(Vec::new());
+        action.await;
+        self.shared.recorded.lock().unwrap().take().unwrap()
     }
 
     /// The number of connection attempts so far.
@@ -154,6 +164,9 @@ async fn requests(
         packet.resize(4 + length, 0);
         if from.read_exact(&mut packet[4..]).await.is_err() {
             return;
+        }
+        if let Some(recorded) = &mut *shared.recorded.lock().unwrap() {
+            recorded.push(String::from_utf8_lossy(&packet[4..]).into_owned());
         }
         let has = |text: &str| memchr::memmem::find(&packet, text.as_bytes()).is_some();
         match shared.fault() {

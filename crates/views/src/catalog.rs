@@ -29,7 +29,9 @@ const TABLES: [(&str, &str, &str); 3] = [
         include_str!("../assets/schema/sqlite/quokka_views_dead_letters.sql"),
     ),
 ];
-const OFFSETS: &str = "quokka_views_offsets";
+pub(crate) const OFFSETS: &str = "quokka_views_offsets";
+/// Added to the number of a generation in the rows of its checkpoint.
+pub(crate) const CHECKPOINT: u32 = 1 << 30;
 const VIEWS: &str = "quokka_views";
 const DEAD_LETTERS: &str = "quokka_views_dead_letters";
 /// The most bytes that one query reads from these tables.
@@ -272,6 +274,7 @@ impl Catalog {
         view: &EntityType,
         generation: u32,
     ) -> Result<(), StoreError> {
+        self.delete(OFFSETS, is_of(view, CHECKPOINT + generation)).await?;
         for table in [DEAD_LETTERS, OFFSETS, VIEWS] {
             self.delete(table, is_of(view, generation)).await?;
         }

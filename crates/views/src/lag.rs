@@ -1,5 +1,7 @@
 //! The lag and status of views, for operators and metrics.
 
+use super::checkpoint::Checkpoint;
+use super::collection::documents::type_of;
 use super::definition::Definition;
 use super::sink::{Sink, SinkError};
 use super::status::ViewStatus;
@@ -91,6 +93,11 @@ impl Views {
                 events += head - offset;
                 behind.push((partition, offset));
             }
+        }
+        let is_copying = type_of(view.as_str()).is_some() && reached.values().all(|id| *id == 0);
+        if is_copying && events > 0 {
+            let copied = Checkpoint::new(&self.0.parts.store, view, generation).copied().await?;
+            events = events.saturating_sub(copied.events).max(1);
         }
         Ok((events, self.age_of_oldest(&behind).await?))
     }

@@ -11,6 +11,7 @@
 
 pub mod audit;
 pub mod catalog;
+mod checkpoint;
 pub mod code;
 pub mod collection;
 pub mod definition;
@@ -25,6 +26,7 @@ pub mod query;
 pub mod rows;
 pub mod sink;
 pub mod status;
+mod turns;
 mod update_task;
 mod updating;
 mod views;

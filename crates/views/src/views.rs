@@ -10,6 +10,7 @@ use super::query::scan::Budget;
 use super::query::slots::{QuerySlot, QuerySlots, Reads};
 use super::sink::database::Database;
 use super::sink::{Sink, SinkError, SinkFactory};
+use super::turns::Turns;
 use super::update_task::UpdateTask;
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
@@ -20,7 +21,7 @@ use quokka_storage::log::Tail;
 use quokka_storage::store::Store;
 use quokka_storage::store::releases::ReleaseId;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -85,6 +86,9 @@ pub(crate) struct Inner {
     pub own_generations: Mutex<HashMap<EntityType, u32>>,
     /// The live queries of each view that has any.
     pub watchers: Mutex<HashMap<EntityType, Vec<Watcher>>>,
+    pub turns: Turns,
+    /// Shared by the updaters, which evict cached events after an erasure.
+    pub cached_under: Arc<AtomicU64>,
     /// Whether all update tasks are to be restarted.
     pub restarts: AtomicBool,
     /// Triggers an immediate reload of the generations.

@@ -260,12 +260,13 @@ impl Views {
     async fn refresh_log(&self, positions: &[(Partition, u64)], until: Instant) {
         let tail = &self.0.parts.tail;
         // This node's own commits reach the tail without polling.
-        let is_known = positions.iter().all(|(partition, event_id)| {
-            tail.recent().head(partition) >= *event_id
-                || tail.log().published().is_durable(partition, *event_id)
+        let unknown = positions.iter().filter(|(partition, event_id)| {
+            tail.recent().head(partition) < *event_id
+                && !tail.log().published().is_durable(partition, *event_id)
         });
-        if !is_known {
-            let _ = timeout_at(until, tail.refresh()).await;
+        let types = Vec::from_iter(unknown.map(|(partition, _)| partition.entity_type.clone()));
+        if !types.is_empty() {
+            let _ = timeout_at(until, tail.refresh_types(&types)).await;
         }
     }
 
@@ -312,7 +313,7 @@ impl Views {
         let tail = &self.0.parts.tail;
         let _followed = tail.follow_types(types);
         let silent = |_| Err(StoreError::Unavailable("the database does not respond".into()));
-        timeout_at(until.max(Instant::now() + SYNC_MAX), tail.refresh())
+        timeout_at(until.max(Instant::now() + SYNC_MAX), tail.refresh_types(types))
             .await
             .unwrap_or_else(silent)?;
         let (recent, mut heads) = (tail.recent(), Vec::new());

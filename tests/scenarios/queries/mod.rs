@@ -2,6 +2,7 @@
 
 mod access;
 mod commands;
+mod costs;
 mod csv;
 mod lifecycle;
 mod random;

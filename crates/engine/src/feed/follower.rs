@@ -119,14 +119,15 @@ impl Feed {
             Scope::Types(entity_types) => tail.follow_types(entity_types),
             Scope::Entity(entity) => tail.follow_partition(&tail.log().partition_of(entity)),
         };
-        let is_known = scope.types().iter().all(|entity_type| tail.recent().knows(entity_type));
+        let types = scope.types().to_vec();
+        let is_known = types.iter().all(|entity_type| tail.recent().knows(entity_type));
         if !is_known || fresh == Freshness::Now || *since == Since::Now {
-            tail.refresh().await?;
+            tail.refresh_types(&types).await?;
         }
         while !tail.log().no_rollback_since(read_start) || !tail.log().is_itself() {
             read_start = tail.log().read_start();
             // After a successful refresh, the token is checked against the current log.
-            tail.refresh().await?;
+            tail.refresh_types(&types).await?;
             cut = read_token(tail.log(), since)?;
         }
         let is_now = *since == Since::Now;
@@ -143,7 +144,7 @@ impl Feed {
             Follower { tail, reader, interest, filter, metrics, _counted: None, read_start };
         if follower.is_ahead() {
             // Another node may have issued the token a moment ago.
-            follower.tail.refresh().await?;
+            follower.tail.refresh_types(&types).await?;
             if follower.is_ahead() {
                 return Err(FeedError::Ahead);
             }

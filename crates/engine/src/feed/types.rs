@@ -5,14 +5,14 @@ use super::{Delivered, FeedError, PAGE_BYTES, Page, SCAN_MAX, Tokens};
 use futures_util::future::join_all;
 use quokka_core::feed_token::{Cut, Passed, TypesCut};
 use quokka_core::{EntityType, LogIdentity, Partition, ShardId};
-use quokka_storage::log::{Entry, Sequence, Tail};
+use quokka_storage::log::{Entry, EventRange, RangeEntries, Sequence, Tail};
 use quokka_storage::store::StoreError;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// How many partitions share a page if the backlog is larger than the page.
 const VISITS: usize = 8;
-/// How many partitions are read concurrently.
+/// How many partitions are read backwards concurrently.
 const READS: usize = 4;
 
 /// A reader at a cut through the partitions of some types.
@@ -221,38 +221,26 @@ impl TypesReader {
         (room, share): (usize, usize),
         bytes_max: usize,
     ) -> Result<Vec<Taken>, StoreError> {
-        let mut read = Vec::new();
-        let (mut bytes, mut failed) = (0, None);
-        for indexes in pending.chunks(READS) {
-            if read.len() >= room || bytes >= bytes_max {
-                break;
-            }
-            let left = (bytes_max - bytes).div_ceil(indexes.len());
-            let reads = indexes.iter().map(|(index, head)| async move {
-                let entries = tail
-                    .read(&self.partition(*index), (self.position(*index), *head), share, left)
-                    .await;
-                (*index, entries)
-            });
-            for (index, entries) in join_all(reads).await {
-                match entries {
-                    Ok(entries) => {
-                        let fits = entries.into_iter().take(room - read.len());
-                        let before = read.len();
-                        read.extend(fits.map(|entry| Taken { index, entry }));
-                        bytes +=
-                            read[before..].iter().map(|taken| taken.entry.weight()).sum::<usize>();
-                    }
-                    Err(error) => failed = Some(error),
-                }
+        let range = |(index, head): &(usize, u64)| {
+            let after = self.position(*index);
+            let until = after.saturating_add(share as u64).min(*head);
+            EventRange { partition: self.partition(*index), after, until }
+        };
+        let ranges = pending.iter().map(range).collect();
+        let RangeEntries { entries, mut corrupt } =
+            tail.read_ranges(ranges, room, bytes_max).await?;
+        if let Some((_, reason)) = corrupt.pop().filter(|_| entries.is_empty()) {
+            return Err(StoreError::Corrupt(reason));
+        }
+        // The entries are in the order of `pending`.
+        let mut indexes = pending.iter().map(|(index, _)| *index);
+        let mut read = Vec::with_capacity(entries.len());
+        for entries in entries.chunk_by(|one, next| one.partition == next.partition) {
+            if let Some(index) = indexes.find(|at| self.partition(*at) == entries[0].partition) {
+                read.extend(entries.iter().map(|entry| Taken { index, entry: entry.clone() }));
             }
         }
-        match failed {
-            Some(error) if read.is_empty() || matches!(error, StoreError::Unavailable(_)) => {
-                Err(error)
-            }
-            Some(_) | None => Ok(read),
-        }
+        Ok(read)
     }
 
     /// Sorts events by commit time, preserving each partition's order, and adds tokens if

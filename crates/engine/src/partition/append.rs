@@ -40,21 +40,24 @@ impl Append<'_> {
 
     /// Calls `send`, which must send the same rows each time, until the outcome is known, however
     /// long that takes. Calls `on_unknown` with the reason after each unknown outcome. Returns the
-    /// time since [`Append::begin`] once the rows are durable.
+    /// time since [`Append::begin`], and the result of `send`, once the rows are durable.
     ///
     /// After an unknown outcome, the error is either a conflict or [`AppendError::Unknown`]. The
     /// latter means that the database now rejects the rows, so the outcome cannot be determined.
-    pub(super) async fn append_until_known<F: Future<Output = Result<(), AppendError>>>(
+    pub(super) async fn append_until_known<T, F: Future<Output = Result<T, AppendError>>>(
         &mut self,
         send: impl Fn() -> F,
         mut on_unknown: impl FnMut(&str),
-    ) -> Result<Duration, AppendError> {
+    ) -> Result<(Duration, T), AppendError> {
         loop {
             self.sent = Instant::now();
-            let Err(error) = send().await else {
-                let took = self.started.elapsed();
-                self.metrics.commit_seconds.record(took);
-                return Ok(took);
+            let error = match send().await {
+                Ok(acknowledgement) => {
+                    let took = self.started.elapsed();
+                    self.metrics.commit_seconds.record(took);
+                    return Ok((took, acknowledgement));
+                }
+                Err(error) => error,
             };
             match &error {
                 AppendError::Unknown(reason) => {

@@ -18,8 +18,12 @@ const WARN_EVERY: Duration = Duration::from_secs(30);
 
 /// The outcome of an append.
 pub(super) enum Commit {
-    /// The events are durable. Holds the duration of the commit.
-    Done(Duration),
+    /// The events are durable.
+    Done {
+        took: Duration,
+        /// Their commit time, if the database has reported it.
+        committed_at: Option<i64>,
+    },
     /// A unique key conflicted. This attempt appended nothing, but an earlier one may have.
     Taken {
         /// Whether an earlier attempt of this append had an unknown outcome, so that the conflict
@@ -36,7 +40,7 @@ impl Commit {
     /// The result to record in a trace.
     pub(super) fn appended(&self) -> Appended {
         match self {
-            Commit::Done(_) => Appended::Committed,
+            Commit::Done { .. } => Appended::Committed,
             Commit::Taken { .. } => Appended::Conflict,
             Commit::TooMany => Appended::TooLarge,
             Commit::GaveUp(_) => Appended::Failed,
@@ -60,7 +64,7 @@ impl PartitionContext {
         let mut append = Append::begin(&self.shared);
         let mut budget = self.retry_budget();
         let (mut interruptions, mut warned_at) = (0, None::<Instant>);
-        let send = || self.shared.store.append(&self.partition, events);
+        let send = || self.shared.store.append_timed(&self.partition, events);
         let mut on_unknown = |reason: &str| {
             if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
                 warned_at = Some(Instant::now());
@@ -75,9 +79,9 @@ impl PartitionContext {
         };
         let error = loop {
             let error = match append.append_until_known(send, &mut on_unknown).await {
-                Ok(took) => {
+                Ok((took, committed_at)) => {
                     self.shared.metrics.rows.record(events.len() as f64);
-                    return Commit::Done(took);
+                    return Commit::Done { took, committed_at };
                 }
                 Err(error) => error,
             };

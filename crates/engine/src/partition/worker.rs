@@ -29,6 +29,7 @@ use super::turns::Turn;
 use futures_util::FutureExt;
 use quokka_core::{EntityId, Event, Head, LoadedEntity};
 use quokka_platform::jobs::{Job, Supervisor};
+use quokka_storage::log::OwnCommit;
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -222,10 +223,11 @@ impl Worker {
                 break (indices, events);
             }
             let step = Step::begin(Phase::Commit, events.len(), batch.traces(&indices));
+            let began = Instant::now();
             match self.commit(&events, batch, &run, next.take(), step).await {
-                Commit::Done(took) => {
+                Commit::Done { took, committed_at } => {
                     (self.last_commit, self.conflicts) = (took, 0);
-                    self.publish(&run, &events);
+                    self.publish(&run, &events, began, committed_at);
                     batch.may_still_land = false;
                     break (indices, events);
                 }
@@ -252,13 +254,19 @@ impl Worker {
     }
 
     /// Publishes a commit to this node's log readers.
-    fn publish(&mut self, run: &Run, events: &[Event]) {
-        if let Some(last) = events.last().map(Head::from) {
-            self.head = Some((Some(last.clone()), run.snapshot.catalog.fence));
-            let published = self.context.shared.log.published();
-            published.publish(run.snapshot.read_start.beginning, &self.context.partition, last);
-            self.context.shared.alarms.note_events(&self.context.partition, events);
-        }
+    fn publish(&mut self, run: &Run, events: &Arc<Vec<Event>>, began: Instant, at: Option<i64>) {
+        let Some(last) = events.last().map(Head::from) else { return };
+        self.head = Some((Some(last.clone()), run.snapshot.catalog.fence));
+        let (partition, published) = (&self.context.partition, self.context.shared.log.published());
+        let commit = at.filter(|_| published.wants(&partition.entity_type)).map(|committed_at| {
+            let bases = run.bases.iter().filter_map(|entity| {
+                Some((entity.before.id.clone(), entity.before.state.as_ref()?.text()?.clone()))
+            });
+            let (partition, events) = (partition.clone(), events.clone());
+            OwnCommit { partition, events, bases: bases.collect(), committed_at, began }
+        });
+        published.publish_with(run.snapshot.read_start.beginning, partition, last, commit);
+        self.context.shared.alarms.note_events(partition, events);
     }
 
     /// Finds out what an append conflicted with.
@@ -307,7 +315,7 @@ impl Worker {
             // known only after the commit.
             Some(next) if !run.is_full() => {
                 let committed = self.prepare(&mut committing, batch, run, next).await;
-                if !matches!(committed, Ok(Commit::Done(_))) {
+                if !matches!(committed, Ok(Commit::Done { .. })) {
                     // The next batch was run on states that were not committed.
                     self.requeue(next).await;
                 }

@@ -75,10 +75,7 @@ impl RuleActivator {
         for (handlers, revision) in &code.unchanged {
             all.unchanged.push((handlers.entity_type().clone(), *revision));
         }
-        for some in code.unchanged.chunks(STATEMENTS_MAX) {
-            try_join_all(some.iter().map(|(code, revision)| record(store, &**code, *revision)))
-                .await?;
-        }
+        record(store, &code.unchanged).await?;
         let mut switches = Vec::new();
         for (handlers, rules) in &code.changed {
             let stored = Stored { store, log, entity_type: handlers.entity_type() };
@@ -110,10 +107,17 @@ impl RuleActivator {
 
 /// Records the revision under which code is served. After `releases off`, this tells a node that
 /// such a file is not new code.
-async fn record(store: &dyn Store, code: &dyn Handlers, revision: u64) -> Result<(), StoreError> {
-    let (entity_type, version) = (code.entity_type(), code.version());
-    if sources::revision(store, entity_type, version).await? != Some(revision) {
-        sources::keep(store, entity_type, version, revision, code.copy_files().as_ref()).await?;
+async fn record(store: &dyn Store, all: &[(Arc<dyn Handlers>, u64)]) -> Result<(), StoreError> {
+    let versions = Vec::from_iter(all.iter().map(|(code, _)| (code.entity_type(), code.version())));
+    let stored = sources::revisions(store, &versions).await?;
+    let due = all.iter().zip(stored).filter(|((_, revision), at)| *at != Some(*revision));
+    for some in Vec::from_iter(due).chunks(STATEMENTS_MAX) {
+        try_join_all(some.iter().map(|((code, revision), _)| async move {
+            let files = code.copy_files();
+            sources::keep(store, code.entity_type(), code.version(), *revision, files.as_ref())
+                .await
+        }))
+        .await?;
     }
     Ok(())
 }

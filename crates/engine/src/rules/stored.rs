@@ -6,7 +6,7 @@ use quokka_handler::Handlers;
 use quokka_handler::system_commands::{self, Made};
 use quokka_storage::log::Log;
 use quokka_storage::store::{Store, StoreError, scan};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 /// The maximum number and total size of documents per page.
 pub(super) const PAGE: usize = 1000;
@@ -74,18 +74,33 @@ impl Stored<'_> {
     }
 
     /// Returns a page of the most recently changed entities, from the last `PAGE` events of each
-    /// partition.
+    /// partition. It first reads an even share of each, and more only where that may not suffice.
     pub(super) async fn changed_last(&self) -> Result<Vec<EntityId>, StoreError> {
-        let mut newest = Vec::new();
-        for heads in Vec::from_iter(self.heads().await?).chunks(READS_MAX) {
-            let reads = heads.iter().map(|(partition, head)| {
-                scan::changed(self.store, partition, head.saturating_sub(PAGE as u64) + 1..=*head)
-            });
-            newest.extend(try_join_all(reads).await?.into_iter().flatten());
-            newest.sort_unstable_by(|one, other| other.cmp(one));
-            newest.truncate(PAGE);
+        let mut heads = Vec::from_iter(self.heads().await?);
+        let mut newest = BTreeSet::new();
+        for depth in [(2 * PAGE).div_ceil(heads.len().max(1)).min(PAGE) as u64, PAGE as u64] {
+            let mut oldest = Vec::new();
+            for heads in heads.chunks(READS_MAX) {
+                let reads = heads.iter().map(|(partition, head)| {
+                    scan::changed(self.store, partition, head.saturating_sub(depth) + 1..=*head)
+                });
+                for changed in try_join_all(reads).await? {
+                    oldest.push(changed.iter().map(|(time, _)| *time).min());
+                    newest.extend(changed);
+                }
+                while newest.len() > PAGE {
+                    newest.pop_first();
+                }
+            }
+            let cutoff = newest.first().filter(|_| newest.len() == PAGE).map(|(time, _)| *time);
+            let may_have_more = |((_, head), oldest): &((Partition, u64), Option<i64>)| {
+                depth < (PAGE as u64).min(*head) && *oldest >= cutoff
+            };
+            heads = heads.into_iter().zip(oldest).filter(may_have_more).map(|it| it.0).collect();
         }
-        Ok(newest.into_iter().map(|(_, id)| id).collect())
+        // An entity's time differs between the passes if the clock was set back.
+        let mut ids = HashSet::new();
+        Ok(newest.into_iter().rev().map(|(_, id)| id).filter(|id| ids.insert(id.clone())).collect())
     }
 }
 
@@ -103,4 +118,27 @@ pub(super) async fn run(
     )
     .await;
     made.map_err(|error| StoreError::Unavailable(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quokka_storage::store::conformance::{account, event, partition, store};
+
+    #[tokio::test]
+    async fn the_most_recently_changed_entities_are_found_even_if_one_partition_has_them_all() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = store(&format!("sqlite:{}/test.sqlite", directory.path().display())).await;
+        for shard in 0..4 {
+            let event = |number: u64| Event {
+                handled_at: i64::from(shard) * 10_000 + number.cast_signed(),
+                ..event(number, &format!("e{shard}-{number}"), 1, "k")
+            };
+            store.append(&partition(shard), &Vec::from_iter((1..=1100).map(event))).await.unwrap();
+        }
+        let stored =
+            Stored { store: &*store, log: &Log::new(store.clone()), entity_type: &account() };
+        let expected = (101..=1100).rev().map(|number| EntityId::trusted(&format!("e3-{number}")));
+        assert_eq!(stored.changed_last().await.unwrap(), Vec::from_iter(expected));
+    }
 }

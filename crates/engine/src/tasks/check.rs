@@ -64,8 +64,9 @@ pub async fn unrunnable(
     };
     let scanned = async {
         if tasks::exists(store).await? {
-            for entity_type in store.tables().await? {
-                tasks::each(store, &entity_type, &mut check).await?;
+            let owners = tasks::owners(store).await?;
+            for entity_type in store.tables().await?.iter().filter(|name| owners.contains(*name)) {
+                tasks::each(store, entity_type, &mut check).await?;
             }
         }
         Ok(())

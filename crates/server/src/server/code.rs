@@ -101,14 +101,19 @@ pub(super) async fn prepare_types(
     store: &dyn Store,
     handlers: &mut HandlerSet,
 ) -> Result<(), store::StoreError> {
+    let complete = store.complete_tables().await?;
+    let prepare = async |entity_type: &EntityType| match complete.contains(entity_type) {
+        true => Ok(()),
+        false => store.create_type(entity_type).await,
+    };
     for entity_type in handlers.keys() {
-        store.create_type(entity_type).await?;
+        prepare(entity_type).await?;
     }
     for entity_type in store.tables().await? {
         if handlers.contains_key(&entity_type) {
             continue;
         }
-        match store.create_type(&entity_type).await {
+        match prepare(&entity_type).await {
             Ok(()) => {
                 tracing::info!(%entity_type, "entity type has no code and is read-only");
                 handlers.insert(entity_type.clone(), Arc::new(Retired::new(entity_type)));

@@ -246,7 +246,7 @@ async fn run(
         &code.handlers,
         arrival,
     );
-    views.wait_until_ready(VIEWS_MAX).await;
+    views.wait_until_running(VIEWS_MAX).await;
     let background = CancellationToken::new();
     let task_options = tasks::Options { running_max: config.tasks.running_max };
     let tasks = Tasks::new(task_options, store.clone(), cluster.clone());

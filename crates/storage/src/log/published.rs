@@ -3,16 +3,17 @@
 //! An event is known to be durable if this node committed it, or read it and then passed a barrier.
 //! Databases make commits durable in order, so all earlier events of its partition are durable too.
 //! A missed notification is harmless, because readers also poll the database. Memory use is bounded
-//! by the number of partitions.
+//! by the number of partitions, and by [`UNTAKEN_BYTES_MAX`].
 //!
 //! After a failover, the database may lack events that were durable. [`Published::begin_anew`] then
 //! invalidates everything here atomically. Each update carries the [`Published::beginning`] at
 //! which its operation started, so late updates from before the rollback are ignored.
 
+use super::own_commit::OwnCommit;
 use parking_lot::Mutex;
-use quokka_core::{Head, Partition, ShardId};
-use std::collections::HashMap;
+use quokka_core::{EntityType, Head, Partition, ShardId};
 use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -20,11 +21,15 @@ use tokio::time::Instant;
 
 /// An event observed up to this long before the newest one may have been committed after it.
 const RECENT_WINDOW: Duration = Duration::from_secs(5);
+/// The size limit of the events that wait for the tail. It reads further ones from the database.
+const UNTAKEN_BYTES_MAX: usize = 16 << 20;
 
 /// The heads that this node knows.
 #[derive(Default)]
 pub struct Published {
     heads: Mutex<Heads>,
+    /// The types whose events the tail caches.
+    wanted: Mutex<HashSet<EntityType>>,
     beginning: AtomicU64,
     is_new: Notify,
     commits: AtomicU64,
@@ -34,8 +39,17 @@ pub struct Published {
 struct Heads {
     /// The last event of each partition that is known to be durable.
     durable: HashMap<Partition, Known>,
-    /// Heads that this node has committed and no reader has taken yet.
-    untaken: HashMap<Partition, u64>,
+    /// What this node has committed and no reader has taken yet.
+    untaken: Untaken,
+}
+
+/// What this node has committed since some time.
+#[derive(Default)]
+pub(super) struct Untaken {
+    pub heads: HashMap<Partition, u64>,
+    /// Some of the events up to those heads.
+    pub commits: Vec<OwnCommit>,
+    bytes: usize,
 }
 
 struct Known {
@@ -50,15 +64,38 @@ struct Known {
 impl Published {
     /// Announces that this node has committed events up to `head`.
     pub fn publish(&self, beginning: u64, partition: &Partition, head: Head) {
+        self.publish_with(beginning, partition, head, None);
+    }
+
+    /// Whether the events of a type should be passed to [`Published::publish_with`].
+    pub fn wants(&self, entity_type: &EntityType) -> bool {
+        self.wanted.lock().contains(entity_type)
+    }
+
+    pub(super) fn set_wanted(&self, entity_types: impl IntoIterator<Item = EntityType>) {
+        *self.wanted.lock() = entity_types.into_iter().collect();
+    }
+
+    /// Like [`Published::publish`], possibly with the events that end at `head`.
+    pub fn publish_with(
+        &self,
+        beginning: u64,
+        partition: &Partition,
+        head: Head,
+        commit: Option<OwnCommit>,
+    ) {
+        let weight = commit.as_ref().map_or(0, OwnCommit::weight);
         let mut heads = self.heads.lock();
         if beginning != self.beginning() {
             return;
         }
-        heads
-            .untaken
-            .entry(partition.clone())
-            .and_modify(|known| *known = head.event_id.max(*known))
-            .or_insert(head.event_id);
+        let untaken = &mut heads.untaken;
+        let known = untaken.heads.entry(partition.clone()).or_default();
+        *known = head.event_id.max(*known);
+        if untaken.bytes + weight <= UNTAKEN_BYTES_MAX {
+            untaken.commits.extend(commit);
+            untaken.bytes += weight;
+        }
         heads.raise(partition, head, true).committed_after = Some(Instant::now());
         drop(heads);
         self.commits.fetch_add(1, Ordering::Relaxed);
@@ -160,6 +197,11 @@ impl Published {
 
     /// The heads that were published since the last call.
     pub fn take(&self) -> HashMap<Partition, u64> {
+        self.take_all().heads
+    }
+
+    /// Like [`Published::take`], with the events.
+    pub(super) fn take_all(&self) -> Untaken {
         std::mem::take(&mut self.heads.lock().untaken)
     }
 }

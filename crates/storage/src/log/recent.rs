@@ -9,6 +9,7 @@ use super::entry::Entry;
 use quokka_core::{EntityType, Partition};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// The end of the log.
 pub struct Recent {
@@ -22,6 +23,8 @@ pub struct Recent {
     bytes_max: usize,
     /// See [`super::Published::beginning`].
     beginning: u64,
+    /// When all entries were last evicted, which follows each erasure.
+    forgotten_at: Option<Instant>,
 }
 
 /// The end of one partition.
@@ -41,13 +44,15 @@ impl Recent {
             bytes: 0,
             bytes_max,
             beginning: 0,
+            forgotten_at: None,
         }
     }
 
     /// Clears the cache if it belongs to a different `beginning`.
     pub fn keep_only(&mut self, beginning: u64) {
         if self.beginning != beginning {
-            *self = Recent { beginning, ..Recent::new(self.bytes_max) };
+            let forgotten_at = self.forgotten_at;
+            *self = Recent { beginning, forgotten_at, ..Recent::new(self.bytes_max) };
         }
     }
 
@@ -139,6 +144,30 @@ impl Recent {
         self.types.values_mut().flatten().for_each(|end| end.entries.clear());
         self.order.clear();
         self.bytes = 0;
+        self.forgotten_at = Some(Instant::now());
+    }
+
+    /// Raises the head to `head`, unless it is there already. Caches those of the consecutive
+    /// `entries` that lead there, unless they may have been erased since `read_at`.
+    pub(super) fn advance(
+        &mut self,
+        partition: &Partition,
+        head: u64,
+        mut entries: Vec<Arc<Entry>>,
+        read_at: Instant,
+    ) {
+        let from = self.head(partition);
+        if head <= from {
+            return;
+        }
+        entries.retain(|entry| entry.event().event_id > from);
+        let id = |entry: Option<&Arc<Entry>>| entry.map(|entry| entry.event().event_id);
+        let is_whole = (id(entries.first()), id(entries.last())) == (Some(from + 1), Some(head));
+        if is_whole && self.forgotten_at.is_none_or(|at| at < read_at) {
+            self.extend(partition, entries);
+        } else {
+            self.jump(partition, head);
+        }
     }
 
     /// Sets the head and evicts the partition's entries, which are no longer contiguous with it.
@@ -197,6 +226,35 @@ mod tests {
         recent.jump(&partition(1), 20);
         assert_eq!((recent.bytes(), ids(&recent, 1, 10), ids(&recent, 1, 20)), (0, None, None));
         assert_eq!(recent.heads(&EntityType::trusted("account"), 3), [0, 20, 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn overlapping_reads_advance_the_head_once_and_never_past_a_gap() {
+        let mut recent = Recent::new(10_000);
+        for (head, read, (after, cached)) in [
+            (2, 1..=2, (0, Some(vec![1, 2]))),
+            (3, 1..=3, (0, Some(vec![1, 2, 3]))),
+            (2, 1..=2, (2, Some(vec![3]))),
+            (6, 5..=6, (4, None)),
+            (9, 7..=8, (6, None)),
+            (10, 10..=10, (9, Some(vec![10]))),
+        ] {
+            let before = recent.head(&partition(1));
+            recent.advance(&partition(1), head, entries(read), Instant::now());
+            assert_eq!(recent.head(&partition(1)), head.max(before));
+            assert_eq!(ids(&recent, 1, after), cached, "{head}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_from_before_an_erasure_are_not_cached_after_it() {
+        let (mut recent, before) = (Recent::new(10_000), Instant::now());
+        recent.forget();
+        recent.advance(&partition(1), 1, entries(1..=1), before);
+        assert_eq!((recent.head(&partition(1)), ids(&recent, 1, 0)), (1, None));
+        tokio::time::advance(std::time::Duration::from_millis(1)).await;
+        recent.advance(&partition(1), 2, entries(2..=2), Instant::now());
+        assert_eq!(ids(&recent, 1, 1), Some(vec![2]));
     }
 
     #[test]

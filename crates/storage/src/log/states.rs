@@ -7,7 +7,7 @@
 use super::rows::Rows;
 use crate::store::{KeptState, StoreError};
 use quokka_core::patch::Draft;
-use quokka_core::{EntityId, EntityType, Json, StatePatch, StateRows, StoredEvent, Version};
+use quokka_core::{EntityId, EntityType, Event, Json, StatePatch, StateRows, StoredEvent, Version};
 use std::collections::{HashMap, VecDeque};
 
 /// The size limit for cached intermediate states. Beyond it, they are evicted and read again.
@@ -15,6 +15,7 @@ const FOLLOWED_BYTES_MAX: usize = 8 << 20;
 /// The initial number of entities whose base states are fetched in one query. It grows with each
 /// query, and shrinks if the states are large.
 const FIRST_READ: usize = 8;
+const READ_MAX: usize = 500;
 
 /// Which events to keep if not all fit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,6 +83,30 @@ pub(super) async fn reconstruct_newest(
         }
     }
     Ok(Some(events.into_iter().zip(rows).collect()))
+}
+
+/// Like `reconstruct`, without a read: `bases` has the state before each entity's first event, if
+/// that holds a patch. Returns `None` if one is missing, or if the events exceed `bytes_max`.
+pub(super) fn reconstruct_from(
+    bases: &[(EntityId, Json)],
+    events: &[Event],
+    bytes_max: usize,
+) -> Option<Vec<Event>> {
+    let bases: HashMap<&EntityId, &Json> = bases.iter().map(|(id, base)| (id, base)).collect();
+    let (mut states, mut bytes) = (HashMap::new(), 0);
+    let complete = |event: &Event| {
+        let followed = states.entry(event.entity_id.clone()).or_insert_with(|| Followed {
+            version: event.version.saturating_sub(1),
+            text: bases.get(&event.entity_id).copied().cloned(),
+            ..Followed::default()
+        });
+        followed.pass(event.version, event.state.as_ref(), event.patch.as_ref()).ok()?;
+        followed.text = followed.text.take().or_else(|| followed.draft.as_ref().map(Draft::text));
+        let event = Event { state: followed.text.clone(), patch: None, ..event.clone() };
+        bytes += event.weight();
+        (bytes <= bytes_max).then_some(event)
+    };
+    events.iter().map(complete).collect()
 }
 
 /// The state of each entity after the rows applied so far.
@@ -168,7 +193,7 @@ impl<'s> States<'s> {
                 }
                 kept => kept?,
             };
-            self.wanted *= FIRST_READ;
+            self.wanted = READ_MAX.min(self.wanted * FIRST_READ);
             for ((id, _), mut kept) in ranges.into_iter().zip(kept) {
                 // Older versions of quokka assume that the newest row is a snapshot, and record it
                 // as the base of their patches.

@@ -158,6 +158,12 @@ pub trait EventStore: Send + Sync + 'static {
     /// several processes concurrently.
     async fn create_type(&self, entity_type: &EntityType) -> Result<(), StoreError>;
 
+    /// The entity types for which [`EventStore::create_type`] has nothing to create or migrate, as
+    /// far as one check of all tables can tell.
+    async fn complete_tables(&self) -> Result<Vec<EntityType>, StoreError> {
+        Ok(Vec::new())
+    }
+
     /// The entity types that have an event table, sorted. Views and tables with other columns are
     /// omitted.
     async fn tables(&self) -> Result<Vec<EntityType>, StoreError>;
@@ -171,6 +177,16 @@ pub trait EventStore: Send + Sync + 'static {
     /// caller has seen committed. If a row that they depend on ([`quokka_core::Needs`]) is gone,
     /// nothing is written. An error states whether the append committed: see [`AppendError`].
     async fn append(&self, partition: &Partition, events: &[Event]) -> Result<(), AppendError>;
+
+    /// Like [`EventStore::append`]. Also returns the commit time of the events, if the database has
+    /// reported it with its acknowledgement.
+    async fn append_timed(
+        &self,
+        partition: &Partition,
+        events: &[Event],
+    ) -> Result<Option<i64>, AppendError> {
+        self.append(partition, events).await.map(|()| None)
+    }
 
     /// Atomically writes the events of several partitions, of one or more entity types. Each
     /// partition appears once, with events as for [`EventStore::append`]. The partitions must be
@@ -303,6 +319,30 @@ pub trait EventStore: Send + Sync + 'static {
         limit: usize,
         bytes_max: usize,
     ) -> Result<Vec<StoredEvent>, StoreError>;
+
+    /// The events of an entity type in ranges of event ids, ordered by shard and id. The shards
+    /// must be distinct and ascending. After the event that reaches `bytes_max`, any may be
+    /// missing.
+    async fn read_ranges(
+        &self,
+        entity_type: &EntityType,
+        ranges: &[(ShardId, RangeInclusive<u64>)],
+        bytes_max: usize,
+    ) -> Result<Vec<(ShardId, StoredEvent)>, StoreError> {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for (shard, ids) in ranges {
+            if bytes >= bytes_max {
+                break;
+            }
+            let partition = Partition { entity_type: entity_type.clone(), shard: *shard };
+            let (after, limit) = (ids.start() - 1, ids.clone().count());
+            let mut read = self.read(&partition, after, limit, bytes_max - bytes).await?;
+            read.retain(|stored| ids.contains(&stored.event.event_id));
+            bytes += read.iter().map(|stored| stored.event.weight()).sum::<usize>();
+            found.extend(read.into_iter().map(|stored| (*shard, stored)));
+        }
+        Ok(found)
+    }
 
     /// A number that changes whenever a connection to the database is lost. If it changed between a
     /// read and the following [`EventStore::barrier`], the database may have crashed and undone

@@ -7,11 +7,13 @@ use super::{Sql, SqlStore, StoreError};
 use quokka_core::{EntityType, HandlerVersion};
 use sea_query::Value;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 const TABLE: &str = "quokka_handlers";
 const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_handlers.sql");
 const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_handlers.sql");
+/// The maximum number of versions in one statement.
+const VERSIONS_MAX: usize = 200;
 
 /// File contents by path.
 pub type Files = BTreeMap<String, String>;
@@ -62,7 +64,15 @@ pub async fn revision(
     entity_type: &EntityType,
     version: &HandlerVersion,
 ) -> Result<Option<u64>, StoreError> {
-    cell(store, "revision", entity_type, version).await
+    Ok(revisions(store, &[(entity_type, version)]).await?.pop().flatten())
+}
+
+/// Like [`revision`], for many versions at once, in the order given.
+pub async fn revisions(
+    store: &dyn SqlStore,
+    versions: &[(&EntityType, &HandlerVersion)],
+) -> Result<Vec<Option<u64>>, StoreError> {
+    cells(store, "revision", versions).await
 }
 
 /// The files of a version, or `None` if they were not stored.
@@ -71,28 +81,31 @@ pub async fn files(
     entity_type: &EntityType,
     version: &HandlerVersion,
 ) -> Result<Option<Files>, StoreError> {
-    cell(store, "files", entity_type, version).await
+    Ok(cells(store, "files", &[(entity_type, version)]).await?.pop().flatten())
 }
 
-async fn cell<T: DeserializeOwned>(
+async fn cells<T: DeserializeOwned>(
     store: &dyn SqlStore,
     column: &str,
-    entity_type: &EntityType,
-    version: &HandlerVersion,
-) -> Result<Option<T>, StoreError> {
-    if !table::exists(store, TABLE).await? {
-        return Ok(None);
+    versions: &[(&EntityType, &HandlerVersion)],
+) -> Result<Vec<Option<T>>, StoreError> {
+    let mut found = HashMap::new();
+    let exists = !versions.is_empty() && table::exists(store, TABLE).await?;
+    for versions in versions.chunks(VERSIONS_MAX).filter(|_| exists) {
+        let keys = vec!["(entity_type = ? AND handler_version = ?)"; versions.len()].join(" OR ");
+        let values = versions.iter().flat_map(|(name, it)| [text(name.as_str()), text(&it.0)]);
+        let text =
+            format!("SELECT entity_type, handler_version, {column} FROM {TABLE} WHERE {keys}");
+        for row in store.select(Sql { text, values: values.collect() }, usize::MAX).await? {
+            if let Ok([Some(name), Some(version), Some(cell)]) = <[_; 3]>::try_from(row) {
+                found.insert((name, version), cell);
+            }
+        }
     }
-    let values = vec![text(entity_type.as_str()), text(&version.0)];
-    let text =
-        format!("SELECT {column} FROM {TABLE} WHERE entity_type = ? AND handler_version = ?");
-    let cell = store
-        .select(Sql { text, values }, usize::MAX)
-        .await?
-        .into_iter()
-        .flatten()
-        .flatten()
-        .next();
-    cell.map(|cell| serde_json::from_str(&cell).map_err(|_| StoreError::unreadable(column)))
-        .transpose()
+    let parse =
+        |cell: &String| serde_json::from_str(cell).map_err(|_| StoreError::unreadable(column));
+    let cell = |(name, version): &(&EntityType, &HandlerVersion)| {
+        found.get(&(name.to_string(), version.0.to_string())).map(parse).transpose()
+    };
+    versions.iter().map(cell).collect()
 }

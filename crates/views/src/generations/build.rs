@@ -267,11 +267,13 @@ impl Builder {
             catalog: self.views.0.catalog.clone(),
             migrations: self.views.0.migrations.clone(),
             tail,
+            cached_under: self.views.0.cached_under.clone(),
             partitions: self.views.0.parts.partitions.clone(),
         };
         let mut updater = Updater::new(parts).await?;
         // The sink may have lost rows, or a write that timed out may have arrived.
         self.journal.add_gap();
+        self.report(&updater, false);
         let mut switch = Switch { point: None, next_try: Instant::now() };
         let mut publication = Publication::Due;
         while !stop.is_cancelled() && *self.status.borrow() != GenerationStatus::Old {
@@ -279,10 +281,8 @@ impl Builder {
             if is_paused {
                 updater.save().await?;
             }
-            let count = if is_paused { 0 } else { updater.step().await? };
-            self.progress.send_modify(|progress| {
-                *progress = Progress { reached: Some(Arc::new(updater.reached())), is_paused }
-            });
+            let count = if is_paused { 0 } else { self.step(&mut updater).await? };
+            self.report(&updater, is_paused);
             let (events, age) = updater.lag();
             if *self.status.borrow() == GenerationStatus::Current {
                 self.set_reason(reason, None).await;
@@ -308,6 +308,18 @@ impl Builder {
             }
         }
         updater.save().await
+    }
+
+    /// Commands wait for a sync view, so it takes no turn.
+    async fn step(&self, updater: &mut Updater) -> Result<usize, Stopped> {
+        let needs_turn = !self.generation.definition.sync && updater.lag().0 > 0;
+        let _turn = if needs_turn { self.views.0.turns.take().await } else { None };
+        updater.step().await
+    }
+
+    fn report(&self, updater: &Updater, is_paused: bool) {
+        self.progress
+            .send_replace(Progress { reached: Some(Arc::new(updater.reached())), is_paused });
     }
 
     /// Whether this generation has reached the offsets of the current one, without dead letters for

@@ -5,8 +5,11 @@ use super::versions::Arrival;
 use crate::catalog::{Catalog, Generation, GenerationStatus};
 use crate::code::migrations::Migrations;
 use crate::code::module::Module;
+use crate::definition::DATABASE;
 use crate::query::slots::QuerySlots;
 use crate::sink::SinkError;
+use crate::turns::Turns;
+use crate::update_task::UpdateTask;
 use crate::views::{Inner, LiveView, Modules, Parts, Views};
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
@@ -30,6 +33,8 @@ const REFRESH_EVERY: Duration = Duration::from_secs(1);
 /// consecutive failures other nodes take over.
 const REQUEST_MAX: Duration = Duration::from_millis(500);
 const UNCONFIRMED_MIN: u32 = 3;
+/// How many sinks are prepared concurrently.
+const PREPARED_MAX: usize = 4;
 
 impl Views {
     /// Starts updating the views that this node owns. For the arguments, see [`Views::serve`].
@@ -60,6 +65,8 @@ impl Views {
             filled: Mutex::default(),
             own_generations: Mutex::default(),
             watchers: Mutex::default(),
+            turns: Turns::default(),
+            cached_under: Arc::default(),
             restarts: AtomicBool::new(false),
             refresh_now: Notify::new(),
             refreshes: watch::Sender::new(0),
@@ -84,6 +91,22 @@ impl Views {
     /// database may hang, and commands do not depend on views.
     pub async fn wait_until_ready(&self, wait_max: Duration) {
         let _ = timeout(wait_max, self.until_refreshed()).await;
+    }
+
+    /// Like [`Views::wait_until_ready`], but also until the updaters of views in the database have
+    /// checked their offsets, or have stopped. Queries with a token time out before that.
+    pub async fn wait_until_running(&self, wait_max: Duration) {
+        let running = async {
+            self.until_refreshed().await;
+            for view in self.live().values().filter(|view| view.definition.sink == DATABASE) {
+                let key = (view.name.clone(), view.generation);
+                let progress = self.update_tasks().get(&key).map(UpdateTask::progress);
+                if let Some(mut progress) = progress {
+                    let _ = progress.wait_for(|it| it.reached.is_some() || it.is_paused).await;
+                }
+            }
+        };
+        let _ = timeout(wait_max, running).await;
     }
 
     pub(super) async fn until_refreshed(&self) {
@@ -174,20 +197,20 @@ impl Views {
         let before = self.0.live.load_full();
         let without_updater = self.without_updater(before.values()).await;
         let (mut live, mut unavailable) = (BTreeMap::new(), BTreeMap::new());
-        let mut to_update = Vec::new();
-        for (view, generations) in generations {
+        let (mut to_update, mut to_show) = (Vec::new(), Vec::new());
+        for (view, generations) in &generations {
             let newest_with = |status| {
                 generations.iter().find(|generation: &&Generation| generation.status == status)
             };
             let Some(current) = newest_with(GenerationStatus::Current) else {
                 // A failover may also have lost which generation is current.
                 if let Some(newest) = generations.first() {
-                    self.0.catalog.make_current(&view, newest.number).await?;
+                    self.0.catalog.make_current(view, newest.number).await?;
                 }
                 continue;
             };
             let building = newest_with(GenerationStatus::Building);
-            if self.0.parts.owners.is_own(&view) || without_updater.contains(&view) {
+            if self.0.parts.owners.is_own(view) || without_updater.contains(view) {
                 // If several are being built, only the newest will ever become current.
                 let is_wanted = |generation: &&Generation| {
                     generation.status != GenerationStatus::Building
@@ -196,9 +219,16 @@ impl Views {
                 let wanted = generations.iter().filter(is_wanted).cloned();
                 to_update.extend(wanted.map(|generation| (view.clone(), generation)));
             }
-            match self.live_view(&view, current, building, before.get(&view)).await {
-                Ok(shown) => _ = live.insert(view, Arc::new(shown)),
-                Err(error) => _ = unavailable.insert(view, error.to_string()),
+            to_show.push((view, self.live_view(view, current, building, before.get(view))));
+        }
+        while !to_show.is_empty() {
+            let (names, shown): (Vec<_>, Vec<_>) =
+                to_show.drain(..PREPARED_MAX.min(to_show.len())).unzip();
+            for (view, shown) in names.into_iter().zip(join_all(shown).await) {
+                match shown {
+                    Ok(shown) => _ = live.insert(view.clone(), Arc::new(shown)),
+                    Err(error) => _ = unavailable.insert(view.clone(), error.to_string()),
+                }
             }
         }
         self.0.live.store(Arc::new(live));

@@ -13,7 +13,7 @@ use quokka_handler::HandlerSet;
 use quokka_storage::store::releases::ReleaseId;
 use quokka_storage::store::{StoreError, rules, sources};
 use sha2::{Digest, Sha256};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 /// The name under which `quokka_handlers` records the versions of views that were served.
@@ -79,11 +79,16 @@ impl Views {
     /// replace each other's views forever. Returns whether it is done.
     pub(crate) async fn insert_changed(&self, modules: &Modules) -> Result<bool, StoreError> {
         let generations = self.0.catalog.generations().await?;
-        let mut is_done = Ok(true);
+        let (served, mut is_done) = (EntityType::trusted(SERVED), Ok(true));
+        let files = Vec::from_iter(modules.files.values().map(|file| (&served, file)));
+        let revisions = sources::revisions(&*self.0.parts.store, &files).await?;
+        let were_served: HashSet<&EntityType> =
+            modules.files.keys().zip(revisions).filter_map(|(view, at)| at.map(|_| view)).collect();
         for (view, module) in &modules.by_name {
             let known = generations.get(view).map(Vec::as_slice).unwrap_or_default();
             // A failure for one view does not block the others.
-            let inserted = self.insert_if_new(modules, module, known).await;
+            let inserted =
+                self.insert_if_new(modules, module, known, were_served.contains(view)).await;
             is_done = inserted.and_then(|is_inserted| Ok(is_done? && is_inserted));
         }
         is_done
@@ -94,14 +99,12 @@ impl Views {
         modules: &Modules,
         module: &Module,
         known: &[Generation],
+        was_served: bool,
     ) -> Result<bool, StoreError> {
         let (store, served) = (&*self.0.parts.store, EntityType::trusted(SERVED));
         let (view, file) = (&module.name, modules.files.get(&module.name));
         if known.first().is_none_or(|newest| newest.version != module.version) {
-            let is_old = match file.filter(|_| !known.is_empty() && modules.release.is_none()) {
-                Some(file) => sources::revision(store, &served, file).await?.is_some(),
-                None => false,
-            };
+            let is_old = was_served && !known.is_empty() && modules.release.is_none();
             if is_old && !self.0.requested.lock().contains(view) {
                 tracing::warn!(
                     %view,
@@ -119,7 +122,7 @@ impl Views {
         }
         self.0.requested.lock().remove(view);
         // After the generation, so that no crash or failover leaves only this record.
-        if let Some(file) = file
+        if let Some(file) = file.filter(|_| !was_served)
             && let Err(error) = sources::add(store, &served, file, None).await
         {
             // The database user may lack the permission to create the table, which is optional.

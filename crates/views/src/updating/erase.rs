@@ -73,14 +73,12 @@ impl Views {
         let mut behind = Vec::new();
         for (view, generation) in self.generations_of(&partition.entity_type).await? {
             // Use the stored offsets, because the updater may restart from them.
-            let reached = self
-                .sink(&view, &generation)?
-                .offsets()
-                .await
-                .map_err(|error| in_view(&view, &error))?
-                .get(partition)
-                .map_or(0, |offset| offset.event_id);
-            if reached < event_id {
+            let offsets = self.sink(&view, &generation)?.offsets().await;
+            let offsets = offsets.map_err(|error| in_view(&view, &error))?;
+            // A copy of the newest states needs no history, and the fence rejects its late writes.
+            let is_copying = !offsets.is_empty() && offsets.values().all(|it| it.event_id == 0);
+            let reached = offsets.get(partition).map_or(0, |offset| offset.event_id);
+            if reached < event_id && !is_copying {
                 let is_full = generation
                     .reason
                     .is_some_and(|reason| reason == Stopped::TooManyDeadLetters.to_string());

@@ -29,13 +29,14 @@ use quokka_core::{EntityKey, EntityType, Partition, ShardId, StoredEvent, Versio
 use quokka_engine::partition::Partitions;
 use quokka_platform::clock::now_micros;
 use quokka_storage::log::{self, Entry, Tail};
-use quokka_storage::store::{Store, StoreError};
-use reading::{Batch, check_length};
+use quokka_storage::store::Store;
+use reading::{Batch, check_length, offsets_at};
 use retries::RetryScan;
 use seed::Seed;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -61,6 +62,8 @@ pub(crate) struct Parts {
     pub store: Arc<dyn Store>,
     pub catalog: Catalog,
     pub tail: Arc<Tail>,
+    /// A number that the fence had before any event in the tail's cache was read.
+    pub cached_under: Arc<AtomicU64>,
     pub partitions: Partitions,
     pub migrations: Arc<Migrations>,
 }
@@ -134,6 +137,11 @@ impl Updater {
     pub(crate) async fn new(parts: Parts) -> Result<Updater, Stopped> {
         parts.sink.prepare().await?;
         let fence = Fence::load(&*parts.store).await?;
+        if parts.cached_under.load(Ordering::Acquire) != fence.number {
+            // An erasure may have ended without this node knowing yet.
+            parts.tail.recent().forget();
+            parts.cached_under.store(fence.number, Ordering::Release);
+        }
         let mut offsets = parts.sink.offsets().await?;
         if !parts.tail.log().is_sure() {
             // The tail may still hold events that a failover has lost.
@@ -141,7 +149,8 @@ impl Updater {
         }
         // Its code may have been deployed together with a new schema version.
         parts.tail.log().refresh_catalog().await?;
-        parts.tail.refresh().await?;
+        let types = types_of(&parts.module.definition);
+        parts.tail.refresh_types(&types).await?;
         let read_start = parts.tail.log().read_start();
         let mut shards = (0..parts.store.shards().get()).map(ShardId);
         let has_several_servers = shards.any(|shard| parts.store.server_of(shard) > 0);
@@ -152,25 +161,14 @@ impl Updater {
         };
         let seed = Seed::begin(&parts, &mut offsets, restored).await?;
         check_length(&parts.tail, &offsets)?;
-        let mut newest_at = None;
+        let positions = offsets.iter().map(|(partition, it)| (partition.clone(), it.event_id));
+        let there = offsets_at(&parts.tail, Vec::from_iter(positions), restored).await?;
         for (partition, offset) in &offsets {
-            let there =
-                parts.tail.read(partition, (offset.event_id - 1, offset.event_id), 1, 1).await;
-            let is_same = match there {
-                Ok(entries) => {
-                    newest_at =
-                        newest_at.max(entries.first().map(|entry| entry.stored.committed_at));
-                    entries.first().is_some_and(|entry| {
-                        fingerprint(&entry.stored, restored) == offset.fingerprint
-                    })
-                }
-                Err(StoreError::Corrupt(_)) => false,
-                Err(error) => return Err(error.into()),
-            };
-            if !is_same {
+            if there.get(partition).is_none_or(|(there, _)| there != offset) {
                 return Err(Stopped::OtherLog(format!("{partition}, event {}", offset.event_id)));
             }
         }
+        let newest_at = there.values().map(|(_, committed_at)| *committed_at).max();
         let (view, generation, catalog) = (&parts.module.name, parts.generation, &parts.catalog);
         // Skipped events stay skipped across rebuilds.
         let skipped = catalog.inherit_skipped(view, generation).await?;
@@ -178,7 +176,6 @@ impl Updater {
         let crowded = catalog.count_crowded(view, generation).await?;
         let dead_letters = catalog.count_dead_letters(view, generation).await?;
         let indexing = Indexing::begin(&*parts.sink, &offsets).await?;
-        let types = types_of(&parts.module.definition);
         let now = Instant::now();
         Ok(Updater {
             fenced: parts.sink.fenced(fence.number),
@@ -209,7 +206,7 @@ impl Updater {
 
     /// The number of unapplied events, and their approximate age.
     pub(crate) fn lag(&self) -> (u64, Duration) {
-        let events = self.behind().iter().map(|(_, after, head)| head - after).sum();
+        let events = self.behind().iter().map(|range| range.until - range.after).sum();
         let age =
             Duration::from_micros(u64::try_from(now_micros() - self.newest_at).unwrap_or_default());
         (events, if events > 0 { age } else { Duration::ZERO })

@@ -24,7 +24,7 @@ const VIEWS: &str = "views";
 /// The name under which `quokka_handlers` stores the sources of views. They share one row, because
 /// a view's generation is stored with the whole directory.
 const VIEW_SOURCES: &str = "quokka_views";
-/// How many sources are stored concurrently, and their approximate maximum size in bytes.
+/// How many sources are read or stored concurrently, and their approximate maximum size in bytes.
 const STATEMENTS_MAX: usize = 8;
 const STATEMENTS_BYTES_MAX: usize = 4 << 20;
 
@@ -109,9 +109,11 @@ impl Loader {
             files.ok_or_else(|| lost(&format!("the sources of {name}")))
         };
         let (mut entities, mut views) = (Sources::default(), Sources::default());
-        for (name, version) in &manifest.entities {
-            entities.files.extend(read(name, version).await?);
-            entities.modules.push(EntityType::trusted(name));
+        for some in Vec::from_iter(&manifest.entities).chunks(STATEMENTS_MAX) {
+            let files =
+                try_join_all(some.iter().map(|(name, version)| read(name, version))).await?;
+            entities.files.extend(files.into_iter().flatten());
+            entities.modules.extend(some.iter().map(|(name, _)| EntityType::trusted(name)));
         }
         if let Some(version) = &manifest.view_sources {
             let written = manifest.views.keys().filter(|name| documents::type_of(name).is_none());
@@ -198,6 +200,10 @@ impl Loader {
     /// Stores the sources of the code.
     pub(crate) async fn store_sources(&self, code: &Code) -> Result<(), CodeError> {
         let rows = self.rows(code)?;
+        let versions = Vec::from_iter(rows.iter().map(|row| (&row.name, &row.version)));
+        let stored = sources::revisions(&*self.store, &versions).await?;
+        let rows = rows.iter().zip(stored).filter_map(|(row, at)| at.is_none().then_some(row));
+        let rows = Vec::from_iter(rows);
         let largest = rows.iter().map(|row| row.bytes).max().unwrap_or(1);
         for rows in rows.chunks((STATEMENTS_BYTES_MAX / largest).clamp(1, STATEMENTS_MAX)) {
             try_join_all(rows.iter().map(|row| row.store(&*self.store))).await?;

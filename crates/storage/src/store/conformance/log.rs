@@ -2,6 +2,7 @@
 
 use super::{account, event, id, newest, partition, store, versions};
 use crate::store::{End, KeptState, LogNow, Store};
+use futures_util::future::join_all;
 use quokka_core::{EntityType, Event, Head, Json, Partition, ShardId, StatePatch};
 
 /// Reads all of a partition in pages.
@@ -85,9 +86,34 @@ pub async fn ends_are_told_with_what_is_remembered(url: &str) {
         ]
     );
     // More partitions than fit into one statement.
-    let many: Vec<(Partition, u64)> = (0..1500).map(|number| (partition(number % 64), 5)).collect();
+    let many: Vec<(Partition, u64)> = (0..2500).map(|number| (partition(number % 64), 4)).collect();
     let found = store.ends(&many).await.unwrap().0;
-    assert!(found.len() == 1500 && found.iter().zip(&many).all(|(end, (partition, _))| end.known.is_some() == (partition.shard == ShardId(7))));
+    assert_eq!(found.len(), many.len());
+    for (End { newest, known }, (partition, _)) in found.into_iter().zip(many) {
+        let expected = if partition.shard.0 == 7 { (head(5), head(4)) } else { (None, None) };
+        assert_eq!((newest, known), expected, "{partition}");
+    }
+}
+
+/// Ranges of several partitions have the events of single reads, and a reported commit time is the
+/// stored one.
+pub async fn ranges_and_commit_times_agree_with_single_reads(url: &str) {
+    let (store, mut expected) = (store(url).await, Vec::new());
+    let append = async |shard: u16| {
+        let event = |number| event(number, &format!("e{shard}"), number, &format!("k{number}"));
+        store.append_timed(&partition(shard), &Vec::from_iter((1..=5).map(event))).await.unwrap()
+    };
+    let shards = [0, 7, 8, 40, 63];
+    for (shard, time) in shards.into_iter().zip(join_all(shards.map(append)).await) {
+        let read = store.read(&partition(shard), 1, 3, usize::MAX).await.unwrap();
+        assert!(read.iter().all(|stored| time.is_none_or(|time| time == stored.committed_at)));
+        expected.extend(read.into_iter().map(|stored| (ShardId(shard), stored)));
+    }
+    expected.retain(|(shard, _)| shard.0 != 8);
+    let ranges = [0, 1, 7, 40, 63].map(|shard| (ShardId(shard), 2..=4));
+    assert_eq!(store.read_ranges(&account(), &ranges, usize::MAX).await.unwrap(), expected);
+    let few = store.read_ranges(&account(), &ranges, 1).await.unwrap();
+    assert!(few[0] == expected[0] && few.len() < expected.len(), "{few:?}");
 }
 
 /// If two nodes detect a rollback, only one changes `restored`, and reads return the new value.

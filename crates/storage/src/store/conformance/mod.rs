@@ -73,6 +73,7 @@ macro_rules! store_conformance {
             reads::listings_pass_what_does_not_exist
             log::heads_are_those_of_all_partitions
             log::ends_are_told_with_what_is_remembered
+            log::ranges_and_commit_times_agree_with_single_reads
             log::all_hear_that_the_log_went_back
             log::partitions_are_read_in_order_from_any_place
             log::pages_are_bounded_in_bytes

@@ -1,13 +1,12 @@
 //! Connects to a `mysql:` URL and selects the store for the engine that it finds.
 
 use super::address::Address;
-use super::failures::read_error;
 use super::findings::findings;
 use super::open::{self, Changes};
-use super::store::{MysqlStore, entity_types};
-use super::{statement, vitess};
+use super::store::MysqlStore;
+use super::{event_tables, vitess};
 use crate::store::error::OpenError;
-use crate::store::{EVENT_COLUMNS, Inspection, Options, Store};
+use crate::store::{Inspection, Options, Store};
 use std::sync::Arc;
 
 /// Creates the database and quokka's own tables if they are missing, and checks that they match
@@ -46,10 +45,7 @@ pub(in crate::store) async fn inspect(options: &Options) -> Result<Inspection, O
     }
     open::check(&pool, options).await?;
     let engine = pool.server().map_or_else(String::new, |server| server.name());
-    let rows = pool
-        .query(statement::tables(EVENT_COLUMNS).as_bytes())
-        .await
-        .map_err(|failure| OpenError::Unavailable(read_error(failure).to_string()))?;
-    let tables = entity_types(rows).map_err(|error| OpenError::Unavailable(error.to_string()))?;
+    let tables = event_tables::all(&pool).await;
+    let tables = tables.map_err(|error| OpenError::Unavailable(error.to_string()))?;
     Ok(Inspection { engine, exists: true, tables, findings: findings(&pool).await })
 }

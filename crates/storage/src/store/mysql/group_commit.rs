@@ -1,8 +1,9 @@
 //! Group commit: concurrent appends to several partitions share one INSERT statement.
 //!
 //! A statement costs the server about as much as several rows, and a commit costs more. So appends
-//! take turns. At most [`TURNS`] statements are in flight, and the append that gets the next turn
-//! includes all queued appends to the same table. An append never waits for others to arrive.
+//! take turns. At most [`TURNS`] statements per table are in flight, and no more in all than the
+//! pool lets write. The append that gets the next turn includes all queued appends to the same
+//! table. An append never waits for others to arrive.
 //!
 //! The outcome of an append must not depend on the others in its statement. If a shared statement
 //! definitely failed, each append is retried separately and reports that outcome. A row lock that
@@ -23,10 +24,10 @@ use quokka_core::{EntityType, Event, Guards, LogIdentity, Partition};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// The number of append statements in flight. While one waits for the disk, the server executes the
-/// next.
+/// The number of statements in flight for one table. While one waits for the disk, the server
+/// executes the next.
 const TURNS: usize = 2;
 /// The row limit of a shared statement.
 const ROWS_MAX: usize = 1000;
@@ -39,7 +40,10 @@ const SLOW_AFTER_COMMITS: u32 = 4;
 /// How long a partition that delayed a shared statement is written separately.
 const ISOLATED_FOR: Duration = Duration::from_secs(2);
 
-type Outcome = Result<(), AppendError>;
+/// A success has the commit time, if the server has reported it.
+type Outcome = Result<Option<i64>, AppendError>;
+/// A turn of a table, and one of the whole pool.
+type Turn = [OwnedSemaphorePermit; 2];
 
 /// Combines appends into shared statements.
 pub(super) struct Combiner(Arc<Inner>);
@@ -48,6 +52,7 @@ struct Inner {
     pool: Pool,
     identity: LogIdentity,
     support: Support,
+    /// The turns of all tables together.
     turns: Arc<Semaphore>,
     state: Mutex<State>,
 }
@@ -55,6 +60,7 @@ struct Inner {
 #[derive(Default)]
 struct State {
     queues: HashMap<EntityType, VecDeque<QueuedAppend>>,
+    turns: HashMap<EntityType, Arc<Semaphore>>,
     /// The partitions that are written separately, and until when.
     isolated: HashMap<Partition, Instant>,
     /// The moving average of the commit latency.
@@ -82,10 +88,10 @@ struct Append {
 impl Combiner {
     pub(super) fn new(pool: Pool, identity: LogIdentity) -> Combiner {
         Combiner(Arc::new(Inner {
+            turns: Arc::new(Semaphore::new(pool.writes_max().max(TURNS))),
             pool,
             identity,
             support: Support::default(),
-            turns: Arc::new(Semaphore::new(TURNS)),
             state: Mutex::default(),
         }))
     }
@@ -95,7 +101,7 @@ impl Combiner {
         &self,
         appends: &[(Partition, Vec<Event>)],
         statement_max: usize,
-    ) -> Outcome {
+    ) -> Result<(), AppendError> {
         let Inner { pool, identity, support, .. } = &*self.0;
         append_all::append_all(pool, support, appends, identity, statement_max).await
     }
@@ -125,7 +131,7 @@ impl Combiner {
             let turn = tokio::select! {
                 biased;
                 outcome = &mut outcome => return outcome_of(outcome),
-                turn = self.0.turns.clone().acquire_owned() => turn,
+                turn = self.0.turn(&partition.entity_type) => turn,
             };
             let Ok(turn) = turn else { break };
             let appends = self.0.dequeue(&partition.entity_type, BYTES_MAX.min(statement_max));
@@ -185,6 +191,12 @@ fn after_doubt(outcome: Outcome) -> Outcome {
 }
 
 impl Inner {
+    async fn turn(&self, entity_type: &EntityType) -> Result<Turn, AcquireError> {
+        let new = || Arc::new(Semaphore::new(TURNS));
+        let own = self.state.lock().turns.entry(entity_type.clone()).or_insert_with(new).clone();
+        Ok([own.acquire_owned().await?, self.turns.clone().acquire_owned().await?])
+    }
+
     fn enqueue<'c>(
         &'c self,
         entity_type: &'c EntityType,
@@ -236,7 +248,7 @@ impl Inner {
         queue.drain(..fits).collect()
     }
 
-    async fn run(&self, mut appends: Vec<QueuedAppend>, turn: OwnedSemaphorePermit) {
+    async fn run(&self, mut appends: Vec<QueuedAppend>, turn: Turn) {
         if appends.len() < 2 {
             let Some(append) = appends.pop() else { return };
             return self.send_single(append, Some(turn), false).await;
@@ -270,12 +282,7 @@ impl Inner {
     }
 
     /// Writes one append in its own statement. If that is slow, releases the turn.
-    async fn send_single(
-        &self,
-        append: QueuedAppend,
-        turn: Option<OwnedSemaphorePermit>,
-        may_have_landed: bool,
-    ) {
+    async fn send_single(&self, append: QueuedAppend, turn: Option<Turn>, may_have_landed: bool) {
         let QueuedAppend { append, reply, .. } = append;
         let slow_after = SLOW_AFTER_MIN.max(self.state.lock().usual * SLOW_AFTER_COMMITS);
         let is_slow = async {
@@ -288,7 +295,7 @@ impl Inner {
             outcome = self.insert(&append) => outcome,
             never = is_slow => never,
         };
-        if !matches!(outcome, Ok(()) | Err(AppendError::Outdated)) {
+        if !matches!(outcome, Ok(_) | Err(AppendError::Outdated)) {
             // It would make the next shared statement fail as well.
             self.isolate(append.rows.partition());
         }
@@ -307,7 +314,7 @@ impl Inner {
         let rows: Vec<&Rows> = appends.iter().map(|append| &append.rows).collect();
         let (entity_type, first) = (&rows[0].partition().entity_type, appends[0]);
         let fence = FenceCheck::at(self.pool.shard(), first.archive);
-        let insert = statement::insert(entity_type, &rows, statement::NOW, Some(fence));
+        let insert = || statement::insert(entity_type, &rows, statement::NOW, Some(fence));
         let guards: Vec<&Guards> =
             appends.iter().filter_map(|append| append.guards.as_deref()).collect();
         let effects: Vec<&Effects> =
@@ -315,16 +322,21 @@ impl Inner {
         let tasks = tasks::statements(&effects, |_| true);
         let sent = Instant::now();
         let outcome = if let Some(shard) = self.pool.shard() {
-            cross_shard::send_one(&self.pool, shard, (insert, tasks), &guards, first.statement_max)
+            let statements = (insert(), tasks);
+            cross_shard::send_one(&self.pool, shard, statements, &guards, first.statement_max)
                 .await
+                .map(|()| None)
         } else if guards.is_empty() && tasks.is_empty() {
-            self.pool.append(insert.as_bytes(), lock_wait).await.map_err(append_error)
+            let insert = statement::insert_timed(entity_type, &rows, fence);
+            let inserted = self.pool.insert(insert.as_bytes(), lock_wait).await;
+            inserted.map(statement::reported_time).map_err(append_error)
         } else {
-            let mut statements = vec![insert];
+            let mut statements = vec![insert()];
             statements.extend(guards::statements(&guards));
             statements.extend(tasks);
             append_all::send(&self.pool, &self.support, &statements, first.statement_max, lock_wait)
                 .await
+                .map(|()| None)
         };
         if outcome.is_ok() {
             let mut state = self.state.lock();
@@ -339,6 +351,21 @@ impl Inner {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::mysql::address::Address;
+    use futures_util::FutureExt;
+
+    #[tokio::test]
+    async fn each_table_has_its_own_turns_within_the_pool() {
+        let address = Address::parse("mysql://root@127.0.0.1:1/none").unwrap();
+        let pool = Pool::new(address, 8, Duration::from_secs(1));
+        let combiner = Combiner::new(pool, LogIdentity::new([0; 32]));
+        let turn = |table: &str| combiner.0.turn(&EntityType::trusted(table)).now_or_never();
+        let mut turns = Vec::from_iter(["a", "a", "a", "b", "c", "d", "e", "f"].map(turn));
+        let are_taken = Vec::from_iter(turns.iter().map(Option::is_some));
+        assert_eq!(are_taken, [true, true, false, true, true, true, true, false]);
+        turns.remove(0);
+        assert!(turn("f").is_some());
+    }
 
     #[test]
     fn only_the_keys_decide_about_rows_that_may_have_committed() {
@@ -346,7 +373,7 @@ mod tests {
             let outcome = after_doubt(Err(not_reached("away".into())));
             assert!(matches!(outcome, Err(AppendError::Unknown(_))), "{outcome:?}");
         }
-        assert!(after_doubt(Ok(())).is_ok());
+        assert!(after_doubt(Ok(None)).is_ok());
         assert!(matches!(after_doubt(Err(AppendError::KeyTaken)), Err(AppendError::KeyTaken)));
     }
 }

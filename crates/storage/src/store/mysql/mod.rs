@@ -20,6 +20,7 @@ mod connect;
 mod cross_shard;
 mod database_shard;
 mod dialect;
+mod event_tables;
 mod failures;
 mod fence;
 mod findings;

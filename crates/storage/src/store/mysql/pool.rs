@@ -134,12 +134,15 @@ pub(super) enum Abort {
 }
 
 /// The result of a statement.
+#[derive(Default)]
 struct QueryOutput {
     rows: Vec<Row>,
     /// Whether `rows` is complete.
     is_all: bool,
     /// The number of rows that each statement affected. Only `run_steps` records them.
     counts: Vec<u64>,
+    /// The value that the statement has passed to `LAST_INSERT_ID`.
+    insert_id: Option<u64>,
 }
 
 /// Runs a statement and returns its rows, stopping at the one that reaches `bytes_max`.
@@ -161,9 +164,10 @@ async fn run_up_to(
         rows.push(row);
         (rows, bytes, is_all)
     };
-    let (rows, _, is_all) =
-        conn.query_iter(statement).await?.reduce_and_drop((Vec::new(), 0, true), take).await?;
-    Ok(QueryOutput { rows, is_all, counts: Vec::new() })
+    let result = conn.query_iter(statement).await?;
+    let insert_id = result.last_insert_id();
+    let (rows, _, is_all) = result.reduce_and_drop((Vec::new(), 0, true), take).await?;
+    Ok(QueryOutput { rows, is_all, counts: Vec::new(), insert_id })
 }
 
 /// A bounded connection pool. Clones share the connections.
@@ -222,7 +226,7 @@ impl Inner {
             size,
             allowed: AtomicUsize::new(size.max(1)),
             permits: Arc::new(Semaphore::new(size.max(1))),
-            write_permits: Semaphore::new((size - size / 4).max(1)),
+            write_permits: Semaphore::new(writes::writes_max(size)),
             idle: Mutex::default(),
             generation: AtomicU64::new(0),
             losses: AtomicU64::new(0),

@@ -5,15 +5,17 @@
 //! statements on each connection. The session's `sql_mode` enables backslash escapes (see
 //! `dialect`).
 
+mod heads;
 mod insert;
 mod text;
 
-use super::requirements::{INCARNATION, IS_READ_ONLY};
 use crate::store::{Content, Lease};
+pub(super) use heads::{ends, heads};
 pub(super) use insert::{
-    FenceCheck, NOW, Rows, SET_TIME, call_append_all, insert, set_time, transaction,
+    FenceCheck, NOW, Rows, SET_TIME, call_append_all, insert, insert_timed, reported_time,
+    set_time, transaction,
 };
-use quokka_core::{CommandId, EntityId, EntityType, Partition, Version};
+use quokka_core::{CommandId, EntityId, EntityType, Partition, ShardId, Version};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 pub(super) use text::{Statement, table, with_values};
@@ -50,71 +52,6 @@ pub(super) fn head(partition: &Partition, read_mode: ReadMode) -> Statement {
     ))
 }
 
-/// Selects the head of each partition (0 if it is empty) with its index in `partitions`, followed
-/// by the state of the log and the identity of the server.
-///
-/// Each MAX is one index dive during optimization. A GROUP BY would depend on accurate statistics,
-/// without which one of the engines scans the whole table.
-pub(super) fn heads(partitions: &[Partition]) -> Statement {
-    let mut statement = Statement(Vec::new());
-    for (index, partition) in partitions.iter().enumerate() {
-        let (table, shard) = (table(&partition.entity_type), partition.shard);
-        statement.sql(if index == 0 { "" } else { " UNION ALL " }).sql(&format!(
-            "SELECT {index}, COALESCE(MAX(event_id), 0) FROM {table} WHERE shard = {shard}"
-        ));
-    }
-    with_log(statement, partitions.len())
-}
-
-/// Like `heads`, with one SELECT per entity type and one index dive per shard. Used on Vitess,
-/// where parsing a SELECT costs more than running it.
-pub(super) fn heads_by_lists(partitions: &[Partition]) -> Statement {
-    let (mut statement, mut first) = (Statement(Vec::new()), 0);
-    for of_type in partitions.chunk_by(|one, next| one.entity_type == next.entity_type) {
-        statement.sql(if first == 0 { "SELECT " } else { " UNION ALL SELECT " }).number(first);
-        statement.sql(" + wanted.place - 1, COALESCE((SELECT event_id FROM ");
-        statement.sql(&table(&of_type[0].entity_type)).sql(
-            " AS log FORCE INDEX (PRIMARY) WHERE log.shard = wanted.shard \
-             ORDER BY log.shard DESC, log.event_id DESC LIMIT 1), 0) FROM JSON_TABLE('[",
-        );
-        statement.list(of_type, |statement, one| _ = statement.number(one.shard.0.into())).sql(
-            "]', '$[*]' COLUMNS (place FOR ORDINALITY, shard SMALLINT UNSIGNED PATH '$')) AS wanted",
-        );
-        first += of_type.len() as u64;
-    }
-    with_log(statement, partitions.len())
-}
-
-fn with_log(mut statement: Statement, heads: usize) -> Statement {
-    for (index, column) in (heads as u64..).zip(["erased", "restored", "edition"]) {
-        statement.sql(" UNION ALL SELECT ").number(index).sql(", ").sql(column);
-        statement.sql(" FROM quokka_log WHERE id = 1");
-    }
-    for (index, value) in (heads as u64 + 3..).zip([INCARNATION, IS_READ_ONLY]) {
-        statement.sql(" UNION ALL SELECT ").number(index).sql(", ").sql(value);
-    }
-    statement
-}
-
-/// Selects the newest event and the requested event of each partition, each prefixed with its index
-/// in `wanted`. Then selects the state of the log and, under the next index, the identity of the
-/// server.
-pub(super) fn ends(wanted: &[(Partition, u64)]) -> Statement {
-    let mut statement = Statement(Vec::new());
-    for (index, (partition, known)) in wanted.iter().enumerate() {
-        let (table, shard) = (table(&partition.entity_type), partition.shard);
-        statement.sql(&format!(
-            "SELECT {index}, event_id, entity_id, version, handled_at, command_id FROM {table} \
-             FORCE INDEX (PRIMARY) WHERE shard = {shard} AND event_id IN \
-             ({known}, (SELECT MAX(event_id) FROM {table} WHERE shard = {shard})) UNION ALL "
-        ));
-    }
-    statement.sql("SELECT NULL, erased, NULL, restored, CAST(edition AS SIGNED), NULL FROM quokka_log WHERE id = 1");
-    statement.sql(" UNION ALL SELECT ").number(wanted.len() as u64);
-    statement.sql(&format!(", {INCARNATION}, NULL, {IS_READ_ONLY}, NULL, NULL"));
-    statement
-}
-
 /// Sets `restored` to `next` if it still equals `expected`.
 pub(super) fn raise_restored(expected: u64, next: u64) -> Statement {
     Statement::new(&format!(
@@ -128,6 +65,22 @@ pub(super) fn read(partition: &Partition, after: u64, limit: usize) -> Statement
     Statement::new(&format!(
         "SELECT {COLUMNS}, state, state_base FROM {table} FORCE INDEX (PRIMARY) \
          WHERE shard = {shard} AND event_id > {after} ORDER BY event_id LIMIT {limit}"
+    ))
+}
+
+/// The events in some ranges of ids, each prefixed with its shard.
+pub(super) fn read_ranges(
+    entity_type: &EntityType,
+    ranges: &[(ShardId, RangeInclusive<u64>)],
+) -> Statement {
+    let range = |(shard, ids): &(ShardId, RangeInclusive<u64>)| {
+        format!("(shard = {shard} AND event_id BETWEEN {} AND {})", ids.start(), ids.end())
+    };
+    let (table, ranges) = (table(entity_type), Vec::from_iter(ranges.iter().map(range)));
+    Statement::new(&format!(
+        "SELECT shard, {COLUMNS}, state, state_base FROM {table} FORCE INDEX (PRIMARY) \
+         WHERE {} ORDER BY shard, event_id",
+        ranges.join(" OR ")
     ))
 }
 
@@ -436,24 +389,32 @@ pub(super) fn insert_nothing(table: &str) -> Statement {
     Statement::new(&format!("INSERT INTO {table} SELECT * FROM {table} WHERE FALSE"))
 }
 
-/// The tables that have all of these columns, excluding views.
-pub(super) fn tables(columns: &[&str]) -> Statement {
+/// The tables that have all of these columns, with these privileges for the user. Excludes views.
+pub(super) fn tables(columns: &[&str], privileges: &[&str]) -> Statement {
     let mut statement = Statement::new(
         "SELECT TABLE_NAME FROM information_schema.COLUMNS JOIN information_schema.TABLES USING (TABLE_SCHEMA, TABLE_NAME) WHERE TABLE_SCHEMA = DATABASE() AND TABLE_TYPE = 'BASE TABLE' AND COLUMN_NAME IN (",
     );
     for (number, column) in columns.iter().enumerate() {
         statement.sql(if number > 0 { ", " } else { "" }).text(column);
     }
-    statement.sql(&format!(") GROUP BY TABLE_NAME HAVING COUNT(*) = {}", columns.len()));
+    statement.sql(")");
+    for privilege in privileges {
+        statement.sql(" AND FIND_IN_SET(").text(privilege).sql(", `PRIVILEGES`)");
+    }
+    statement.sql(&format!(" GROUP BY TABLE_NAME HAVING COUNT(*) = {}", columns.len()));
     statement
 }
 
-/// The unique keys of a table, each with its columns in order.
-pub(super) fn keys(entity_type: &EntityType) -> Statement {
+/// The unique keys of a table, or of all tables: the table's name, and the key's columns in order.
+pub(super) fn keys(entity_type: Option<&EntityType>) -> Statement {
     let mut statement = Statement::new(
-        "SELECT GROUP_CONCAT(COLUMN_NAME ORDER BY SEQ_IN_INDEX) FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = DATABASE() AND NON_UNIQUE = 0 AND TABLE_NAME = ",
+        "SELECT TABLE_NAME, GROUP_CONCAT(COLUMN_NAME ORDER BY SEQ_IN_INDEX) \
+         FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = DATABASE() AND NON_UNIQUE = 0",
     );
-    statement.text(entity_type.as_str()).sql(" GROUP BY INDEX_NAME");
+    if let Some(entity_type) = entity_type {
+        statement.sql(" AND TABLE_NAME = ").text(entity_type.as_str());
+    }
+    statement.sql(" GROUP BY TABLE_NAME, INDEX_NAME");
     statement
 }
 

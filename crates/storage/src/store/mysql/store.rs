@@ -2,11 +2,11 @@
 
 use super::address::Address;
 use super::barrier::Barrier;
+use super::event_tables;
 use super::failures::{read_error, setup_error};
 use super::fence::{fence, fence_shapeless};
 use super::findings::{clock_offset, findings};
 use super::group_commit::Combiner;
-use super::migrate::migrate;
 use super::newest::{self, CHUNK, Newest, rows_within, sorted_unique};
 use super::open::{self, Changes};
 use super::pool::{Abort, Failure, Pool};
@@ -18,8 +18,8 @@ use super::statement;
 use super::statement::{ReadMode, Statement};
 use crate::store::error::{AppendError, OpenError, StoreError, mysql_is_killed};
 use crate::store::{
-    Cells as TextCells, Content, Dialect, EVENT_COLUMNS, End, EventStore, FIRST_READ, Findings,
-    Heads, KeptState, Listing, LogNow, Options, ServerPin, Sql, SqlStore, Store, next_read,
+    Cells as TextCells, Content, Dialect, End, EventStore, FIRST_READ, Findings, Heads, KeptState,
+    Listing, LogNow, Options, ServerPin, Sql, SqlStore, Store, next_read,
 };
 use async_trait::async_trait;
 use mysql_async::Row;
@@ -40,7 +40,7 @@ const LIST_MIN: usize = 100;
 /// The approximate number of entries of nonexistent entities that one page skips.
 const PASS_MAX: usize = 5000;
 /// The maximum number of partition heads in one statement.
-const HEADS_CHUNK: usize = 512;
+const HEADS_CHUNK: usize = 2048;
 /// The size limit of an append, even if the server allows more.
 const APPEND_BYTES_MAX: usize = 8 << 20;
 /// The timeout of the write in the readiness probe.
@@ -53,8 +53,6 @@ pub fn check_url(url: &str) -> Result<(), OpenError> {
     Address::parse(url).map(|_| ())
 }
 
-const EVENTS: &str = include_str!("../../../assets/schema/mysql/events.sql");
-
 /// A store on a MySQL or MariaDB server, or the part of one that is on a database shard of Vitess.
 pub struct MysqlStore {
     pub(super) pool: Pool,
@@ -65,17 +63,6 @@ pub struct MysqlStore {
     barrier: Barrier,
     combiner: Combiner,
     newest: SharedReads<Newest>,
-}
-
-/// Converts table names to entity types. A table whose name is not a valid type name belongs to
-/// another application.
-pub(super) fn entity_types(rows: Vec<Row>) -> Result<Vec<EntityType>, StoreError> {
-    let mut found = Vec::new();
-    for row in rows {
-        found.extend(EntityType::new(&Cells::new(row).text("name")?).ok());
-    }
-    found.sort();
-    Ok(found)
 }
 
 impl MysqlStore {
@@ -197,27 +184,15 @@ impl EventStore for MysqlStore {
     }
 
     async fn create_type(&self, entity_type: &EntityType) -> Result<(), StoreError> {
-        open::create_table(&self.pool, EVENTS, &statement::table(entity_type))
-            .await
-            .map_err(setup_error)?;
-        // Another application may have created a table with this name. Without the three unique
-        // keys, none of quokka's guarantees would hold.
-        let mut keys = Vec::new();
-        for row in self.rows(statement::keys(entity_type)).await? {
-            keys.push(Cells::new(row).text("key")?.to_string());
-        }
-        for key in ["shard,event_id", "entity_id,version", "entity_id,command_id"] {
-            if !keys.iter().any(|found| found == key) {
-                return Err(StoreError::Corrupt(format!(
-                    "table {entity_type} has no unique key ({key})"
-                )));
-            }
-        }
-        migrate(&self.pool, entity_type).await
+        event_tables::create(&self.pool, entity_type).await
+    }
+
+    async fn complete_tables(&self) -> Result<Vec<EntityType>, StoreError> {
+        event_tables::complete(&self.pool).await
     }
 
     async fn tables(&self) -> Result<Vec<EntityType>, StoreError> {
-        entity_types(self.rows(statement::tables(EVENT_COLUMNS)).await?)
+        event_tables::all(&self.pool).await
     }
 
     async fn head(&self, partition: &Partition) -> Result<u64, StoreError> {
@@ -227,6 +202,14 @@ impl EventStore for MysqlStore {
     }
 
     async fn append(&self, partition: &Partition, events: &[Event]) -> Result<(), AppendError> {
+        self.append_timed(partition, events).await.map(drop)
+    }
+
+    async fn append_timed(
+        &self,
+        partition: &Partition,
+        events: &[Event],
+    ) -> Result<Option<i64>, AppendError> {
         self.combiner.append(partition, events, self.statement_max()).await
     }
 
@@ -418,11 +401,9 @@ impl EventStore for MysqlStore {
             .flat_map(|name| self.held.iter().map(|shard| partition(name, *shard)))
             .collect();
         let (mut heads, mut log) = (Heads::default(), LogNow::default());
-        let select =
-            if self.pool.is_vitess() { statement::heads_by_lists } else { statement::heads };
         for partitions in partitions.chunks(HEADS_CHUNK) {
             let mut responder = Responder::default();
-            for row in self.rows(select(partitions)).await? {
+            for row in self.rows(statement::heads(partitions)).await? {
                 let mut cells = Cells::new(row);
                 let (position, head): (usize, u64) =
                     (cells.number("place")?, cells.number("event_id")?);
@@ -504,6 +485,18 @@ impl EventStore for MysqlStore {
             bytes_max,
         )
         .await
+    }
+
+    async fn read_ranges(
+        &self,
+        entity_type: &EntityType,
+        ranges: &[(ShardId, RangeInclusive<u64>)],
+        bytes_max: usize,
+    ) -> Result<Vec<(ShardId, StoredEvent)>, StoreError> {
+        let statement = statement::read_ranges(entity_type, ranges);
+        let read = self.pool.query_up_to(statement.as_bytes(), bytes_max).await;
+        let event = |mut cells: Cells| Ok((ShardId(cells.number("shard")?), cells.event()?));
+        read.map_err(read_error)?.0.into_iter().map(Cells::new).map(event).collect()
     }
 
     fn connections_lost(&self) -> u64 {

@@ -19,4 +19,4 @@ pub use listing::{Filter, Page, State, TaskPosition, all_addresses, count_stuck,
 pub(super) use row::NOW;
 pub use row::widen_names;
 pub use row::{Row, TIMERS, are_pending, create, exists, of_entity};
-pub use transfer::{clear, each, put};
+pub use transfer::{clear, each, owners, put};

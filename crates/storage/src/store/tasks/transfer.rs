@@ -6,7 +6,7 @@ use crate::store::table::{self, IfExists, number, text};
 use crate::store::{Dialect, Sql, SqlStore, Store, StoreError, Whereabouts};
 use quokka_core::{EntityType, ShardId};
 use sea_query::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The row and size limits of one read.
 const ROWS_MAX: usize = 2000;
@@ -57,6 +57,24 @@ pub async fn each<E: From<StoreError>>(
         }
     }
     Ok(())
+}
+
+/// The types whose entities have tasks. Takes one index dive for each.
+pub async fn owners(store: &dyn Store) -> Result<BTreeSet<EntityType>, StoreError> {
+    let mut owners = BTreeSet::new();
+    for shard in servers(store) {
+        let mut after = String::new();
+        loop {
+            let next = "SELECT entity_type FROM quokka_tasks WHERE entity_type > ? \
+                ORDER BY entity_type LIMIT 1";
+            let next = Sql { text: next.into(), values: vec![text(&after)] };
+            let rows = store.select_at(Whereabouts::Shard(shard), next, BYTES_MAX).await?;
+            let Some(name) = rows.into_iter().flatten().flatten().next() else { break };
+            owners.insert(EntityType::trusted(&name));
+            after = name;
+        }
+    }
+    Ok(owners)
 }
 
 /// Writes rows unchanged.

@@ -1,18 +1,15 @@
 //! Reads the events after an updater's offsets. While it is far behind, the next batch is read
 //! during the write of the current one.
 
-use super::{BYTES_MAX, EVENTS_MAX, Updater};
+use super::{BYTES_MAX, EVENTS_MAX, Updater, fingerprint};
 use crate::sink::Offset;
 use crate::updating::error::Stopped;
 use quokka_core::{Partition, ShardId};
-use quokka_storage::log::{Entry, ReadStart, Tail};
+use quokka_storage::log::{Entry, EventRange, RangeEntries, ReadStart, Tail};
 use quokka_storage::store::StoreError;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::time::Instant;
-
-/// A partition with unapplied events, the event after which they begin, and its last event id.
-type Range = (Partition, u64, u64);
 
 /// Events of several partitions, in order within each.
 pub(super) struct Batch {
@@ -36,7 +33,7 @@ impl Updater {
             return Ok(batch);
         }
         // The rest may have been committed after this node last polled its partition.
-        self.parts.tail.refresh().await?;
+        self.parts.tail.refresh_types(&self.types).await?;
         self.read_next(None).await
     }
 
@@ -66,11 +63,11 @@ impl Updater {
         last: &HashMap<&Partition, &Arc<Entry>>,
     ) -> Option<Batch> {
         let mut ranges = self.behind();
-        for (partition, after, _) in &mut ranges {
+        for EventRange { partition, after, .. } in &mut ranges {
             *after = last.get(partition).map_or(*after, |entry| entry.event().event_id);
         }
-        ranges.retain(|(_, after, head)| after < head);
-        let waiting: u64 = ranges.iter().map(|(_, after, head)| head - after).sum();
+        ranges.retain(|range| range.after < range.until);
+        let waiting: u64 = ranges.iter().map(|range| range.until - range.after).sum();
         if waiting < EVENTS_MAX as u64 {
             return None;
         }
@@ -78,36 +75,18 @@ impl Updater {
     }
 
     /// Each batch starts with another partition, so that a busy one does not starve the others.
-    async fn read_ranges(&self, mut ranges: Vec<Range>) -> Result<Batch, StoreError> {
+    async fn read_ranges(&self, mut ranges: Vec<EventRange>) -> Result<Batch, StoreError> {
         let tail = &self.parts.tail;
-        let mut batch = Batch {
-            entries: Vec::new(),
-            corrupt: Vec::new(),
-            read_start: tail.log().read_start(),
-            started: Instant::now(),
-        };
+        let (read_start, started) = (tail.log().read_start(), Instant::now());
         let first = self.turn.checked_rem(ranges.len()).unwrap_or_default();
         ranges.rotate_left(first);
-        let mut bytes = 0;
-        for (partition, after, head) in ranges {
-            if batch.entries.len() >= EVENTS_MAX || bytes >= BYTES_MAX {
-                break;
-            }
-            let limit = EVENTS_MAX - batch.entries.len();
-            match tail.read(&partition, (after, head), limit, BYTES_MAX - bytes).await {
-                Ok(read) => {
-                    bytes += read.iter().map(|entry| entry.weight()).sum::<usize>();
-                    batch.entries.extend(read);
-                }
-                Err(StoreError::Corrupt(reason)) => batch.corrupt.push((partition, reason)),
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(batch)
+        let RangeEntries { entries, corrupt } =
+            tail.read_ranges(ranges, EVENTS_MAX, BYTES_MAX).await?;
+        Ok(Batch { entries, corrupt, read_start, started })
     }
 
     /// The events after the offsets.
-    pub(super) fn behind(&self) -> Vec<Range> {
+    pub(super) fn behind(&self) -> Vec<EventRange> {
         let tail = &self.parts.tail;
         let shards = usize::from(tail.log().shards().get());
         let mut behind = Vec::new();
@@ -117,12 +96,39 @@ impl Updater {
                     Partition { entity_type: entity_type.clone(), shard: ShardId(shard as u16) };
                 let after = self.offsets.get(&partition).map_or(0, |offset| offset.event_id);
                 if after < head {
-                    behind.push((partition, after, head));
+                    behind.push(EventRange { partition, after, until: head });
                 }
             }
         }
         behind
     }
+}
+
+/// The offset and the commit time of one event in each of some partitions. An event that cannot be
+/// read is omitted.
+pub(super) async fn offsets_at(
+    tail: &Tail,
+    positions: Vec<(Partition, u64)>,
+    restored: u64,
+) -> Result<HashMap<Partition, (Offset, i64)>, StoreError> {
+    let (mut left, mut found) = (BTreeMap::from_iter(positions), HashMap::new());
+    left.retain(|_, event_id| *event_id > 0);
+    while !left.is_empty() {
+        let ranges = left.iter().map(|(partition, event_id)| EventRange {
+            partition: partition.clone(),
+            after: event_id - 1,
+            until: *event_id,
+        });
+        let read = tail.read_ranges(ranges.collect(), left.len(), BYTES_MAX).await?;
+        for Entry { partition, stored, .. } in read.entries.iter().map(|entry| &**entry) {
+            let (event_id, fingerprint) = (stored.event.event_id, fingerprint(stored, restored));
+            found
+                .insert(partition.clone(), (Offset { event_id, fingerprint }, stored.committed_at));
+            left.remove(partition);
+        }
+        read.corrupt.iter().for_each(|(partition, _)| _ = left.remove(partition));
+    }
+    Ok(found)
 }
 
 /// Whether the entries contain only part of some bundle.

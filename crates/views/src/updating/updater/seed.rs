@@ -2,12 +2,14 @@
 //!
 //! The updater notes the heads of the log, copies the newest event of every entity, and then saves
 //! those heads as its offsets. Each row is then at least as new as the offsets, and applying a
-//! later event again changes nothing. An interrupted copy starts again from the first id.
+//! later event again changes nothing. An interrupted copy resumes at its [`Checkpoint`].
 //!
 //! A newest state may be stored as many patches. After a change of the definition, the rows of the
 //! previous generation therefore serve as a cache. A plain rebuild trusts only the log.
 
-use super::{BYTES_MAX, EVENTS_MAX, Parts, Stopped, Updater, fingerprint, types_of};
+use super::reading::offsets_at;
+use super::{BYTES_MAX, EVENTS_MAX, Parts, Stopped, Updater, types_of};
+use crate::checkpoint::{Checkpoint, Copied};
 use crate::collection::documents;
 use crate::definition::value::Value;
 use crate::rows::merge::Document;
@@ -26,8 +28,8 @@ pub(super) struct Seed {
     entity_type: EntityType,
     /// The end of the log before the first entity was read.
     heads: HashMap<Partition, Offset>,
-    /// The entities up to this id have been copied.
-    after: EntityId,
+    copied: Copied,
+    checkpoint: Checkpoint,
     /// The next page, if it was read while the previous one was written.
     ahead: Option<Page>,
 }
@@ -37,6 +39,8 @@ struct Page {
     entries: Vec<Arc<Entry>>,
     /// The last id that it covers, or `None` if no entities were left.
     last: Option<EntityId>,
+    /// The number of events of its entities.
+    events: u64,
     /// The fence under which it was read.
     fence: u64,
 }
@@ -68,22 +72,29 @@ impl Seed {
         if !offsets.is_empty() {
             return Ok(None);
         }
-        let mut heads = HashMap::new();
-        for partition in (0..parts.store.shards().get()).map(ShardId).map(partition) {
-            let event_id = parts.tail.recent().head(&partition);
-            if event_id > 0
-                && let Some(last) =
-                    parts.tail.read(&partition, (event_id - 1, event_id), 1, 1).await?.first()
-            {
-                let fingerprint = fingerprint(&last.stored, restored);
-                heads.insert(partition, Offset { event_id, fingerprint });
-            }
-        }
-        if heads.is_empty() {
+        let partitions = (0..parts.store.shards().get()).map(ShardId).map(partition);
+        let now = Vec::from_iter(partitions.map(|it| (it.clone(), parts.tail.recent().head(&it))));
+        if now.iter().all(|(_, head)| *head == 0) {
             return Ok(None);
         }
         parts.sink.save(&[(first, start)]).await?;
-        Ok(Some(Seed { entity_type, heads, after: EntityId::trusted(""), ahead: None }))
+        let checkpoint = Checkpoint::new(&parts.store, &parts.module.name, parts.generation);
+        let positions = checkpoint.begin(now).await?;
+        // Another node may have stored heads that this one has not polled yet.
+        parts.tail.refresh_types(std::slice::from_ref(&entity_type)).await?;
+        let is_lost =
+            |(partition, head): &&(Partition, u64)| parts.tail.recent().head(partition) < *head;
+        if let Some((partition, head)) = positions.iter().find(is_lost) {
+            return Err(Stopped::OtherLog(format!("{partition}, event {head}")));
+        }
+        let count = positions.iter().filter(|(_, head)| *head > 0).count();
+        let heads = offsets_at(&parts.tail, positions, restored).await?;
+        if heads.len() < count {
+            return Err(Stopped::Unavailable(format!("the log of {entity_type} is corrupt")));
+        }
+        let heads = heads.into_iter().map(|(partition, (offset, _))| (partition, offset)).collect();
+        let copied = checkpoint.copied().await?;
+        Ok(Some(Seed { entity_type, heads, copied, checkpoint, ahead: None }))
     }
 }
 
@@ -91,23 +102,33 @@ impl Updater {
     /// Copies the next page, or ends the copy. Returns a positive number, as work remains.
     pub(super) async fn seed_next(&mut self) -> Result<usize, Stopped> {
         let Some(seed) = &mut self.seed else { return Ok(1) };
-        let (entity_type, after) = (seed.entity_type.clone(), seed.after.clone());
+        let (entity_type, after) = (seed.entity_type.clone(), seed.copied.last.clone());
         let page = match seed.ahead.take().filter(|page| page.fence == self.fence.number) {
             Some(page) => page,
             None => self.newest_after(&entity_type, &after).await?,
         };
         let Some(last) = page.last else {
-            self.offsets = self.seed.take().map(|seed| seed.heads).unwrap_or_default();
-            self.unsaved = self.offsets.keys().cloned().collect();
-            return self.save().await.map(|()| 1);
+            return self.end_seed().await.map(|()| 1);
         };
         let (letters, ahead) =
             tokio::join!(self.apply(page.entries), self.newest_after(&entity_type, &last));
         self.add_dead_letters(&letters?).await?;
         if let Some(seed) = &mut self.seed {
-            (seed.after, seed.ahead) = (last, Some(ahead?));
+            seed.copied = Copied { last, events: seed.copied.events + page.events };
+            seed.checkpoint.save(&seed.copied).await?;
+            seed.ahead = Some(ahead?);
         }
         Ok(1)
+    }
+
+    async fn end_seed(&mut self) -> Result<(), Stopped> {
+        let Some(Seed { heads, checkpoint, .. }) = self.seed.take() else { return Ok(()) };
+        self.unsaved = heads.keys().cloned().collect();
+        self.offsets = heads;
+        self.save().await?;
+        // The database user may lack the permission to delete, and nothing reads it from now on.
+        let _ = checkpoint.delete().await;
+        Ok(())
     }
 
     async fn newest_after(
@@ -137,8 +158,10 @@ impl Updater {
             let shard = log.shards().shard_of(&stored.event.entity_id);
             Arc::new(Entry::new(Partition { entity_type: entity_type.clone(), shard }, stored))
         };
+        let is_covered = |it: &&StoredEvent| Some(&it.event.entity_id) <= last.as_ref();
+        let events = found.iter().filter(is_covered).map(|it| it.event.version).sum();
         let entries = found.into_iter().filter(may_have_row).map(entry).collect();
-        Ok(Page { entries, last, fence: self.fence.number })
+        Ok(Page { entries, last, events, fence: self.fence.number })
     }
 
     /// The newest events of those entities whose rows in the previous generation are up to date.

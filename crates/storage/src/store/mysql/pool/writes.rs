@@ -5,18 +5,37 @@ use mysql_async::prelude::Queryable;
 use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
+/// How many connections of a pool may append at once.
+pub(super) fn writes_max(size: usize) -> usize {
+    (size - size / 4).max(1)
+}
+
 impl Pool {
+    /// How many appends may be in flight.
+    pub(in crate::store::mysql) fn writes_max(&self) -> usize {
+        writes_max(self.0.size)
+    }
+
     /// Runs a statement that appends events. Appends may use only part of the pool.
     pub(in crate::store::mysql) async fn append(
         &self,
         statement: &[u8],
         lock_wait: LockWait,
     ) -> Result<(), Failure> {
+        self.insert(statement, lock_wait).await.map(drop)
+    }
+
+    /// Like `append`, but returns the insert id of the acknowledgement.
+    pub(in crate::store::mysql) async fn insert(
+        &self,
+        statement: &[u8],
+        lock_wait: LockWait,
+    ) -> Result<Option<u64>, Failure> {
         let _permit = self.write_permit().await?;
         let borrowed = self.borrow_to_write(lock_wait).await;
         let outcome = self.run(borrowed, statement, None, usize::MAX).await;
         self.note_append(outcome.as_ref().err());
-        outcome.map(drop)
+        outcome.map(|output| output.insert_id)
     }
 
     /// Like `append`, for several statements. See [`Pool::run_steps`].
@@ -57,7 +76,7 @@ impl Pool {
         };
         let mut done = 0;
         let steps = async {
-            let mut output = QueryOutput { rows: Vec::new(), is_all: true, counts: Vec::new() };
+            let mut output = QueryOutput { is_all: true, ..QueryOutput::default() };
             let mut results = conn.query_iter(text).await?;
             loop {
                 output.counts.push(results.affected_rows());

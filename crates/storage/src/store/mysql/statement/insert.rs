@@ -30,6 +30,15 @@ pub(in crate::store::mysql) const NOW: &str = "UTC_TIMESTAMP(6)";
 /// The commit time shared by the statements of a transaction, after [`set_time`].
 pub(in crate::store::mysql) const SET_TIME: &str = "@quokka_time";
 
+/// Added to a reported commit time, to tell it from the id of an AUTO_INCREMENT column that someone
+/// has added to the table.
+const REPORTED: u64 = 1 << 62;
+
+/// The commit time in the insert id with which the server has acknowledged [`insert_timed`].
+pub(in crate::store::mysql) fn reported_time(insert_id: Option<u64>) -> Option<i64> {
+    i64::try_from(insert_id?.checked_sub(REPORTED)?).ok()
+}
+
 /// Stores one time for the later statements of the session.
 pub(in crate::store::mysql) fn set_time() -> Statement {
     Statement::new(&format!("SET {SET_TIME} = {NOW}"))
@@ -174,6 +183,26 @@ pub(in crate::store::mysql) fn insert(
     time: &str,
     fence: Option<FenceCheck>,
 ) -> Statement {
+    insert_at(entity_type, appends, (time, time), fence)
+}
+
+/// Like [`insert`] at [`NOW`], but makes the server report that time: see [`reported_time`].
+pub(in crate::store::mysql) fn insert_timed(
+    entity_type: &EntityType,
+    appends: &[&Rows],
+    fence: FenceCheck,
+) -> Statement {
+    let micros = format!("TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', {NOW})");
+    let first_time = format!("IF(LAST_INSERT_ID({REPORTED} + {micros}), {NOW}, NULL)");
+    insert_at(entity_type, appends, (&first_time, NOW), Some(fence))
+}
+
+fn insert_at(
+    entity_type: &EntityType,
+    appends: &[&Rows],
+    (first_time, time): (&str, &str),
+    fence: Option<FenceCheck>,
+) -> Statement {
     let mut statement = Statement(Vec::with_capacity(appends.iter().map(|rows| rows.len()).sum()));
     let optional = appends.iter().map(|rows| rows.optional).max().unwrap_or(0);
     statement.sql("INSERT INTO ").sql(&table(entity_type)).sql(WRITTEN);
@@ -181,7 +210,7 @@ pub(in crate::store::mysql) fn insert(
     for (number, rows) in appends.iter().enumerate() {
         statement.sql(if number > 0 { ",(" } else { "(" });
         match fence.filter(|_| number == 0) {
-            Some(fence) => fence.write_time(&mut statement, rows, time),
+            Some(fence) => fence.write_time(&mut statement, rows, first_time),
             None => statement.sql(time),
         };
         statement.sql(",").number(rows.partition.shard.0.into()).sql(",");

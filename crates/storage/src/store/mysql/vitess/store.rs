@@ -358,6 +358,26 @@ impl EventStore for VitessStore {
         self.shards.repeating(read).await
     }
 
+    async fn read_ranges(
+        &self,
+        entity_type: &EntityType,
+        ranges: &[(ShardId, RangeInclusive<u64>)],
+        bytes_max: usize,
+    ) -> Result<Vec<(ShardId, StoredEvent)>, StoreError> {
+        let read = |layout: Arc<Layout>| async move {
+            let mut requests = Vec::new();
+            for (index, members) in grouped(ranges, |(shard, _)| layout.index_of(*shard)) {
+                let own: Vec<_> = members.iter().map(|at| ranges[*at].clone()).collect();
+                let store = &layout.stores[index];
+                requests.push(async move { store.read_ranges(entity_type, &own, bytes_max).await });
+            }
+            let mut found = Vec::from_iter(try_join_all(requests).await?.into_iter().flatten());
+            found.sort_by_key(|(shard, stored)| (*shard, stored.event.event_id));
+            Ok(found)
+        };
+        self.shards.repeating(read).await
+    }
+
     /// Counts server changes instead, because connections to vtgate outlive the servers behind it.
     fn connections_lost(&self) -> u64 {
         self.shards.now().stores.iter().map(|store| store.pool.server_changes()).sum()

@@ -78,7 +78,7 @@ async fn wanted(first: &Pool) -> Result<BTreeMap<String, Vindex>, StoreError> {
         };
         wanted.insert(row[0].clone(), vindex);
     }
-    let of_events = statement::tables(EVENT_COLUMNS);
+    let of_events = statement::tables(EVENT_COLUMNS, &[]);
     for table in rows(first, &String::from_utf8_lossy(of_events.as_bytes())).await?.concat() {
         wanted.insert(table, Vindex::by_shard("shard"));
     }

@@ -1,0 +1,186 @@
+use super::*;
+use crate::log::OwnCommit;
+use crate::store::EventStore;
+use crate::store::conformance::{account, event, partition};
+use crate::store::memory::{MemoryStore, NO_FAULTS};
+use quokka_core::{EntityId, Event, Head, Json, StatePatch, StoredEvent};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+const POLL: Duration = Duration::from_secs(60);
+/// The time that is reported for every commit.
+const COMMITTED_AT: i64 = 77;
+
+struct Fixture {
+    store: Arc<MemoryStore>,
+    tail: Arc<Tail>,
+    _task: AbortOnDropHandle<()>,
+}
+
+fn fixture() -> Fixture {
+    let store = MemoryStore::simulated(1, 8, NO_FAULTS);
+    let options = TailOptions { memory_max: 1 << 20, poll: POLL };
+    let tail = Arc::new(Tail::new(Log::new(store.clone()), &options));
+    Fixture { store, _task: AbortOnDropHandle::new(tokio::spawn(tail.clone().run())), tail }
+}
+
+/// The events of one entity in each shard. Every fourth has a whole state, and the others a patch.
+fn events(shard: u16, ids: std::ops::RangeInclusive<u64>) -> Vec<Event> {
+    let event = |id: u64| {
+        let whole = event(id, &format!("e{shard}"), id, &format!("k{id}"));
+        let patch =
+            Json::trusted(format!(r#"[{{"op":"replace","path":"/version","value":{id}}}]"#));
+        match id - (id - 1) % 4 {
+            base if base == id => whole,
+            base => Event { state: None, patch: Some(StatePatch { base, patch }), ..whole },
+        }
+    };
+    ids.map(event).collect()
+}
+
+fn stored(entries: &[Arc<Entry>]) -> Vec<StoredEvent> {
+    entries.iter().map(|entry| entry.stored.clone()).collect()
+}
+
+impl Fixture {
+    async fn append(&self, shard: u16, ids: std::ops::RangeInclusive<u64>) -> Vec<Event> {
+        let events = events(shard, ids);
+        self.store.append(&partition(shard), &events).await.unwrap();
+        events
+    }
+
+    async fn read(&self, EventRange { partition, after, until }: &EventRange) -> Vec<StoredEvent> {
+        let (log, sequence) = (self.tail.log(), Sequence::Partition(partition));
+        stored(&log.entries_after(&sequence, *after, *until, 1000, usize::MAX).await.unwrap())
+    }
+
+    /// Commits events as a worker does. Returns what publishes them.
+    async fn commit(&self, ids: std::ops::RangeInclusive<u64>) -> impl FnOnce() {
+        let (began, before) = (Instant::now(), ids.start() - 1);
+        let events = self.append(0, ids).await;
+        let head = Head::from(events.last().unwrap());
+        let base = Json::trusted(format!(r#"{{"version":{before}}}"#));
+        let commit = OwnCommit {
+            partition: partition(0),
+            events: Arc::new(events),
+            bases: vec![(EntityId::trusted("e0"), base)],
+            committed_at: COMMITTED_AT,
+            began,
+        };
+        move || self.tail.log().published().publish_with(0, &partition(0), head, Some(commit))
+    }
+
+    /// The cached events of shard 0, once the tail is idle.
+    async fn cached(&self, after: u64) -> Option<Vec<StoredEvent>> {
+        sleep(Duration::from_secs(1)).await;
+        self.tail.recent().after(&partition(0), after, 1000).as_deref().map(stored)
+    }
+}
+
+fn range(shard: u16, after: u64, until: u64) -> EventRange {
+    EventRange { partition: partition(shard), after, until }
+}
+
+#[tokio::test(start_paused = true)]
+async fn own_commits_are_cached_as_a_read_returns_them_without_one() {
+    let fixture = fixture();
+    let _interest = fixture.tail.follow_types(&[account()]);
+    fixture.tail.refresh().await.unwrap();
+    assert!(fixture.tail.log().published().wants(&account()));
+    let publishers = [fixture.commit(1..=2).await, fixture.commit(3..=7).await];
+    let mut expected = fixture.read(&range(0, 0, 7)).await;
+    expected.iter_mut().for_each(|stored| stored.committed_at = COMMITTED_AT);
+    *fixture.store.away_until.lock() = Some(Instant::now() + POLL);
+    publishers.into_iter().for_each(|publish| publish());
+    assert_eq!(fixture.cached(0).await, Some(expected));
+}
+
+#[tokio::test(start_paused = true)]
+async fn own_commits_never_hide_those_of_others_or_come_twice() {
+    let fixture = fixture();
+    let _interest = fixture.tail.follow_types(&[account()]);
+    fixture.tail.refresh().await.unwrap();
+    fixture.append(0, 1..=2).await;
+    let (late, early) = (fixture.commit(3..=4).await, fixture.commit(5..=6).await);
+    let expected = Some(fixture.read(&range(0, 0, 6)).await);
+    early();
+    assert_eq!(fixture.cached(0).await, expected);
+    late();
+    assert_eq!(fixture.cached(0).await, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_that_is_acknowledged_after_an_erasure_is_not_cached() {
+    let fixture = fixture();
+    let _interest = fixture.tail.follow_types(&[account()]);
+    let publish = fixture.commit(1..=2).await;
+    fixture.tail.recent().forget();
+    publish();
+    assert_eq!((fixture.cached(0).await, fixture.tail.recent().head(&partition(0))), (None, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refresh_polls_only_its_types_and_the_interval_all() {
+    let (fixture, other) = (fixture(), EntityType::trusted("other"));
+    let _interest = fixture.tail.follow_types(&[account(), other.clone()]);
+    fixture.tail.refresh().await.unwrap();
+    fixture.append(0, 1..=2).await;
+    fixture.tail.refresh_types(&[other]).await.unwrap();
+    assert_eq!(fixture.tail.recent().head(&partition(0)), 0);
+    fixture.tail.refresh_types(&[account()]).await.unwrap();
+    assert_eq!(fixture.tail.recent().head(&partition(0)), 2);
+    fixture.append(0, 3..=3).await;
+    sleep(POLL).await;
+    assert_eq!(fixture.cached(0).await.map(|cached| cached.len()), Some(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn ranges_are_prefixes_of_single_reads_within_their_limits() {
+    let (fixture, mut random) = (fixture(), StdRng::seed_from_u64(1));
+    for shard in 0..8 {
+        fixture.append(shard, 1..=40).await;
+    }
+    let _interests = [2, 5].map(|shard| fixture.tail.follow_partition(&partition(shard)));
+    fixture.tail.refresh().await.unwrap();
+    for shard in 0..8 {
+        fixture.append(shard, 41..=60).await;
+    }
+    fixture.tail.refresh().await.unwrap();
+    for round in 0..200 {
+        let mut ranges = Vec::from_iter((0..8).map(|shard| {
+            let after = random.random_range(0..60);
+            range(shard, after, random.random_range(after..=60))
+        }));
+        ranges.rotate_left(round % 8);
+        let limit = [1, 10, 50, 1000][random.random_range(0..4)];
+        let bytes_max = [1, 5000, usize::MAX][random.random_range(0..3)];
+        let read = fixture.tail.read_ranges(ranges.clone(), limit, bytes_max).await.unwrap();
+        let (mut rest, mut total) = (&read.entries[..], 0);
+        for range in &ranges {
+            let count = rest.iter().take_while(|entry| entry.partition == range.partition).count();
+            let expected = fixture.read(range).await;
+            assert_eq!(stored(&rest[..count]), expected[..count], "round {round}");
+            (rest, total) = (&rest[count..], total + expected.len());
+        }
+        assert!(rest.is_empty() && read.corrupt.is_empty(), "round {round}");
+        let (count, bytes) = (read.entries.len(), read.entries.iter().map(|it| it.weight()));
+        let (bytes, wanted) = (bytes.sum::<usize>(), total.min(limit));
+        assert!(count == wanted || (count < wanted && bytes >= bytes_max), "round {round}");
+        assert!(bytes <= bytes_max.saturating_mul(4).saturating_add(4000), "round {round}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gap_blocks_only_its_partition_and_uses_none_of_the_limit() {
+    let fixture = fixture();
+    for (shard, ids) in [(0, 1..=4), (1, 1..=1), (1, 5..=6), (2, 1..=4)] {
+        fixture.append(shard, ids).await;
+    }
+    let ranges = vec![range(0, 0, 4), range(1, 0, 6), range(2, 0, 4)];
+    let read = fixture.tail.read_ranges(ranges, 7, usize::MAX).await.unwrap();
+    let shards = Vec::from_iter(read.entries.iter().map(|entry| entry.partition.shard.0));
+    assert_eq!(shards, [0, 0, 0, 0, 2, 2, 2]);
+    assert!(matches!(&read.corrupt[..], [(corrupt, _)] if *corrupt == partition(1)));
+}

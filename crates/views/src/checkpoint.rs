@@ -1,0 +1,96 @@
+//! The progress of a generation that is being filled from the newest states, so that any node can
+//! report it and resume there.
+//!
+//! It consists of the heads of the log before the copy, and the last id that was copied. Several
+//! updaters may copy at once. The first head that is stored for a partition stays, and each updater
+//! stores its heads before it reads an entity, so the heads are old enough for every stored id.
+//!
+//! Its rows are in `quokka_views_offsets`, under a generation number that never exists. Older
+//! versions therefore ignore them, and they are lost only together with the rows that they cover.
+
+use crate::catalog::{CHECKPOINT, OFFSETS};
+use quokka_core::{EntityId, EntityType, Partition, ShardId};
+use quokka_storage::store::scan::Reader;
+use quokka_storage::store::table::{self, IfExists, number, text};
+use quokka_storage::store::{Cells, Sql, SqlStore, Store, StoreError};
+use sea_query::Value;
+use std::sync::Arc;
+
+const KEY: [&str; 4] = ["view", "generation", "entity_type", "shard"];
+const IS_OWN: &str = "`view` = ? AND generation = ?";
+
+/// How far the copy is.
+pub(crate) struct Copied {
+    /// The entities up to this id have been copied.
+    pub last: EntityId,
+    /// The number of their events.
+    pub events: u64,
+}
+
+/// The checkpoint of one generation.
+pub(crate) struct Checkpoint {
+    store: Arc<dyn SqlStore>,
+    key: [Value; 2],
+}
+
+impl Checkpoint {
+    pub(crate) fn new(store: &Arc<dyn Store>, view: &EntityType, generation: u32) -> Checkpoint {
+        let key = [text(view.as_str()), number((CHECKPOINT + generation).into())];
+        Checkpoint { store: store.clone(), key }
+    }
+
+    /// Stores the heads of all partitions, unless some are there already. Returns the stored ones.
+    pub(crate) async fn begin(
+        &self,
+        heads: Vec<(Partition, u64)>,
+    ) -> Result<Vec<(Partition, u64)>, StoreError> {
+        let row = |(partition, head): &(Partition, u64)| {
+            self.row(partition.entity_type.as_str(), partition.shard, *head, "")
+        };
+        self.insert(heads.iter().map(row).collect(), IfExists::Keep).await?;
+        let head = |cells: Cells| {
+            let mut cells = Reader(cells.into_iter());
+            let entity_type = EntityType::trusted(&cells.text("entity_type")?);
+            let partition = Partition { entity_type, shard: ShardId(cells.number("shard")?) };
+            Ok((partition, cells.number("event_id")?))
+        };
+        self.select("entity_type, shard, event_id", "<>").await?.into_iter().map(head).collect()
+    }
+
+    /// How far any updater has copied.
+    pub(crate) async fn copied(&self) -> Result<Copied, StoreError> {
+        let Some(cells) = self.select("mark, event_id", "=").await?.pop() else {
+            return Ok(Copied { last: EntityId::trusted(""), events: 0 });
+        };
+        let mut cells = Reader(cells.into_iter());
+        let last = EntityId::trusted(&cells.text("mark")?);
+        Ok(Copied { last, events: cells.number("event_id")? })
+    }
+
+    /// Call this after the rows and dead letters of those entities are written.
+    pub(crate) async fn save(&self, Copied { last, events }: &Copied) -> Result<(), StoreError> {
+        self.insert(vec![self.row("", ShardId(0), *events, last.as_str())], IfExists::Update).await
+    }
+
+    pub(crate) async fn delete(&self) -> Result<(), StoreError> {
+        let text = format!("DELETE FROM {OFFSETS} WHERE {IS_OWN}");
+        self.store.execute(vec![Sql { text, values: self.key.to_vec() }]).await.map(drop)
+    }
+
+    /// The row of the last id has no entity type.
+    fn row(&self, entity_type: &str, shard: ShardId, count: u64, id: &str) -> Vec<Value> {
+        let others = [text(entity_type), number(shard.0.into()), number(count), text(id)];
+        self.key.iter().cloned().chain(others).collect()
+    }
+
+    async fn insert(&self, rows: Vec<Vec<Value>>, if_exists: IfExists) -> Result<(), StoreError> {
+        table::insert(&*self.store, OFFSETS, &KEY, &["event_id", "mark"], rows, if_exists).await
+    }
+
+    /// Selects the rows whose entity type compares like this with the empty one.
+    async fn select(&self, columns: &str, compared: &str) -> Result<Vec<Cells>, StoreError> {
+        let text =
+            format!("SELECT {columns} FROM {OFFSETS} WHERE {IS_OWN} AND entity_type {compared} ''");
+        self.store.select(Sql { text, values: self.key.to_vec() }, usize::MAX).await
+    }
+}

@@ -1,0 +1,133 @@
+//! The statements of a node follow its work, not the number of types, partitions or documents.
+
+use super::*;
+use crate::store::on_both_servers;
+use crate::support::proxy::{Fault, Proxy};
+use crate::support::server::Database;
+use mysql_async::prelude::Queryable;
+
+const QUERY: &str = "export const query = {};";
+
+on_both_servers! { database:
+    own_commits_are_followed_without_a_read
+    unchanged_types_and_partitions_cost_few_statements
+    a_build_shows_progress_lets_erasures_pass_and_resumes
+}
+
+/// A node behind a proxy, which polls only when a request needs it.
+async fn proxied(code: &Code, database: &Database) -> (Proxy, Setup) {
+    let proxy = Proxy::start(database.server().port()).await;
+    let setup = Setup::on(&database.url_through(proxy.port()))
+        .entities(&code.0.path().join("entities"))
+        .set("commands.timeout", "25s");
+    (proxy, setup.set("feed.poll", "1m").set("views.poll", "1m"))
+}
+
+fn count(statements: &[String], text: &str) -> usize {
+    statements.iter().filter(|statement| statement.contains(text)).count()
+}
+
+/// Selects the columns of whole events.
+const EVENTS: &str = "tasks, state, state_base FROM";
+
+async fn own_commits_are_followed_without_a_read(database: Database) {
+    let code = items(QUERY);
+    let (proxy, setup) = proxied(&code, &database).await;
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    let text = "é\"\\ ".repeat(200);
+    node.put_items((0..100).map(|n| (format!("i{n}"), json!({"n": n, "text": text})))).await;
+    let (mut followed, feed) = (String::new(), "feed?rejected=true&limit=1000");
+    let statements = proxy.record(async {
+        let patch = |n: usize| line(&format!("item/i{}/patch", n % 70), "", json!({"a": [n, 0.5]}));
+        let others =
+            [("i1/delete", Value::Null), ("i1/put", json!({})), ("i2/delete", Value::Null)];
+        let others = others.map(|(path, request)| line(&format!("item/{path}"), "", request));
+        node.stream((0..300).map(patch).chain(others)).await;
+        followed = node.get(feed).await.body;
+        let token = node.ok("item/i3/patch", json!({})).await["token"].clone();
+        let path = format!("entities/item?count&wait=60s&min={}", token.as_str().unwrap());
+        has(&node.get(&path).await, 200, r#"{"count":99}"#);
+    });
+    let statements = statements.await;
+    assert_eq!(count(&statements, EVENTS), 0, "{statements:#?}");
+    let followed: Value = serde_json::from_str(&followed).unwrap();
+    assert_eq!(followed["events"].as_array().unwrap().len(), 403);
+    let followed = node.get(feed).await.body;
+    server.stop();
+
+    // Another process reads the same bytes, from 64 partitions at once.
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    let statements = proxy.record(async { assert!(node.get(feed).await.body == followed) }).await;
+    assert!(count(&statements, EVENTS) <= 4, "{statements:#?}");
+}
+
+async fn unchanged_types_and_partitions_cost_few_statements(database: Database) {
+    const TYPES: usize = 12;
+    let code = items(QUERY);
+    (1..TYPES).for_each(|n| code.write(&format!("entities/t{n}.js"), &collection(QUERY)));
+    let (proxy, setup) = proxied(&code, &database).await;
+    let setup = setup.set("handlers.deploy", "true");
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    let put = |n: usize| line(&format!("t{}/i{n}/put", 1 + n % (TYPES - 1)), "", json!({}));
+    node.stream((0..1100).map(put)).await;
+    node.caught_up().await;
+    server.stop();
+
+    let mut server = None;
+    let statements = proxy.record(async { server = Some(setup.start()) }).await;
+    assert!(count(&statements, EVENTS) <= 2 * TYPES, "{statements:#?}");
+    assert_eq!(count(&statements, "information_schema.STATISTICS"), 1);
+
+    let node = Api::at(&server.as_ref().unwrap().base);
+    let page = async { has(&node.get("feed?types=t1&since=now").await, 200, "") };
+    let polls = proxy.record(page).await;
+    let is_poll = |it: &&String| it.contains("SELECT 0 + wanted.place");
+    let polls = Vec::from_iter(polls.iter().filter(is_poll));
+    assert!(polls.iter().any(|poll| poll.matches("JSON_TABLE").count() == 1), "{polls:#?}");
+
+    let deploy = async |exports: &str| {
+        let mut entities = json!({"item.js": collection(&format!("{QUERY}{exports}"))});
+        (1..TYPES).for_each(|n| entities[format!("t{n}.js")] = collection(QUERY).into());
+        has(&node.post("admin/releases", json!({"entities": entities})).await, 200, "");
+    };
+    deploy("").await;
+    let statements = proxy.record(deploy("// changed")).await;
+    let is_about_others = |it: &&String| it.contains("'t5'") || it.contains("`t5`");
+    let others = Vec::from_iter(statements.iter().filter(is_about_others));
+    // Each of these names all types.
+    assert!(others.iter().all(|statement| statement.contains("t7")), "{others:#?}");
+}
+
+async fn a_build_shows_progress_lets_erasures_pass_and_resumes(database: Database) {
+    let code = items("");
+    let (proxy, setup) = proxied(&code, &database).await;
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    node.stream((1000..3500).map(|n| line(&format!("item/i{n}/put"), "", json!({"n": n})))).await;
+    // The third page of ids cannot be read.
+    proxy.set(Fault::Rewrite("entity_id > 'i2999'", "entity_no > 'i2999'"));
+    code.write("entities/item.js", &collection(QUERY));
+    has(&node.reload().await, 200, "");
+    node.until("views", |status| status["views"][0]["lag_events"] == 500).await;
+    for id in ["i1001", "i3001"] {
+        node.erase(&format!("item/{id}")).await;
+    }
+    node.ok("item/i1002/patch", json!({"n": -1})).await;
+    node.ok("item/i1003/delete", Value::Null).await;
+    node.ok("item/i0/put", json!({})).await;
+    server.kill();
+
+    proxy.set(Fault::PassThrough);
+    let mut server = None;
+    let resume = async { Api::at(&server.insert(setup.start()).base).caught_up().await };
+    let statements = proxy.record(resume).await;
+    let pages = ["", "i1999", "i2999"].map(|id| count(&statements, &format!("entity_id > '{id}'")));
+    assert_eq!(pages, [0, 0, 1]);
+    let node = Api::at(&server.as_ref().unwrap().base);
+    assert!(node.pages("entities/item?order=key&limit=1000").await == node.all("item").await);
+    let erased = "SELECT COUNT(*) FROM quokka_v1__item WHERE `key` IN ('i1001', 'i3001')";
+    assert_eq!(database.admin().await.query_first(erased).await.unwrap(), Some(0));
+}
