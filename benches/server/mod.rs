@@ -22,7 +22,11 @@ pub(crate) struct Server {
 impl Server {
     /// Starts a server on a database with additional arguments, and waits until it listens.
     pub(crate) fn start(storage: &str, arguments: &[&str]) -> Server {
-        let mut command = quokka();
+        Server::run(quokka(), storage, arguments)
+    }
+
+    /// Like [`Server::start`], with the binary of this command.
+    pub(crate) fn run(mut command: Command, storage: &str, arguments: &[&str]) -> Server {
         command.args(["serve", "--listen", "127.0.0.1:0", "--storage", storage]).args(arguments);
         let mut child = command
             .stdin(Stdio::null())
