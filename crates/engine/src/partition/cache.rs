@@ -15,8 +15,11 @@ use quokka_core::{
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-/// The approximate size of a cache entry without its documents.
-const ENTRY_OVERHEAD: u64 = 160;
+/// The approximate size of a cache entry without its documents: its slot, its place in the index,
+/// its ids and their allocations.
+const ENTRY_OVERHEAD: u64 = 280;
+/// The responses get this fraction of the memory. Only retries need them, and those are rare.
+const RESPONSES_DIVISOR: u64 = 4;
 /// The initial capacity of each cache.
 const ENTRIES_EXPECTED: usize = 10_000;
 
@@ -117,7 +120,7 @@ impl Weighter<ResponseKey, (u64, Arc<CommandResponse>)> for Weigh {
     }
 }
 
-/// Both caches, each bounded by bytes.
+/// Both caches, which share one size limit.
 pub(super) struct Caches {
     states: Cache<StateKey, CachedState, Weigh>,
     responses: Cache<ResponseKey, (u64, Arc<CommandResponse>), Weigh>,
@@ -125,9 +128,10 @@ pub(super) struct Caches {
 
 impl Caches {
     pub(super) fn new(bytes_max: u64) -> Caches {
+        let for_responses = bytes_max / RESPONSES_DIVISOR;
         Caches {
-            states: Cache::with_weighter(ENTRIES_EXPECTED, bytes_max, Weigh),
-            responses: Cache::with_weighter(ENTRIES_EXPECTED, bytes_max, Weigh),
+            states: Cache::with_weighter(ENTRIES_EXPECTED, bytes_max - for_responses, Weigh),
+            responses: Cache::with_weighter(ENTRIES_EXPECTED, for_responses, Weigh),
         }
     }
 

@@ -64,7 +64,13 @@ impl PartitionContext {
         let mut append = Append::begin(&self.shared);
         let mut budget = self.retry_budget();
         let (mut interruptions, mut warned_at) = (0, None::<Instant>);
-        let send = || self.shared.store.append_timed(&self.partition, events);
+        let (store, partition) = (&self.shared.store, &self.partition);
+        let send = || async move {
+            match self.shared.log.published().wants(&partition.entity_type) {
+                true => store.append_timed(partition, events).await,
+                false => store.append(partition, events).await.map(|()| None),
+            }
+        };
         let mut on_unknown = |reason: &str| {
             if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
                 warned_at = Some(Instant::now());

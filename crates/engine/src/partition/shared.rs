@@ -56,7 +56,7 @@ pub struct Options {
     pub row_bytes_max: usize,
     /// Whether a command id that was used for a different request fails instead of being replayed.
     pub refuse_reuse: bool,
-    /// The maximum size of the state cache, and of the response cache.
+    /// The maximum size of the state cache and the response cache together.
     pub cache_bytes_max: u64,
     /// How long a batch that definitely failed is retried before its callers get the error.
     pub retry_for: Duration,

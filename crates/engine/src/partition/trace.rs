@@ -86,9 +86,9 @@ pub(super) enum Appended {
 }
 
 impl Appended {
-    pub(super) fn of(result: &Result<(), AppendError>) -> Appended {
+    pub(super) fn of<T>(result: &Result<T, AppendError>) -> Appended {
         match result {
-            Ok(()) => Appended::Committed,
+            Ok(_) => Appended::Committed,
             Err(AppendError::PositionTaken | AppendError::KeyTaken | AppendError::Outdated) => {
                 Appended::Conflict
             }

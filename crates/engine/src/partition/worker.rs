@@ -259,9 +259,7 @@ impl Worker {
         self.head = Some((Some(last.clone()), run.snapshot.catalog.fence));
         let (partition, published) = (&self.context.partition, self.context.shared.log.published());
         let commit = at.filter(|_| published.wants(&partition.entity_type)).map(|committed_at| {
-            let bases = run.bases.iter().filter_map(|entity| {
-                Some((entity.before.id.clone(), entity.before.state.as_ref()?.text()?.clone()))
-            });
+            let bases = run.bases.iter().filter_map(|entity| OwnCommit::base(&entity.before));
             let (partition, events) = (partition.clone(), events.clone());
             OwnCommit { partition, events, bases: bases.collect(), committed_at, began }
         });

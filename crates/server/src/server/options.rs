@@ -88,7 +88,7 @@ pub(super) fn partition_options(config: &Settings, store: &dyn Store) -> partiti
         batch_bytes_max,
         row_bytes_max,
         refuse_reuse: config.commands.reuse == Reuse::Refuse,
-        cache_bytes_max: config.commands.cache_max.bytes() / 2,
+        cache_bytes_max: config.commands.cache_max.bytes(),
         retry_for: config.storage.retry_for,
     }
 }

@@ -7,7 +7,7 @@ use super::catalog::Catalog;
 use super::durable::{Log, ReadStart};
 use super::sequence::Sequence;
 use super::states::{Keep, reconstruct, reconstruct_newest};
-use crate::store::{Content, Heads, Listing, StoreError, unique};
+use crate::store::{Content, Heads, Listing, StoreError, WithChain, unique};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
 use quokka_core::{
     CommandId, EntityId, EntityKey, EntityType, Event, EventPosition, Head, Partition, StateRows,
@@ -436,9 +436,10 @@ impl Log {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<Newest>>, StoreError> {
-        let mut found = self.store().table().newest(entity_type, ids, bytes_max).await?;
+        let table = self.store().table();
+        let mut found = table.newest_with_chains(entity_type, ids, bytes_max).await?;
         let changed: Vec<usize> = (0..found.len())
-            .filter(|at| found[*at].as_ref().is_some_and(|stored| stored.event.patch.is_some()))
+            .filter(|at| found[*at].as_ref().is_some_and(|it| it.0.event.patch.is_some()))
             .collect();
         let events = changed.iter().filter_map(|at| found[*at].take()).collect();
         let full = reconstruct_newest(
@@ -448,7 +449,7 @@ impl Log {
             if ids.len() == 1 { usize::MAX } else { bytes_max },
         )
         .await?;
-        let with_rows = |stored: StoredEvent| {
+        let with_rows = |(stored, _): WithChain| {
             let rows = StateRows { whole: stored.event.version, changes: 0 };
             (stored, rows)
         };

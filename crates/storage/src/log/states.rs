@@ -5,7 +5,7 @@
 //! apply to the reconstructed size, because a page of small rows can expand into very large states.
 
 use super::rows::Rows;
-use crate::store::{KeptState, StoreError};
+use crate::store::{KeptState, StoreError, WithChain};
 use quokka_core::patch::Draft;
 use quokka_core::{EntityId, EntityType, Event, Json, StatePatch, StateRows, StoredEvent, Version};
 use std::collections::{HashMap, VecDeque};
@@ -70,10 +70,17 @@ pub(super) async fn reconstruct(
 pub(super) async fn reconstruct_newest(
     store: &Rows,
     entity_type: &EntityType,
-    mut events: Vec<StoredEvent>,
+    newest: Vec<WithChain>,
     bytes_max: usize,
 ) -> Result<Option<Vec<(StoredEvent, StateRows)>>, StoreError> {
-    let mut states = States::new(store, entity_type);
+    let (mut states, mut events) = (States::new(store, entity_type), Vec::new());
+    for (stored, chain) in newest {
+        // Any other chain is read again, together with its archived rows.
+        if is_complete(&chain, stored.event.version) {
+            states.pass_all(&stored.event.entity_id, chain)?;
+        }
+        events.push(stored);
+    }
     let (mut rows, mut bytes) = (Vec::with_capacity(events.len()), 0);
     for at in 0..events.len() {
         rows.push(states.complete(&mut events[at..]).await?);
@@ -83,6 +90,13 @@ pub(super) async fn reconstruct_newest(
         }
     }
     Ok(Some(events.into_iter().zip(rows).collect()))
+}
+
+/// Whether the rows lead from a full state to just below this version, and none is erased.
+fn is_complete(chain: &[KeptState], version: Version) -> bool {
+    let is_full = |first: &KeptState| first.state.is_some();
+    chain.first().is_some_and(|it| is_full(it) && it.version + chain.len() as u64 == version)
+        && chain.iter().all(|row| is_full(row) || row.patch.is_some())
 }
 
 /// Like `reconstruct`, without a read: `bases` has the state before each entity's first event, if
@@ -215,13 +229,18 @@ impl<'s> States<'s> {
                     }
                     kept.splice(0..0, below);
                 }
-                self.followed.entry(id.clone()).or_default();
-                for KeptState { version, state, patch } in kept {
-                    self.pass(&id, version, state.as_ref(), patch.as_ref())?;
-                }
+                self.pass_all(&id, kept)?;
             }
             return Ok(());
         }
+    }
+
+    /// Applies the rows below an entity's first event.
+    fn pass_all(&mut self, id: &EntityId, rows: Vec<KeptState>) -> Result<(), StoreError> {
+        self.followed.entry(id.clone()).or_default();
+        let pass =
+            |row: &KeptState| self.pass(id, row.version, row.state.as_ref(), row.patch.as_ref());
+        rows.iter().try_for_each(pass)
     }
 
     /// Applies a row and returns the full state.

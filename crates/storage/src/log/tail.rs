@@ -225,8 +225,9 @@ impl Tail {
         let before = is_new.then(|| followed.all_types());
         let subscribe = |key: &K| senders(followed).entry(key.clone()).or_default().subscribe();
         let interest = Interest(keys.iter().map(subscribe).collect());
-        if let Some(before) = before.filter(|before| before.len() < followed.all_types().len()) {
-            self.request_poll(followed.all_types().difference(&before).cloned());
+        let added = before.map(|before| &followed.all_types() - &before).unwrap_or_default();
+        if !added.is_empty() {
+            self.request_poll(added);
             self.want_events(followed);
             self.follower_added.notify_one();
         }

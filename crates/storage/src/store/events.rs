@@ -84,6 +84,9 @@ impl KeptState {
     }
 }
 
+/// An event, and the rows that its patch builds on: see [`EventStore::newest_with_chains`].
+pub type WithChain = (StoredEvent, Vec<KeptState>);
+
 /// The current state of the log that all nodes must track. It is returned along with other reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogNow {
@@ -194,6 +197,14 @@ pub trait EventStore: Send + Sync + 'static {
     /// a round trip. Errors are those of [`EventStore::append`], for any of the partitions.
     async fn append_all(&self, appends: &[(Partition, Vec<Event>)]) -> Result<(), AppendError>;
 
+    /// Like [`EventStore::append_all`], with the result of [`EventStore::append_timed`].
+    async fn append_all_timed(
+        &self,
+        appends: &[(Partition, Vec<Event>)],
+    ) -> Result<Option<i64>, AppendError> {
+        self.append_all(appends).await.map(|()| None)
+    }
+
     /// Whether the task of each fired command is still pending, in the order given. Appends write
     /// task changes with their events ([`quokka_core::tasks::Effects`]), and fail with a taken key
     /// if a task is gone.
@@ -210,6 +221,18 @@ pub trait EventStore: Send + Sync + 'static {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError>;
+
+    /// Like [`EventStore::newest`]. For an event that holds a patch, it may also return the stored
+    /// states from the patch's base up to the version before the event, in ascending order.
+    async fn newest_with_chains(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<WithChain>>, StoreError> {
+        let found = self.newest(entity_type, ids, bytes_max).await?;
+        Ok(found.into_iter().map(|stored| Some((stored?, Vec::new()))).collect())
+    }
 
     /// The position of each entity's newest event, in the order given, or `None` if it has no
     /// events.

@@ -13,6 +13,7 @@ use crate::partition::turns::Turns;
 use futures_util::future::try_join3;
 use quokka_core::{CommandResponse, Event, Guards, Head, Partition, Replay};
 use quokka_platform::metrics::CommandOutcome;
+use quokka_storage::log::OwnCommit;
 use quokka_storage::store::{AppendError, StoreError};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -71,13 +72,15 @@ impl Group {
                 // Finding the outcome may take long, and correctness does not need the turns.
                 (turns, shown) = (None, None);
             };
+            let began = Instant::now();
             let appended = append.append_until_known(|| self.send(&appends), on_unknown).await;
             self.bundles.iter_mut().for_each(|bundle| bundle.is_unknown |= append.was_unknown);
             let is_lost =
                 matches!(appended, Err(AppendError::PositionTaken | AppendError::KeyTaken));
             self.note_contention(&run, is_lost);
+            let committed_at = appended.as_ref().ok().and_then(|(_, time)| *time);
             let Err(error) = appended else {
-                self.publish(&appends);
+                self.publish(&run, &appends, began, committed_at);
                 if let Some(turns) = turns {
                     ahead.commit(&context.shared.caches);
                     let heads = self.plan.partitions.iter().zip(heads).collect();
@@ -105,9 +108,13 @@ impl Group {
         }
     }
 
-    async fn send(&self, appends: &Appends) -> Result<(), AppendError> {
-        let step = self.step(Phase::Commit);
-        let appended = self.context.shared.store.append_all(appends).await;
+    async fn send(&self, appends: &Appends) -> Result<Option<i64>, AppendError> {
+        let (step, shared) = (self.step(Phase::Commit), &self.context.shared);
+        let appended =
+            match appends.iter().any(|it| shared.log.published().wants(&it.0.entity_type)) {
+                true => shared.store.append_all_timed(appends).await,
+                false => shared.store.append_all(appends).await.map(|()| None),
+            };
         step.end(Appended::of(&appended));
         appended
     }
@@ -190,13 +197,24 @@ impl Group {
     }
 
     /// Publishes a commit to this node's log readers.
-    fn publish(&self, appends: &Appends) {
+    fn publish(&self, run: &GroupRun, appends: &Appends, began: Instant, at: Option<i64>) {
         let published = self.context.shared.log.published();
+        let mut bases: HashMap<&Partition, Vec<_>> = HashMap::new();
+        for (address, entity) in
+            self.plan.entities.iter().zip(&run.entities).filter(|_| at.is_some())
+        {
+            bases.entry(&address.partition).or_default().extend(OwnCommit::base(&entity.before));
+        }
         for (partition, events) in appends {
-            if let Some(last) = events.last() {
-                published.publish(self.snapshot.read_start.beginning, partition, Head::from(last));
-                self.context.shared.alarms.note_events(partition, events);
-            }
+            let Some(last) = events.last().map(Head::from) else { continue };
+            let commit =
+                at.filter(|_| published.wants(&partition.entity_type)).map(|committed_at| {
+                    let (events, bases) =
+                        (Arc::new(events.clone()), bases.remove(partition).unwrap_or_default());
+                    OwnCommit { partition: partition.clone(), events, bases, committed_at, began }
+                });
+            published.publish_with(self.snapshot.read_start.beginning, partition, last, commit);
+            self.context.shared.alarms.note_events(partition, events);
         }
     }
 

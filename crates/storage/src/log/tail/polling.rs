@@ -199,10 +199,11 @@ impl Tail {
                 continue;
             }
             *head += events.len() as u64;
-            let entries = commit.entries(bytes_left).unwrap_or_default();
-            let bytes = entries.iter().map(|entry| entry.weight()).sum();
-            bytes_left = bytes_left.saturating_sub(bytes);
-            let partition = partition.clone();
+            let entries = commit.entries(bytes_left);
+            let bytes = entries.as_ref().map(|all| all.iter().map(|entry| entry.weight()).sum());
+            // An attempt that failed may have used the whole budget.
+            bytes_left = bytes.map_or(0, |bytes| bytes_left.saturating_sub(bytes));
+            let (partition, entries) = (partition.clone(), entries.unwrap_or_default());
             changes.push(Change { partition, head: *head, entries, read_at: commit.began });
         }
         self.settle(read_start, changes);

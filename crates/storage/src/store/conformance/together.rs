@@ -35,11 +35,12 @@ pub async fn appends_happen_together_or_not_at_all(url: &str) {
         (of(&account(), 9), vec![event(1, "b", 1, "k")]),
         (of(&transfer(), 3), vec![first.clone()]),
     ];
-    store.append_all(&all).await.unwrap();
+    let time = store.append_all_timed(&all).await.unwrap();
     assert_eq!(heads(&*store).await, [2, 1, 1]);
     let stored =
         store.newest(&transfer(), &[id("t")], usize::MAX).await.unwrap().remove(0).unwrap();
     assert_eq!(stored.event, first);
+    assert!(time.is_none_or(|time| time == stored.committed_at));
     let fine = |account_3: Event, account_9: Event, transfer_3: Event| {
         vec![
             (of(&account(), 3), vec![account_3]),
@@ -78,9 +79,14 @@ pub async fn appends_happen_together_or_not_at_all(url: &str) {
             false,
         ),
     ] {
-        match (store.append_all(&appends).await, position) {
-            (Err(AppendError::PositionTaken), true) | (Err(AppendError::KeyTaken), false) => {}
-            (outcome, _) => panic!("{what}: {outcome:?}"),
+        // With a time, the error may follow a result.
+        for outcome in
+            [store.append_all(&appends).await, store.append_all_timed(&appends).await.map(drop)]
+        {
+            match (outcome, position) {
+                (Err(AppendError::PositionTaken), true) | (Err(AppendError::KeyTaken), false) => {}
+                (outcome, _) => panic!("{what}: {outcome:?}"),
+            }
         }
         assert_eq!(heads(&*store).await, [2, 1, 1], "{what}");
     }

@@ -16,6 +16,7 @@ use crate::store::error::{
 };
 use quokka_core::tasks::Effects;
 use quokka_core::{EntityType, Event, Guards, LogIdentity, Partition};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::sync::OnceCell;
@@ -40,16 +41,27 @@ pub(super) struct Support {
     lacks_gap_locks: AtomicBool,
 }
 
-/// Writes the appends atomically. `statement_max` is the size limit of a statement, in bytes. Uses
-/// a short lock wait, so that another client's lock on one partition does not block the other
-/// partitions through the rows already written.
+/// How to send an append.
+#[derive(Clone, Copy)]
+pub(super) struct Sending {
+    /// The size limit of a statement, in bytes.
+    pub statement_max: usize,
+    /// Whether the server should report the commit time.
+    pub is_timed: bool,
+}
+
+/// A success has the commit time, if the server has reported it.
+pub(super) type Outcome = Result<Option<i64>, AppendError>;
+
+/// Writes the appends atomically. Uses a short lock wait, so that another client's lock on one
+/// partition does not block the other partitions through the rows already written.
 pub(super) async fn append_all(
     pool: &Pool,
     support: &Support,
     appends: &[(Partition, Vec<Event>)],
     log: &LogIdentity,
-    statement_max: usize,
-) -> Result<(), AppendError> {
+    sending: Sending,
+) -> Outcome {
     let is_of_one =
         appends.iter().all(|(partition, _)| partition.entity_type == appends[0].0.entity_type);
     // All events of a transaction share one time. Otherwise each INSERT would have its own.
@@ -57,7 +69,7 @@ pub(super) async fn append_all(
     let fence = FenceCheck::InLog(appends.first().map_or(0, |(_, events)| fence_of(events)));
     let mut statements: Vec<Statement> =
         (!is_of_one).then(statement::set_time).into_iter().collect();
-    statements.extend(inserts(appends.iter(), time, fence));
+    statements.extend(inserts(appends.iter(), time, fence, sending.is_timed));
     let tasks = tasks::statements(&[&Effects::of_all(appends).in_database(log)], |_| true);
     // At REPEATABLE READ, the statements for tasks and unique values would lock gaps too.
     let only_reads = guards_of(appends).filter(|it| it.claims.is_empty() && tasks.is_empty());
@@ -68,7 +80,7 @@ pub(super) async fn append_all(
         let count = statements.len();
         statements.push(gap_guards::check_isolation(server.is_mariadb()));
         statements.extend(gap_guards::statements(unchanged));
-        match send(pool, support, &statements, statement_max, LockWait::WithGaps).await {
+        match send(pool, support, &statements, sending, LockWait::WithGaps).await {
             Err(AppendError::Refused(reason)) if reason == NO_GAP_LOCKS => {}
             outcome => return outcome,
         }
@@ -79,14 +91,15 @@ pub(super) async fn append_all(
     }
     statements.extend(guards::statements(guards_of(appends).as_slice()));
     statements.extend(tasks);
-    send(pool, support, &statements, statement_max, LockWait::Short).await
+    send(pool, support, &statements, sending, LockWait::Short).await
 }
 
-/// Builds one INSERT per entity type. The first one checks the fence.
+/// Builds one INSERT per entity type. The first one checks the fence, and may report the time.
 pub(super) fn inserts<'a>(
     appends: impl Iterator<Item = &'a (Partition, Vec<Event>)>,
     time: &str,
     fence: FenceCheck,
+    is_timed: bool,
 ) -> Vec<Statement> {
     let mut tables: BTreeMap<&EntityType, Vec<Rows>> = BTreeMap::new();
     for (partition, events) in appends {
@@ -94,7 +107,10 @@ pub(super) fn inserts<'a>(
     }
     let inserts = tables.into_iter().enumerate().map(|(number, (entity_type, rows))| {
         let rows: Vec<&Rows> = rows.iter().collect();
-        statement::insert(entity_type, &rows, time, (number == 0).then_some(fence))
+        match is_timed && number == 0 {
+            true => statement::insert_timed(entity_type, &rows, time, fence),
+            false => statement::insert(entity_type, &rows, time, (number == 0).then_some(fence)),
+        }
     });
     inserts.collect()
 }
@@ -109,36 +125,47 @@ pub(super) fn fence_of(events: &[Event]) -> u64 {
     events.first().map_or(0, |first| first.needs.archive)
 }
 
-/// Runs the statements atomically, in one round trip.
+/// Runs the statements atomically, in one round trip. If they are timed, one of the first two must
+/// be a [`statement::insert_timed`].
 pub(super) async fn send(
     pool: &Pool,
     support: &Support,
     statements: &[Statement],
-    statement_max: usize,
+    Sending { statement_max, is_timed }: Sending,
     lock_wait: LockWait,
-) -> Result<(), AppendError> {
+) -> Outcome {
     let takes_blocks = pool.server().is_some_and(|server| server.is_mariadb());
-    let together = match statements {
-        [] => return Ok(()),
-        [insert] => insert.clone(),
-        statements if takes_blocks => statement::transaction(statements),
-        statements => statement::call_append_all(statements)
-            .ok_or_else(|| AppendError::Refused("a statement is not valid UTF-8".into()))?,
+    let (mut all, select) = (Vec::from_iter(statements), statement::select_reported());
+    if is_timed && all.len() > 1 {
+        all.insert(2, &select);
+    }
+    let together = match all[..] {
+        [] => return Ok(None),
+        [insert] => Cow::Borrowed(insert),
+        _ if takes_blocks => Cow::Owned(statement::transaction(&all)),
+        _ => Cow::Owned(
+            statement::call_append_all(&all)
+                .ok_or_else(|| AppendError::Refused("a statement is not valid UTF-8".into()))?,
+        ),
     };
     if together.as_bytes().len() > statement_max {
         return Err(AppendError::TooLarge);
     }
-    if statements.len() == 1 {
-        return pool.append(together.as_bytes(), lock_wait).await.map_err(append_error);
+    let send = || async {
+        let insert_id = pool.insert(together.as_bytes(), lock_wait).await?;
+        Ok(statement::reported_time(insert_id).filter(|_| is_timed))
+    };
+    if all.len() == 1 {
+        return send().await.map_err(append_error);
     }
     if takes_blocks {
-        return pool.append(together.as_bytes(), lock_wait).await.map_err(call_error);
+        return send().await.map_err(call_error);
     }
     support.is_checked.get_or_try_init(|| replace_unsafe(pool)).await?;
-    match pool.append(together.as_bytes(), lock_wait).await {
+    match send().await {
         Err(Failure::Sent(error)) if mysql_is_unknown_procedure(&error) => {
             set_up(pool, PROCEDURE, DENIED).await?;
-            pool.append(together.as_bytes(), lock_wait).await.map_err(call_error)
+            send().await.map_err(call_error)
         }
         outcome => outcome.map_err(call_error),
     }

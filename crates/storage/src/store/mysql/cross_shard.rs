@@ -67,7 +67,7 @@ pub(super) fn steps(
             here.extend(guards::for_claims(guards.as_slice()));
         }
         let own = appends.iter().filter(|(partition, _)| shard.holds(partition.shard));
-        here.extend(inserts(own, statement::SET_TIME, FenceCheck::at(Some(shard), known)));
+        here.extend(inserts(own, statement::SET_TIME, FenceCheck::at(Some(shard), known), false));
         let own = unchanged.iter().filter(|(of, _)| shard.holds(*of));
         here.extend(guards::for_unchanged(own.map(|(_, unchanged)| *unchanged)));
         here.extend(tasks::statements(&[&effects], |id| shard.holds(count.shard_of(id))));

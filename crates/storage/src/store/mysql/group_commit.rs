@@ -11,8 +11,7 @@
 //! therefore uses a short lock wait, and the locked partition is written separately for a while,
 //! without a turn. Statements are never killed, because they may be committing.
 
-use super::append_all::{self, Support, fence_of};
-use super::failures::append_error;
+use super::append_all::{self, Outcome, Sending, Support, fence_of};
 use super::pool::{LockWait, Pool};
 use super::statement::{self, FenceCheck, Rows};
 use super::{cross_shard, guards, tasks};
@@ -40,8 +39,6 @@ const SLOW_AFTER_COMMITS: u32 = 4;
 /// How long a partition that delayed a shared statement is written separately.
 const ISOLATED_FOR: Duration = Duration::from_secs(2);
 
-/// A success has the commit time, if the server has reported it.
-type Outcome = Result<Option<i64>, AppendError>;
 /// A turn of a table, and one of the whole pool.
 type Turn = [OwnedSemaphorePermit; 2];
 
@@ -82,7 +79,7 @@ struct Append {
     archive: u64,
     guards: Option<Arc<Guards>>,
     effects: Effects,
-    statement_max: usize,
+    sending: Sending,
 }
 
 impl Combiner {
@@ -100,27 +97,27 @@ impl Combiner {
     pub(super) async fn append_all(
         &self,
         appends: &[(Partition, Vec<Event>)],
-        statement_max: usize,
-    ) -> Result<(), AppendError> {
+        sending: Sending,
+    ) -> Outcome {
         let Inner { pool, identity, support, .. } = &*self.0;
-        append_all::append_all(pool, support, appends, identity, statement_max).await
+        append_all::append_all(pool, support, appends, identity, sending).await
     }
 
-    /// Writes one append, possibly in a shared statement. `statement_max` is the size limit of a
-    /// statement, in bytes.
+    /// Writes one append, possibly in a shared statement.
     pub(super) async fn append(
         &self,
         partition: &Partition,
         events: &[Event],
-        statement_max: usize,
+        sending: Sending,
     ) -> Outcome {
-        let rows = Rows::new(partition, events, statement::NOW);
+        let (rows, statement_max) =
+            (Rows::new(partition, events, statement::NOW), sending.statement_max);
         if rows.len() > statement_max {
             return Err(AppendError::TooLarge);
         }
         let (archive, guards) = (fence_of(events), Guards::of(events).cloned());
         let effects = Effects::of(partition, events).in_database(&self.0.identity);
-        let append = Append { rows, count: events.len(), archive, guards, effects, statement_max };
+        let append = Append { rows, count: events.len(), archive, guards, effects, sending };
         if self.0.is_isolated(partition) {
             return self.0.insert(&append).await;
         }
@@ -314,7 +311,12 @@ impl Inner {
         let rows: Vec<&Rows> = appends.iter().map(|append| &append.rows).collect();
         let (entity_type, first) = (&rows[0].partition().entity_type, appends[0]);
         let fence = FenceCheck::at(self.pool.shard(), first.archive);
-        let insert = || statement::insert(entity_type, &rows, statement::NOW, Some(fence));
+        let is_timed = self.pool.shard().is_none() && appends.iter().any(|it| it.sending.is_timed);
+        let sending = Sending { is_timed, ..first.sending };
+        let insert = match is_timed {
+            true => statement::insert_timed(entity_type, &rows, statement::NOW, fence),
+            false => statement::insert(entity_type, &rows, statement::NOW, Some(fence)),
+        };
         let guards: Vec<&Guards> =
             appends.iter().filter_map(|append| append.guards.as_deref()).collect();
         let effects: Vec<&Effects> =
@@ -322,21 +324,15 @@ impl Inner {
         let tasks = tasks::statements(&effects, |_| true);
         let sent = Instant::now();
         let outcome = if let Some(shard) = self.pool.shard() {
-            let statements = (insert(), tasks);
-            cross_shard::send_one(&self.pool, shard, statements, &guards, first.statement_max)
+            let statements = (insert, tasks);
+            cross_shard::send_one(&self.pool, shard, statements, &guards, sending.statement_max)
                 .await
                 .map(|()| None)
-        } else if guards.is_empty() && tasks.is_empty() {
-            let insert = statement::insert_timed(entity_type, &rows, fence);
-            let inserted = self.pool.insert(insert.as_bytes(), lock_wait).await;
-            inserted.map(statement::reported_time).map_err(append_error)
         } else {
-            let mut statements = vec![insert()];
+            let mut statements = vec![insert];
             statements.extend(guards::statements(&guards));
             statements.extend(tasks);
-            append_all::send(&self.pool, &self.support, &statements, first.statement_max, lock_wait)
-                .await
-                .map(|()| None)
+            append_all::send(&self.pool, &self.support, &statements, sending, lock_wait).await
         };
         if outcome.is_ok() {
             let mut state = self.state.lock();

@@ -6,9 +6,11 @@ use super::rows::Cells;
 use super::shared_reads::{ByEntity, ReadRows};
 use super::statement::{self, Statement};
 use crate::store::error::StoreError;
+use crate::store::{KeptState, WithChain};
 use mysql_async::Row;
-use quokka_core::{EntityId, EntityType, Head, StoredEvent, Version};
+use quokka_core::{EntityId, EntityType, Event, Head, Version};
 use std::collections::HashMap;
+use std::mem::replace;
 
 /// The maximum number of entities or commands in one statement.
 pub(super) const CHUNK: usize = 500;
@@ -28,27 +30,38 @@ pub(super) async fn rows_within(
     if is_all { Ok(rows) } else { Err(StoreError::TooLarge) }
 }
 
-/// Reads the newest event of entities.
+/// Reads the newest event of entities, with its chain of patches.
 #[derive(Clone)]
 pub(super) struct Newest(pub Pool);
 
 impl ReadRows for Newest {
-    type Row = StoredEvent;
+    type Row = WithChain;
 
     async fn read(
         &self,
         entity_type: &EntityType,
         ids: &[EntityId],
         bytes_max: usize,
-    ) -> Result<ByEntity<StoredEvent>, StoreError> {
+    ) -> Result<ByEntity<WithChain>, StoreError> {
         let wanted = sorted_unique(ids);
-        let (mut found, mut bytes_left) = (HashMap::with_capacity(wanted.len()), bytes_max);
+        let (mut events, mut bytes_left) = (Vec::with_capacity(wanted.len()), bytes_max);
         for chunk in wanted.chunks(CHUNK) {
             let statement = statement::newest(entity_type, chunk);
             for row in rows_within(&self.0, statement, wanted.len(), bytes_left).await? {
                 let stored = Cells::new(row).event()?;
                 bytes_left = bytes_left.saturating_sub(stored.event.weight());
-                found.insert(stored.event.entity_id.clone(), stored);
+                events.push(stored);
+            }
+        }
+        events.sort_by_key(|stored| stored.event.version);
+        let mut found: ByEntity<WithChain> = HashMap::with_capacity(wanted.len());
+        for stored in events {
+            match found.get_mut(&stored.event.entity_id) {
+                None => _ = found.insert(stored.event.entity_id.clone(), (stored, Vec::new())),
+                Some((newest, chain)) => {
+                    let Event { version, state, patch, .. } = replace(newest, stored).event;
+                    chain.push(KeptState { version, state, patch });
+                }
             }
         }
         Ok(found)

@@ -5,8 +5,9 @@
 //! waits for others to arrive. A group is closed before its statement is sent, so each read sees
 //! everything that was committed before it began.
 //!
-//! The turns are not a limit: a group that has waited too long is sent without one, and so is a
-//! read that does not fit in its group.
+//! The turns are not a limit: each table may send one group at a time that has waited too long for
+//! a turn, and a read that does not fit in its group is sent separately. More such groups would
+//! only queue for connections, where no further reads can join them.
 //!
 //! The result of a read must not depend on the others in its group. If a shared statement returns
 //! too much or finds invalid data, each read is repeated separately.
@@ -18,13 +19,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The number of small reads in flight at which further ones are grouped.
 const TURNS: usize = 2;
 /// How long a group waits for a turn before it is sent without one, so that slow statements delay
 /// no others for long.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(20);
+/// How much longer it waits if another group of its table is in flight without a turn.
+const TABLE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The maximum number of entities of a read that may share a statement, and of a group.
 const SMALL_MAX: usize = 16;
 const GROUP_MAX: usize = 256;
@@ -63,6 +66,8 @@ struct Table<T> {
     ids: Vec<EntityId>,
     replies: Vec<Reply<T>>,
     separate_until: Instant,
+    /// Held by a group that is in flight without a turn.
+    extra_turn: Arc<Semaphore>,
 }
 
 type Reply<T> = oneshot::Sender<Result<Arc<ByEntity<T>>, StoreError>>;
@@ -100,13 +105,14 @@ impl<R: ReadRows> SharedReads<R> {
             ids: Vec::new(),
             replies: Vec::new(),
             separate_until: now,
+            extra_turn: Arc::new(Semaphore::new(1)),
         });
         if now < table.separate_until || table.ids.len() + ids.len() > GROUP_MAX {
             return None;
         }
         if table.replies.is_empty() {
             // Spawned, so that the other reads continue if this caller is dropped.
-            tokio::spawn(self.clone().read_group(entity_type.clone()));
+            tokio::spawn(self.clone().read_group(entity_type.clone(), table.extra_turn.clone()));
         }
         let (reply, found) = oneshot::channel();
         table.ids.extend_from_slice(ids);
@@ -114,8 +120,16 @@ impl<R: ReadRows> SharedReads<R> {
         Some(found)
     }
 
-    async fn read_group(self, entity_type: EntityType) {
-        let _turn = timeout(TURN_WAIT_MAX, self.turns.acquire()).await;
+    async fn read_group(self, entity_type: EntityType, extra_turn: Arc<Semaphore>) {
+        let without_turn = async {
+            sleep(TURN_WAIT_MAX).await;
+            timeout(TABLE_WAIT_MAX, extra_turn.acquire()).await.ok()
+        };
+        let _turn = tokio::select! {
+            biased;
+            turn = self.turns.acquire() => Some(turn),
+            turn = without_turn => turn,
+        };
         let close = |table: &mut Table<_>| {
             (std::mem::take(&mut table.ids), std::mem::take(&mut table.replies))
         };
@@ -140,7 +154,6 @@ impl<R: ReadRows> SharedReads<R> {
 mod tests {
     use super::*;
     use futures_util::future::join_all;
-    use tokio::time::sleep;
 
     const STATEMENT: Duration = Duration::from_millis(2);
 
@@ -240,6 +253,19 @@ mod tests {
         let (_, _, (found, took)) =
             tokio::join!(read_each(&reads, &["slow", "slow"]), dropped, other);
         assert_eq!((found, took), (vec![Some(3)], TURN_WAIT_MAX + STATEMENT));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_share_few_statements_while_all_are_slow() {
+        let reads = SharedReads::new(Numbered::default());
+        let read_after = async |step: u32| {
+            sleep(TURN_WAIT_MAX * step).await;
+            let began = Instant::now();
+            read_each(&reads, &["slow"]).await;
+            assert!(began.elapsed() <= TURN_WAIT_MAX + TABLE_WAIT_MAX + STATEMENT * 1000);
+        };
+        join_all((0..20).map(read_after)).await;
+        assert_eq!(*reads.rows.0.lock(), TURNS + 2);
     }
 
     #[tokio::test(start_paused = true)]

@@ -13,7 +13,7 @@ use crate::store::{Content, Lease};
 pub(super) use heads::{ends, heads};
 pub(super) use insert::{
     FenceCheck, NOW, Rows, SET_TIME, call_append_all, insert, insert_timed, reported_time,
-    set_time, transaction,
+    select_reported, set_time, transaction,
 };
 use quokka_core::{CommandId, EntityId, EntityType, Partition, ShardId, Version};
 use std::collections::BTreeMap;
@@ -115,10 +115,25 @@ fn are_newest(
     statement.sql(")");
 }
 
-/// The newest event of each id.
+/// The newest event of each id, and the events back to the base of its patch. Those come without
+/// their requests and responses.
+///
+/// The ids are joined by a range, which makes the server plan an index range for each entity. With
+/// an equality, it would read all versions of the entity.
 pub(super) fn newest(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
-    let mut statement = select(entity_type, Content::Whole);
+    let columns = COLUMNS.replace(
+        "request, response",
+        "IF(version = newest.high, request, NULL), IF(version = newest.high, response, '')",
+    );
+    let ends =
+        "entity_id AS id, version AS high, LEAST(COALESCE(state_base, version), version) AS low";
+    let mut statement = Statement::new(&format!("SELECT {columns}, state, state_base FROM ("));
+    statement.append(&by_version(ends, entity_type));
     are_newest(&mut statement, entity_type, ids, ReadMode::AtOnce);
+    statement.sql(") AS newest STRAIGHT_JOIN ").sql(&table(entity_type)).sql(
+        " FORCE INDEX (unique_version) ON entity_id >= newest.id AND entity_id <= newest.id \
+         AND version >= newest.low AND version <= newest.high",
+    );
     statement
 }
 

@@ -1,6 +1,7 @@
 //! The store for one MySQL or MariaDB server.
 
 use super::address::Address;
+use super::append_all::Sending;
 use super::barrier::Barrier;
 use super::event_tables;
 use super::failures::{read_error, setup_error};
@@ -19,7 +20,7 @@ use super::statement::{ReadMode, Statement};
 use crate::store::error::{AppendError, OpenError, StoreError, mysql_is_killed};
 use crate::store::{
     Cells as TextCells, Content, Dialect, End, EventStore, FIRST_READ, Findings, Heads, KeptState,
-    Listing, LogNow, Options, ServerPin, Sql, SqlStore, Store, next_read,
+    Listing, LogNow, Options, ServerPin, Sql, SqlStore, Store, WithChain, next_read,
 };
 use async_trait::async_trait;
 use mysql_async::Row;
@@ -157,6 +158,10 @@ impl MysqlStore {
             .map_or(requirements::VITESS_PACKET_MAX, |server| server.max_allowed_packet())
     }
 
+    fn sending(&self, is_timed: bool) -> Sending {
+        Sending { statement_max: self.statement_max(), is_timed }
+    }
+
     /// The size limit of an INSERT, in bytes. The factor allows for escaping, which may double the
     /// data.
     pub(super) fn statement_max(&self) -> usize {
@@ -202,7 +207,7 @@ impl EventStore for MysqlStore {
     }
 
     async fn append(&self, partition: &Partition, events: &[Event]) -> Result<(), AppendError> {
-        self.append_timed(partition, events).await.map(drop)
+        self.combiner.append(partition, events, self.sending(false)).await.map(drop)
     }
 
     async fn append_timed(
@@ -210,11 +215,18 @@ impl EventStore for MysqlStore {
         partition: &Partition,
         events: &[Event],
     ) -> Result<Option<i64>, AppendError> {
-        self.combiner.append(partition, events, self.statement_max()).await
+        self.combiner.append(partition, events, self.sending(true)).await
     }
 
     async fn append_all(&self, appends: &[(Partition, Vec<Event>)]) -> Result<(), AppendError> {
-        self.combiner.append_all(appends, self.statement_max()).await
+        self.combiner.append_all(appends, self.sending(false)).await.map(drop)
+    }
+
+    async fn append_all_timed(
+        &self,
+        appends: &[(Partition, Vec<Event>)],
+    ) -> Result<Option<i64>, AppendError> {
+        self.combiner.append_all(appends, self.sending(true)).await
     }
 
     async fn are_pending(&self, firings: &[Firing]) -> Result<Vec<bool>, StoreError> {
@@ -227,6 +239,16 @@ impl EventStore for MysqlStore {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        let found = self.newest_with_chains(entity_type, ids, bytes_max).await?;
+        Ok(found.into_iter().map(|newest| Some(newest?.0)).collect())
+    }
+
+    async fn newest_with_chains(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<WithChain>>, StoreError> {
         self.newest.read(entity_type, ids, bytes_max).await
     }
 

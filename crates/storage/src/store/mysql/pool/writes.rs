@@ -25,7 +25,8 @@ impl Pool {
         self.insert(statement, lock_wait).await.map(drop)
     }
 
-    /// Like `append`, but returns the insert id of the acknowledgement.
+    /// Like `append`, but returns the insert id: that of the acknowledgement, unless the statement
+    /// has selected one.
     pub(in crate::store::mysql) async fn insert(
         &self,
         statement: &[u8],
@@ -35,7 +36,8 @@ impl Pool {
         let borrowed = self.borrow_to_write(lock_wait).await;
         let outcome = self.run(borrowed, statement, None, usize::MAX).await;
         self.note_append(outcome.as_ref().err());
-        outcome.map(|output| output.insert_id)
+        let selected = |output: &QueryOutput| output.rows.first()?.get_opt(0)?.ok();
+        outcome.map(|output| selected(&output).or(output.insert_id))
     }
 
     /// Like `append`, for several statements. See [`Pool::run_steps`].

@@ -39,6 +39,11 @@ pub(in crate::store::mysql) fn reported_time(insert_id: Option<u64>) -> Option<i
     i64::try_from(insert_id?.checked_sub(REPORTED)?).ok()
 }
 
+/// Selects that insert id, because the acknowledgement of a compound statement has none.
+pub(in crate::store::mysql) fn select_reported() -> Statement {
+    Statement::new("SELECT LAST_INSERT_ID()")
+}
+
 /// Stores one time for the later statements of the session.
 pub(in crate::store::mysql) fn set_time() -> Statement {
     Statement::new(&format!("SET {SET_TIME} = {NOW}"))
@@ -186,15 +191,16 @@ pub(in crate::store::mysql) fn insert(
     insert_at(entity_type, appends, (time, time), fence)
 }
 
-/// Like [`insert`] at [`NOW`], but makes the server report that time: see [`reported_time`].
+/// Like [`insert`], but makes the server report that time: see [`reported_time`].
 pub(in crate::store::mysql) fn insert_timed(
     entity_type: &EntityType,
     appends: &[&Rows],
+    time: &str,
     fence: FenceCheck,
 ) -> Statement {
-    let micros = format!("TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', {NOW})");
-    let first_time = format!("IF(LAST_INSERT_ID({REPORTED} + {micros}), {NOW}, NULL)");
-    insert_at(entity_type, appends, (&first_time, NOW), Some(fence))
+    let micros = format!("TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', {time})");
+    let first_time = format!("IF(LAST_INSERT_ID({REPORTED} + {micros}), {time}, NULL)");
+    insert_at(entity_type, appends, (&first_time, time), Some(fence))
 }
 
 fn insert_at(
@@ -294,7 +300,7 @@ fn if_versions_before_are_there<'s>(
 }
 
 /// Wraps statements in a MariaDB compound statement whose transaction always ends with it.
-pub(in crate::store::mysql) fn transaction(statements: &[Statement]) -> Statement {
+pub(in crate::store::mysql) fn transaction(statements: &[&Statement]) -> Statement {
     let mut block = Statement::new(
         "BEGIN NOT ATOMIC DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END; START TRANSACTION; ",
     );
@@ -306,7 +312,7 @@ pub(in crate::store::mysql) fn transaction(statements: &[Statement]) -> Statemen
 }
 
 /// Like `transaction`, for MySQL, using its procedure. `None` if a statement is not valid UTF-8.
-pub(in crate::store::mysql) fn call_append_all(statements: &[Statement]) -> Option<Statement> {
+pub(in crate::store::mysql) fn call_append_all(statements: &[&Statement]) -> Option<Statement> {
     let mut texts = Vec::with_capacity(statements.len());
     for statement in statements {
         texts.push(std::str::from_utf8(statement.as_bytes()).ok()?);

@@ -7,7 +7,7 @@ use crate::store::error::{AppendError, StoreError};
 use crate::store::mysql::append_all::fence_of;
 use crate::store::mysql::cross_shard;
 use crate::store::mysql::store::MysqlStore;
-use crate::store::{Content, End, EventStore, Heads, KeptState, Listing, LogNow};
+use crate::store::{Content, End, EventStore, Heads, KeptState, Listing, LogNow, WithChain};
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
@@ -204,10 +204,21 @@ impl EventStore for VitessStore {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        let found = self.newest_with_chains(entity_type, ids, bytes_max).await?;
+        Ok(found.into_iter().map(|newest| Some(newest?.0)).collect())
+    }
+
+    async fn newest_with_chains(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<WithChain>>, StoreError> {
         let read = |store: Arc<MysqlStore>, ids: Vec<_>| async move {
-            store.newest(entity_type, &ids, bytes_max).await
+            store.newest_with_chains(entity_type, &ids, bytes_max).await
         };
-        self.gather(ids, |id| id, (event_weight, bytes_max), read).await
+        let weight = |found: &Option<WithChain>| found.as_ref().map_or(0, |it| it.0.event.weight());
+        self.gather(ids, |id| id, (weight, bytes_max), read).await
     }
 
     async fn newest_places(
