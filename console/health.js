@@ -139,12 +139,17 @@ function nodes({ node, leader, nodes, shards, code }) {
     table(["node", "address", "shards", "last heartbeat", "version", "code"], rows));
 }
 
-/** @param {{ active: number | null, releases: any[] }} response */
-const releases = ({ active, releases }) => releases[0] && card("Releases", null,
-  table(["release", "time", "caller", "note", "changes"], releases.map((it) => [
-    [it.number, " ", it.number === active && badge("good", "active")],
-    time(it.created_at), it.caller, it.note, h("td.long", it.changes.join(", ")),
-  ])));
+/** @param {{ active: number | null, releases: any[], building_unique: any[] }} response */
+const releases = ({ active, releases, building_unique }) => [
+  building_unique[0] && card("Unique indexes that are being built", null,
+    table(["type", "documents indexed"],
+      building_unique.map((it) => [it.entity_type, countCell(it.documents)]))),
+  releases[0] && card("Releases", null,
+    table(["release", "time", "caller", "note", "changes"], releases.map((it) => [
+      [it.number, " ", it.number === active && badge("good", "active")],
+      time(it.created_at), it.caller, it.note, h("td.long", it.changes.join(", ")),
+    ]))),
+];
 
 /** @param {{ views: any[] }} response */
 const views = ({ views }) => views.length > 0 && card("Views", null,

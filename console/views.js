@@ -19,8 +19,11 @@ const COMPARISONS = [
  * Renders a view's status, as returned by `GET /v1/views`.
  * @type {(status: any) => any[]}
  */
-export const statusBadges = ({ status, lag_events, lag_seconds, dead_letters }) => [
+export const statusBadges = ({
+  status, lag_events, lag_seconds, dead_letters, building_lag_events: left,
+}) => [
   badge({ running: "good", stopped: "bad" }[String(status)] ?? "warn", status),
+  left > 0 && badge("quiet", `${count(left, "event")} left to build`),
   badge(lag_seconds > 5 ? "warn" : "quiet", lag_events > 0
     ? `${count(lag_events, "event")}, ${(+lag_seconds).toFixed(1)} s behind`
     : "up to date"),

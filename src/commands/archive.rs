@@ -86,7 +86,7 @@ pub(super) async fn run(args: &ArchiveArgs) -> anyhow::Result<()> {
 
 /// Starts a job and shows its progress. The server responds when the job ends.
 async fn run_job(client: &Client, action: &str) -> anyhow::Result<Job> {
-    let bar = progress_bar(None, "{pos} events, {per_sec}");
+    let bar = progress_bar(None, "{pos} events, {per_sec:0}");
     let show_progress = async {
         loop {
             tokio::time::sleep(PROGRESS_EVERY).await;

@@ -21,7 +21,7 @@ Examples:
 pub(super) async fn run(args: &ClusterArgs) -> anyhow::Result<()> {
     let client = args.trust.client(&args.url)?;
     let mut status: Status = client.post(PATH, &()).await?;
-    let bar = progress_bar(None, "{pos} documents, {per_sec}");
+    let bar = progress_bar(None, "{pos} documents, {per_sec:0}");
     while status.entity_types.iter().any(|one| !one.done) {
         bar.set_position(status.entity_types.iter().map(|one| one.documents).sum());
         tokio::time::sleep(PROGRESS_EVERY).await;

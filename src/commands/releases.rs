@@ -2,25 +2,30 @@
 //! all checks.
 
 use super::cluster::ClusterArgs;
-use crate::tools::client::RequestError;
+use crate::tools::client::{Client, RequestError};
 use crate::tools::settings::{self, ProjectFlags};
-use crate::tools::terminal::print_response;
+use crate::tools::terminal::{counted, print_response, progress_bar};
 use anyhow::{Context, anyhow};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use quokka_engine::cluster::peer::PeerError;
+use quokka_engine::rules::UniqueBuild;
 use quokka_handler::js::{LoadError, Problem, Sources};
 use quokka_server::config::Overrides;
 use quokka_server::http::releases::{Deployed, Override, ReleaseRequest, Releases};
 use quokka_server::server::code::in_directory;
 use quokka_views::code::module::read_with_imports;
 use serde_json::Value;
+use std::convert::Infallible;
 use std::fmt::Display;
 use std::path::Path;
+use std::time::Duration;
 
 const PATH: &str = "/v1/admin/releases";
 const NO_RELEASE: &str = "no release is active: each node serves its own files";
 const PASSED: &str = "the checks passed; nothing was changed";
+/// How often a running deploy is polled for its progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
 const DEPLOY_EXAMPLES: &str = "\
 The server checks the code against callers, hooks, stored documents and pending tasks. It then
@@ -161,7 +166,10 @@ async fn deploy(code: ReleaseRequest, options: Options) -> anyhow::Result<()> {
     let Options { note, dry_run, documents, allow, server } = options;
     let request = ReleaseRequest { note, dry_run, documents, allow, ..code };
     let client = server.trust.client(&server.url)?;
-    let result: Deployed = client.post(PATH, &request).await.map_err(with_errors)?;
+    let result: Deployed = tokio::select! {
+        result = client.post(PATH, &request) => result.map_err(with_errors)?,
+        never = show_progress(&client) => match never {},
+    };
     let number = result.release.unwrap_or_default();
     let headline = match (result.changed, dry_run) {
         (false, _) => format!("release {number} is already active, with the same code"),
@@ -171,9 +179,30 @@ async fn deploy(code: ReleaseRequest, options: Options) -> anyhow::Result<()> {
     print_response(server.json, &result, report(&headline, &result))
 }
 
+async fn show_progress(client: &Client) -> Infallible {
+    let bar = progress_bar(None, "{msg}");
+    loop {
+        tokio::time::sleep(PROGRESS_EVERY).await;
+        // If the server is unavailable, the deploy reports it.
+        let releases = client.get::<Releases>(&format!("{PATH}?limit=1")).await;
+        let building = releases.ok().and_then(|it| building_unique(&it.building_unique));
+        bar.set_message(building.unwrap_or_else(|| "checking and activating the code".into()));
+    }
+}
+
+fn building_unique(builds: &[UniqueBuild]) -> Option<String> {
+    let one =
+        |it: &UniqueBuild| format!("{} ({})", it.entity_type, counted(it.documents, "document"));
+    named("unique indexes that are being built", &Vec::from_iter(builds.iter().map(one)))
+}
+
 /// Adds the errors that a 422 response lists, each with its file and line.
 fn with_errors(error: RequestError) -> anyhow::Error {
-    let PeerError::Refused { body, .. } = &error.cause else { return error.into() };
+    let body = match &error.cause {
+        PeerError::Refused { body, .. } => body,
+        PeerError::Http(_) => return anyhow!("{error}; it is safe to run the command again"),
+        _ => return error.into(),
+    };
     let problem: Value = serde_json::from_str(body).unwrap_or_default();
     let mut text = error.to_string();
     for one in problem["errors"].as_array().into_iter().flatten() {
@@ -195,12 +224,15 @@ fn report(headline: &str, result: &Deployed) -> String {
     lines.join("\n")
 }
 
-fn listing(Releases { active, releases, building_views }: &Releases) -> String {
+fn listing(
+    Releases { active, releases, building_views, building_unique: builds }: &Releases,
+) -> String {
     let mut lines = vec![match active {
         Some(number) => format!("release {number} is active"),
         None => NO_RELEASE.to_owned(),
     }];
     lines.extend(named("views that are being rebuilt", building_views));
+    lines.extend(building_unique(builds));
     for release in releases {
         let time = release.created_at.get(..19).unwrap_or_default().replace('T', " ");
         let caller = release.caller.as_ref().map(|caller| format!("  by {caller}"));

@@ -125,13 +125,16 @@ async fn read(
     options: &Options,
     checks: &DerivedOptions,
 ) -> anyhow::Result<(Report, DerivedReport)> {
-    let (bar, began) = (progress_bar(None, "{pos} events, {per_sec}"), Instant::now());
+    let (bar, began) = (progress_bar(None, "{pos} events read, checking {msg}"), Instant::now());
     options.progress.store(0, Ordering::Relaxed);
     let mut reading = pin!(verify::verify_all(options, checks));
     let (report, derived) = loop {
         match tokio::time::timeout(PROGRESS_EVERY, &mut reading).await {
             Ok(report) => break report?,
-            Err(_) => bar.set_position(options.progress.load(Ordering::Relaxed)),
+            Err(_) => {
+                bar.set_message(*checks.phase.borrow());
+                bar.set_position(options.progress.load(Ordering::Relaxed));
+            }
         }
     };
     bar.finish_and_clear();

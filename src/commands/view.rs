@@ -110,7 +110,7 @@ async fn dead_letters(
 /// Starts a rebuild, and waits until readers see the new generation.
 async fn rebuild(client: &Client, name: &str) -> anyhow::Result<(Value, String)> {
     let response: Value = client.post(&format!("/v1/admin/views/{name}/rebuild"), &()).await?;
-    let bar = progress_bar(Some(0), "{pos} of {len} events, {per_sec}");
+    let bar = progress_bar(Some(0), "{pos} of {len} events, {per_sec:0}");
     let mut stuck_since = None;
     loop {
         let ViewsStatus { views } = client.get("/v1/views").await?;

@@ -90,7 +90,7 @@ impl Fixture {
 
 async fn ended(child: Child, code: i32) -> String {
     let output = child.wait_with_output().await.unwrap();
-    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    let printed = crate::support::quokka::printed(&output);
     assert_eq!(output.status.code(), Some(code), "{printed}");
     printed
 }

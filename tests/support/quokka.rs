@@ -58,10 +58,7 @@ impl Setup {
         command.args(arguments).env("QUOKKA_STORAGE__URL", &self.storage);
         command.envs(self.entities.iter().map(|directory| ("QUOKKA_ENTITIES__PATH", directory)));
         let output = command.envs(self.settings.iter().cloned()).output().unwrap();
-        (
-            output.status.success(),
-            String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
-        )
+        (output.status.success(), printed(&output))
     }
 
     /// Adds an environment variable that is not a setting.
@@ -389,4 +386,10 @@ pub async fn get(
     path: &str,
 ) -> Result<Reply, reqwest::Error> {
     send(client.get(format!("{base}{path}"))).await
+}
+
+/// Standard output and standard error, without the lines of progress that a slow machine adds.
+pub fn printed(output: &std::process::Output) -> String {
+    let all = String::from_utf8([&output.stdout[..], &output.stderr[..]].concat()).unwrap();
+    all.split_inclusive('\n').filter(|line| !line.starts_with("progress: ")).collect()
 }

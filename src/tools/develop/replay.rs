@@ -96,7 +96,7 @@ impl Replay<'_> {
     pub(crate) async fn run(&self) -> anyhow::Result<ReplayReport> {
         let parts = self.parts().await?;
         let total = parts.iter().map(|(_, part)| part.end - part.start).sum();
-        let bar = progress_bar(Some(total), "{pos} of {len}, {per_sec}");
+        let bar = progress_bar(Some(total), "{pos} of {len}, {per_sec:0}");
         let mut found = ReplayReport::default();
         for (partition, Range { start: mut after, end }) in parts {
             let (sequence, mut cached) = (Sequence::Partition(&partition), EntryCache::new());

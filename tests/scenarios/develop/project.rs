@@ -56,7 +56,7 @@ impl Project {
     #[track_caller]
     pub fn run(&self, arguments: &[&str], code: i32) -> String {
         let output = self.command(arguments).output().unwrap();
-        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let printed = crate::support::quokka::printed(&output);
         assert_eq!(output.status.code(), Some(code), "{arguments:?}:\n{printed}");
         printed
     }

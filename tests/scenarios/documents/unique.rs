@@ -7,7 +7,8 @@ use crate::support::server::Engine;
 use crate::support::test_db::on_each_engine;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use quokka_core::unique::UniqueValue;
+use quokka_core::unique::{Claims, UniqueValue};
+use quokka_storage::store::unique_builds::{self, Build};
 use rand::{RngExt, SeedableRng};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -193,6 +194,58 @@ async fn an_old_document_that_fails_migration_is_not_indexed() {
     node.make_users(1500).await;
     code.export(&format!("{UNIQUE} export const reshape = [() => {{}}]; export const state = {{ required: ['euros'] }};"));
     has(&node.reload().await, 422, "user/odd");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_build_shows_its_progress_and_resumes() {
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let (mut url, code) = (reqwest::Url::parse(&db.url()).unwrap(), Code::new(""));
+    let proxy = Proxy::start(url.port().unwrap()).await;
+    url.set_port(Some(proxy.port())).unwrap();
+    let server = Setup { storage: url.into(), ..code.on(&db) }.start();
+    let node = Api::at(&server.base);
+    let make = |n: usize| line(&format!("user/u{n}/make"), "", json!({"name": n}));
+    node.stream((1000..3500).map(make)).await;
+    node.ok("user/u1500/set", json!({"name": 1000})).await;
+    // The third page of ids cannot be read.
+    proxy.set(Fault::Rewrite("entity_id > 'u2999'", "entity_no > 'u2999'"));
+    code.export(UNIQUE);
+    has(&node.reload().await, 503, "");
+    has(&node.get("admin/releases").await, 200, r#"[{"entity_type":"user","documents":2000}]"#);
+    // The duplicate is resolved by the other document, and values move between both parts.
+    for (user, value) in [("u1000", 1), ("u1001", 3001), ("u3001", 1001), ("u3002", 2)] {
+        node.ok(&format!("user/{user}/set"), json!({"name": value})).await;
+    }
+    node.erase("user/u1002").await;
+    proxy.set(Fault::Rewrite("entity_id > ''", "entity_no > ''"));
+    has(&node.reload().await, 200, "");
+    has(&node.get("admin/releases").await, 200, r#""building_unique":[]"#);
+    proxy.set(Fault::PassThrough);
+    check_index(&db, &node).await;
+}
+
+on_each_engine!(one_holder_of_a_build_whose_earlier_owner_writes_late, taken_over, on_vitess);
+async fn taken_over(db: TestDb) {
+    let _server = Code::new("").on(&db).start();
+    let (store, user) = (&*open(&db).await, quokka_core::EntityType::trusted("user"));
+    let index = store::unique::begin(store, &user, 0).await.unwrap();
+    let take = async |owner| {
+        let before = unique_builds::of(store, &user).await.unwrap();
+        let build = Build { owner, index: index.clone(), ..before.clone() };
+        assert!(build.replace(store, &before).await.unwrap());
+        assert!(!Build { owner: 9, ..build.clone() }.replace(store, &before).await.unwrap());
+        build
+    };
+    let claim = |id: &str| Claims {
+        taken: vec![(id.len() as u128, quokka_core::EntityId::trusted(id))],
+        ..Claims::release(&index, &[])
+    };
+    let (first, second) = (take(1).await, take(2).await);
+    assert!(first.change(store, &claim("late")).await.is_err() && !first.end(store).await.unwrap());
+    second.change(store, &claim("ann")).await.unwrap();
+    assert!(second.end(store).await.unwrap());
+    assert!(second.change(store, &claim("ended")).await.is_err());
+    assert_eq!(select(&db, "SELECT entity_id FROM quokka_unique").await, "ann");
 }
 
 /// The database may or may not commit and its reply is lost, while another node claims the same

@@ -8,6 +8,7 @@
 
 mod activator;
 pub mod active;
+mod checkpoint;
 pub mod dry_run;
 mod error;
 mod migrations;
@@ -19,6 +20,7 @@ mod switch;
 mod unique_index;
 
 pub use activator::{Occasion, RuleActivator};
+pub use checkpoint::{UniqueBuild, unique_builds};
 pub use error::RulesError;
 pub use migrator::{Migrator, Status, TypeStatus};
 pub use release::Checked;

@@ -87,7 +87,7 @@ impl RuleActivator {
         }
         .await;
         // Use a new pin, because the hold may have survived a failover.
-        ServerPin::now().scope(switch::give_up(&switches)).await;
+        ServerPin::now().scope(switch::give_up(&mut switches, &switched)).await;
         switched
     }
 

@@ -10,7 +10,7 @@ use super::unique_index::Building;
 use quokka_core::EntityType;
 use quokka_handler::Handlers;
 use quokka_storage::store::rules::{self, Rules};
-use quokka_storage::store::{Store, StoreError, sources, unique};
+use quokka_storage::store::{Store, StoreError, sources};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -52,6 +52,7 @@ pub(super) async fn prepare(switches: &mut [Switch<'_>]) -> Result<(), RulesErro
         stored.store.fence_shapeless_writers(stored.entity_type).await?;
         if let Some(building) = building {
             building.catch_up().await?;
+            building.keep().await?;
         }
     }
     for switch in switches {
@@ -135,14 +136,14 @@ pub(super) async fn commit(
     Ok(())
 }
 
-/// Releases the holds and removes unused indexes. If that fails, it is cleaned up later.
-pub(super) async fn give_up(switches: &[Switch<'_>]) {
+/// Releases the holds, and removes the unused indexes that no later attempt can resume. If that
+/// fails, it is cleaned up later.
+pub(super) async fn give_up<T>(switches: &mut [Switch<'_>], outcome: &Result<T, RulesError>) {
     for Switch { stored, rules, .. } in switches.iter().filter(|switch| switch.rules.held_by != 0) {
         let _ = release(stored.store, stored.entity_type, rules).await;
     }
-    for Switch { stored, building, .. } in switches {
-        if let Some(building) = building {
-            let _ = unique::remove(stored.store, &building.index).await;
-        }
+    let may_resume = !matches!(outcome, Err(RulesError::Refused(..)));
+    for building in switches.iter_mut().filter_map(|switch| switch.building.as_mut()) {
+        let _ = building.abandon(may_resume).await;
     }
 }

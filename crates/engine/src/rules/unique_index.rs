@@ -3,7 +3,13 @@
 //! It indexes all documents, and then reindexes in rounds those that changed meanwhile. Two
 //! documents that seem to share a value may have been read at different times, so they are
 //! rechecked in every round. The last round runs while writes are blocked, and is exact.
+//!
+//! Documents are read in id order. The order of the event table saves no page reads, because it
+//! makes the lookups of newest versions and the inserts by holder random instead.
+//!
+//! An interrupted build resumes at its [`Checkpoint`], and repeats the rounds from their start.
 
+use super::checkpoint::Checkpoint;
 use super::dry_run::assign_values;
 use super::error::{RulesError, refuse_misfits};
 use super::stored::{PAGE, Stored, run};
@@ -12,6 +18,7 @@ use quokka_core::{EntityId, Partition, SystemCommand};
 use quokka_handler::Handlers;
 use quokka_storage::log::ReadStart;
 use quokka_storage::store::unique;
+use quokka_storage::store::unique_builds::{self, Build};
 use std::collections::{BTreeMap, HashMap};
 
 /// The build fails immediately once more than this many documents appear to be incompatible.
@@ -32,6 +39,9 @@ pub(super) struct Building<'b> {
     heads: HashMap<Partition, u64>,
     /// Documents that could not be indexed, with the reasons.
     doubtful: BTreeMap<EntityId, String>,
+    checkpoint: Checkpoint,
+    /// The stored progress, while another process may take the index over.
+    saved: Option<Build>,
 }
 
 impl<'b> Building<'b> {
@@ -41,15 +51,24 @@ impl<'b> Building<'b> {
         revision: u64,
     ) -> Result<Building<'b>, RulesError> {
         let index = unique::begin(stored.store, stored.entity_type, revision).await?;
-        let (read_start, heads) = (stored.log.read_start(), stored.heads().await?);
+        let read_start = stored.log.read_start();
+        let mut checkpoint = Checkpoint::new(stored, handlers.version(), revision).await?;
+        let saved = checkpoint.take_over(stored, &index).await.unwrap_or_else(|error| {
+            tracing::warn!(entity_type = %index.entity_type, %error, "cannot store the progress of a unique index");
+            None
+        });
+        let reason = "it could not be indexed before the build was interrupted";
+        let doubtful = checkpoint.doubtful.iter().map(|id| (EntityId::trusted(id), reason.into()));
         Ok(Building {
-            index,
+            index: saved.as_ref().map_or(index, |saved| saved.index.clone()),
             stored,
             handlers,
             revision,
             read_start,
-            heads,
-            doubtful: BTreeMap::new(),
+            heads: checkpoint.heads(stored.entity_type),
+            doubtful: doubtful.collect(),
+            checkpoint,
+            saved,
         })
     }
 
@@ -57,13 +76,40 @@ impl<'b> Building<'b> {
     pub(super) async fn fill(&mut self) -> Result<(), RulesError> {
         tracing::info!(
             entity_type = %self.index.entity_type,
+            already_indexed = self.saved.as_ref().map_or(0, |saved| saved.documents),
             "indexing the unique values of all documents"
         );
-        let mut next = Stored::beginning();
-        while let Some(after) = next {
-            let ids;
-            (ids, next) = self.stored.ids_after(&after).await?;
-            self.index_documents(&ids).await?;
+        while let (ids, Some(last)) =
+            self.stored.ids_after(&EntityId::trusted(&self.checkpoint.after)).await?
+        {
+            let (claims, documents) = self.claims_of(&ids).await?;
+            self.checkpoint.after = last.to_string();
+            if let Some(saved) = &mut self.saved {
+                self.checkpoint.doubtful = self.doubtful.keys().map(EntityId::to_string).collect();
+                saved.checkpoint = self.checkpoint.encode();
+                saved.documents += documents;
+            }
+            self.change(&claims).await?;
+        }
+        Ok(())
+    }
+
+    /// Keeps other processes from taking the index over, unless one already has.
+    pub(super) async fn keep(&mut self) -> Result<(), RulesError> {
+        if let Some(saved) = &self.saved
+            && !saved.end(self.stored.store).await?
+        {
+            return Err(RulesError::Overtaken);
+        }
+        self.saved = None;
+        Ok(())
+    }
+
+    /// Removes the index, unless it `may_resume` or another process has taken it over.
+    pub(super) async fn abandon(&mut self, may_resume: bool) -> Result<(), RulesError> {
+        if !may_resume || self.saved.is_none() {
+            self.keep().await?;
+            unique::remove(self.stored.store, &self.index).await?;
         }
         Ok(())
     }
@@ -97,45 +143,50 @@ impl<'b> Building<'b> {
         ids.extend(std::mem::take(&mut self.doubtful).into_keys());
         let ids: Vec<EntityId> = ids.into_iter().collect();
         for ids in ids.chunks(PAGE) {
-            unique::change(self.stored.store, &Claims::release(&self.index, ids)).await?;
+            self.change(&Claims::release(&self.index, ids)).await?;
         }
-        self.index_documents(&ids).await?;
+        for ids in ids.chunks(PAGE) {
+            let (claims, _) = self.claims_of(ids).await?;
+            self.change(&claims).await?;
+        }
         Ok(ids.len())
     }
 
-    async fn index_documents(&mut self, mut ids: &[EntityId]) -> Result<(), RulesError> {
+    /// The values that the documents of a page can take, and the number of those documents.
+    async fn claims_of(&mut self, mut ids: &[EntityId]) -> Result<(Claims, u64), RulesError> {
         let Stored { store, log, entity_type } = self.stored;
+        log.refresh_catalog().await?;
+        if log.rules(entity_type).revision != self.revision {
+            return Err(RulesError::Overtaken);
+        }
+        let mut values = Vec::new();
         while !ids.is_empty() {
-            log.refresh_catalog().await?;
-            if log.rules(entity_type).revision != self.revision {
-                return Err(RulesError::Overtaken);
-            }
             let events = self.stored.read(&mut ids).await?;
             let made = run(self.handlers, SystemCommand::Index, &events).await?;
-            let wanted: Vec<_> = made
-                .iter()
-                .flatten()
-                .flat_map(|made| &made.values)
-                .map(|value| value.hash)
-                .collect();
-            let mut holders = unique::holders(store, &self.index, &wanted).await?;
-            let mut claims = Claims::release(&self.index, &[]);
-            for (event, made) in events.into_iter().zip(made) {
-                let id = event.entity_id;
-                match made.and_then(|made| {
-                    assign_values(&mut holders, &id, &made.values).map(|()| made.values)
-                }) {
-                    Ok(values) => {
-                        claims.taken.extend(values.iter().map(|value| (value.hash, id.clone())))
-                    }
-                    Err(reason) => drop(self.doubtful.insert(id, reason)),
-                }
-            }
-            if self.doubtful.len() > DOUBTFUL_MAX {
-                return refuse_misfits(entity_type, &self.doubtful);
-            }
-            unique::change(store, &claims).await?;
+            let made = made.into_iter().map(|made| made.map(|made| made.values));
+            values.extend(events.into_iter().map(|event| event.entity_id).zip(made));
         }
-        Ok(())
+        let wanted = values.iter().flat_map(|(_, made)| made.iter().flatten()).map(|it| it.hash);
+        let mut holders = unique::holders(store, &self.index, &Vec::from_iter(wanted)).await?;
+        let (mut claims, documents) = (Claims::release(&self.index, &[]), values.len() as u64);
+        for (id, made) in values {
+            match made.and_then(|made| assign_values(&mut holders, &id, &made).map(|()| made)) {
+                Ok(made) => claims.taken.extend(made.iter().map(|value| (value.hash, id.clone()))),
+                Err(reason) => drop(self.doubtful.insert(id, reason)),
+            }
+        }
+        if self.doubtful.len() > DOUBTFUL_MAX {
+            refuse_misfits(entity_type, &self.doubtful)?;
+        }
+        Ok((claims, documents))
+    }
+
+    async fn change(&self, claims: &Claims) -> Result<(), RulesError> {
+        let Stored { store, entity_type, .. } = self.stored;
+        let Some(saved) = &self.saved else { return Ok(unique::change(store, claims).await?) };
+        let Err(error) = saved.change(store, claims).await else { return Ok(()) };
+        let now = unique_builds::of(store, entity_type).await;
+        let is_taken_over = now.is_ok_and(|now| now.owner != saved.owner);
+        Err(if is_taken_over { RulesError::Overtaken } else { error.into() })
     }
 }

@@ -11,6 +11,7 @@ use quokka_storage::store::erasures::{self, Erasure};
 use quokka_storage::store::{self, ServerPin, imports};
 use quokka_views::Sinks;
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// How to check derived data.
 #[derive(Clone)]
@@ -20,12 +21,15 @@ pub struct DerivedOptions {
     pub js: js::Options,
     /// The sinks other than the database, if views are to be checked.
     pub views: Option<Sinks>,
+    /// What is being checked, for progress reports.
+    #[doc(hidden)]
+    pub phase: watch::Sender<&'static str>,
 }
 
 impl DerivedOptions {
     /// Checks unique values and pending tasks, but no views.
     pub fn new(js: js::Options) -> DerivedOptions {
-        DerivedOptions { js, views: None }
+        DerivedOptions { js, views: None, phase: watch::Sender::default() }
     }
 }
 
@@ -57,6 +61,7 @@ pub async fn verify_all(
     options: &Options,
     derived: &DerivedOptions,
 ) -> Result<(Report, DerivedReport), VerifyError> {
+    derived.phase.send_replace("the log");
     let source = Source { tracks_tasks: options.sample.is_none(), ..open(options).await? };
     let source = Arc::new(source);
     let is_importing = async || imports::unfinished(&*source.store).await.map(|it| !it.is_empty());
@@ -83,10 +88,13 @@ async fn check(
     options: &DerivedOptions,
 ) -> Result<DerivedReport, VerifyError> {
     let mut findings = Findings::default();
+    options.phase.send_replace("pending tasks");
     // First, because tasks that change after the log was read have to be read again.
     let tasks = tasks::check(context, &mut ledger, &mut findings).await?;
+    options.phase.send_replace("unique values");
     let unique = unique::check(context, &mut findings).await?;
     if let Some(sinks) = &options.views {
+        options.phase.send_replace("views");
         views::check(context, sinks, &mut findings).await?;
     }
     let Findings { faults, notes } = findings;

@@ -42,12 +42,13 @@ pub mod sqlite;
 pub mod table;
 pub mod tasks;
 pub mod unique;
+pub mod unique_builds;
 mod vitess_error;
 
 pub use database::{Findings, Inspection, LeaseStore, Options, SqlStore, Store, Whereabouts};
 pub use error::{AppendError, OpenError, StoreError};
 pub(crate) use events::{ADDED_COLUMNS, EVENT_COLUMNS, FIRST_READ, next_read};
-pub use events::{Content, End, EventStore, Heads, KeptState, Listing, LogNow};
+pub use events::{Content, End, EventStore, Heads, KeptState, Listing, LogNow, WithChain};
 pub use lease::Lease;
 pub use open::{check_url, inspect, open, open_as_it_is};
 pub use server_pin::ServerPin;

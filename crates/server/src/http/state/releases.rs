@@ -4,6 +4,7 @@ use super::reload::ReloadError;
 use async_trait::async_trait;
 use quokka_core::{EntityType, NodeId};
 use quokka_engine::cluster::Status;
+use quokka_engine::rules::UniqueBuild;
 use quokka_storage::store::StoreError;
 use quokka_storage::store::releases::ReleaseId;
 use quokka_storage::store::sources::Files;
@@ -130,6 +131,9 @@ pub struct Releases {
     pub releases: Vec<ListedRelease>,
     /// The views whose previous version still serves reads.
     pub building_views: Vec<EntityType>,
+    /// The unique indexes that a deploy, a reload or a starting node is building.
+    #[serde(default)]
+    pub building_unique: Vec<UniqueBuild>,
 }
 
 /// One entry of [`Releases`].

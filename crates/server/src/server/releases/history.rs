@@ -6,6 +6,7 @@ use super::switch::Serving;
 use crate::http::releases::{ListedRelease, Releases};
 use quokka_core::EntityType;
 use quokka_core::event_json::write_time;
+use quokka_engine::rules::unique_builds;
 use quokka_storage::store::releases::{self, Pointer, Release};
 use quokka_storage::store::{StoreError, rules};
 
@@ -37,7 +38,9 @@ impl Serving {
             before = manifest;
         }
         let releases = listed.into_iter().rev().take(limit).collect();
-        Ok(Releases { active: pointer.active(), releases, building_views: self.building_views() })
+        let (building_views, building_unique) =
+            (self.building_views(), unique_builds(store).await?);
+        Ok(Releases { active: pointer.active(), releases, building_views, building_unique })
     }
 
     pub(super) fn building_views(&self) -> Vec<EntityType> {
