@@ -30,6 +30,7 @@ const TABLES: [(&str, &str, &str); 3] = [
     ),
 ];
 pub(crate) const OFFSETS: &str = "quokka_views_offsets";
+pub(crate) const OFFSET_KEY: [&str; 4] = ["view", "generation", "entity_type", "shard"];
 /// Added to the number of a generation in the rows of its checkpoint.
 pub(crate) const CHECKPOINT: u32 = 1 << 30;
 const VIEWS: &str = "quokka_views";

@@ -8,7 +8,8 @@
 //! Its rows are in `quokka_views_offsets`, under a generation number that never exists. Older
 //! versions therefore ignore them, and they are lost only together with the rows that they cover.
 
-use crate::catalog::{CHECKPOINT, OFFSETS};
+use crate::catalog::{CHECKPOINT, OFFSET_KEY, OFFSETS};
+use crate::collection::documents::type_of;
 use quokka_core::{EntityId, EntityType, Partition, ShardId};
 use quokka_storage::store::scan::Reader;
 use quokka_storage::store::table::{self, IfExists, number, text};
@@ -16,8 +17,12 @@ use quokka_storage::store::{Cells, Sql, SqlStore, Store, StoreError};
 use sea_query::Value;
 use std::sync::Arc;
 
-const KEY: [&str; 4] = ["view", "generation", "entity_type", "shard"];
 const IS_OWN: &str = "`view` = ? AND generation = ?";
+
+/// Whether a generation with these offsets is still being filled from the newest states.
+pub(crate) fn is_copying(view: &EntityType, mut offsets: impl Iterator<Item = u64>) -> bool {
+    type_of(view.as_str()).is_some() && offsets.all(|event_id| event_id == 0)
+}
 
 /// How far the copy is.
 pub(crate) struct Copied {
@@ -84,7 +89,8 @@ impl Checkpoint {
     }
 
     async fn insert(&self, rows: Vec<Vec<Value>>, if_exists: IfExists) -> Result<(), StoreError> {
-        table::insert(&*self.store, OFFSETS, &KEY, &["event_id", "mark"], rows, if_exists).await
+        table::insert(&*self.store, OFFSETS, &OFFSET_KEY, &["event_id", "mark"], rows, if_exists)
+            .await
     }
 
     /// Selects the rows whose entity type compares like this with the empty one.
@@ -92,5 +98,28 @@ impl Checkpoint {
         let text =
             format!("SELECT {columns} FROM {OFFSETS} WHERE {IS_OWN} AND entity_type {compared} ''");
         self.store.select(Sql { text, values: self.key.to_vec() }, usize::MAX).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::Catalog;
+    use quokka_storage::store::conformance::{partition, store};
+
+    #[tokio::test]
+    async fn concurrent_updaters_share_the_first_heads_and_the_last_id() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = store(&format!("sqlite:{}/test.sqlite", directory.path().display())).await;
+        Catalog::new(store.clone()).prepare().await.unwrap();
+        let [first, second, other] =
+            [1, 1, 2].map(|number| Checkpoint::new(&store, &EntityType::trusted("_a"), number));
+        let heads = |head| vec![(partition(0), head), (partition(1), 0)];
+        assert_eq!(first.begin(heads(5)).await.unwrap(), heads(5));
+        first.save(&Copied { last: EntityId::trusted("m"), events: 3 }).await.unwrap();
+        assert_eq!(second.begin(heads(9)).await.unwrap(), heads(5));
+        assert_eq!(second.copied().await.unwrap().last.as_str(), "m");
+        assert_eq!(other.begin(heads(9)).await.unwrap(), heads(9));
+        assert_eq!(other.copied().await.unwrap().last.as_str(), "");
     }
 }

@@ -65,6 +65,10 @@ pub struct Definition {
     /// the entity has contributed. Like `map`, it is part of the code, and is not stored.
     #[serde(default, skip_serializing)]
     pub retain: bool,
+    /// Whether the rows of a generated view leave the state empty, so that queries read it from the
+    /// log. See [`Definition::encode`].
+    #[serde(skip)]
+    pub omits_states: bool,
 }
 
 /// A stored count, and sums, for each group of rows.
@@ -86,6 +90,8 @@ pub const FIELDS: [&str; 11] = [
 /// The stored sink of a view with totals. Versions that would change its rows without its totals
 /// do not know this sink, and so neither update the view nor erase from it.
 const DATABASE_WITH_TOTALS: &str = "database with totals";
+/// Likewise for a view that omits states, which those versions would return as `null`.
+const DATABASE_WITHOUT_STATES: &str = "database without states";
 
 fn database() -> String {
     DATABASE.into()
@@ -119,7 +125,8 @@ impl Definition {
         let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)?;
         members.retain(|name, _| FIELDS.contains(&name.as_str()));
         let mut definition: Definition = serde_json::from_value(members.into())?;
-        if definition.sink == DATABASE_WITH_TOTALS {
+        definition.omits_states = definition.sink == DATABASE_WITHOUT_STATES;
+        if definition.omits_states || definition.sink == DATABASE_WITH_TOTALS {
             definition.sink = DATABASE.into();
         }
         Ok(definition)
@@ -127,11 +134,12 @@ impl Definition {
 
     /// The form in which the catalog stores it.
     pub(crate) fn encode(&self) -> serde_json::Result<String> {
-        if self.totals.is_empty() {
+        if self.totals.is_empty() && !self.omits_states {
             return serde_json::to_string(self);
         }
         let mut stored = serde_json::to_value(self)?;
-        stored["sink"] = DATABASE_WITH_TOTALS.into();
+        let sink = if self.omits_states { DATABASE_WITHOUT_STATES } else { DATABASE_WITH_TOTALS };
+        stored["sink"] = sink.into();
         stored["totals"] = serde_json::to_value(&self.totals)?;
         Ok(stored.to_string())
     }
@@ -140,7 +148,10 @@ impl Definition {
     /// an existing definition, that view is rebuilt.
     pub(crate) fn fingerprint(&self) -> String {
         // Serializing these cannot fail.
-        let text = serde_json::to_string(self).unwrap_or_default();
+        let mut text = serde_json::to_string(self).unwrap_or_default();
+        if self.omits_states {
+            text += DATABASE_WITHOUT_STATES;
+        }
         if self.totals.is_empty() && !self.retain {
             return text;
         }
@@ -333,6 +344,11 @@ mod tests {
         assert_eq!(definition.fingerprint(), format!("{plain}{options}"));
         let stored = definition.encode().unwrap();
         assert!(stored.contains(r#""sink":"database with totals""#), "{stored}");
+        assert_eq!(Definition::stored(&stored).unwrap(), definition);
+        definition.omits_states = true;
+        assert_eq!(definition.fingerprint(), format!("{plain}database without states{options}"));
+        let stored = definition.encode().unwrap();
+        assert!(stored.contains(r#""sink":"database without states""#), "{stored}");
         assert_eq!(Definition::stored(&stored).unwrap(), definition);
     }
 

@@ -1,7 +1,6 @@
 //! The lag and status of views, for operators and metrics.
 
-use super::checkpoint::Checkpoint;
-use super::collection::documents::type_of;
+use super::checkpoint::{Checkpoint, is_copying};
 use super::definition::Definition;
 use super::sink::{Sink, SinkError};
 use super::status::ViewStatus;
@@ -94,8 +93,7 @@ impl Views {
                 behind.push((partition, offset));
             }
         }
-        let is_copying = type_of(view.as_str()).is_some() && reached.values().all(|id| *id == 0);
-        if is_copying && events > 0 {
+        if events > 0 && is_copying(view, reached.values().copied()) {
             let copied = Checkpoint::new(&self.0.parts.store, view, generation).copied().await?;
             events = events.saturating_sub(copied.events).max(1);
         }

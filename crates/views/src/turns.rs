@@ -2,9 +2,10 @@
 //!
 //! A step costs far more than one more event in it. Without turns, each view would step as often as
 //! the database lets it, and together they would take the connections and CPU time of commands.
+//! A view that a request is waiting for steps without a turn.
 
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 /// The number of concurrent steps at which further ones wait.
@@ -21,9 +22,14 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// Waits until a step may run. Hold the result during the step.
-    pub(crate) async fn take(&self) -> Option<SemaphorePermit<'_>> {
-        timeout(WAIT_MAX, self.0.acquire()).await.ok()?.ok()
+    /// Waits until a step may run, at most until `awaited` is notified. Hold the result during the
+    /// step.
+    pub(crate) async fn take(&self, awaited: &Notify) -> Option<SemaphorePermit<'_>> {
+        tokio::select! {
+            biased;
+            () = awaited.notified() => self.0.try_acquire().ok(),
+            turn = timeout(WAIT_MAX, self.0.acquire()) => turn.ok()?.ok(),
+        }
     }
 }
 
@@ -33,12 +39,14 @@ mod tests {
     use tokio::time::Instant;
 
     #[tokio::test(start_paused = true)]
-    async fn steps_wait_for_a_turn_but_not_for_stuck_views() {
-        let (turns, began) = (Turns::default(), Instant::now());
-        let (first, _second) = (turns.take().await, turns.take().await);
+    async fn steps_wait_for_a_turn_but_not_for_stuck_views_or_if_awaited() {
+        let (turns, awaited, began) = (Turns::default(), Notify::new(), Instant::now());
+        let (first, _second) = (turns.take(&awaited).await, turns.take(&awaited).await);
         assert!(first.is_some() && began.elapsed().is_zero());
-        assert!(turns.take().await.is_none() && began.elapsed() == WAIT_MAX);
+        assert!(turns.take(&awaited).await.is_none() && began.elapsed() == WAIT_MAX);
+        awaited.notify_one();
+        assert!(turns.take(&awaited).await.is_none() && began.elapsed() == WAIT_MAX);
         drop(first);
-        assert!(turns.take().await.is_some() && began.elapsed() == WAIT_MAX);
+        assert!(turns.take(&awaited).await.is_some() && began.elapsed() == WAIT_MAX);
     }
 }

@@ -5,7 +5,7 @@ use super::rows::journal::Journal;
 use quokka_core::Partition;
 use std::collections::HashMap;
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::DropGuard;
 
 /// The progress of a generation.
@@ -26,6 +26,8 @@ pub(crate) struct UpdateTask {
     /// Whether another generation wants it to pause.
     pub(crate) pause: Arc<watch::Sender<bool>>,
     pub(crate) journal: Arc<Journal>,
+    /// Notified when a request waits for it: see [`crate::turns`].
+    pub(crate) awaited: Arc<Notify>,
     pub(crate) _stop: DropGuard,
 }
 
@@ -47,6 +49,17 @@ impl UpdateTask {
     /// Subscribes to its progress.
     pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.clone()
+    }
+
+    /// Like [`UpdateTask::progress`], for a request that waits until `is_there` is true.
+    pub(crate) fn awaited_progress(
+        &self,
+        is_there: impl Fn(&Progress) -> bool,
+    ) -> watch::Receiver<Progress> {
+        if !is_there(&self.progress.borrow()) {
+            self.awaited.notify_one();
+        }
+        self.progress()
     }
 
     /// Whether the task has nothing left to do.

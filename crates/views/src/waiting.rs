@@ -3,7 +3,7 @@
 use super::catalog::{Generation, GenerationStatus};
 use super::owners::ProgressRequest;
 use super::sink::{Sink, SinkError};
-use super::update_task::{Progress, UpdateTask};
+use super::update_task::Progress;
 use super::updating::updater::types_of;
 use super::views::{LiveView, Views};
 use futures_util::future::join_all;
@@ -148,16 +148,16 @@ impl Views {
             if missing(&HashMap::new()) == 0 {
                 return Ok(Some(shown));
             }
+            let is_there = |progress: &Progress| {
+                progress.reached.as_ref().is_some_and(|reached| missing(reached) == 0)
+            };
             let progress = self
                 .update_tasks()
                 .get(&(view.clone(), shown.generation))
-                .map(UpdateTask::progress);
+                .map(|task| task.awaited_progress(is_there));
             let waited = match progress {
                 Some(mut progress) => {
                     self.refresh_log(wanted, until).await;
-                    let is_there = |progress: &Progress| {
-                        progress.reached.as_ref().is_some_and(|reached| missing(reached) == 0)
-                    };
                     let next_check = until.min(Instant::now() + CHECK_EVERY);
                     let is_there = timeout_at(next_check, progress.wait_for(is_there))
                         .await
@@ -232,9 +232,6 @@ impl Views {
             return self.is_in_use(&request.view).await;
         }
         let key = (request.view.clone(), request.generation);
-        let Some(mut progress) = self.update_tasks().get(&key).map(UpdateTask::progress) else {
-            return false;
-        };
         let partition = |entity_type: &EntityType, shard| Partition {
             entity_type: entity_type.clone(),
             shard: ShardId(shard),
@@ -245,13 +242,18 @@ impl Views {
             .map(|(entity_type, shard, event_id)| (partition(entity_type, *shard), *event_id))
             .collect();
         let until = Instant::now() + Duration::from_millis(request.wait_ms).min(PEER_WAIT_MAX);
-        self.refresh_log(&positions, until).await;
         let is_there = |progress: &Progress| {
             progress
                 .reached
                 .as_ref()
                 .is_some_and(|reached| missing_events(&positions, reached) == 0)
         };
+        let Some(mut progress) =
+            self.update_tasks().get(&key).map(|task| task.awaited_progress(is_there))
+        else {
+            return false;
+        };
+        self.refresh_log(&positions, until).await;
         timeout_at(until, progress.wait_for(is_there)).await.is_ok_and(|waited| waited.is_ok())
     }
 

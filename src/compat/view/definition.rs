@@ -43,7 +43,7 @@ convert! {
     }
     Definition => internal::Definition {
         from, sink, columns, indexes, search, loose, ttl, sync, scans;
-        totals: |_| Vec::new(), retain: |_| false
+        totals: |_| Vec::new(), retain: |_| false, omits_states: |_| false
     }
 }
 

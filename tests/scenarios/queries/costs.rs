@@ -10,6 +10,7 @@ const QUERY: &str = "export const query = {};";
 
 on_both_servers! { database:
     own_commits_are_followed_without_a_read
+    a_cold_document_with_patches_is_one_statement
     unchanged_types_and_partitions_cost_few_statements
     a_build_shows_progress_lets_erasures_pass_and_resumes
 }
@@ -32,11 +33,15 @@ const EVENTS: &str = "tasks, state, state_base FROM";
 
 async fn own_commits_are_followed_without_a_read(database: Database) {
     let code = items(QUERY);
+    code.write("entities/user.js", &collection(UNIQUE));
+    code.write("views/names.js", "export default { from: ['user'], map() {} };");
     let (proxy, setup) = proxied(&code, &database).await;
+    let setup = setup.set("views.path", code.0.path().join("views").to_str().unwrap());
     let server = setup.start();
     let node = Api::at(&server.base);
     let text = "é\"\\ ".repeat(200);
     node.put_items((0..100).map(|n| (format!("i{n}"), json!({"n": n, "text": text})))).await;
+    node.ok("user/ann/put", json!({"name": "ann", "text": text})).await;
     let (mut followed, feed) = (String::new(), "feed?rejected=true&limit=1000");
     let statements = proxy.record(async {
         let patch = |n: usize| line(&format!("item/i{}/patch", n % 70), "", json!({"a": [n, 0.5]}));
@@ -44,6 +49,12 @@ async fn own_commits_are_followed_without_a_read(database: Database) {
             [("i1/delete", Value::Null), ("i1/put", json!({})), ("i2/delete", Value::Null)];
         let others = others.map(|(path, request)| line(&format!("item/{path}"), "", request));
         node.stream((0..300).map(patch).chain(others)).await;
+        // Their commits have more than one statement, or more than one partition.
+        node.ok("user/ann/patch", json!({"name": "anne"})).await;
+        for other in ["user/ann", "item/i5"] {
+            let patch = |entity| line(&format!("{entity}/patch"), "", json!({"with": other}));
+            has(&node.bundle(&["item/i4", other, "item/i4"].map(patch)).await, 200, "");
+        }
         followed = node.get(feed).await.body;
         let token = node.ok("item/i3/patch", json!({})).await["token"].clone();
         let path = format!("entities/item?count&wait=60s&min={}", token.as_str().unwrap());
@@ -52,7 +63,7 @@ async fn own_commits_are_followed_without_a_read(database: Database) {
     let statements = statements.await;
     assert_eq!(count(&statements, EVENTS), 0, "{statements:#?}");
     let followed: Value = serde_json::from_str(&followed).unwrap();
-    assert_eq!(followed["events"].as_array().unwrap().len(), 403);
+    assert_eq!(followed["events"].as_array().unwrap().len(), 411);
     let followed = node.get(feed).await.body;
     server.stop();
 
@@ -60,7 +71,30 @@ async fn own_commits_are_followed_without_a_read(database: Database) {
     let server = setup.start();
     let node = Api::at(&server.base);
     let statements = proxy.record(async { assert!(node.get(feed).await.body == followed) }).await;
-    assert!(count(&statements, EVENTS) <= 4, "{statements:#?}");
+    assert!(count(&statements, EVENTS) <= 5, "{statements:#?}");
+    let backward = async { has(&node.get("feed?types=item&order=desc&limit=50").await, 200, "") };
+    let statements = proxy.record(backward).await;
+    assert!(count(&statements, EVENTS) <= 20, "{statements:#?}");
+}
+
+async fn a_cold_document_with_patches_is_one_statement(database: Database) {
+    let code = items("");
+    let (proxy, setup) = proxied(&code, &database).await;
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    for id in ["a", "b"] {
+        node.ok(&format!("item/{id}/put"), json!({"text": "x".repeat(2000)})).await;
+        node.stream((0..5).map(|n| line(&format!("item/{id}/patch"), "", json!({"n": n})))).await;
+    }
+    server.stop();
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    let load = async {
+        has(&node.get("entities/item/a").await, 200, r#""n":4"#);
+        assert_eq!(node.ok("item/b/patch", json!({"m": 1})).await["version"], 7);
+    };
+    let statements = proxy.record(load).await;
+    assert_eq!(count(&statements, "state, state_base FROM"), 2, "{statements:#?}");
 }
 
 async fn unchanged_types_and_partitions_cost_few_statements(database: Database) {
@@ -120,7 +154,8 @@ async fn a_build_shows_progress_lets_erasures_pass_and_resumes(database: Databas
     node.ok("item/i0/put", json!({})).await;
     server.kill();
 
-    proxy.set(Fault::PassThrough);
+    // Another proxy, which no late statement of the killed node reaches.
+    let (proxy, setup) = proxied(&code, &database).await;
     let mut server = None;
     let resume = async { Api::at(&server.insert(setup.start()).base).caught_up().await };
     let statements = proxy.record(resume).await;
@@ -130,4 +165,34 @@ async fn a_build_shows_progress_lets_erasures_pass_and_resumes(database: Databas
     assert!(node.pages("entities/item?order=key&limit=1000").await == node.all("item").await);
     let erased = "SELECT COUNT(*) FROM quokka_v1__item WHERE `key` IN ('i1001', 'i3001')";
     assert_eq!(database.admin().await.query_first(erased).await.unwrap(), Some(0));
+}
+
+#[tokio::test]
+async fn an_erasure_succeeds_while_a_view_is_far_behind() {
+    let (db, code) = (TestDb::sqlite().unwrap(), items(""));
+    let map = "map: ({ entity_id, state }) => ({ key: state.group, set: { last: entity_id } })";
+    code.write(
+        "views/groups.js",
+        &format!("export default {{ from: ['item'], columns: {{ last: 'string' }}, {map} }};"),
+    );
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    for (id, group) in [("ann", "shared"), ("bob", "shared"), ("bob", "own")] {
+        node.ok(&format!("item/{id}/put"), json!({"group": group})).await;
+    }
+    node.caught_up().await;
+    server.stop();
+    let stop = "CREATE TRIGGER stop BEFORE INSERT ON quokka_v1_groups WHEN new.key = 'late' \
+        BEGIN SELECT RAISE(FAIL, 'stopped'); END";
+    assert!(execute(&db, stop).await);
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    node.ok("item/cat/put", json!({"group": "late"})).await;
+    node.ok("item/bob/put", json!({"group": "later"})).await;
+    node.erase("item/bob").await;
+    let rows = "SELECT key, last FROM quokka_v1_groups ORDER BY key";
+    assert_eq!(select(&db, rows).await, "shared ann");
+    assert!(execute(&db, "DROP TRIGGER stop").await);
+    node.caught_up().await;
+    assert_eq!(select(&db, rows).await, "late cat shared ann");
 }

@@ -7,6 +7,7 @@ mod csv;
 mod lifecycle;
 mod random;
 mod scans;
+mod without_copy;
 
 use crate::documents::*;
 use crate::support::follow::Stream;

@@ -192,10 +192,13 @@ async fn change(node: &Api, random: &mut StdRng) {
     }
 }
 
-fn write_types(code: &Code, reshape: &str, random: &mut StdRng) {
+fn write_types(code: &Code, (reshape, copy): (&str, bool), random: &mut StdRng) {
     let mut indexes = vec![vec!["s", "n"], vec!["n"], vec!["b", "in.City", "f"]];
     indexes.extend((0..8).map(|_| some_fields(random)).filter(|index| !index.is_empty()));
-    let queries = ["{}".into(), format!("{{ columns: {COLUMNS}, indexes: {} }}", json!(indexes))];
+    let queries = [
+        "{}".into(),
+        format!("{{ columns: {COLUMNS}, indexes: {}, copy: {copy} }}", json!(indexes)),
+    ];
     for (name, query) in TYPES.into_iter().zip(queries) {
         let state = "export const state = { not: { required: ['forbidden'] } };";
         let exports = format!("export const query = {query}; {state} {reshape}");
@@ -211,9 +214,9 @@ async fn random_queries(db: TestDb) {
     let swap =
         "export const reshape = [(it) => { [it.s, it.in] = [it.in?.City, { City: it.s }]; }];";
     let mut without_scan = 0;
-    for reshape in ["", "", swap] {
+    for exports in [("", true), ("", false), (swap, false)] {
         // Other indexes each time, so that a new generation is filled during the changes.
-        write_types(&code, reshape, random);
+        write_types(&code, exports, random);
         let server = code.on(&db).start();
         let node = Api::at(&server.base);
         change(&node, random).await;

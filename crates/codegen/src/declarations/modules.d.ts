@@ -250,6 +250,8 @@ export interface $Query<Field extends string> {
   sync?: boolean;
   /** Up to 4 stored counts and sums, each for the groups of up to 3 fields. */
   totals?: readonly { by?: readonly Field[]; sum?: readonly Field[] }[];
+  /** With `false`, the indexes store no copy of the document: cheaper writes, slower queries. */
+  copy?: boolean;
 }
 
 /** An accepted command, as passed to the `map` function of a view. */

@@ -39,6 +39,7 @@ struct Declaration {
     loose: bool,
     sync: bool,
     totals: Vec<Total>,
+    copy: Option<bool>,
 }
 
 /// The views of all queryable types, or all errors in their `query` exports. The file of a Rust
@@ -129,6 +130,7 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
         scans: false,
         totals: declared.totals.iter().map(total).collect(),
         retain: false,
+        omits_states: declared.copy == Some(false),
     };
     let schema = StateSchema::new(code.description().schemas.state.as_ref());
     let typed =
@@ -224,6 +226,7 @@ impl Extractor {
             let value = |(name, kind): (&String, &Kind)| match name.as_str() {
                 VERSION => Value::Integer(event.version as i64),
                 COMMITTED_AT => Value::Time(*committed_at),
+                STATE if self.definition.omits_states => Value::Null,
                 STATE => Value::Json(state.as_str().to_owned()),
                 SHAPE => Value::Integer(event.shape.into()),
                 _ => self.fitting(name, *kind, fields.next().unwrap_or("null")),

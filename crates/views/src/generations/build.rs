@@ -19,7 +19,7 @@ use quokka_storage::store::ServerPin;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -66,9 +66,10 @@ pub(crate) fn start(views: Views, view: EntityType, generation: Generation) -> U
     let (reason, stored_reason) = watch::channel(generation.reason.clone());
     let (reported, progress) = watch::channel(Progress::default());
     let (pause, stop) = (Arc::new(watch::Sender::new(false)), views.0.stop.child_token());
-    let journal = Arc::new(Journal::new());
+    let (journal, awaited) = (Arc::new(Journal::new()), Arc::new(Notify::new()));
     let builder = Builder {
         journal: journal.clone(),
+        awaited: awaited.clone(),
         views: views.clone(),
         metrics: ViewMetrics::new(&view),
         view: view.clone(),
@@ -90,7 +91,7 @@ pub(crate) fn start(views: Views, view: EntityType, generation: Generation) -> U
             }
         });
     });
-    UpdateTask { status, reason, progress, pause, journal, _stop: stop.drop_guard() }
+    UpdateTask { status, reason, progress, pause, journal, awaited, _stop: stop.drop_guard() }
 }
 
 /// Updates one generation, makes it the current one, and removes it once it has been replaced.
@@ -105,6 +106,7 @@ struct Builder {
     pause: watch::Receiver<bool>,
     metrics: ViewMetrics,
     journal: Arc<Journal>,
+    awaited: Arc<Notify>,
 }
 
 impl Builder {
@@ -313,7 +315,7 @@ impl Builder {
     /// Commands wait for a sync view, so it takes no turn.
     async fn step(&self, updater: &mut Updater) -> Result<usize, Stopped> {
         let needs_turn = !self.generation.definition.sync && updater.lag().0 > 0;
-        let _turn = if needs_turn { self.views.0.turns.take().await } else { None };
+        let _turn = if needs_turn { self.views.0.turns.take(&self.awaited).await } else { None };
         updater.step().await
     }
 

@@ -3,6 +3,7 @@
 use super::fields::Fields;
 use super::scan::{self, Budget, Scan, ScanPage};
 use super::slots::Reads;
+use super::states;
 use crate::definition::value::{Kind, Value};
 use crate::rows::merge::Document;
 use crate::sink::query::{
@@ -128,6 +129,24 @@ impl Select {
 
     /// Returns the rows after a cursor.
     pub async fn rows(
+        &self,
+        after: Option<Vec<Value>>,
+        limit: usize,
+        budget: &Budget,
+    ) -> Result<ScanPage<Document>, SinkError> {
+        let (mut page, definition) =
+            (self.find(after, limit, budget).await?, &self.fields.definition);
+        // A scan that computes virtual columns has already loaded the states.
+        if self.fields.paths().is_empty() {
+            if states::load(definition, budget.partitions.as_ref(), &mut page.items).await? {
+                page.next = page.items.last().map(|last| scan::position(last, self.order()));
+            }
+            page.items.retain(|row| states::has_state(definition, row));
+        }
+        Ok(page)
+    }
+
+    async fn find(
         &self,
         after: Option<Vec<Value>>,
         limit: usize,

@@ -7,3 +7,4 @@ pub mod index_or_scan;
 pub(crate) mod relevance;
 pub mod scan;
 pub(crate) mod slots;
+mod states;

@@ -11,6 +11,7 @@ mod groups;
 mod plan;
 
 use super::fields::Fields;
+use super::states;
 use crate::definition::value::Value;
 use crate::offload::offload;
 use crate::rows::merge::Document;
@@ -244,10 +245,15 @@ impl Scan {
         let (mut scanned, mut bytes) = (0, 0);
         let virtual_columns = fields.virtual_columns(&self.keys);
         let steps = self.conditions.len() + fields.paths().len();
+        let (definition, needs_states) = (&*fields.definition, !fields.paths().is_empty());
         loop {
             query.limit = PAGE.min(budget.rows_max - scanned);
             let began = Instant::now();
-            let page = sink.find(&query).await?;
+            let mut page = sink.find(&query).await?;
+            if needs_states {
+                let partitions = budget.partitions.as_ref();
+                page.has_more |= states::load(definition, partitions, &mut page.documents).await?;
+            }
             let has_more = page.has_more && !page.documents.is_empty();
             let work = page.documents.iter().map(|row| weight(row) + steps * STEP_BYTES).sum();
             let mut rows = page.documents.into_iter();
@@ -258,7 +264,9 @@ impl Scan {
                     let extracted = virtual_columns.append(&mut row, RESULT_BYTES_MAX);
                     let examined = stored.max(extracted.ok_or_else(keys_too_large)?);
                     (scanned, bytes) = (scanned + 1, bytes + examined);
-                    let wants_more = !self.conditions.iter().all(|it| it.holds(&row)) || visit(row);
+                    let is_erased = needs_states && !states::has_state(definition, &row);
+                    let matches = !is_erased && self.conditions.iter().all(|it| it.holds(&row));
+                    let wants_more = !matches || visit(row);
                     if !wants_more || scanned >= budget.rows_max || bytes >= BYTES_MAX {
                         return Ok(true);
                     }

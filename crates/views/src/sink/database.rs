@@ -15,6 +15,7 @@ mod writes;
 pub(crate) use source_index::drop_orphaned_indexes;
 
 use super::{Documents, Groups, Offset, Read, Sink, SinkError, SourceIndex, Written};
+use crate::catalog::{OFFSET_KEY, OFFSETS};
 use crate::collection::documents;
 use crate::definition::value::{Kind, Value};
 use crate::definition::{Definition, KEY};
@@ -44,8 +45,6 @@ const DELETED: &str = "_deleted";
 const REVISION: &str = "_revision";
 const ORIGIN: &str = "_origin";
 const WORDS: &str = "_words";
-const OFFSETS: &str = "quokka_views_offsets";
-const OFFSET_KEY: [&str; 4] = ["view", "generation", "entity_type", "shard"];
 
 /// The rows of one generation of a view.
 #[derive(Clone)]
@@ -393,6 +392,7 @@ impl Sink for Database {
     async fn show(&self) -> Result<(), SinkError> {
         let columns: Vec<String> = std::iter::once(KEY)
             .chain(self.columns.iter().map(String::as_str))
+            .filter(|column| !self.definition.omits_states || *column != documents::STATE)
             .map(|column| self.quoted(column))
             .collect();
         let (shown, columns, table) = (self.sql_view(), columns.join(", "), &self.table);

@@ -8,10 +8,10 @@
 //! therefore has offsets of its own, up to which it is complete. If they are behind those of the
 //! view, an updater fills it from the origins of the rows, and an erasure searches those origins.
 
-use super::contract::{Contribution, Scanned, SinkError, SourceIndex};
+use super::contract::{Contribution, Offset, Scanned, SinkError, SourceIndex};
 use crate::rows::merge::{Document, Origin};
 use quokka_core::Partition;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 impl Contribution {
     /// The entry for a source of a row, unless it needs none.
@@ -31,6 +31,17 @@ fn id_of(source: &str) -> &str {
 }
 
 impl dyn SourceIndex + '_ {
+    /// Whether the index is complete up to these offsets of its view.
+    pub(crate) async fn covers(
+        &self,
+        offsets: &HashMap<Partition, Offset>,
+    ) -> Result<bool, SinkError> {
+        let indexed = self.indexed_offsets().await?;
+        Ok(offsets.iter().all(|(partition, offset)| {
+            indexed.get(partition).is_some_and(|indexed| *indexed >= offset.event_id)
+        }))
+    }
+
     /// The rows that these sources may have contributed to, if the index is complete.
     pub(crate) async fn rows_of(&self, sources: &[String]) -> Result<Vec<Contribution>, SinkError> {
         let own = sources

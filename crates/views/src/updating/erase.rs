@@ -7,16 +7,17 @@
 use super::error::Stopped;
 use super::remove_source::{remove_entries, remove_source};
 use crate::catalog::{Generation, GenerationStatus};
+use crate::checkpoint::is_copying;
 use crate::code::mapper::{Mapper, Since};
 use crate::code::module::Module;
 use crate::fence;
-use crate::sink::Sink;
 use crate::sink::database::drop_orphaned_indexes;
+use crate::sink::{Offset, Sink, SinkError};
 use crate::views::Views;
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, Version};
 use quokka_storage::store::StoreError;
 use quokka_storage::store::erasures::StaleViews;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Generations of views, each with the keys of the rows that an entity was removed from.
 pub type Generations = BTreeMap<(EntityType, u32), BTreeSet<String>>;
@@ -24,6 +25,18 @@ pub type Generations = BTreeMap<(EntityType, u32), BTreeSet<String>>;
 /// Adds the view's name to an error. A view whose file was deleted appears in no listing.
 fn in_view(view: &EntityType, error: &dyn std::fmt::Display) -> Stopped {
     Stopped::Unavailable(format!("the view {view}: {error}"))
+}
+
+/// Whether the fence rejects all late writes to a sink. Updaters of versions up to 0.7.0 ignore it,
+/// but those do not maintain the source index either.
+async fn is_guarded(
+    sink: &dyn Sink,
+    offsets: &HashMap<Partition, Offset>,
+) -> Result<bool, SinkError> {
+    let Some(index) = sink.source_index().filter(|_| sink.fenced(0).is_some()) else {
+        return Ok(false);
+    };
+    Ok(!offsets.is_empty() && index.covers(offsets).await?)
 }
 
 impl Views {
@@ -62,9 +75,10 @@ impl Views {
         Ok(self.0.catalog.delete_entity(&nobody).await?)
     }
 
-    /// The views whose stored offsets are before an event, each with whether it is expected to pass
-    /// the event. A view without code on this node may no longer have an updater, and one with too
-    /// many dead letters has stopped.
+    /// The views whose stored offsets are before an event, each with whether an erasure must wait
+    /// until it has passed the event. A view without code on this node may no longer have an
+    /// updater, and one with too many dead letters has stopped. For a view that the fence guards,
+    /// waiting only saves a scan of its rows.
     pub async fn behind(
         &self,
         partition: &Partition,
@@ -73,18 +87,20 @@ impl Views {
         let mut behind = Vec::new();
         for (view, generation) in self.generations_of(&partition.entity_type).await? {
             // Use the stored offsets, because the updater may restart from them.
-            let offsets = self.sink(&view, &generation)?.offsets().await;
-            let offsets = offsets.map_err(|error| in_view(&view, &error))?;
-            // A copy of the newest states needs no history, and the fence rejects its late writes.
-            let is_copying = !offsets.is_empty() && offsets.values().all(|it| it.event_id == 0);
+            let sink = self.sink(&view, &generation)?;
+            let offsets = sink.offsets().await.map_err(|error| in_view(&view, &error))?;
             let reached = offsets.get(partition).map_or(0, |offset| offset.event_id);
-            if reached < event_id && !is_copying {
-                let is_full = generation
-                    .reason
-                    .is_some_and(|reason| reason == Stopped::TooManyDeadLetters.to_string());
-                let is_expected = !is_full && self.0.modules.load().by_name.contains_key(&view);
-                behind.push((view, is_expected));
+            // A copy of the newest states needs no history, and the fence rejects its late writes.
+            if reached >= event_id || is_copying(&view, offsets.values().map(|it| it.event_id)) {
+                continue;
             }
+            let is_full = generation
+                .reason
+                .is_some_and(|reason| reason == Stopped::TooManyDeadLetters.to_string());
+            let is_guarded =
+                is_guarded(&*sink, &offsets).await.map_err(|it| in_view(&view, &it))?;
+            let has_code = self.0.modules.load().by_name.contains_key(&view);
+            behind.push((view, has_code && !is_full && !is_guarded));
         }
         Ok(behind)
     }

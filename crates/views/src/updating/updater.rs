@@ -36,7 +36,7 @@ use seed::Seed;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -136,12 +136,7 @@ impl Updater {
     /// Resumes from the saved offsets. The tail must already follow the source types.
     pub(crate) async fn new(parts: Parts) -> Result<Updater, Stopped> {
         parts.sink.prepare().await?;
-        let fence = Fence::load(&*parts.store).await?;
-        if parts.cached_under.load(Ordering::Acquire) != fence.number {
-            // An erasure may have ended without this node knowing yet.
-            parts.tail.recent().forget();
-            parts.cached_under.store(fence.number, Ordering::Release);
-        }
+        let fence = parts.load_fence().await?;
         let mut offsets = parts.sink.offsets().await?;
         if !parts.tail.log().is_sure() {
             // The tail may still hold events that a failover has lost.

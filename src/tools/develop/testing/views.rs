@@ -9,7 +9,9 @@ use quokka_server::http::page_of;
 use quokka_server::server::store_options;
 use quokka_storage::log::Entry;
 use quokka_storage::store::{self, Store};
+use quokka_views::code::generated;
 use quokka_views::collection::documents::type_of;
+use quokka_views::definition::Definition;
 use quokka_views::rows::merge::{CROWDED, Sourced};
 use quokka_views::sink::database::Database;
 use quokka_views::sink::{Sink, apply};
@@ -43,7 +45,14 @@ struct Page {
 
 impl Views {
     pub(super) fn new(modules: Vec<Module>) -> Views {
-        let view = |module| View { module, changes: Vec::new(), applied: None };
+        let view = |mut module: Module| {
+            // There is no log to read states from.
+            if let Some(name) = type_of(module.name.as_str()) {
+                let definition = Definition { omits_states: false, ..(*module.definition).clone() };
+                module = generated::module(name, Arc::new(definition));
+            }
+            View { module, changes: Vec::new(), applied: None }
+        };
         Views {
             views: modules.into_iter().map(view).collect(),
             pending: Vec::new(),

@@ -16,4 +16,8 @@ export const commands: Product.Commands = {
   double: { handle: (state) => void (state.price *= 2n) },
 };
 
-export const query: Product.Query = { indexes: [["maker.city", "price"]], search: ["name"] };
+export const query: Product.Query = {
+  indexes: [["maker.city", "price"]],
+  search: ["name"],
+  copy: false,
+};

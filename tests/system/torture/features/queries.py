@@ -32,6 +32,8 @@ STATEMENTS = [
 ]
 # The queryable types, each with a field that is a column.
 COLUMNS = {"member": "team", "payer": "balance", "journal": "chain"}
+# The type with `copy: false`, whose SQL view has no states.
+WITHOUT_COPY = "member"
 # Each returns all documents, and cannot miss one that changes: it is either a single statement on
 # an index, or a scan in key order.
 COMPLETE = {
@@ -164,9 +166,11 @@ async def read_csv(me: Client, entity_type: str) -> list[list]:
 
 
 async def read_sql(engine: Engine, entity_type: str) -> list[list]:
-    columns = f"`key`, entity_version, {COLUMNS[entity_type]}, entity_shape, entity_state"
+    columns = f"`key`, entity_version, {COLUMNS[entity_type]}, entity_shape"
+    if entity_type != WITHOUT_COPY:
+        columns += ", entity_state"
     rows = await engine.view_rows(f"SELECT {columns} FROM quokka_documents_{entity_type}")
-    return sorted([*row, model.mark(json.loads(state))] for *row, state in rows)
+    return sorted([*row[:4], *(model.mark(json.loads(it)) for it in row[4:])] for row in rows)
 
 
 async def wait_for_sql(me: Client, entity_type: str, queried: list[list]) -> list[list] | str:
@@ -247,7 +251,8 @@ def check_final(history: History, events: Events, report: Report) -> None:
 def as_row(event: Record, via: str) -> list:
     entity_type, entity_id = event.entity.split("/")
     row = [entity_id, str(event.version), str(event.state[COLUMNS[entity_type]])]
-    return row if via == "csv" else [*row, str(event.state.level or 0), event.mark]
+    marks = [] if entity_type == WITHOUT_COPY else [event.mark]
+    return row if via == "csv" else [*row, str(event.state.level or 0), *marks]
 
 
 def evaluate(query: str, documents: list[Record]) -> list:
@@ -365,7 +370,7 @@ def missing_line(history: History) -> None:
 
 @plants("query-sql")
 def wrong_state_in_sql(history: History) -> None:
-    first_result(history, via="sql").found[0][-1] += 1
+    first_result(history, via="sql", type="payer").found[0][-1] += 1
 
 
 @plants("query-state")

@@ -8,21 +8,32 @@ use crate::updating::remove_source::{remove_entries, remove_source, sources_of};
 use quokka_core::{EntityId, EntityKey, Partition};
 use quokka_storage::store::prune;
 use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::Ordering;
 
 /// How many entities are looked up at once.
 const ENTITIES_MAX: usize = 200;
 
+impl Parts {
+    /// Loads the fence. If it has changed, this node forgets what it has cached of the log, because
+    /// an erasure may have begun and ended without its knowing.
+    pub(super) async fn load_fence(&self) -> Result<Fence, Stopped> {
+        let fence = Fence::load(&*self.store).await?;
+        if self.cached_under.load(Ordering::Acquire) != fence.number {
+            self.tail.log().refresh_catalog().await?;
+            self.tail.recent().forget();
+            self.cached_under.store(fence.number, Ordering::Release);
+        }
+        Ok(fence)
+    }
+}
+
 impl Updater {
     /// Reloads the fence. Returns whether an erasure has raised it.
     pub(super) async fn reload_fence(&mut self) -> Result<bool, Stopped> {
-        let Parts { store, sink, tail, .. } = &self.parts;
-        let fence = Fence::load(&**store).await?;
+        let (sink, fence) = (&self.parts.sink, self.parts.load_fence().await?);
         if fence.number == self.fence.number {
             return Ok(false);
         }
-        // An erasure may have begun and ended since the last load, and this node may not know yet.
-        tail.log().refresh_catalog().await?;
-        tail.recent().forget();
         let own = |partition| self.offsets.get(partition).map_or(0, |offset| offset.event_id);
         let stored = sink.offsets().await?;
         if stored.iter().any(|(partition, stored)| stored.event_id > own(partition)) {

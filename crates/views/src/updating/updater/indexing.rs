@@ -20,11 +20,7 @@ impl Indexing {
         offsets: &HashMap<Partition, Offset>,
     ) -> Result<Option<Indexing>, Stopped> {
         let Some(index) = sink.source_index() else { return Ok(None) };
-        let indexed = index.indexed_offsets().await?;
-        let is_complete = offsets.iter().all(|(partition, offset)| {
-            indexed.get(partition).is_some_and(|indexed| *indexed >= offset.event_id)
-        });
-        Ok((!is_complete).then_some(Indexing { cursor: None }))
+        Ok((!index.covers(offsets).await?).then_some(Indexing { cursor: None }))
     }
 }
 
