@@ -92,7 +92,11 @@ export async function csv(path, signal) {
  */
 export async function* stream(path, query, signal) {
   const headers = { Accept: "text/event-stream" };
-  const response = await open(withQuery(path, query), { signal, headers });
+  const url = withQuery(path, query);
+  // A token of many types is too long for the URLs that proxies accept.
+  const response = await (path === "/v1/feed" && url.length > 4000
+    ? open(path, { signal, headers, method: "POST", body: new URL(address(url)).searchParams })
+    : open(url, { signal, headers }));
   if (!response.ok || !response.body) throw new Problem(await read(response));
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   const end = () => reader.cancel().catch(() => {});

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
@@ -354,6 +355,9 @@ func (c *Client) Follow(ctx context.Context, feed Feed, take func(FeedPage) erro
 	}
 }
 
+// Longer parameters are sent in a body, because proxies limit the length of URLs.
+const feedQueryMax = 4000
+
 func (f Feed) request() *request {
 	req, values := &request{}, url.Values{}
 	// Resolve "now" to a token immediately: retrying a failed long poll would skip events.
@@ -379,6 +383,11 @@ func (f Feed) request() *request {
 	if f.Erased {
 		values.Set("erased", "true")
 	}
-	req.path = "/v1/feed?" + values.Encode()
+	if query := values.Encode(); len(query) <= feedQueryMax {
+		req.path = "/v1/feed?" + query
+	} else {
+		req.path, req.body = "/v1/feed", []byte(query)
+		req.header = http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}
+	}
 	return req
 }

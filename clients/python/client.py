@@ -24,7 +24,10 @@ Filter = TypeVar("Filter", bound=Mapping[str, object])
 
 # The long-poll timeout for the feed. It is shorter than common proxy timeouts.
 POLL_SECONDS = 25
+# Longer parameters of the feed are sent in a body, because proxies limit the length of URLs.
+FEED_QUERY_MAX = 4000
 JSON_CONTENT = "Content-Type: application/json\r\n"
+FORM_CONTENT = "Content-Type: application/x-www-form-urlencoded\r\n"
 MEMBERS = {"entity_type", "entity_id", "command", "command_id", "request", "if_version", "from"}
 
 # The default for `id` and `if_version`. None may be a value lost by mistake, so it is an error.
@@ -250,7 +253,11 @@ class BaseClient(Generic[T]):
             timeout = None if since == "now" else f"{POLL_SECONDS}s"
             query = query_of(**fixed, since=since, limit=limit, timeout=timeout)
             tries = Tries(self._cluster, math.inf, POLL_SECONDS + self._cluster.try_timeout)
-            body = tries.ask(Request("GET", f"/v1/feed{query}"), Question([], is_page))
+            if len(query) <= FEED_QUERY_MAX:
+                request = Request("GET", f"/v1/feed{query}")
+            else:
+                request = Request("POST", "/v1/feed", FORM_CONTENT, query[1:].encode())
+            body = tries.ask(request, Question([], is_page))
             if body["events"] or body["next_batch"] != since:
                 since = body["next_batch"]
                 yield FeedPage(body["events"], body["next_batch"])

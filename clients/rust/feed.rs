@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// The long-poll timeout. It is shorter than the 30-second timeout of many proxies.
 const POLL: Duration = Duration::from_secs(25);
+/// Longer parameters are sent in a body, because proxies limit the length of URLs.
+const QUERY_MAX: usize = 4000;
 
 /// An event of the change feed: a command and its effect on an entity.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -141,8 +143,13 @@ impl Follower {
         if since.is_none_or(|since| since != "now") {
             parameters.push(("timeout".to_owned(), format!("{}s", POLL.as_secs())));
         }
-        let request =
+        let mut request =
             Request { path: path(&["feed"], &parameters)?, poll: POLL, ..Request::default() };
+        let (path, query) = request.path.split_once('?').unwrap_or_default();
+        if query.len() > QUERY_MAX {
+            request.body = Some(("application/x-www-form-urlencoded", query.to_owned()));
+            request.path = path.to_owned();
+        }
         loop {
             let read = |json| serde_json::from_value::<FeedPage>(json).ok();
             let page = transport.attempts().without_deadline().settle(&request, &[], read).await?;

@@ -109,9 +109,15 @@ export class BaseClient<EventsByType> {
     for (let { since } = options; ;) {
       // Resolve "now" to a token immediately: retrying it after a failure would skip events.
       const seconds = since === "now" ? 0 : POLL_SECONDS;
-      const path = withQuery("/v1/feed", { types, since, limit, erased, timeout: `${seconds}s` });
+      const query = withQuery("", { types, since, limit, erased, timeout: `${seconds}s` });
+      const headers = { "content-type": "application/x-www-form-urlencoded" };
+      // Proxies limit the length of URLs.
+      const request =
+        query.length <= 4000
+          ? { path: `/v1/feed${query}` }
+          : { path: "/v1/feed", headers, body: query.slice(1) };
       const tries = new Tries(this.ownSender.servers, Infinity, signal);
-      const asked = ask(tries, { path, silence: seconds * 1000 }, inquiry);
+      const asked = ask(tries, { ...request, silence: seconds * 1000 }, inquiry);
       const page = await asked.finally(() => signal?.throwIfAborted());
       const isNews = page.events.length > 0 || page.next !== since;
       since = page.next;

@@ -11,9 +11,11 @@ EXACT = {"request", "from"}
 
 
 def expand(value: Any, names: dict[str, Any]) -> Any:
-    """Expands `"$name"` and `{"$": "name", …changes}`."""
+    """Expands `"$name"`, `{"$": "name", …changes}` and `{"$repeat": "text", "times": 3}`."""
     if isinstance(value, str) and value.startswith("$"):
         return expand(names[value[1:]], names)
+    if isinstance(value, dict) and "$repeat" in value:
+        return value["$repeat"] * value["times"]
     if isinstance(value, list):
         return [expand(item, names) for item in value]
     if isinstance(value, dict):

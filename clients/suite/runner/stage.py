@@ -62,6 +62,8 @@ def described(request: Message, at: int) -> dict[str, Any]:
     try:
         if path == "/v1/watch":
             seen["paths"] = [target(one) for one in json.loads(request.body)["paths"]]
+        elif path == "/v1/feed" and request.body:
+            seen["form"] = target(f"?{request.body.decode()}")["query"]
         elif path == "/v1/commands":
             seen["lines"] = [json.loads(line) for line in request.body.splitlines()]
         elif request.body:

@@ -21,8 +21,8 @@ use std::sync::LazyLock;
 const FORMAT_TYPES: u8 = 2;
 const FORMAT_ENTITY: u8 = 3;
 
-/// The length limit of a token.
-pub const TOKEN_LEN_MAX: usize = 128 * 1024;
+/// The length limit of a token. No request body can be larger.
+pub const TOKEN_LEN_MAX: usize = 4 << 20;
 
 /// A position in the feed of entity types: for each type, the last event id read in each shard, in
 /// shard order.

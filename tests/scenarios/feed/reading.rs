@@ -192,6 +192,42 @@ async fn tokens_are_validated(db: TestDb) {
 
 on_sqlite!(feed_tokens_are_validated, tokens_are_validated);
 
+#[tokio::test]
+async fn tokens_of_many_types_work_in_urls_headers_and_forms() {
+    use quokka_core::feed_token::TypesCut;
+    let db = TestDb::sqlite().unwrap();
+    let server = db.setup().set("storage.shards", "6").start();
+    let log = crate::documents::open(&db).await.identity().clone();
+    // Types that are not requested keep their positions in a token.
+    let token_of = |types: usize| {
+        let one = |n| (quokka_core::EntityType::trusted(&format!("t{n}")), vec![1 << 40; 6]);
+        TypesCut { positions: (0..types).map(one).collect(), ..TypesCut::default() }.token(&log)
+    };
+    let (long, longer, url) = (token_of(900), token_of(5000), format!("{}/v1/feed", server.base));
+    assert!(long.len() > 48 << 10 && longer.len() > 256 << 10);
+    deposit(&server.base, "a", "k", 1).await;
+    assert_eq!(events(&page(&server.base, &format!("types=account&since={long}")).await), ["a/1"]);
+    let resumed =
+        client().get(&url).header("accept", "text/event-stream").header("last-event-id", &long);
+    assert_eq!(resumed.send().await.unwrap().status(), 200);
+    let elsewhere = get(&client(), &server.base, &format!("/v1/views?since={long}")).await.unwrap();
+    assert_eq!(elsewhere.summary(), "414 uri-too-long");
+
+    let posted = async |query: &str, media: &str, form: String| {
+        let request = client().post(format!("{url}?{query}")).header("content-type", media);
+        send(request.body(form)).await.unwrap()
+    };
+    let form = "application/x-www-form-urlencoded";
+    let first = posted("limit=5", form, format!("types=account&since={longer}\n")).await.json();
+    assert_eq!(events(&first), ["a/1"]);
+    deposit(&server.base, "a", "l", 1).await;
+    let next = posted("", form, format!("since={}&timeout=60s", token(&first))).await.json();
+    assert_eq!(events(&next), ["a/2"]);
+    assert_eq!(posted("limit=1", form, "limit=2".into()).await.summary(), "400 invalid-query");
+    assert_eq!(posted("", form, "types=none".into()).await.summary(), "404 unknown-entity-type");
+    assert_eq!(posted("", "application/json", "{}".into()).await.status, 415);
+}
+
 /// A long poll returns after a commit on any node, or else at its timeout.
 async fn long_polls_wake_on_commits(db: TestDb) {
     let servers = [db.setup().start(), db.setup().start()];

@@ -166,6 +166,10 @@ fn reads() -> Vec<Case> {
         case("ReadEntities", "POST /v1/reads", 200).json(json!({ "entities": ids })),
         case("Feed", "GET /v1/feed?limit=1000&rejected=true", 200),
         case("Feed", "GET /v1/feed?limit=1000&order=desc", 200),
+        case("Feed", "POST /v1/feed", 200).body(
+            "application/x-www-form-urlencoded",
+            format!("types=doc{}", ",doc".repeat(200_000)),
+        ),
         // Eight pages of 13 MB already exceed the limit, and more would only take longer.
         watch(&|n| match n {
             0..8 => format!("/v1/entities/doc?order=key&limit=13&key[gt]=a{n}"),

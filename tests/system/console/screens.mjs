@@ -702,6 +702,29 @@ test("health shows the releases, and the code of each node", async (t) => {
   });
 });
 
+test("many types can be followed, and builds show their progress", async (t) => {
+  const [project, name] = [newProject(), (n) => `t${n}`.padEnd(48, "x")];
+  const code = "export const commands = { add: { creates: true, handle() {} } };";
+  for (let n = 0; n < 70; n++) writeFileSync(`${project}/entities/${name(n)}.js`, code);
+  const server = await serve(project, {});
+  t.after(server.stop);
+  await visit(browser, server.base, { name: t.name }, async (page) => {
+    const isPost = (it) => it.method() === "POST" && it.url().endsWith("/v1/feed");
+    await Promise.all([page.waitForRequest(isPost), page.goto(`${server.base}/console#/live`)]);
+    await server.send(`${name(7)}/a/add`, null);
+    await sees(page, "tbody tr:first-child", `${name(7)}/a`);
+
+    const building_unique = [{ entity_type: "user", documents: 12 }];
+    const view = { view: "v", sink: "database", status: "building", building_lag_events: 34 };
+    const respond = (path, json) => page.route(`**/v1/${path}`, (route) => route.fulfill({ json }));
+    await respond("admin/releases", { active: null, releases: [], building_unique });
+    await respond("views", { views: [view] });
+    await page.goto(`${server.base}/console#/health`);
+    await sees(page, "tr", /^user12/);
+    await sees(page, "tr", /building34 events left to build/);
+  });
+});
+
 test("health shows a failing delivery, which can be reset", async (t) => {
   const receiver = createServer((_, response) => response.writeHead(503).end());
   await once(receiver.listen(0, "127.0.0.1"), "listening");

@@ -53,6 +53,18 @@ fn add_for_callers(draft: &mut Draft<'_>) {
             .streams()
             .problems(&[404, 410])
     });
+    draft.add("POST /v1/feed", "read_feed_by_post", |it, _| {
+        let form = json!({"since": {"type": "string"}, "types": {"type": "string"}});
+        it.about("feed", "Read the change feed with a token that is too long for a URL")
+            .parameters(&["Limit", "Timeout", "Rejected", "Order", "Erased"])
+            .takes(
+                "application/x-www-form-urlencoded",
+                json!({"type": "object", "properties": form}),
+            )
+            .returns(named("FeedPage"))
+            .streams()
+            .problems(&[404])
+    });
     draft.add("POST /v1/watch", "watch", |it, _| {
         let paths =
             json!({"type": "array", "items": {"type": "string"}, "minItems": 1, "maxItems": 100});

@@ -297,6 +297,7 @@ impl TypesReader {
         while found.len() < limit && bytes < PAGE_BYTES && scanned < SCAN_MAX {
             let bytes_max = PAGE_BYTES / ends.len().max(1);
             if ends.iter().any(End::is_unknown) {
+                self.fill_together(tail, &mut ends, share).await?;
                 let mut held: usize = ends.iter().map(End::bytes).sum();
                 let mut unknown: Vec<&mut End> =
                     ends.iter_mut().filter(|end| end.is_unknown()).collect();
@@ -335,6 +336,34 @@ impl TypesReader {
             }
         }
         Ok(found)
+    }
+
+    /// Reads `share` events of each partition whose next event is unknown, with few statements.
+    /// Partitions whose events do not fit in memory, or are corrupt, remain unknown.
+    async fn fill_together(
+        &self,
+        tail: &Tail,
+        ends: &mut [End],
+        share: usize,
+    ) -> Result<(), StoreError> {
+        let bytes_left = PAGE_BYTES.saturating_sub(ends.iter().map(End::bytes).sum());
+        let range = |end: &End| EventRange {
+            partition: self.partition(end.index),
+            after: end.next.saturating_sub(share as u64),
+            until: end.next,
+        };
+        let ranges = ends.iter().filter(|end| end.is_unknown()).map(range).collect();
+        let read = tail.read_ranges(ranges, usize::MAX, bytes_left).await?;
+        let mut ends = ends.iter_mut();
+        for entries in read.entries.chunk_by(|one, next| one.partition == next.partition) {
+            let last = &entries[entries.len() - 1];
+            let end = ends.find(|end| self.partition(end.index) == last.partition);
+            if let Some(end) = end.filter(|end| end.next == last.event().event_id) {
+                end.read = entries.iter().rev().cloned().collect();
+                end.know_newest();
+            }
+        }
+        Ok(())
     }
 }
 

@@ -207,7 +207,7 @@ async fn call(
         (Bundle, _) => bundles::run(shared, access, parts, body()?, request_id).boxed(),
         (Hook, [name, ..]) => hooks::receive(shared, name, parts, body()?, request_id).boxed(),
         (ReadEntities, _) => documents::many(shared, access, parts, body()?).boxed(),
-        (Feed, _) => feed::run(shared, access, parts, request_id).boxed(),
+        (Feed, _) => feed::run(shared, access, parts, body()?, request_id).boxed(),
         (Watch, _) => watch(shared, access, parts, body()?, request_id).boxed(),
         (QueryView, [view, ..]) => read_view(shared, access, view, None, parts).boxed(),
         (ViewRow, [view, key, _]) => read_view(shared, access, view, Some(key), parts).boxed(),

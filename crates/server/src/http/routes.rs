@@ -13,6 +13,8 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
+/// The path of the change feed.
+pub(super) const FEED_PATH: &str = "/v1/feed";
 /// The path at which nodes query each other about views.
 pub const VIEW_PATH: &str = "/v1/cluster/view";
 /// The path at which nodes ask the owner of a view for its changed rows.
@@ -52,7 +54,7 @@ pub(super) enum Flag {
     NotEmpty,
     /// Parameters are not percent-decoded.
     Raw,
-    /// It changes nothing, although its method is POST. Its path has no parameters.
+    /// It changes nothing, even if its method is POST. Its path has no parameters.
     ReadOnly,
     /// A 404 does not list the path.
     Unlisted,
@@ -114,7 +116,7 @@ routes! {
     Bundle: [POST] "/v1/bundles", "bundle", [Json], |_| Needs::Caller;
     Hook: [POST] "/v1/hooks/{name}", "hook", [NotEmpty], |_| Needs::Signature;
     ReadEntities: [POST] "/v1/reads", "list", [Json ReadOnly], |_| Needs::Caller;
-    Feed: [GET HEAD] "/v1/feed", "feed", [], |_| Needs::Caller;
+    Feed: [GET HEAD POST] FEED_PATH, "feed", [ReadOnly], |_| Needs::Caller;
     Watch: [POST] "/v1/watch", "view", [ReadOnly], |_| Needs::Caller;
 
     ListViews: [GET HEAD] "/v1/views", "admin", [Json], |_| admin(Area::Views);
@@ -307,7 +309,8 @@ mod tests {
             ("POST /v1/cluster/gather", "NodeGather", "POST"),
             ("POST /v1/cluster/view", "NodeView", "POST"),
             ("POST /v1/cluster/archive", "NodeArchive", "POST"),
-            ("GET /v1/feed", "Feed", read),
+            ("GET /v1/feed", "Feed", both),
+            ("POST /v1/feed", "Feed", both),
             ("GET /v1/views", "ListViews", read),
             ("GET /v1/views/by_owner", "QueryView by_owner", read),
             ("GET /v1/views/by_owner/p%2F1/bob", "ViewRow by_owner p/1/bob", read),

@@ -34,11 +34,12 @@ async fn call(server: &Server, caller: &str, method: &str, path: &str, key: &str
         .request(method.parse().unwrap(), format!("{}{path}", server.base))
         .bearer_auth(caller);
     if method == "POST" {
-        let media_type = match path {
-            "/v1/commands" => "application/x-ndjson",
-            _ => "application/json",
+        let (media_type, body) = match path {
+            "/v1/commands" => ("application/x-ndjson", "5"),
+            "/v1/feed" => ("application/x-www-form-urlencoded", "limit=5"),
+            _ => ("application/json", "5"),
         };
-        request = request.header("content-type", media_type).body("5");
+        request = request.header("content-type", media_type).body(body);
     }
     if !key.is_empty() {
         request = request.header("idempotency-key", key);
@@ -80,6 +81,7 @@ async fn every_route_admits_only_authorized_callers() {
         ("GET /v1/admin/reshape", "admin"),
         ("POST /v1/admin/reshape", "admin"),
         ("GET /v1/feed", "admin service alice"),
+        ("POST /v1/feed", "admin service alice"),
         ("GET /v1/feed?types=account", "admin service alice"),
         ("GET /v1/feed?types=other", "admin service"),
         ("GET /v1/feed?entity=account/alice", "admin service alice"),

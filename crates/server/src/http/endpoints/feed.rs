@@ -1,4 +1,4 @@
-//! `GET /v1/feed`: pages, long polls and server-sent events.
+//! `/v1/feed`: pages, long polls and server-sent events.
 //!
 //! A long poll returns when there are events, at its timeout, or on shutdown. A stream continues
 //! until the client disconnects or the node stops. Both end as soon as the client closes its end of
@@ -9,15 +9,15 @@
 use super::reads;
 use crate::http::policy::{LongIds, Types};
 use crate::http::protocol::{
-    Body, CHUNK_BYTES, EventStream, Gone, HEARTBEAT, HttpResult, Media, Problem, RequestId, body,
-    request, uncached,
+    Body, CHUNK_BYTES, EventStream, Gone, HEARTBEAT, HttpResult, Media, Problem, RequestBody,
+    RequestId, body, request, uncached,
 };
 use crate::http::state::{CallerSlot, Shared};
 use crate::http::transport::{Client, Outgoing, Watch};
 use humantime_serde::re::humantime::parse_duration;
-use hyper::Response;
 use hyper::header::HeaderName;
 use hyper::http::request::Parts;
+use hyper::{Method, Response};
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::json::write_string;
 use quokka_core::{EntityId, EntityKey, EntityType};
@@ -58,15 +58,30 @@ struct Query {
     order: Order,
 }
 
-/// `GET /v1/feed`.
+/// `GET /v1/feed`, and `POST` with parameters in a form, because a token can be too long for a URL.
 pub(crate) async fn run(
     shared: &Arc<Shared>,
     access: &Access,
     parts: &Parts,
+    body: impl RequestBody,
     request_id: &RequestId,
 ) -> HttpResult {
-    let feed = &shared.app.feed;
-    let mut query = query(&shared.app.types(access).with(LongIds::Any), access, parts.uri.query())?;
+    let (feed, since) = (&shared.app.feed, Instant::now());
+    let mut text = parts.uri.query().unwrap_or_default().to_owned();
+    if parts.method == Method::POST {
+        request::check_content(&parts.headers, Media::Form)?;
+        let form = shared.read_body(body, shared.app.options.body_max).await?;
+        text = format!("{text}&{}", String::from_utf8_lossy(form.trim_ascii()));
+    }
+    let parse = || query(&shared.app.types(access).with(LongIds::Any), access, Some(&text));
+    let mut query = match offload(text.len(), parse).await {
+        Err(problem) if Shared::depends_on_code(&problem) => {
+            shared.confirm_code(since).await?;
+            offload(text.len(), parse).await?
+        }
+        query => query?,
+    };
+    drop(text);
     if let Some(own) = only_entity(access, &query.scope) {
         query.scope = Scope::Entity(own);
     }

@@ -101,13 +101,17 @@ pub(crate) enum Media {
     Html,
     /// `text/csv`.
     Csv,
+    /// `application/x-www-form-urlencoded`.
+    Form,
 }
 
 impl Media {
     fn is(self, essence: &str) -> bool {
         let names: &[&str] = match self {
             Media::Lines => &["application/x-ndjson", "application/ndjson", "application/jsonl"],
-            Media::Json | Media::Events | Media::Text | Media::Html | Media::Csv => &[self.name()],
+            Media::Json | Media::Events | Media::Text | Media::Html | Media::Csv | Media::Form => {
+                &[self.name()]
+            }
         };
         names.iter().any(|name| essence.eq_ignore_ascii_case(name))
     }
@@ -120,6 +124,7 @@ impl Media {
             Media::Text => "text/plain",
             Media::Html => "text/html",
             Media::Csv => "text/csv",
+            Media::Form => "application/x-www-form-urlencoded",
         }
     }
 }

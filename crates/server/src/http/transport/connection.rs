@@ -168,11 +168,12 @@ where
 
 fn builder(options: &Options) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
+    let head_bytes_max = options.header_bytes_max.max(requests::FEED_HEAD_BYTES_MAX);
     builder
         .http1()
         // `Timeouts` replaces it.
         .header_read_timeout(None)
-        .max_buf_size(options.header_bytes_max.max(8192))
+        .max_buf_size(head_bytes_max)
         .max_headers(HEADER_FIELDS_MAX)
         // A client that half-closes after its request still gets its response.
         .half_close(true);
@@ -184,7 +185,7 @@ fn builder(options: &Options) -> Builder<TokioExecutor> {
         .max_concurrent_streams(H2_STREAMS_MAX)
         .initial_stream_window_size(H2_STREAM_WINDOW)
         .initial_connection_window_size(H2_CONNECTION_WINDOW)
-        .max_header_list_size(u32::try_from(options.header_bytes_max).unwrap_or(u32::MAX))
+        .max_header_list_size(u32::try_from(head_bytes_max).unwrap_or(u32::MAX))
         .max_pending_accept_reset_streams(H2_RESETS_MAX);
     builder
 }

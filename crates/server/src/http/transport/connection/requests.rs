@@ -4,6 +4,7 @@
 use super::activity::{Activity, InFlight};
 use crate::http::policy::{ClientAddress, ClientCertificate};
 use crate::http::protocol::{Body, Problem, RequestId, request};
+use crate::http::routes;
 use crate::http::transport::backpressure::{Outgoing, ResponseKind};
 use crate::http::transport::command_order::CommandTurns;
 use crate::http::transport::disconnect::Client;
@@ -17,6 +18,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio_util::sync::CancellationToken;
+
+/// The size that the request line and headers of the feed may always have, because its tokens grow
+/// with the number of types. hyper accepts no longer URI.
+pub(super) const FEED_HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// What the requests of one connection share.
 pub(super) struct Requests<'a, S> {
@@ -104,7 +109,11 @@ where
     }
 
     fn check(&self, request: &Request<IncomingBody>) -> Result<(), Problem> {
-        request::check_size(request.uri(), request.headers(), self.header_bytes_max)?;
+        let bytes_max = match request.uri().path() {
+            routes::FEED_PATH => self.header_bytes_max.max(FEED_HEAD_BYTES_MAX),
+            _ => self.header_bytes_max,
+        };
+        request::check_size(request.uri(), request.headers(), bytes_max)?;
         request::check_transfer(request.headers())
     }
 }

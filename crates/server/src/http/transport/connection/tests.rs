@@ -294,7 +294,7 @@ pub(super) fn check_problem(response: &str, status: u16, code: &str) {
 #[tokio::test]
 async fn malformed_requests_get_a_problem() {
     let server = start(options()).await;
-    let long = "x".repeat(40_000);
+    let long = "x".repeat(4 * super::requests::FEED_HEAD_BYTES_MAX);
     for (request, status, code) in [
         ("hello\r\n\r\n".to_owned(), 400, "malformed-http"),
         ("\u{16}\u{3}\u{1}\u{2}\0\u{1}\0".into(), 400, "malformed-http"),
