@@ -40,6 +40,9 @@ struct Arguments {
     seconds: u64,
     #[arg(long, default_value_t = 3)]
     rounds: usize,
+    /// The `query` export of the types. If it is empty, there are no views and no lag
+    #[arg(long, default_value = QUERY)]
+    query: String,
     /// Another binary, which is measured alternately
     #[arg(long)]
     baseline: Option<PathBuf>,
@@ -52,11 +55,9 @@ struct Arguments {
 const MODULE: &str = r#"
 import { documents } from "quokka:documents";
 export const commands = documents();
-export const query = {
-  columns: { owner: "string", balance: "integer" },
-  indexes: [["owner", "balance"]],
-};
 "#;
+const QUERY: &str =
+    r#"{ columns: { owner: "string", balance: "integer" }, indexes: [["owner", "balance"]] }"#;
 const FIGURES: [&str; 5] = [
     "Startup, until a query sees a write, ms",
     "Commands/s",
@@ -170,7 +171,9 @@ impl Bench<'_> {
         let (token, (entity_type, _)) = (self.patch(number).await, self.key(number));
         let query = format!("entities/{entity_type}?owner=none&min={token}&wait=60s");
         let began = Instant::now();
-        self.send(self.client.get(self.url(&query))).await;
+        if !self.arguments.query.is_empty() {
+            self.send(self.client.get(self.url(&query))).await;
+        }
         millis(began)
     }
 
@@ -230,8 +233,12 @@ impl Bench<'_> {
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let (arguments, entities) = (&Arguments::parse(), tempfile::tempdir().unwrap());
+    let module = match arguments.query.as_str() {
+        "" => MODULE.to_owned(),
+        query => format!("{MODULE}export const query = {query};"),
+    };
     for number in 0..arguments.types {
-        std::fs::write(entities.path().join(format!("t{number}.js")), MODULE).unwrap();
+        std::fs::write(entities.path().join(format!("t{number}.js")), &module).unwrap();
     }
     let start = |binary: Option<&PathBuf>, url: &str| {
         let command = binary.map_or_else(server::quokka, Command::new);
