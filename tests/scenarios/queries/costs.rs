@@ -74,7 +74,8 @@ async fn own_commits_are_followed_without_a_read(database: Database) {
     assert!(count(&statements, EVENTS) <= 5, "{statements:#?}");
     let backward = async { has(&node.get("feed?types=item&order=desc&limit=50").await, 200, "") };
     let statements = proxy.record(backward).await;
-    assert!(count(&statements, EVENTS) <= 20, "{statements:#?}");
+    // All 64 partitions at once, and then at most one statement for every two events.
+    assert!(count(&statements, EVENTS) <= 3 + 50 / 2, "{statements:#?}");
 }
 
 async fn a_cold_document_with_patches_is_one_statement(database: Database) {
