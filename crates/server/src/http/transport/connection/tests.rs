@@ -294,7 +294,8 @@ pub(super) fn check_problem(response: &str, status: u16, code: &str) {
 #[tokio::test]
 async fn malformed_requests_get_a_problem() {
     let server = start(options()).await;
-    let long = "x".repeat(4 * super::requests::FEED_HEAD_BYTES_MAX);
+    let beyond_buffer = super::requests::FEED_HEAD_BYTES_MAX + 8192;
+    let long = "x".repeat(beyond_buffer);
     for (request, status, code) in [
         ("hello\r\n\r\n".to_owned(), 400, "malformed-http"),
         ("\u{16}\u{3}\u{1}\u{2}\0\u{1}\0".into(), 400, "malformed-http"),
@@ -305,7 +306,7 @@ async fn malformed_requests_get_a_problem() {
         ("PRI * HTTP/2.0\r\n\r\nXX\r\n\r\n".into(), 400, "malformed-http"),
         (format!("GET /{long} HTTP/1.1\r\nhost: x\r\n\r\n"), 414, "uri-too-long"),
         (
-            format!("GET / HTTP/1.1\r\nhost: x\r\n{}", "a: b\r\n".repeat(5000)),
+            format!("GET / HTTP/1.1\r\nhost: x\r\n{}", "a: b\r\n".repeat(beyond_buffer / 6)),
             431,
             "headers-too-large",
         ),
