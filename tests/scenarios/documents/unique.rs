@@ -217,10 +217,23 @@ async fn an_interrupted_build_shows_its_progress_and_resumes() {
         node.ok(&format!("user/{user}/set"), json!({"name": value})).await;
     }
     node.erase("user/u1002").await;
-    proxy.set(Fault::Rewrite("entity_id > ''", "entity_no > ''"));
+    // The first round fails. After it, no ids are read again.
+    proxy.set(Fault::Rewrite("DELETE quokka_unique FROM", "DELETE quokka_absent FROM"));
+    let statements = proxy.record(async { has(&node.reload().await, 503, "") }).await;
+    assert!(!statements.iter().any(|statement| statement.contains("entity_id > ''")));
+    node.ok("user/v/make", json!({"name": "v"})).await;
+    proxy.set(Fault::Rewrite("entity_id > 'u", "entity_no > 'u"));
     has(&node.reload().await, 200, "");
     has(&node.get("admin/releases").await, 200, r#""building_unique":[]"#);
     proxy.set(Fault::PassThrough);
+    check_index(&db, &node).await;
+
+    // A build does not need the table of its progress.
+    proxy.set(Fault::Rewrite("INTO quokka_unique_builds", "INTO quokka_absent_builds"));
+    code.export("export const unique = { name: (state) => state.name ?? null };");
+    let statements = proxy.record(async { has(&node.reload().await, 200, "") }).await;
+    assert!(statements.iter().any(|statement| statement.contains("entity_id > ''")));
+    assert!(!statements.iter().any(|it| it.contains("UPDATE quokka_unique_builds")));
     check_index(&db, &node).await;
 }
 

@@ -33,7 +33,11 @@ const EVENTS: &str = "tasks, state, state_base FROM";
 
 async fn own_commits_are_followed_without_a_read(database: Database) {
     let code = items(QUERY);
-    code.write("entities/user.js", &collection(UNIQUE));
+    let give = "commands.give = { uses: ['item.patch', 'user'], handle(state, id, context) {
+        context.run('item', id, 'patch', { from: context.read('user', 'bob') });
+        context.schedule('again', { in: 1e9, run: 'give', request: id });
+    } };";
+    code.write("entities/user.js", &collection(&format!("{UNIQUE}{give}")));
     code.write("views/names.js", "export default { from: ['user'], map() {} };");
     let (proxy, setup) = proxied(&code, &database).await;
     let setup = setup.set("views.path", code.0.path().join("views").to_str().unwrap());
@@ -51,6 +55,7 @@ async fn own_commits_are_followed_without_a_read(database: Database) {
         node.stream((0..300).map(patch).chain(others)).await;
         // Their commits have more than one statement, or more than one partition.
         node.ok("user/ann/patch", json!({"name": "anne"})).await;
+        node.ok("user/ann/give", json!("i6")).await;
         for other in ["user/ann", "item/i5"] {
             let patch = |entity| line(&format!("{entity}/patch"), "", json!({"with": other}));
             has(&node.bundle(&["item/i4", other, "item/i4"].map(patch)).await, 200, "");
@@ -63,7 +68,7 @@ async fn own_commits_are_followed_without_a_read(database: Database) {
     let statements = statements.await;
     assert_eq!(count(&statements, EVENTS), 0, "{statements:#?}");
     let followed: Value = serde_json::from_str(&followed).unwrap();
-    assert_eq!(followed["events"].as_array().unwrap().len(), 411);
+    assert_eq!(followed["events"].as_array().unwrap().len(), 413);
     let followed = node.get(feed).await.body;
     server.stop();
 
@@ -71,7 +76,10 @@ async fn own_commits_are_followed_without_a_read(database: Database) {
     let server = setup.start();
     let node = Api::at(&server.base);
     let statements = proxy.record(async { assert!(node.get(feed).await.body == followed) }).await;
-    assert!(count(&statements, EVENTS) <= 5, "{statements:#?}");
+    for (table, reads_max) in [("item", 4), ("user", 1)] {
+        let reads = count(&statements, &format!("{EVENTS} `{table}`"));
+        assert!((1..=reads_max).contains(&reads), "{statements:#?}");
+    }
     let backward = async { has(&node.get("feed?types=item&order=desc&limit=50").await, 200, "") };
     let statements = proxy.record(backward).await;
     // All 64 partitions at once, and then at most one statement for every two events.
@@ -83,7 +91,7 @@ async fn a_cold_document_with_patches_is_one_statement(database: Database) {
     let (proxy, setup) = proxied(&code, &database).await;
     let server = setup.start();
     let node = Api::at(&server.base);
-    for id in ["a", "b"] {
+    for id in ["a", "b", "c", "d"] {
         node.ok(&format!("item/{id}/put"), json!({"text": "x".repeat(2000)})).await;
         node.stream((0..5).map(|n| line(&format!("item/{id}/patch"), "", json!({"n": n})))).await;
     }
@@ -96,6 +104,15 @@ async fn a_cold_document_with_patches_is_one_statement(database: Database) {
     };
     let statements = proxy.record(load).await;
     assert_eq!(count(&statements, "state, state_base FROM"), 2, "{statements:#?}");
+
+    // Any other plan reads all versions of the documents.
+    let patches = ["c", "d"].map(|id| line(&format!("item/{id}/patch"), "", json!({})));
+    let statements = proxy.record(async { has(&node.bundle(&patches).await, 200, "") }).await;
+    let read = statements.iter().find(|statement| statement.contains("AS newest")).unwrap();
+    let explain = format!("EXPLAIN FORMAT=TRADITIONAL {}", &read[read.find("SELECT").unwrap()..]);
+    let plan: Vec<mysql_async::Row> = database.admin().await.query(explain).await.unwrap();
+    let notes = Vec::from_iter(plan.iter().filter_map(|row| row.get::<Option<String>, _>("Extra")));
+    assert!(format!("{notes:?}").contains("Range checked for each record"), "{notes:?}");
 }
 
 async fn unchanged_types_and_partitions_cost_few_statements(database: Database) {

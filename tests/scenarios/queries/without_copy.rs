@@ -19,9 +19,8 @@ async fn a_result_has_the_states_that_the_view_has_applied() {
     node.caught_up().await;
     let all = node.all("item").await;
     assert_eq!(select(&db, "SELECT COUNT(entity_state) FROM quokka_v1__item").await, "0");
-    assert!(
-        !execute(&db, "CREATE TABLE t AS SELECT entity_state FROM quokka_documents_item").await
-    );
+    let columns = select(&db, "SELECT name FROM pragma_table_info('quokka_documents_item')").await;
+    assert!(columns.contains("entity_version") && !columns.contains("entity_state"), "{columns}");
 
     let stop = "CREATE TRIGGER stop BEFORE INSERT ON quokka_v1__item \
         BEGIN SELECT RAISE(FAIL, 'stopped'); END";

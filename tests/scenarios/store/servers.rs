@@ -228,6 +228,9 @@ mod alone {
         let commands: Vec<_> =
             ids.iter().map(|id| (id.clone(), CommandId::trusted("k1"))).collect();
         assert_eq!(measure!("newest", store.newest(&account(), &ids, usize::MAX)).len(), 201);
+        let accounts = account();
+        let with_chains = store.newest_with_chains(&accounts, &ids, usize::MAX);
+        assert_eq!(measure!("newest with chains", with_chains).len(), 201);
         assert_eq!(measure!("find", store.find(&account(), &commands)).len(), 201);
         assert_eq!(measure!("newest places", store.newest_places(&account(), &ids)).len(), 201);
         let versions: Vec<u64> = (1..=60).map(|probe| probe * 250).collect();

@@ -175,3 +175,14 @@ impl Caches {
         self.responses.retain(|(_, entity_id, _), _| !is_lost(entity_id));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_caches_share_the_limit() {
+        let Caches { states, responses } = Caches::new(64 << 20);
+        assert_eq!(states.capacity() + responses.capacity(), 64 << 20);
+    }
+}

@@ -54,6 +54,9 @@ pub(super) struct Checkpoint {
     heads: BTreeMap<u16, u64>,
     /// The last id that was read.
     pub after: String,
+    /// Whether all ids were read. The index may then have later ones, which the rounds have added.
+    #[serde(default)]
+    pub is_filled: bool,
     /// The documents up to that id that could not be indexed.
     pub doubtful: Vec<String>,
 }
@@ -68,7 +71,7 @@ impl Checkpoint {
         let heads =
             stored.heads().await?.into_iter().map(|(it, head)| (it.shard.0, head)).collect();
         let code = (code.to_string(), revision);
-        Ok(Checkpoint { code, heads, after: String::new(), doubtful: Vec::new() })
+        Ok(Checkpoint { code, heads, after: String::new(), is_filled: false, doubtful: Vec::new() })
     }
 
     pub(super) fn heads(&self, entity_type: &EntityType) -> HashMap<Partition, u64> {
@@ -94,7 +97,7 @@ impl Checkpoint {
             tokio::time::sleep(ABANDONED_AFTER.saturating_sub(age(&before))).await;
         }
         // The log on another server may have lost events that the index has kept.
-        let is_one_server = (0..store.shards().get()).all(|it| store.server_of(ShardId(it)) == 0);
+        let is_one_server = !store.has_several_servers();
         let stored = serde_json::from_str::<Checkpoint>(&before.checkpoint).ok();
         let stored = stored.filter(|it| before.owner != 0 && is_one_server && it.code == self.code);
         let mut build = Build { owner: rand::random_range(1..=i64::MAX as u64), ..before.clone() };

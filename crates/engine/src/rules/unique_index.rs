@@ -4,8 +4,7 @@
 //! documents that seem to share a value may have been read at different times, so they are
 //! rechecked in every round. The last round runs while writes are blocked, and is exact.
 //!
-//! Documents are read in id order. The order of the event table saves no page reads, because it
-//! makes the lookups of newest versions and the inserts by holder random instead.
+//! Documents are read in id order. The order of the event table reads as many pages.
 //!
 //! An interrupted build resumes at its [`Checkpoint`], and repeats the rounds from their start.
 
@@ -79,11 +78,12 @@ impl<'b> Building<'b> {
             already_indexed = self.saved.as_ref().map_or(0, |saved| saved.documents),
             "indexing the unique values of all documents"
         );
-        while let (ids, Some(last)) =
-            self.stored.ids_after(&EntityId::trusted(&self.checkpoint.after)).await?
-        {
+        while !self.checkpoint.is_filled {
+            let after = EntityId::trusted(&self.checkpoint.after);
+            let (ids, last) = self.stored.ids_after(&after).await?;
             let (claims, documents) = self.claims_of(&ids).await?;
-            self.checkpoint.after = last.to_string();
+            self.checkpoint.is_filled = last.is_none();
+            self.checkpoint.after = last.unwrap_or(after).to_string();
             if let Some(saved) = &mut self.saved {
                 self.checkpoint.doubtful = self.doubtful.keys().map(EntityId::to_string).collect();
                 saved.checkpoint = self.checkpoint.encode();

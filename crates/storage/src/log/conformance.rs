@@ -37,6 +37,7 @@ macro_rules! log_conformance {
         $crate::log_conformance! { $database;
             states_told_as_changes_are_read_whole
             a_newest_row_with_a_change_is_read_whole
+            the_size_limit_counts_states_and_not_their_patches
             random_documents_are_read_back_byte_for_byte
             a_row_that_is_gone_is_missed
             changes_that_do_not_fit_are_told_as_corrupt
@@ -238,6 +239,21 @@ pub async fn a_newest_row_with_a_change_is_read_whole(url: &str) {
         log.list(&account(), None, 10).await.unwrap().entities,
         [(id("a"), 3), (id("b"), 1)]
     );
+}
+
+/// Otherwise the outcome of a bundle or a transaction would depend on the cache.
+pub async fn the_size_limit_counts_states_and_not_their_patches(url: &str) {
+    let (store, log) = log(url).await;
+    let text = "x".repeat(50_000);
+    let replace = format!(r#"[{{"op":"replace","path":"/version","value":"{text}"}}]"#);
+    for (name, after) in [("a", 0), ("b", 10)] {
+        let patches = (2..=10).map(|version| changed(after + version, name, version, 1, &replace));
+        let rows = Vec::from_iter([event(after + 1, name, 1, "k1")].into_iter().chain(patches));
+        store.append(&partition(7), &rows).await.unwrap();
+    }
+    let read = async |bytes_max| log.newest_seen(&account(), &[id("a"), id("b")], bytes_max).await;
+    assert_eq!(read(150_000).await.unwrap(), read(usize::MAX).await.unwrap());
+    assert!(matches!(read(60_000).await, Err(StoreError::TooLarge)));
 }
 
 const KEYS: [&str; 9] = ["", "a", "B", "~/", "~1", "/", "\"\\\n", "\u{fc}\u{2028}", "\u{1f363}"];

@@ -146,6 +146,11 @@ pub trait EventStore: Send + Sync + 'static {
         0
     }
 
+    /// Whether the shards are on more than one server.
+    fn has_several_servers(&self) -> bool {
+        (0..self.shards().get()).any(|shard| self.server_of(ShardId(shard)) > 0)
+    }
+
     /// Whether an intermediary may send an [`EventStore::append`] twice, so that an append can
     /// conflict with itself.
     fn may_repeat_appends(&self) -> bool {

@@ -25,7 +25,7 @@ use crate::rows::merge::{CROWDED, Sourced};
 use crate::sink::{self, Offset, Sink};
 use crate::views::LiveView;
 use indexing::Indexing;
-use quokka_core::{EntityKey, EntityType, Partition, ShardId, StoredEvent, Version};
+use quokka_core::{EntityKey, EntityType, Partition, StoredEvent, Version};
 use quokka_engine::partition::Partitions;
 use quokka_platform::clock::now_micros;
 use quokka_storage::log::{self, Entry, Tail};
@@ -147,9 +147,7 @@ impl Updater {
         let types = types_of(&parts.module.definition);
         parts.tail.refresh_types(&types).await?;
         let read_start = parts.tail.log().read_start();
-        let mut shards = (0..parts.store.shards().get()).map(ShardId);
-        let has_several_servers = shards.any(|shard| parts.store.server_of(shard) > 0);
-        let restored = if parts.sink.can_lose_writes() || has_several_servers {
+        let restored = if parts.sink.can_lose_writes() || parts.store.has_several_servers() {
             parts.tail.log().identity().times_restored()
         } else {
             0

@@ -5,7 +5,7 @@ export const unique = {
 };
 
 export const query = {
-  copy: false,
+  copy: !INDEXING,
   columns: { team: "string", email: "string", nick: "string" },
   indexes: [["team", "email"], ...(INDEXING ? [["nick"]] : [])],
 };

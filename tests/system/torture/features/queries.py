@@ -32,8 +32,8 @@ STATEMENTS = [
 ]
 # The queryable types, each with a field that is a column.
 COLUMNS = {"member": "team", "payer": "balance", "journal": "chain"}
-# The type with `copy: false`, whose SQL view has no states.
-WITHOUT_COPY = "member"
+# The type that alternates between both values of `copy`. With `false`, its SQL view has no states.
+SOMETIMES_COPIED = "member"
 # Each returns all documents, and cannot miss one that changes: it is either a single statement on
 # an index, or a scan in key order.
 COMPLETE = {
@@ -166,10 +166,13 @@ async def read_csv(me: Client, entity_type: str) -> list[list]:
 
 
 async def read_sql(engine: Engine, entity_type: str) -> list[list]:
-    columns = f"`key`, entity_version, {COLUMNS[entity_type]}, entity_shape"
-    if entity_type != WITHOUT_COPY:
-        columns += ", entity_state"
-    rows = await engine.view_rows(f"SELECT {columns} FROM quokka_documents_{entity_type}")
+    select = f"SELECT `key`, entity_version, {COLUMNS[entity_type]}, entity_shape"
+    try:
+        rows = await engine.view_rows(f"{select}, entity_state FROM quokka_documents_{entity_type}")
+    except UNREADABLE as error:
+        if entity_type != SOMETIMES_COPIED or "entity_state" not in str(error):
+            raise
+        rows = await engine.view_rows(f"{select} FROM quokka_documents_{entity_type}")
     return sorted([*row[:4], *(model.mark(json.loads(it)) for it in row[4:])] for row in rows)
 
 
@@ -238,6 +241,8 @@ def check_final(history: History, events: Events, report: Report) -> None:
             what = f"{result.type}?{result.query} on node {result.node}"
         else:
             expected = [as_row(event, result.via) for event in documents]
+            if result.type == SOMETIMES_COPIED and all(len(row) == 4 for row in result.found):
+                expected = [row[:4] for row in expected]
             rule, what = f"query-{result.via}", result.type
         if result.found != expected:
             wrong = [one for one in result.found if one not in expected]
@@ -251,8 +256,7 @@ def check_final(history: History, events: Events, report: Report) -> None:
 def as_row(event: Record, via: str) -> list:
     entity_type, entity_id = event.entity.split("/")
     row = [entity_id, str(event.version), str(event.state[COLUMNS[entity_type]])]
-    marks = [] if entity_type == WITHOUT_COPY else [event.mark]
-    return row if via == "csv" else [*row, str(event.state.level or 0), *marks]
+    return row if via == "csv" else [*row, str(event.state.level or 0), event.mark]
 
 
 def evaluate(query: str, documents: list[Record]) -> list:

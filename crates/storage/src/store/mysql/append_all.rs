@@ -135,9 +135,10 @@ pub(super) async fn send(
     lock_wait: LockWait,
 ) -> Outcome {
     let takes_blocks = pool.server().is_some_and(|server| server.is_mariadb());
-    let (mut all, select) = (Vec::from_iter(statements), statement::select_reported());
-    if is_timed && all.len() > 1 {
-        all.insert(2, &select);
+    let mut all = Vec::from_iter(statements);
+    let select = (is_timed && all.len() > 1).then(statement::select_reported);
+    if let Some(select) = &select {
+        all.insert(2, select);
     }
     let together = match all[..] {
         [] => return Ok(None),

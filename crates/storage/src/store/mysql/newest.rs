@@ -43,29 +43,45 @@ impl ReadRows for Newest {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<ByEntity<WithChain>, StoreError> {
-        let wanted = sorted_unique(ids);
-        let (mut events, mut bytes_left) = (Vec::with_capacity(wanted.len()), bytes_max);
-        for chunk in wanted.chunks(CHUNK) {
-            let statement = statement::newest(entity_type, chunk);
-            for row in rows_within(&self.0, statement, wanted.len(), bytes_left).await? {
-                let stored = Cells::new(row).event()?;
-                bytes_left = bytes_left.saturating_sub(stored.event.weight());
-                events.push(stored);
+        match read(&self.0, statement::newest_with_chains, entity_type, ids, bytes_max).await {
+            // The limit is for the events. Their chains may be larger, and can be read in parts.
+            Err(StoreError::TooLarge) => {
+                read(&self.0, statement::newest, entity_type, ids, bytes_max).await
             }
+            found => found,
         }
-        events.sort_by_key(|stored| stored.event.version);
-        let mut found: ByEntity<WithChain> = HashMap::with_capacity(wanted.len());
-        for stored in events {
-            match found.get_mut(&stored.event.entity_id) {
-                None => _ = found.insert(stored.event.entity_id.clone(), (stored, Vec::new())),
-                Some((newest, chain)) => {
-                    let Event { version, state, patch, .. } = replace(newest, stored).event;
-                    chain.push(KeptState { version, state, patch });
-                }
-            }
-        }
-        Ok(found)
     }
+}
+
+/// Reads the rows that `select` finds. The last of each entity is its event, the others its chain.
+pub(super) async fn read(
+    pool: &Pool,
+    select: fn(&EntityType, &[EntityId]) -> Statement,
+    entity_type: &EntityType,
+    ids: &[EntityId],
+    bytes_max: usize,
+) -> Result<ByEntity<WithChain>, StoreError> {
+    let wanted = sorted_unique(ids);
+    let (mut events, mut bytes_left) = (Vec::with_capacity(wanted.len()), bytes_max);
+    for chunk in wanted.chunks(CHUNK) {
+        for row in rows_within(pool, select(entity_type, chunk), wanted.len(), bytes_left).await? {
+            let stored = Cells::new(row).event()?;
+            bytes_left = bytes_left.saturating_sub(stored.event.weight());
+            events.push(stored);
+        }
+    }
+    events.sort_by_key(|stored| stored.event.version);
+    let mut found: ByEntity<WithChain> = HashMap::with_capacity(wanted.len());
+    for stored in events {
+        match found.get_mut(&stored.event.entity_id) {
+            None => _ = found.insert(stored.event.entity_id.clone(), (stored, Vec::new())),
+            Some((newest, chain)) => {
+                let Event { version, state, patch, .. } = replace(newest, stored).event;
+                chain.push(KeptState { version, state, patch });
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// The ids, sorted and deduplicated.

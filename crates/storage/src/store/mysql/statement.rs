@@ -18,6 +18,7 @@ pub(super) use insert::{
 use quokka_core::{CommandId, EntityId, EntityType, Partition, ShardId, Version};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::LazyLock;
 pub(super) use text::{Statement, table, with_values};
 
 /// The columns of an event, in the order in which they are decoded. `state` and `state_base`
@@ -115,19 +116,28 @@ fn are_newest(
     statement.sql(")");
 }
 
+/// The newest event of each id.
+pub(super) fn newest(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
+    let mut statement = select(entity_type, Content::Whole);
+    are_newest(&mut statement, entity_type, ids, ReadMode::AtOnce);
+    statement
+}
+
 /// The newest event of each id, and the events back to the base of its patch. Those come without
 /// their requests and responses.
 ///
 /// The ids are joined by a range, which makes the server plan an index range for each entity. With
 /// an equality, it would read all versions of the entity.
-pub(super) fn newest(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
-    let columns = COLUMNS.replace(
-        "request, response",
-        "IF(version = newest.high, request, NULL), IF(version = newest.high, response, '')",
-    );
+pub(super) fn newest_with_chains(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
+    static SELECT: LazyLock<String> = LazyLock::new(|| {
+        let of_newest =
+            "IF(version = newest.high, request, NULL), IF(version = newest.high, response, '')";
+        let columns = COLUMNS.replace("request, response", of_newest);
+        format!("SELECT {columns}, state, state_base FROM (")
+    });
     let ends =
         "entity_id AS id, version AS high, LEAST(COALESCE(state_base, version), version) AS low";
-    let mut statement = Statement::new(&format!("SELECT {columns}, state, state_base FROM ("));
+    let mut statement = Statement::new(&SELECT);
     statement.append(&by_version(ends, entity_type));
     are_newest(&mut statement, entity_type, ids, ReadMode::AtOnce);
     statement.sql(") AS newest STRAIGHT_JOIN ").sql(&table(entity_type)).sql(

@@ -239,8 +239,9 @@ impl EventStore for MysqlStore {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        let found = self.newest_with_chains(entity_type, ids, bytes_max).await?;
-        Ok(found.into_iter().map(|newest| Some(newest?.0)).collect())
+        let found =
+            newest::read(&self.pool, statement::newest, entity_type, ids, bytes_max).await?;
+        Ok(ids.iter().map(|id| Some(found.get(id)?.0.clone())).collect())
     }
 
     async fn newest_with_chains(

@@ -204,8 +204,10 @@ impl EventStore for VitessStore {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        let found = self.newest_with_chains(entity_type, ids, bytes_max).await?;
-        Ok(found.into_iter().map(|newest| Some(newest?.0)).collect())
+        let read = |store: Arc<MysqlStore>, ids: Vec<_>| async move {
+            store.newest(entity_type, &ids, bytes_max).await
+        };
+        self.gather(ids, |id| id, (event_weight, bytes_max), read).await
     }
 
     async fn newest_with_chains(
