@@ -229,7 +229,7 @@ async fn an_interrupted_build_shows_its_progress_and_resumes() {
     check_index(&db, &node).await;
 
     // A build does not need the table of its progress.
-    proxy.set(Fault::Rewrite("INTO quokka_unique_builds", "INTO quokka_absent_builds"));
+    proxy.set(Fault::Rewrite("FROM quokka_unique_builds", "FROM quokka_absent_builds"));
     code.export("export const unique = { name: (state) => state.name ?? null };");
     let statements = proxy.record(async { has(&node.reload().await, 200, "") }).await;
     assert!(statements.iter().any(|statement| statement.contains("entity_id > ''")));

@@ -33,8 +33,8 @@ const EVENTS: &str = "tasks, state, state_base FROM";
 
 async fn own_commits_are_followed_without_a_read(database: Database) {
     let code = items(QUERY);
-    let give = "commands.give = { uses: ['item.patch', 'user'], handle(state, id, context) {
-        context.run('item', id, 'patch', { from: context.read('user', 'bob') });
+    let give = "commands.give = { uses: ['item.patch'], handle(state, id, context) {
+        context.run('item', id, 'patch', { from: context.entityId });
         context.schedule('again', { in: 1e9, run: 'give', request: id });
     } };";
     code.write("entities/user.js", &collection(&format!("{UNIQUE}{give}")));
