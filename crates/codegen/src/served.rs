@@ -5,6 +5,7 @@ use quokka_core::transaction::{TargetRejection, Uses};
 use quokka_core::{CommandName, Creates, EntityType, Json};
 use quokka_handler::{Description, HandlerSet, uses_graph};
 use quokka_views::Definition;
+use quokka_views::collection::documents::UNFIT;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -43,7 +44,9 @@ impl Declared {
             }
         }
         for (name, definition) in views {
-            let columns = serde_json::from_value(json!(definition.columns)).unwrap_or_default();
+            let mut columns = definition.columns.clone();
+            columns.retain(|name, _| name != UNFIT && !definition.elements.contains_key(name));
+            let columns = serde_json::from_value(json!(columns)).unwrap_or_default();
             declared.views.insert(name.to_string(), columns);
         }
         declared

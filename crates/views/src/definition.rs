@@ -2,6 +2,7 @@
 //! [`super::definition::value`].
 
 pub(crate) mod search;
+pub(crate) mod sums;
 pub(crate) mod totals;
 pub mod value;
 
@@ -69,6 +70,17 @@ pub struct Definition {
     /// log. See [`Definition::encode`].
     #[serde(skip)]
     pub omits_states: bool,
+    /// Whether the rows that `map` returns replace all earlier rows of the entity. It is part of
+    /// the code, like `retain`.
+    #[serde(default, skip_serializing)]
+    pub replace: bool,
+    /// The weights of search columns in a ranking. The default is 1.
+    #[serde(skip)]
+    pub weights: BTreeMap<String, u32>,
+    /// The JSON columns of a generated view that hold the distinct elements of an array, with the
+    /// type of those. An index with such a column has an entry for each element.
+    #[serde(skip)]
+    pub elements: BTreeMap<String, Kind>,
 }
 
 /// A stored count, and sums, for each group of rows.
@@ -83,15 +95,26 @@ pub struct Total {
 }
 
 /// The fields of a definition.
-pub const FIELDS: [&str; 11] = [
+pub const FIELDS: [&str; 12] = [
     "from", "sink", "columns", "indexes", "search", "loose", "ttl", "sync", "scans", "totals",
-    "retain",
+    "retain", "replace",
 ];
 /// The stored sink of a view with totals. Versions that would change its rows without its totals
 /// do not know this sink, and so neither update the view nor erase from it.
 const DATABASE_WITH_TOTALS: &str = "database with totals";
 /// Likewise for a view that omits states, which those versions would return as `null`.
 const DATABASE_WITHOUT_STATES: &str = "database without states";
+/// Likewise for a view with indexes of elements.
+const DATABASE_WITH_ARRAYS: &str = "database with arrays";
+
+/// What is stored in addition to the fields of a module.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Additions {
+    weights: BTreeMap<String, u32>,
+    elements: BTreeMap<String, Kind>,
+    omits_states: bool,
+}
 
 fn database() -> String {
     DATABASE.into()
@@ -125,8 +148,11 @@ impl Definition {
         let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)?;
         members.retain(|name, _| FIELDS.contains(&name.as_str()));
         let mut definition: Definition = serde_json::from_value(members.into())?;
-        definition.omits_states = definition.sink == DATABASE_WITHOUT_STATES;
-        if definition.omits_states || definition.sink == DATABASE_WITH_TOTALS {
+        let Additions { weights, elements, omits_states } = serde_json::from_str(text)?;
+        (definition.weights, definition.elements) = (weights, elements);
+        definition.omits_states = omits_states || definition.sink == DATABASE_WITHOUT_STATES;
+        let is_marked = [DATABASE_WITH_TOTALS, DATABASE_WITHOUT_STATES, DATABASE_WITH_ARRAYS];
+        if is_marked.contains(&definition.sink.as_str()) {
             definition.sink = DATABASE.into();
         }
         Ok(definition)
@@ -134,13 +160,19 @@ impl Definition {
 
     /// The form in which the catalog stores it.
     pub(crate) fn encode(&self) -> serde_json::Result<String> {
-        if self.totals.is_empty() && !self.omits_states {
-            return serde_json::to_string(self);
-        }
+        let sink = match () {
+            () if !self.elements.is_empty() => DATABASE_WITH_ARRAYS,
+            () if self.omits_states => DATABASE_WITHOUT_STATES,
+            () if !self.totals.is_empty() => DATABASE_WITH_TOTALS,
+            () if !self.weights.is_empty() => &self.sink,
+            () => return serde_json::to_string(self),
+        };
         let mut stored = serde_json::to_value(self)?;
-        let sink = if self.omits_states { DATABASE_WITHOUT_STATES } else { DATABASE_WITH_TOTALS };
         stored["sink"] = sink.into();
         stored["totals"] = serde_json::to_value(&self.totals)?;
+        stored["weights"] = serde_json::to_value(&self.weights)?;
+        stored["elements"] = serde_json::to_value(&self.elements)?;
+        stored["omits_states"] = self.omits_states.into();
         Ok(stored.to_string())
     }
 
@@ -152,6 +184,10 @@ impl Definition {
         if self.omits_states {
             text += DATABASE_WITHOUT_STATES;
         }
+        if self.replace || !self.weights.is_empty() || !self.elements.is_empty() {
+            let options = (self.replace, &self.weights, &self.elements);
+            text += &serde_json::to_string(&options).unwrap_or_default();
+        }
         if self.totals.is_empty() && !self.retain {
             return text;
         }
@@ -161,7 +197,12 @@ impl Definition {
 
     /// Whether both store their rows in the same way, whatever their totals.
     pub(crate) fn has_same_rows(&self, other: &Definition) -> bool {
-        let rows = |it: &Definition| Definition { totals: Vec::new(), retain: false, ..it.clone() };
+        let rows = |it: &Definition| Definition {
+            totals: Vec::new(),
+            retain: false,
+            replace: false,
+            ..it.clone()
+        };
         rows(self) == rows(other)
     }
 
@@ -256,8 +297,12 @@ impl Definition {
                     ),
                 ));
             }
+            if columns.iter().filter(|name| self.elements.contains_key(**name)).count() > 1 {
+                let message = format!("the index {index:?} can have only one array");
+                faults.push((vec!["indexes"], message));
+            }
             for name in columns {
-                match self.columns.get(name) {
+                match self.elements.get(name).or(self.columns.get(name)) {
                     None => faults.push((
                         vec!["indexes", name],
                         format!(
@@ -304,6 +349,19 @@ impl Definition {
         }
     }
 
+    /// The type of the elements in the column at this position, if it holds those of an array.
+    pub(crate) fn element_kind(&self, column: usize) -> Option<Kind> {
+        if self.elements.is_empty() {
+            return None;
+        }
+        self.elements.get(self.columns.keys().nth(column)?).copied()
+    }
+
+    /// The position of the array column of an index, if it has one.
+    pub(crate) fn array_of(&self, index: &[String]) -> Option<usize> {
+        Some(self.column(index.iter().find(|name| self.elements.contains_key(*name))?)?.0)
+    }
+
     /// Whether a column is part of an index.
     pub fn is_indexed(&self, column: &str) -> bool {
         self.indexes.iter().flatten().any(|indexed| indexed == column)
@@ -321,7 +379,7 @@ mod tests {
         assert!(read.loose && read.ttl == Some(5));
         let written: serde_json::Value = serde_json::to_value(&read).unwrap();
         let members = written.as_object().unwrap().keys().map(String::as_str);
-        let members = BTreeSet::from_iter(members.chain(["totals", "retain"]));
+        let members = BTreeSet::from_iter(members.chain(["totals", "retain", "replace"]));
         assert_eq!(members, BTreeSet::from(FIELDS), "every field is kept");
         assert!(serde_json::from_str::<Definition>(text).is_err(), "invalid in a module");
     }
@@ -349,6 +407,14 @@ mod tests {
         assert_eq!(definition.fingerprint(), format!("{plain}database without states{options}"));
         let stored = definition.encode().unwrap();
         assert!(stored.contains(r#""sink":"database without states""#), "{stored}");
+        assert_eq!(Definition::stored(&stored).unwrap(), definition);
+        definition.elements.insert("tags[]".into(), Kind::String);
+        definition.weights.insert("name".into(), 3);
+        let added = r#"[false,{"name":3},{"tags[]":"string"}]"#;
+        let hashed = format!("{plain}database without states{added}{options}");
+        assert_eq!(definition.fingerprint(), hashed);
+        let stored = definition.encode().unwrap();
+        assert!(stored.contains(r#""sink":"database with arrays""#), "{stored}");
         assert_eq!(Definition::stored(&stored).unwrap(), definition);
     }
 

@@ -5,9 +5,12 @@ use super::code::migrations::Migrations;
 use super::code::module::Module;
 use super::definition::{DATABASE, Definition};
 use super::owners::{Owners, ProgressRequest};
+use super::query::flaws::{Flaws, Subject};
+use super::query::index_or_scan::Select;
 use super::query::relevance::Watcher;
 use super::query::scan::Budget;
 use super::query::slots::{QuerySlot, QuerySlots, Reads};
+use super::query::warning::Warning;
 use super::sink::database::Database;
 use super::sink::{Sink, SinkError, SinkFactory};
 use super::turns::Turns;
@@ -80,6 +83,7 @@ pub(crate) struct Inner {
     pub slow: Mutex<HashMap<EntityType, Instant>>,
     /// Limits concurrent queries, which may read many rows, to leave connections for commands.
     pub queries: QuerySlots,
+    pub flaws: Flaws,
     /// The generated views that are known to be filled, each with the sink of that generation.
     pub filled: Mutex<HashMap<EntityType, Weak<dyn Sink>>>,
     /// The generation of this node's code, for the views in which that is the newest one.
@@ -190,6 +194,19 @@ impl Views {
     pub fn budget(&self) -> Budget {
         let partitions = Some(self.0.parts.partitions.clone());
         Budget { rows_max: self.0.parts.scan_max.max(1), partitions }
+    }
+
+    /// The warnings of a caller's queries that do not depend on the rows that they read. Unless
+    /// `is_fresh` is set, they may be a moment older than the results.
+    pub async fn warnings(
+        &self,
+        view: &LiveView,
+        selects: &[&Select],
+        is_fresh: bool,
+    ) -> Result<Vec<Warning>, SinkError> {
+        let (store, log) = (&*self.0.parts.store, self.0.parts.partitions.log());
+        let subject = Subject { name: &view.name, sink: &view.sink, store, log };
+        self.0.flaws.warnings(&subject, selects, is_fresh).await
     }
 
     /// Waits for a query slot. Returns `None` on timeout.

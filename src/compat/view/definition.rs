@@ -43,7 +43,8 @@ convert! {
     }
     Definition => internal::Definition {
         from, sink, columns, indexes, search, loose, ttl, sync, scans;
-        totals: |_| Vec::new(), retain: |_| false, omits_states: |_| false
+        totals: |_| Vec::new(), retain: |_| false, omits_states: |_| false,
+        replace: |_| false, weights: |_| BTreeMap::new(), elements: |_| BTreeMap::new()
     }
 }
 

@@ -124,6 +124,8 @@ impl From<Module> for internal::Module {
         };
         definition.totals = loaded.definition.totals.clone();
         definition.retain = loaded.definition.retain;
+        definition.replace = loaded.definition.replace;
+        definition.weights = loaded.definition.weights.clone();
         let definition = Arc::new(definition);
         internal::Module { name, definition, version, files, ..loaded.clone() }
     }

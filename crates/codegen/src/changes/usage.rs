@@ -6,7 +6,7 @@ use crate::declared::Declared;
 use quokka_core::EntityType;
 use quokka_handler::HandlerSet;
 use quokka_views::Definition;
-use quokka_views::collection::documents::type_of;
+use quokka_views::collection::documents::{UNFIT, type_of};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,8 +67,8 @@ impl Usage {
             }
         }
         for (name, Definition { indexes, search, scans, totals, .. }) in views {
-            let (indexes, search) =
-                (indexes.iter().cloned().collect(), search.iter().cloned().collect());
+            let indexes = indexes.iter().filter(|index| *index != &[UNFIT]).cloned().collect();
+            let search = search.iter().cloned().collect();
             let aggregates = totals.iter().flat_map(|total| {
                 let sums = total.sum.iter().cloned().map(Some);
                 sums.chain([None]).map(|sum| (total.by.clone(), sum))

@@ -3,7 +3,7 @@
 use super::error::{RulesError, refuse_misfits};
 use super::stored::{Stored, run};
 use quokka_core::unique::{Holders, UniqueValue};
-use quokka_core::{EntityId, SystemCommand};
+use quokka_core::{EntityId, Json, SystemCommand};
 use quokka_handler::Handlers;
 use quokka_storage::log::Log;
 use quokka_storage::store::{Store, StoreError};
@@ -80,6 +80,19 @@ pub(super) fn assign_values(
     }
     holders.extend(values.iter().map(|value| (value.hash, id.clone())));
     Ok(())
+}
+
+/// The most recently changed documents as the code would read them, up to a size limit.
+pub async fn newest_states(
+    store: &dyn Store,
+    log: &Log,
+    handlers: &dyn Handlers,
+) -> Result<Vec<(EntityId, Json)>, StoreError> {
+    let stored = Stored { store, log, entity_type: handlers.entity_type() };
+    let events = stored.read(&mut stored.changed_last().await?.as_slice()).await?;
+    let made = run(handlers, SystemCommand::Show, &events).await?;
+    let each = events.into_iter().zip(made);
+    Ok(each.filter_map(|(event, made)| Some((event.entity_id, made.ok()?.state))).collect())
 }
 
 /// Rejects code that is incompatible with the most recently changed documents. `before` is the code

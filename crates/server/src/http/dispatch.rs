@@ -10,7 +10,7 @@ use crate::http::admin::{
     archive, clock, cluster, deliveries, handlers, monitoring, releases, tasks, views,
 };
 use crate::http::endpoints::{
-    Target, bulk, bundle_events, bundles, commands, console, documents, erase, feed, hooks,
+    Target, bulk, bundle_events, bundles, commands, console, documents, erase, feed, find, hooks,
     openapi, problem_pages, read_type, read_view, reads, watch,
 };
 use crate::http::policy::{ClientAddress, ListenAddress, authorize};
@@ -208,6 +208,7 @@ async fn call(
         (Hook, [name, ..]) => hooks::receive(shared, name, parts, body()?, request_id).boxed(),
         (ReadEntities, _) => documents::many(shared, access, parts, body()?).boxed(),
         (Feed, _) => feed::run(shared, access, parts, body()?, request_id).boxed(),
+        (Find, _) => find(shared, access, parts, body()?).boxed(),
         (Watch, _) => watch(shared, access, parts, body()?, request_id).boxed(),
         (QueryView, [view, ..]) => read_view(shared, access, view, None, parts).boxed(),
         (ViewRow, [view, key, _]) => read_view(shared, access, view, Some(key), parts).boxed(),

@@ -117,6 +117,7 @@ routes! {
     Hook: [POST] "/v1/hooks/{name}", "hook", [NotEmpty], |_| Needs::Signature;
     ReadEntities: [POST] "/v1/reads", "list", [Json ReadOnly], |_| Needs::Caller;
     Feed: [GET HEAD POST] FEED_PATH, "feed", [ReadOnly], |_| Needs::Caller;
+    Find: [POST] "/v1/find", "view", [ReadOnly], |_| Needs::Caller;
     Watch: [POST] "/v1/watch", "view", [ReadOnly], |_| Needs::Caller;
 
     ListViews: [GET HEAD] "/v1/views", "admin", [Json], |_| admin(Area::Views);

@@ -46,7 +46,7 @@ pub(super) struct Replay<'r> {
 /// The deletions and erasures in one partition, which undo earlier events.
 #[derive(Default)]
 struct Removals {
-    /// By source: the versions that delete it, each with whether the updater has passed it.
+    /// By source: the versions that delete or replace it, each with whether the updater has passed it.
     deletions: HashMap<String, Vec<(Version, bool)>>,
     erased: HashSet<String>,
 }
@@ -88,7 +88,7 @@ impl Replay<'_> {
             after += rows.len() as u64;
             for row in rows
                 .into_iter()
-                .filter(|it| it.event.is_erased() || self.module.is_undone_by(&it.event))
+                .filter(|it| it.event.is_erased() || self.module.ends_contributions(&it.event))
             {
                 let (version, entry) = (row.event.version, Entry::new(partition.clone(), row));
                 let source = source_of(&entry);
@@ -179,7 +179,7 @@ impl Replay<'_> {
             }
         };
         let deletions = removals.deletions.get(&source).map_or(&[][..], Vec::as_slice);
-        let deletion = deletions.get(deletions.partition_point(|(at, _)| *at < version));
+        let deletion = deletions.get(deletions.partition_point(|(at, _)| *at <= version));
         let mut by_key: BTreeMap<String, Vec<Sourced>> = BTreeMap::new();
         for change in changes {
             by_key.entry(change.key.clone()).or_default().push(sourced(&source, entry, change));

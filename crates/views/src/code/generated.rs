@@ -2,20 +2,20 @@
 //!
 //! The view has one row for each document, which is replaced whole by each event. Its mapper
 //! accepts every state: a value that does not fit its column is `null` there, and intact in the
-//! state.
+//! state. The column [`UNFIT`] records it, so that queries can warn.
 
 use super::module::{Map, Mapped, Module};
-use crate::collection::documents::{self, COMMITTED_AT, ID, METADATA, SHAPE, STATE, VERSION};
-use crate::collection::paths::Paths;
+use crate::collection::columns::{self, Columns};
+use crate::collection::documents::{self, ELEMENTS, ID, METADATA, STATE, UNFIT};
 use crate::collection::state_schema::{Allowed, StateSchema};
 use crate::definition::Total;
-use crate::definition::value::{Kind, Value};
-use crate::definition::{COLUMN_MAX, DATABASE, Definition, KEY};
+use crate::definition::value::Kind;
+use crate::definition::{COLUMN_MAX, DATABASE, Definition, KEY, search};
 use crate::offload::offload;
 use crate::rows::change::{Change, INDEXED_MAX};
 use async_trait::async_trait;
 use quokka_core::ids::NAME_MAX;
-use quokka_core::{EntityType, Json, StoredEvent};
+use quokka_core::{EntityId, EntityType, Json, StoredEvent};
 use quokka_handler::js::{self, Problem};
 use quokka_handler::{HandlerSet, Handlers, HandlersUnavailable};
 use quokka_platform::metrics::count_unfit_values;
@@ -59,10 +59,7 @@ pub fn modules(handlers: &HandlerSet) -> Result<Vec<Module>, Vec<Problem>> {
 /// The generated view of a type, with this definition.
 pub fn module(entity_type: &str, definition: Arc<Definition>) -> Module {
     let name = documents::view_of(entity_type);
-    let fields =
-        definition.columns.keys().filter(|name| !METADATA.iter().any(|(known, _)| known == name));
-    let paths = Paths::new(fields.map(|name| documents::steps(name)));
-    let map = Arc::new(Extractor { view: name.clone(), definition: definition.clone(), paths });
+    let map = Arc::new(Extractor { view: name.clone(), columns: Columns::new(definition.clone()) });
     Module::compiled(name, MAPPER_VERSION, definition, map)
 }
 
@@ -73,9 +70,13 @@ pub fn warnings(code: &dyn Handlers) -> Vec<String> {
     };
     let schema = StateSchema::new(code.description().schemas.state.as_ref());
     let warning = |(name, column): (&String, &Kind)| {
-        let Allowed::Only { kind, may_not_fit } = schema.field(name) else { return None };
+        let (column, allowed) = match definition.elements.get(name) {
+            Some(kind) => (kind, schema.elements(name.trim_end_matches(ELEMENTS))),
+            None => (column, schema.field(name)),
+        };
+        let Allowed::Only { kind, may_not_fit } = allowed else { return None };
         let values = match (*column, kind) {
-            _ if documents::is_metadata(name) => return None,
+            _ if documents::is_metadata(name) || name == UNFIT => return None,
             (Kind::String, Kind::String) if may_not_fit && definition.is_indexed(name) => {
                 format!("strings over {INDEXED_MAX} characters (set maxLength)")
             }
@@ -99,6 +100,24 @@ pub fn warnings(code: &dyn Handlers) -> Vec<String> {
     definition.columns.iter().filter_map(warning).collect()
 }
 
+/// A warning for each column that does not fit one of these states, which are given with their ids.
+pub fn unfit_in(view: &Module, states: &[(EntityId, Json)]) -> Vec<String> {
+    let columns = Columns::new(view.definition.clone());
+    let unfit = Vec::from_iter(states.iter().map(|(id, it)| (id, columns.of(it.as_str()).1)));
+    let warning = |(at, name): (usize, &String)| {
+        let mut ids = unfit.iter().filter(|(_, unfit)| unfit >> at & 1 == 1);
+        let (id, count) = (ids.next()?.0, ids.count() + 1);
+        Some(format!(
+            "{}: in {count} of the {} documents that changed last, such as {id}, {name} is not {}; \
+             queries treat such values as null",
+            view.definition.from.concat(),
+            states.len(),
+            columns::expected(&view.definition, name)
+        ))
+    };
+    view.definition.columns.keys().enumerate().filter_map(warning).collect()
+}
+
 fn problem(code: &dyn Handlers, message: String) -> Problem {
     let (name, message) = (code.entity_type().as_str(), format!("query: {message}"));
     let Some((file, source)) = code.module_source() else {
@@ -108,15 +127,16 @@ fn problem(code: &dyn Handlers, message: String) -> Problem {
 }
 
 fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> {
-    let mut reader = serde_json::Deserializer::from_str(query.as_str());
-    let declared: Declaration = serde_path_to_error::deserialize(&mut reader).map_err(|error| {
-        let text = error.to_string();
-        let reason = text.split(" at line ").next().unwrap_or_default();
-        vec![format!("{reason}; an example is {EXAMPLE}")]
-    })?;
-    let canonical = |names: &Vec<String>| -> Vec<String> {
-        names.iter().map(|name| documents::canonical(name).to_owned()).collect()
+    let mut query: serde_json::Value = query.parse().unwrap_or_default();
+    let weights = search::take_weights(&mut query).map_err(|error| vec![error])?;
+    let declared: Declaration = serde_path_to_error::deserialize(query)
+        .map_err(|error| vec![format!("{error}; an example is {EXAMPLE}")])?;
+    let schema = StateSchema::new(code.description().schemas.state.as_ref());
+    let column = |name: &String| match name.contains(ELEMENTS) {
+        true => documents::elements_column(name),
+        false => documents::canonical(name).to_owned(),
     };
+    let canonical = |names: &Vec<String>| Vec::from_iter(names.iter().map(column));
     let total = |it: &Total| Total { by: canonical(&it.by), sum: canonical(&it.sum) };
     let mut definition = Definition {
         from: vec![code.entity_type().to_string()],
@@ -131,19 +151,24 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
         totals: declared.totals.iter().map(total).collect(),
         retain: false,
         omits_states: declared.copy == Some(false),
+        replace: false,
+        weights: weights.iter().map(|(name, weight)| (column(name), *weight)).collect(),
+        elements: BTreeMap::new(),
     };
-    let schema = StateSchema::new(code.description().schemas.state.as_ref());
-    let typed =
-        declared.columns.iter().map(|(name, kind)| (documents::canonical(name), Some(*kind)));
-    let mut named: BTreeMap<&str, Option<Kind>> = typed.collect();
+    let typed = declared.columns.iter().map(|(name, kind)| (column(name), Some(*kind)));
+    let mut named: BTreeMap<String, Option<Kind>> = typed.collect();
     let of_totals = definition.totals.iter().flat_map(|total| total.by.iter().chain(&total.sum));
     for name in definition.indexes.iter().flatten().chain(&definition.search).chain(of_totals) {
-        named.entry(name).or_default();
+        named.entry(name.clone()).or_default();
     }
     let mut errors = Vec::new();
     for (name, kind) in named {
-        match kind_of(name, kind, &schema, &definition) {
-            Ok(kind) => _ = definition.columns.insert(name.to_owned(), kind),
+        match kind_of(&name, kind, &schema, &definition) {
+            Ok(kind) if name.ends_with(ELEMENTS) => {
+                definition.columns.insert(name.clone(), Kind::Json);
+                definition.elements.insert(name, kind);
+            }
+            Ok(kind) => _ = definition.columns.insert(name, kind),
             Err(error) => errors.push(error),
         }
     }
@@ -151,6 +176,10 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
         definition.index_totals();
         let faults = [definition.layout_faults(), definition.total_faults()].concat();
         errors.extend(faults.into_iter().map(|(_, message)| message));
+        if definition.columns.len() > METADATA.len() {
+            definition.columns.insert(UNFIT.into(), Kind::String);
+            definition.indexes.push(vec![UNFIT.into()]);
+        }
         errors.extend(name_errors(&definition));
     }
     if code.entity_type().as_str().len() >= NAME_MAX {
@@ -176,13 +205,26 @@ fn kind_of(
             )
         });
     }
-    documents::check_path(name)?;
-    match (declared, schema.field(name)) {
+    let array = name.strip_suffix(ELEMENTS);
+    documents::check_path(array.unwrap_or(name))?;
+    match (declared, array.map_or_else(|| schema.field(name), |path| schema.elements(path))) {
+        _ if array.is_some_and(documents::is_metadata) => {
+            Err(format!("{name} is the name of metadata; for a field of the state, write $.{name}"))
+        }
+        _ if array.is_some() && !definition.is_indexed(name) => {
+            Err(format!("{name} is an array, which can only be a part of an index"))
+        }
         _ if name.starts_with('-') => {
             Err(format!("remove the minus sign from {name}: an index serves both directions"))
         }
+        (_, Allowed::Composite | Allowed::Nothing(_))
+            if matches!(schema.elements(name), Allowed::Only { .. } | Allowed::Anything)
+                && array.is_none() =>
+        {
+            Err(format!("{name} is an array, or inside one: to index its elements, write {name}[]"))
+        }
         (_, Allowed::Composite) => {
-            Err(format!("{name} is an array or object, which cannot be indexed or compared"))
+            Err(format!("{name} holds objects, which cannot be indexed: name one of their fields"))
         }
         (_, Allowed::Nothing(_)) => Err(format!("the state schema has no field {name}")),
         (Some(Kind::Json), _) => {
@@ -214,39 +256,17 @@ fn name_errors(definition: &Definition) -> Vec<String> {
 /// Computes rows from states.
 struct Extractor {
     view: EntityType,
-    definition: Arc<Definition>,
-    /// The columns that are not metadata.
-    paths: Paths,
+    columns: Columns,
 }
 
 impl Extractor {
-    fn change(&self, StoredEvent { event, committed_at }: &StoredEvent) -> Change {
-        let set = event.state.as_ref().map(|state| {
-            let mut fields = self.paths.extract(state.as_str()).into_iter();
-            let value = |(name, kind): (&String, &Kind)| match name.as_str() {
-                VERSION => Value::Integer(event.version as i64),
-                COMMITTED_AT => Value::Time(*committed_at),
-                STATE if self.definition.omits_states => Value::Null,
-                STATE => Value::Json(state.as_str().to_owned()),
-                SHAPE => Value::Integer(event.shape.into()),
-                _ => self.fitting(name, *kind, fields.next().unwrap_or("null")),
-            };
-            self.definition.columns.iter().map(value).enumerate().collect()
+    fn change(&self, stored: &StoredEvent) -> Change {
+        let set = stored.event.state.as_ref().map(|state| {
+            let (values, unfit) = self.columns.row(stored, state.as_str());
+            (0..unfit.count_ones()).for_each(|_| count_unfit_values(&self.view));
+            values.into_iter().enumerate().collect()
         });
-        Change { key: event.entity_id.to_string(), set }
-    }
-
-    fn fitting(&self, name: &str, kind: Kind, json: &str) -> Value {
-        let fits = |value: &Value| match value {
-            Value::Text(text) if text.len() > INDEXED_MAX && self.definition.is_indexed(name) => {
-                text.chars().count() <= INDEXED_MAX
-            }
-            _ => true,
-        };
-        documents::typed(kind, json).filter(fits).unwrap_or_else(|| {
-            count_unfit_values(&self.view);
-            Value::Null
-        })
+        Change { key: stored.event.entity_id.to_string(), set }
     }
 }
 

@@ -9,7 +9,7 @@
 use super::imports;
 use crate::catalog::Code;
 use crate::collection::documents;
-use crate::definition::{Definition, FIELDS, KnownNames};
+use crate::definition::{Definition, FIELDS, KnownNames, search};
 use crate::rows::change::{self, Change};
 use async_trait::async_trait;
 use futures_util::future::join_all;
@@ -107,6 +107,11 @@ impl Module {
     /// Whether an event removes what its entity has contributed, instead of being mapped.
     pub fn is_undone_by(&self, event: &Event) -> bool {
         event.is_deletion() && !self.definition.retain
+    }
+
+    /// Whether an event ends what its entity has contributed before.
+    pub fn ends_contributions(&self, event: &Event) -> bool {
+        self.is_undone_by(event) || (self.definition.replace && self.applies(event))
     }
 
     /// The event to map, given the result of migrating its state. If that failed, a generated view
@@ -294,14 +299,15 @@ async fn define(
 }
 
 /// Parses what a view declares.
-pub(crate) fn read_declaration(declared: serde_json::Value) -> Result<Definition, Fault> {
+pub(crate) fn read_declaration(mut declared: serde_json::Value) -> Result<Definition, Fault> {
     let mut names = declared.as_object().into_iter().flat_map(|fields| fields.keys());
     if let Some(name) = names.find(|name| !FIELDS.contains(&name.as_str())) {
         let expected = FIELDS.join("`, `");
         let message = format!("unknown field `{name}`, expected one of `{expected}`");
         return Err((vec![name.clone()], message));
     }
-    let mut definition: Definition = read(declared)?;
+    let weights = search::take_weights(&mut declared).map_err(|it| (vec!["search".into()], it))?;
+    let mut definition = Definition { weights, ..read(declared)? };
     definition.index_totals();
     Ok(definition)
 }

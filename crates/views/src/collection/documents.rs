@@ -4,7 +4,6 @@
 //! metadata below, and fields of the state under their paths, such as `address.city`. The
 //! definition alone therefore says how to compute a row.
 
-use super::paths::Paths;
 use crate::definition::value::{Kind, Value};
 use crate::definition::{Definition, KEY};
 use crate::rows::merge::Document;
@@ -27,8 +26,16 @@ pub const METADATA: [(&str, Kind); 4] = [
     (STATE, Kind::Json),
     (SHAPE, Kind::Integer),
 ];
+/// The column that has a bit for each column whose value does not fit, in hexadecimal, or `null`.
+/// No path has this name, and it sorts last, so that it moves no other column.
+pub const UNFIT: &str = "~quokka_unfit.";
+/// Marks an array in an index.
+pub const ELEMENTS: &str = "[]";
 /// Marks a name as a path in the state, even if it is also the name of metadata or a parameter.
 pub const IN_STATE: &str = "$.";
+
+/// The longest path of a field.
+const PATH_BYTES_MAX: usize = 16 << 10;
 
 /// The name of a type's generated view.
 pub fn view_of(entity_type: &str) -> EntityType {
@@ -64,15 +71,18 @@ pub fn steps(name: &str) -> impl Iterator<Item = &str> {
 
 /// Fails unless the name is a path of non-empty keys.
 pub fn check_path(name: &str) -> Result<(), String> {
+    if name.len() > PATH_BYTES_MAX {
+        return Err(format!("the path of a field can have at most {PATH_BYTES_MAX} bytes"));
+    }
     if steps(name).any(str::is_empty) {
         return Err(format!("{name:?} is not the path of a field, such as address.city"));
     }
     Ok(())
 }
 
-/// The JSON of a field in a canonical state. A missing field is `null`.
-pub fn extract<'s>(state: &'s str, name: &str) -> &'s str {
-    Paths::new([steps(name)]).extract(state)[0]
+/// The column with the elements of an array, given its path, or `tags[]` or `lines[].sku`.
+pub fn elements_column(name: &str) -> String {
+    canonical(&name.replace(ELEMENTS, "")).to_owned() + ELEMENTS
 }
 
 /// Converts JSON to a value of whatever type it has. Objects, arrays and integers above `i64::MAX`
@@ -97,12 +107,21 @@ pub fn typed(kind: Kind, json: &str) -> Option<Value> {
             let is_integer = |it: &f64| it.fract() == 0.0 && it.abs() < i64::MAX as f64;
             json.parse().ok().filter(is_integer).map(|number| Value::Integer(number as i64))
         }
-        // The years 1 and 9999 often stand for "always" and "never", so they must keep their order.
-        Kind::Time if json.starts_with("\"9999-12-3") => kind.from_text("9999-12-30T22:00:00Z"),
-        Kind::Time if json.starts_with("\"0") => {
-            kind.from_json(&json.replacen('0', "2", 1)).ok().map(|_| kind.least())
+        Kind::Time => {
+            let text: String = serde_json::from_str(json).ok()?;
+            time(&text).filter(|_| text.parse::<i64>().is_err())
         }
         _ => None,
+    })
+}
+
+/// Reads a time in a document or a filter. Without an offset, it is UTC.
+pub fn time(text: &str) -> Option<Value> {
+    // The years 1 and 9999 often stand for "always" and "never", so they must keep their order.
+    Kind::Time.from_text(text).or_else(|| match text.strip_prefix('0') {
+        Some(rest) => Kind::Time.from_text(&format!("2{rest}")).map(|_| Kind::Time.least()),
+        None if text.starts_with("9999-12-3") => Kind::Time.from_text("9999-12-30T22:00:00Z"),
+        None => None,
     })
 }
 
@@ -138,6 +157,9 @@ mod tests {
             (Kind::Time, r#""9999-12-31T23:59:59Z""#, Some("9999-12-30T22:00:00.000000Z")),
             (Kind::Time, r#""0001-01-01T00:00:00Z""#, Some("1000-01-01T00:00:00.000000Z")),
             (Kind::Time, r#""0 days""#, None),
+            (Kind::Time, r#""2027-03-02T10:00:00""#, Some("2027-03-02T10:00:00.000000Z")),
+            (Kind::Time, r#""2027-02-01""#, Some("2027-02-01T00:00:00.000000Z")),
+            (Kind::Time, r#""2027""#, None),
         ] {
             assert_eq!(typed(kind, json).and_then(|it| it.text()).as_deref(), expected, "{json}");
         }

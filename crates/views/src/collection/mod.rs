@@ -1,5 +1,6 @@
 //! What the generated view of a queryable type knows about its documents: names, fields and types.
 
+pub mod columns;
 pub mod documents;
 pub mod paths;
 pub(crate) mod state_schema;

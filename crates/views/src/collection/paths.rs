@@ -1,40 +1,134 @@
-//! Finds any number of fields in a canonical state, in one pass over its text.
+//! Finds any number of fields in a canonical state, in one pass over its text, and follows paths
+//! through arrays.
 
 use quokka_core::json_text;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The paths of some fields, as a tree of their keys.
-pub(crate) struct Paths {
+pub struct Paths {
     /// For each node, its children by key. The first node is the state itself.
     children: Vec<BTreeMap<String, usize>>,
+    /// For each node, its parent.
+    parents: Vec<usize>,
     /// The node at which each path ends.
     ends: Vec<usize>,
 }
 
+/// Where a path leads through objects.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Located<'s> {
+    Missing,
+    /// A value, and the number of keys that remain because it is an array.
+    At(&'s str, usize),
+}
+
+impl<'s> Located<'s> {
+    /// The JSON of the field, or `null` if it is missing or inside an array.
+    pub(crate) fn json(self) -> &'s str {
+        if let Located::At(json, 0) = self { json } else { "null" }
+    }
+
+    /// Whether the field is an array, or inside one.
+    pub(crate) fn is_array(self) -> bool {
+        matches!(self, Located::At(json, _) if json.starts_with('['))
+    }
+
+    /// The values at the path with these keys. `None` stands for an object that lacks the field.
+    pub(crate) fn reach(self, steps: &[&str]) -> Vec<Option<&'s str>> {
+        let mut found = Vec::new();
+        match self {
+            Located::Missing => found.push(None),
+            Located::At(json, left) => reach(json, &steps[steps.len() - left..], &mut found),
+        }
+        found
+    }
+
+    /// Those values, with each array replaced by its elements.
+    pub(crate) fn flatten(self, steps: &[&str]) -> Vec<&'s str> {
+        let mut all = Vec::new();
+        for json in self.reach(steps).into_iter().flatten() {
+            if json.starts_with('[') { all.extend(elements(json)) } else { all.push(json) }
+        }
+        all
+    }
+}
+
+/// In an array, a number selects one element, and any other key applies to each object.
+fn reach<'s>(json: &'s str, steps: &[&str], found: &mut Vec<Option<&'s str>>) {
+    let Some((step, rest)) = steps.split_first() else { return found.push(Some(json)) };
+    let next = match position(step) {
+        _ if !json.starts_with('[') => members(json).find(|(key, _)| key == step).map(|it| it.1),
+        Some(position) => elements(json).nth(position),
+        None => {
+            let objects = elements(json).filter(|element| element.starts_with('{'));
+            return objects.for_each(|object| reach(object, steps, found));
+        }
+    };
+    match next {
+        Some(next) => reach(next, rest, found),
+        None => found.push(None),
+    }
+}
+
+/// The position in an array that a key stands for.
+pub(crate) fn position(step: &str) -> Option<usize> {
+    step.parse().ok().filter(|_| !step.starts_with('+'))
+}
+
+/// The elements of a canonical array. Any other value has none.
+pub fn elements(json: &str) -> impl Iterator<Item = &str> {
+    let mut at = if json.starts_with('[') { 1 } else { json.len() };
+    std::iter::from_fn(move || {
+        let element = json.get(at..json_text::value_end(json, at)?)?;
+        at += element.len() + 1;
+        Some(element)
+    })
+}
+
+/// The keys and values of a canonical object. Any other value has none.
+pub fn members(json: &str) -> impl Iterator<Item = (Cow<'_, str>, &str)> {
+    let mut at = if json.starts_with('{') { 1 } else { json.len() };
+    std::iter::from_fn(move || {
+        let (key, start) = key_at(json, at)?;
+        at = json_text::value_end(json, start)? + 1;
+        Some((key, json.get(start..at - 1)?))
+    })
+}
+
 impl Paths {
     /// Each path is given by its keys.
-    pub(crate) fn new<'k>(paths: impl IntoIterator<Item = impl Iterator<Item = &'k str>>) -> Paths {
-        let mut children = vec![BTreeMap::new()];
+    pub fn new<'k>(paths: impl IntoIterator<Item = impl Iterator<Item = &'k str>>) -> Paths {
+        let (mut children, mut parents) = (vec![BTreeMap::new()], vec![0]);
         let mut child = |parent: usize, key: &str| {
             let next = children.len();
             let node = *children[parent].entry(key.to_owned()).or_insert(next);
             if node == next {
                 children.push(BTreeMap::new());
+                parents.push(parent);
             }
             node
         };
         let ends = paths.into_iter().map(|keys| keys.fold(0, &mut child)).collect();
-        Paths { children, ends }
+        Paths { children, parents, ends }
     }
 
-    /// The JSON of each field, in the order of the paths. A missing field is `null`.
-    pub(crate) fn extract<'s>(&self, state: &'s str) -> Vec<&'s str> {
-        let mut values = vec!["null"; self.ends.len()];
-        if !values.is_empty() {
-            self.visit(0, state, 0, &mut values);
+    /// Locates each field, in the order of the paths.
+    pub(crate) fn locate<'s>(&self, state: &'s str) -> Vec<Located<'s>> {
+        if self.ends.is_empty() {
+            return Vec::new();
         }
-        values
+        let mut values = vec![""; self.parents.len()];
+        self.visit(0, state, 0, &mut values);
+        let locate = |end: &usize| {
+            let (mut node, mut left) = (*end, 0);
+            while node > 0 && values[node].is_empty() {
+                (node, left) = (self.parents[node], left + 1);
+            }
+            let is_found = node > 0 && (left == 0 || values[node].starts_with('['));
+            if is_found { Located::At(values[node], left) } else { Located::Missing }
+        };
+        self.ends.iter().map(locate).collect()
     }
 
     /// Reads the value of a node, which starts at `at`, and returns its end. Returns `None` if
@@ -58,15 +152,44 @@ impl Paths {
                 continue;
             };
             at = self.visit(child, state, start, values)?;
-            for (value, _) in values.iter_mut().zip(&self.ends).filter(|(_, end)| **end == child) {
-                *value = &state[start..at];
-            }
+            values[child] = &state[start..at];
             missing = missing.saturating_sub(1);
             if node == 0 && missing == 0 {
                 return None;
             }
         }
         Some(at + 1)
+    }
+
+    /// The state with only these fields, and the objects and arrays that lead to them.
+    pub fn project(&self, state: &str) -> String {
+        let mut out = String::new();
+        self.write_part(0, state, &mut out);
+        out
+    }
+
+    fn write_part(&self, node: usize, json: &str, out: &mut String) {
+        let is_whole = |node| self.ends.contains(&node);
+        if is_whole(node) {
+            return out.push_str(json);
+        }
+        let is_kept = |node, json: &str| is_whole(node) || json.starts_with(['{', '[']);
+        let in_array = elements(json).map(|element| (None, node, element));
+        let in_object = members(json).filter_map(|(key, value)| {
+            let child = *self.children[node].get(&*key)?;
+            Some((Some(key), child, value))
+        });
+        out.push(if json.starts_with('[') { '[' } else { '{' });
+        let parts = in_array.chain(in_object).filter(|(_, node, json)| is_kept(*node, json));
+        for (number, (key, node, part)) in parts.enumerate() {
+            out.push_str(if number > 0 { "," } else { "" });
+            if let Some(key) = key {
+                quokka_core::json::write_string(out, &key);
+                out.push(':');
+            }
+            self.write_part(node, part, out);
+        }
+        out.push(if json.starts_with('[') { ']' } else { '}' });
     }
 }
 
@@ -84,7 +207,43 @@ pub fn key_at(json: &str, at: usize) -> Option<(Cow<'_, str>, usize)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::collection::documents::{extract, steps};
+    use crate::collection::documents::steps;
+
+    fn extract<'s>(state: &'s str, names: &[&str]) -> Vec<&'s str> {
+        let located = Paths::new(names.iter().map(|name| steps(name))).locate(state);
+        located.into_iter().map(Located::json).collect()
+    }
+
+    #[test]
+    fn paths_lead_through_arrays() {
+        let state = r#"{"a":[{"b":1},{"c":2},3,[{"b":4}],{"b":[5,[6]]}],"e":[]}"#;
+        for (name, reached, flat) in [
+            ("a.b", &[Some("1"), None, Some("[5,[6]]")][..], &["1", "5", "[6]"][..]),
+            ("a.2", &[Some("3")], &["3"]),
+            ("a.3.b", &[Some("4")], &["4"]),
+            ("a.9", &[None], &[]),
+            ("e.b", &[], &[]),
+            ("e", &[Some("[]")], &[]),
+            ("x.b", &[None], &[]),
+        ] {
+            let (located, keys) = (Paths::new([steps(name)]).locate(state)[0], steps(name));
+            let keys = Vec::from_iter(keys);
+            assert_eq!((&*located.reach(&keys), &*located.flatten(&keys)), (reached, flat));
+        }
+    }
+
+    #[test]
+    fn a_projection_keeps_the_structure() {
+        let state = r#"{"a":[{"b":1,"c":2},3,[{"b":4}]],"m":{"x":1,"y":2},"n\"":5,"s":6}"#;
+        for (names, expected) in [
+            (&["a.b", "n\""][..], r#"{"a":[{"b":1},[{"b":4}]],"n\"":5}"#),
+            (&["m", "m.x"], r#"{"m":{"x":1,"y":2}}"#),
+            (&["m.z", "s.t", "u"], r#"{"m":{}}"#),
+            (&[], "{}"),
+        ] {
+            assert_eq!(Paths::new(names.iter().map(|it| steps(it))).project(state), expected);
+        }
+    }
 
     #[test]
     fn fields_are_found_by_path() {
@@ -103,9 +262,9 @@ mod tests {
             ("c", "null"),
         ];
         for (name, expected) in cases {
-            assert_eq!(extract(state, name), expected, "{name}");
+            assert_eq!(extract(state, &[name]), [expected], "{name}");
         }
-        assert_eq!(Paths::new(cases.map(|it| steps(it.0))).extract(state), cases.map(|it| it.1));
+        assert_eq!(extract(state, &cases.map(|it| it.0)), cases.map(|it| it.1));
     }
 
     #[test]
@@ -113,7 +272,7 @@ mod tests {
         for state in
             ["[1]", "null", "", "{", r#"{"a""#, r#"{"a":"#, r#"{"a":{"b"}}"#, r#"{"x":""é"#]
         {
-            assert_eq!(Paths::new(["0", "a.b"].map(steps)).extract(state), ["null"; 2], "{state}");
+            assert_eq!(extract(state, &["0", "a.b"]), ["null"; 2], "{state}");
         }
     }
 }

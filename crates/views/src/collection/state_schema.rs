@@ -2,7 +2,7 @@
 //!
 //! The analysis is conservative. Where it cannot tell, the field may exist and has no type.
 
-use super::documents;
+use super::{documents, paths};
 use crate::definition::value::Kind;
 use quokka_core::Json;
 use serde_json::Value;
@@ -79,8 +79,17 @@ impl StateSchema {
 
     /// What the field with this path may hold.
     pub(crate) fn field(&self, name: &str) -> Allowed {
+        self.look_up(name, false)
+    }
+
+    /// Like [`StateSchema::field`], with each array on the path replaced by its elements.
+    pub(crate) fn elements(&self, name: &str) -> Allowed {
+        self.look_up(name, true)
+    }
+
+    fn look_up(&self, name: &str, enters_arrays: bool) -> Allowed {
         let steps: Vec<&str> = documents::steps(name).collect();
-        Lookup { root: &self.0, steps: &steps, visits: 0 }.visit(&self.0, 0, 0)
+        Lookup { root: &self.0, steps: &steps, enters_arrays, visits: 0 }.visit(&self.0, 0, 0)
     }
 
     /// Whether the schema declares a top-level field of this name.
@@ -92,6 +101,7 @@ impl StateSchema {
 struct Lookup<'s> {
     root: &'s Value,
     steps: &'s [&'s str],
+    enters_arrays: bool,
     visits: usize,
 }
 
@@ -102,8 +112,13 @@ impl Lookup<'_> {
         if self.visits > VISITS_MAX || depth > DEPTH_MAX || !schema.is_object() {
             return Allowed::Anything;
         }
-        let mut allowed =
-            if at == self.steps.len() { own_type(schema) } else { self.descend(schema, at, depth) };
+        let mut allowed = if self.enters_arrays && types(schema).any(|name| name == "array") {
+            self.enter(schema, at, depth)
+        } else if at == self.steps.len() {
+            own_type(schema)
+        } else {
+            self.descend(schema, at, depth)
+        };
         let target =
             schema["$ref"].as_str().and_then(|it| self.root.pointer(it.strip_prefix('#')?));
         for part in target.into_iter().chain(list(&schema["allOf"])) {
@@ -114,6 +129,15 @@ impl Lookup<'_> {
             allowed = allowed.and(parts.reduce(Allowed::or).unwrap_or(Allowed::Anything));
         }
         allowed
+    }
+
+    fn enter(&mut self, array: &Value, at: usize, depth: usize) -> Allowed {
+        let is_mixed = types(array).any(|name| !["array", "null"].contains(&name));
+        if is_mixed || array.get("prefixItems").is_some() {
+            return Allowed::Anything;
+        }
+        let is_position = self.steps.get(at).is_some_and(|step| paths::position(step).is_some());
+        self.visit(&array["items"], at + usize::from(is_position), depth + 1)
     }
 
     fn descend(&mut self, schema: &Value, at: usize, depth: usize) -> Allowed {
@@ -142,6 +166,16 @@ fn types(schema: &Value) -> impl Iterator<Item = &str> {
     list(&schema["type"]).chain([&schema["type"]]).filter_map(Value::as_str)
 }
 
+/// An upper bound on the length of the strings that match a pattern.
+fn longest_match(pattern: &str) -> Option<u64> {
+    use regex_syntax::hir::Look;
+    let parsed = regex_syntax::parse(pattern).ok()?;
+    let all = parsed.properties();
+    let is_anchored =
+        all.look_set_prefix().contains(Look::Start) && all.look_set_suffix().contains(Look::End);
+    all.maximum_len().filter(|_| is_anchored).map(|bytes| bytes as u64)
+}
+
 /// What the keywords of a schema allow, without those of its subschemas.
 fn own_type(schema: &Value) -> Allowed {
     let only = |kind, may_not_fit| Allowed::Only { kind, may_not_fit };
@@ -154,7 +188,11 @@ fn own_type(schema: &Value) -> Allowed {
     let of_type = |name| match (name, schema["format"].as_str()) {
         ("null", _) => Allowed::Null,
         ("string", Some("date-time")) => only(Kind::Time, schema.get("pattern").is_none()),
-        ("string", _) => only(Kind::String, schema["maxLength"].as_u64().is_none_or(is_long)),
+        ("string", _) => {
+            let of_pattern = || schema["pattern"].as_str().and_then(longest_match);
+            let is_unbounded = schema["maxLength"].as_u64().is_none_or(is_long);
+            only(Kind::String, is_unbounded && of_pattern().is_none_or(is_long))
+        }
         ("integer", format) => only(Kind::Integer, format != Some("int64") && !is_bounded),
         ("number", _) => only(Kind::Number, false),
         ("boolean", _) => only(Kind::Boolean, false),
@@ -199,6 +237,9 @@ mod tests {
                     "additionalProperties": { "type": "integer", "minimum": 0, "maximum": 9 }
                 },
                 "tags": { "type": ["array", "null"] },
+                "homes": { "type": "array", "items": { "$ref": "#/$defs/place" } },
+                "slug": { "type": "string", "pattern": "^[0-9A-Za-z_-]{1,64}$" },
+                "start": { "type": "string", "pattern": "^a" },
                 "mixed": { "type": ["string", "integer"] },
                 "loop": { "$ref": "#/$defs/loop" }
             }
@@ -212,6 +253,8 @@ mod tests {
             ("seen", only(Kind::Time, true)),
             ("stock.berlin", only(Kind::Integer, false)),
             ("tags", Allowed::Composite),
+            ("slug", only(Kind::String, false)),
+            ("start", only(Kind::String, true)),
             ("mixed", Allowed::Anything),
             ("home", Allowed::Anything),
             ("loop.x", Allowed::Anything),
@@ -221,6 +264,11 @@ mod tests {
             assert_eq!(schema.field(name), expected, "{name}");
         }
         assert!(matches!(schema.field("nme"), Allowed::Nothing(names) if names.contains("name")));
+        for name in ["homes.city", "homes.0.city", "home.city"] {
+            assert_eq!(schema.elements(name), only(Kind::String, false), "{name}");
+        }
+        assert_eq!(schema.elements("tags"), Allowed::Anything);
+        assert!(matches!(schema.elements("homes.cty"), Allowed::Nothing(_)));
         assert_eq!(StateSchema::new(None).field("a.b"), Allowed::Anything);
     }
 }

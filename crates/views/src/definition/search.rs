@@ -9,7 +9,7 @@ use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed}
 use icu_properties::CodePointMapData;
 use icu_properties::props::Script;
 use sha2::{Digest, Sha256};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use unicode_segmentation::UnicodeSegmentation;
 
 /// The longest word, in bytes, that is not hashed or cut. Engines index at most 84 characters.
@@ -30,29 +30,63 @@ enum Piece<'t> {
     Run(Vec<char>),
 }
 
+/// The largest weight of a column.
+const WEIGHT_MAX: u32 = 1000;
+
+/// Converts `search: { name: 3 }` in a declaration to a list of names, and returns the weights.
+pub(crate) fn take_weights(
+    declared: &mut serde_json::Value,
+) -> Result<BTreeMap<String, u32>, String> {
+    let Some(given) = declared.get_mut("search").filter(|it| it.is_object()) else {
+        return Ok(BTreeMap::new());
+    };
+    let weights: Option<BTreeMap<String, u32>> = serde_json::from_value(given.take()).ok();
+    let weights = weights.filter(|it| it.values().all(|it| (1..=WEIGHT_MAX).contains(it)));
+    let weights = weights
+        .ok_or_else(|| format!("search: a weight must be an integer from 1 to {WEIGHT_MAX}"))?;
+    *given = weights.keys().cloned().collect();
+    Ok(weights)
+}
+
 /// The tokens under which these strings are indexed.
 pub(crate) fn kept<'t>(
     texts: impl Iterator<Item = &'t str>,
     matching: Matching,
 ) -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
-    for text in texts.map(|text| folded(text, matching)) {
-        for piece in pieces(&text) {
-            match piece {
-                Piece::Word(word) if matching == Matching::Words => drop(found.insert(plain(word))),
-                Piece::Word(word) => {
-                    // A search for Artagnan finds d'Artagnan.
-                    let parts = word.match_indices('\'').map(|(at, _)| &word[at + 1..]);
-                    found.extend(std::iter::once(word).chain(parts).map(beginning));
-                }
-                Piece::Run(run) => {
-                    found.extend(run.iter().map(|character| plain(&character.to_string())));
-                    found.extend(pairs(&run));
-                }
+    texts.flat_map(|text| tokens(text, matching)).collect()
+}
+
+/// The tokens of a string, each as often as it occurs.
+fn tokens(text: &str, matching: Matching) -> Vec<String> {
+    let (text, mut found) = (folded(text, matching), Vec::new());
+    for piece in pieces(&text) {
+        match piece {
+            Piece::Word(word) if matching == Matching::Words => found.push(plain(word)),
+            Piece::Word(word) => {
+                // A search for Artagnan finds d'Artagnan.
+                let parts = word.match_indices('\'').map(|(at, _)| &word[at + 1..]);
+                found.extend(std::iter::once(word).chain(parts).map(beginning));
+            }
+            Piece::Run(run) => {
+                found.extend(run.iter().map(|character| plain(&character.to_string())));
+                found.extend(pairs(&run));
             }
         }
     }
     found
+}
+
+/// How well a string matches a search. Each term that occurs counts 1, plus its share of the
+/// string's tokens. Other rows have no influence, because the caller may not be allowed to see
+/// them.
+pub(crate) fn score(text: &str, wanted: &[String], matching: Matching) -> f64 {
+    let tokens = tokens(text, matching);
+    let count = |term: &String| match term.strip_suffix('*') {
+        Some(start) => tokens.iter().filter(|token| token.starts_with(start)).count(),
+        None => tokens.iter().filter(|token| *token == term).count(),
+    };
+    let counts = wanted.iter().map(count).filter(|count| *count > 0);
+    counts.fold(0.0, |score, count| score + 1.0 + count as f64 / tokens.len() as f64)
 }
 
 /// The tokens that a row must have to match this search. A trailing `*` marks a prefix.
@@ -186,6 +220,14 @@ mod tests {
             "{text}"
         );
         assert_eq!(not_found.iter().filter(finds).collect::<Vec<_>>(), [] as [&&str; 0], "{text}");
+    }
+
+    #[test]
+    fn a_score_grows_with_the_terms_and_their_share() {
+        let wanted = wanted("desk lam", Matching::Beginnings);
+        let texts = ["chair", "a lamp for you", "lamp", "lamp on a desk", "Desk lamps"];
+        let scores = texts.map(|text| score(text, &wanted, Matching::Beginnings));
+        assert_eq!(scores, [0.0, 1.25, 2.0, 2.5, 3.0]);
     }
 
     #[test]

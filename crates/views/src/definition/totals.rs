@@ -18,6 +18,11 @@ impl Definition {
         }
     }
 
+    /// Whether a total sums this column.
+    pub(crate) fn is_summed(&self, column: &str) -> bool {
+        self.totals.iter().flat_map(|total| &total.sum).any(|summed| summed == column)
+    }
+
     /// Validates the totals, and returns all errors.
     pub(crate) fn total_faults(&self) -> Vec<Fault<'_>> {
         let mut faults = Vec::new();
@@ -33,7 +38,7 @@ impl Definition {
         for Total { by, sum } in &self.totals {
             for (option, names, max, kinds, expected) in [
                 ("by", by, INDEX_COLUMNS_MAX, &groupable[..], "a string, integer, boolean or time"),
-                ("sum", sum, SUMS_MAX, &[Kind::Integer], "an integer, so that the sum is exact"),
+                ("sum", sum, SUMS_MAX, &[Kind::Integer, Kind::Number], "an integer or a number"),
             ] {
                 if names.len() > max || BTreeSet::from_iter(names).len() < names.len() {
                     fail(format!("{option} can name at most {max} columns, each once"));

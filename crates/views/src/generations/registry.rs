@@ -62,6 +62,7 @@ impl Views {
             without_updater: Mutex::default(),
             slow: Mutex::default(),
             queries: QuerySlots::default(),
+            flaws: Default::default(),
             filled: Mutex::default(),
             own_generations: Mutex::default(),
             watchers: Mutex::default(),

@@ -2,30 +2,56 @@
 //!
 //! A query of a hand-written view can name only its columns. A query of a type can also name any
 //! path in the state. Such a path becomes a virtual column after the stored ones, which only a scan
-//! can compute.
+//! can compute. So do the period of a time and the score of a search.
 
-use crate::collection::documents;
-use crate::collection::paths::Paths;
+use super::period::Period;
+use crate::collection::columns::ColumnSet;
+use crate::collection::documents::{self, UNFIT};
 use crate::collection::state_schema::{Allowed, StateSchema};
-use crate::definition::value::{Kind, Value};
+use crate::definition::value::Kind;
 use crate::definition::{Definition, KEY};
-use crate::rows::change::INDEXED_MAX;
-use crate::rows::merge::Document;
 use crate::sink::query::Field;
+use jiff::tz::TimeZone;
 use quokka_core::Json;
 use std::sync::{Arc, OnceLock};
 
 /// The most virtual columns of a query.
 const PATHS_MAX: usize = 32;
+/// The name of the relevance of a row to a search.
+pub const SCORE: &str = "$score";
 
-/// The fields that a query can name, and the paths that it has named so far.
+/// The fields that a query can name, and those that it has named so far.
+#[derive(Clone)]
 pub struct Fields {
     /// The definition of the view.
     pub definition: Arc<Definition>,
     /// The state schema, if the view is generated. It is parsed only if a query needs it.
-    schema: Option<(Option<Json>, OnceLock<StateSchema>)>,
-    /// The virtual columns. [`Kind::Json`] means that values may have any type.
-    paths: Vec<(String, Kind)>,
+    schema: Option<(Option<Json>, Arc<OnceLock<StateSchema>>)>,
+    paths: Vec<VirtualColumn>,
+    /// The stored columns that come from the state, and on which the result depends.
+    named: ColumnSet,
+}
+
+/// A column that a scan computes.
+#[derive(Debug, Clone, PartialEq)]
+pub struct VirtualColumn {
+    /// Its name in the query.
+    pub name: String,
+    /// The type of its values, or of their elements. [`Kind::Json`] means any type.
+    pub kind: Kind,
+    pub(crate) source: Source,
+}
+
+/// How a virtual column is computed.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Source {
+    /// From the path that is its name. `is_scalar` if its declaration excludes arrays.
+    State {
+        is_scalar: bool,
+    },
+    /// As the start of the period that has the time in an earlier field.
+    Period(Field, Period, TimeZone),
+    Score,
 }
 
 /// Why a query cannot use a name.
@@ -46,12 +72,12 @@ impl From<String> for FieldError {
 impl Fields {
     /// The fields of a hand-written view.
     pub fn of_view(definition: Arc<Definition>) -> Fields {
-        Fields { definition, schema: None, paths: Vec::new() }
+        Fields { definition, schema: None, paths: Vec::new(), named: 0 }
     }
 
     /// The fields of a queryable type with this state schema.
     pub fn of_type(definition: Arc<Definition>, schema: Option<Json>) -> Fields {
-        Fields { definition, schema: Some((schema, OnceLock::new())), paths: Vec::new() }
+        Fields { definition, schema: Some((schema, Arc::default())), paths: Vec::new(), named: 0 }
     }
 
     /// Whether these are the fields of a queryable type.
@@ -85,30 +111,73 @@ impl Fields {
                 return Err(message.into());
             }
         }
-        match Field::find(name, &self.definition.columns) {
+        match Field::find(name, &self.definition.columns).filter(|_| name != UNFIT) {
             Some((_, Kind::Json)) => {
                 Err(format!("{name} is a JSON column, which cannot be sorted or compared").into())
             }
-            Some(found) => Ok(found),
+            Some(found) => {
+                self.depend_on(name);
+                Ok(found)
+            }
             None => self.path(name),
         }
     }
 
-    /// Like [`Fields::find`], for a comparison with these values. If one is too long for the
-    /// field's index, the comparison must read the state instead.
-    pub fn find_for(&mut self, name: &str, values: &[String]) -> Result<(Field, Kind), FieldError> {
+    /// Like [`Fields::find`], but reads the field from the state even if it has a column. Rows of a
+    /// hand-written view have no state, and metadata is not in it.
+    pub fn find_in_state(&mut self, name: &str) -> Result<(Field, Kind), FieldError> {
+        let before = self.named;
         let (field, kind) = self.find(name)?;
         let name = documents::canonical(name);
-        let is_composite = |schema: &StateSchema| schema.field(name) == Allowed::Composite;
-        if kind == Kind::Json && !values.is_empty() && self.schema().is_some_and(is_composite) {
-            let message = "is an array or object, which cannot be compared: use SQL, or a view \
-                           with a row for each element";
+        if !self.is_type() || !self.is_stored(field) || documents::is_metadata(name) {
+            return Ok((field, kind));
+        }
+        self.named = before;
+        self.add(name, kind, Source::State { is_scalar: true })
+    }
+
+    /// Fails if a state cannot have a field with this path.
+    pub fn check_in_state(&self, name: &str) -> Result<(), FieldError> {
+        documents::check_path(name)?;
+        let Some(Allowed::Nothing(available)) = self.schema().map(|it| it.elements(name)) else {
+            return Ok(());
+        };
+        let message = format!("the state schema has no field {name:?}");
+        Err(FieldError { message, available: available.into_iter().collect() })
+    }
+
+    /// Fails if the schema allows only objects in a field, which no scalar can equal.
+    pub fn check_comparable(&self, field: Field) -> Result<(), FieldError> {
+        let name = self.name(field);
+        let is_composite = |schema: &StateSchema| schema.elements(name) == Allowed::Composite;
+        if self.kind(field) == Kind::Json && self.schema().is_some_and(is_composite) {
+            let message = "holds objects, which cannot be compared: name one of their fields";
             return Err(format!("{name} {message}").into());
         }
-        let is_unfit = kind == Kind::String
-            && self.definition.is_indexed(name)
-            && values.iter().any(|value| value.chars().count() > INDEXED_MAX);
-        if is_unfit && self.is_type() { self.add(name, kind) } else { Ok((field, kind)) }
+        Ok(())
+    }
+
+    /// Finds a grouping column such as `created:day`.
+    pub fn find_period(&mut self, name: &str, zone: &TimeZone) -> Result<Field, FieldError> {
+        let (of, period) = Period::split(name).ok_or_else(|| format!("{name} is not a period"))?;
+        let (field, kind) = self.find(of)?;
+        if matches!(kind, Kind::Boolean | Kind::Number) || field == Field::Key {
+            return Err(format!("{of} is not a time").into());
+        }
+        let name = documents::canonical(name);
+        Ok(self.add(name, Kind::Time, Source::Period(field, period, zone.clone()))?.0)
+    }
+
+    /// Notes that the query has a search, and returns the field [`SCORE`] if it is ranked.
+    pub fn search(&mut self, is_ranked: bool) -> Result<Option<Field>, FieldError> {
+        self.definition.clone().search.iter().for_each(|name| self.depend_on(name));
+        let score = is_ranked.then(|| self.add(SCORE, Kind::Number, Source::Score)).transpose()?;
+        Ok(score.map(|(field, _)| field))
+    }
+
+    fn depend_on(&mut self, column: &str) {
+        let found = self.definition.column(column).filter(|_| !documents::is_metadata(column));
+        self.named |= found.map_or(0, |(at, _)| 1 << at);
     }
 
     fn path(&mut self, name: &str) -> Result<(Field, Kind), FieldError> {
@@ -121,93 +190,83 @@ impl Fields {
             });
         };
         documents::check_path(name)?;
-        match schema.field(name) {
-            Allowed::Nothing(available) => Err(FieldError {
-                message: format!("the state schema has no field {name:?}"),
-                available: available.into_iter().collect(),
-            }),
-            Allowed::Only { kind, .. } => self.add(name, kind),
-            Allowed::Null | Allowed::Composite | Allowed::Anything => self.add(name, Kind::Json),
+        let array = format!("{name}{}", documents::ELEMENTS);
+        if let Some(kind) = self.definition.elements.get(&array).copied() {
+            self.depend_on(&array);
+            return self.add(name, kind, Source::State { is_scalar: false });
         }
+        let (kind, is_scalar) = match (schema.field(name), schema.elements(name)) {
+            (Allowed::Only { kind, .. }, _) => (kind, true),
+            (_, Allowed::Only { kind, .. }) => (kind, false),
+            _ => self.check_in_state(name).map(|()| (Kind::Json, false))?,
+        };
+        self.add(name, kind, Source::State { is_scalar })
     }
 
-    fn add(&mut self, name: &str, kind: Kind) -> Result<(Field, Kind), FieldError> {
-        let at = self.paths.iter().position(|(known, _)| known == name).unwrap_or(self.paths.len());
+    fn add(&mut self, name: &str, kind: Kind, source: Source) -> Result<(Field, Kind), FieldError> {
+        let column = VirtualColumn { name: name.to_owned(), kind, source };
+        let at = self.paths.iter().position(|known| *known == column).unwrap_or(self.paths.len());
         if at == PATHS_MAX {
             return Err(
                 format!("a query may name at most {PATHS_MAX} fields without a column").into()
             );
         }
         if at == self.paths.len() {
-            self.paths.push((name.to_owned(), kind));
+            self.paths.push(column);
         }
         Ok((Field::Column(self.definition.columns.len() + at), kind))
     }
 
-    /// The name and type of a virtual column, or `None` for any other field.
-    pub fn path_of(&self, field: Field) -> Option<&(String, Kind)> {
+    /// The position of a field among the virtual columns, if it is one.
+    pub(crate) fn virtual_position(&self, field: Field) -> Option<usize> {
         let Field::Column(column) = field else { return None };
-        self.paths.get(column.checked_sub(self.definition.columns.len())?)
+        column.checked_sub(self.definition.columns.len())
+    }
+
+    /// A virtual column, or `None` for any other field.
+    pub fn path_of(&self, field: Field) -> Option<&VirtualColumn> {
+        self.paths.get(self.virtual_position(field)?)
+    }
+
+    /// Whether a field is the key or a column of the sink.
+    pub fn is_stored(&self, field: Field) -> bool {
+        self.path_of(field).is_none()
+    }
+
+    /// Whether a field is declared to have at most one value.
+    pub(crate) fn is_scalar(&self, field: Field) -> bool {
+        self.path_of(field).is_none_or(|it| it.source != Source::State { is_scalar: false })
+    }
+
+    /// The stored column with the elements of a field, if it is an array with an index.
+    pub fn elements_of(&self, field: Field) -> Option<usize> {
+        let path = self.path_of(field).filter(|_| !self.is_scalar(field))?;
+        let array = format!("{}{}", path.name, documents::ELEMENTS);
+        Some(self.definition.column(&array).filter(|_| self.definition.is_indexed(&array))?.0)
     }
 
     /// The name of a field.
     pub fn name(&self, field: Field) -> &str {
-        self.path_of(field).map_or_else(|| field.name(&self.definition.columns), |(name, _)| name)
+        self.path_of(field).map_or_else(|| field.name(&self.definition.columns), |it| &it.name)
     }
 
-    /// The names and types of the virtual columns.
-    pub fn paths(&self) -> &[(String, Kind)] {
+    /// The type of a field's values.
+    pub fn kind(&self, field: Field) -> Kind {
+        let stored = || self.definition.columns.get(self.name(field)).copied();
+        self.path_of(field).map(|it| it.kind).or_else(stored).unwrap_or(Kind::String)
+    }
+
+    /// The virtual columns.
+    pub fn paths(&self) -> &[VirtualColumn] {
         &self.paths
     }
 
-    /// Prepares to compute the virtual columns. Only those in `compared` need to tell one object or
-    /// array from another.
-    pub(crate) fn virtual_columns(&self, compared: &[Field]) -> VirtualColumns {
-        let first = self.definition.columns.len();
-        let column = |(at, (_, kind)): (usize, &(String, Kind))| {
-            (*kind, compared.contains(&Field::Column(first + at)))
-        };
-        VirtualColumns {
-            state: self.definition.column(documents::STATE).map(|(column, _)| column),
-            paths: Paths::new(self.paths.iter().map(|(name, _)| documents::steps(name))),
-            columns: self.paths.iter().enumerate().map(column).collect(),
-        }
+    /// Whether a virtual column is computed from the state.
+    pub(crate) fn needs_states(&self) -> bool {
+        self.paths.iter().any(|it| matches!(it.source, Source::State { .. }))
     }
-}
 
-/// Computes the virtual columns of rows.
-pub(crate) struct VirtualColumns {
-    /// The column of the state.
-    state: Option<usize>,
-    paths: Paths,
-    /// The type of each, and whether it needs the contents of an object or array.
-    columns: Vec<(Kind, bool)>,
-}
-
-impl VirtualColumns {
-    /// Appends them to a row, and returns the size of their JSON. Nested fields overlap, so that
-    /// can be many times the size of the state. Returns `None` if it would exceed `bytes_max`.
-    pub(crate) fn append(&self, row: &mut Document, bytes_max: usize) -> Option<usize> {
-        let state = self.state.map(|column| &row.values[column]);
-        let state = if let Some(Value::Json(state)) = state { state } else { "null" };
-        let mut fields = self.paths.extract(state);
-        for (json, (_, needs_contents)) in fields.iter_mut().zip(&self.columns) {
-            if !needs_contents && json.starts_with(['{', '[']) {
-                *json = "{}";
-            }
-        }
-        let bytes =
-            Some(fields.iter().map(|json| json.len()).sum()).filter(|it| *it <= bytes_max)?;
-        let value = |(json, (kind, _)): (&str, &(Kind, bool))| match kind {
-            Kind::Time => documents::typed(*kind, json).unwrap_or(Value::Null),
-            // Convert as a column would, so that an index changes no result.
-            Kind::Integer | Kind::Number => {
-                documents::typed(*kind, json).unwrap_or_else(|| documents::untyped(json))
-            }
-            _ => documents::untyped(json),
-        };
-        let values: Vec<Value> = fields.into_iter().zip(&self.columns).map(value).collect();
-        row.values.extend(values);
-        Some(bytes)
+    pub(crate) fn named(&self) -> ColumnSet {
+        self.named
     }
 }

@@ -2,9 +2,15 @@
 //!
 //! The queries that a sink runs, and the choice of their index, are in [`crate::sink::query`].
 
+mod branches;
 pub mod fields;
+pub(crate) mod flaws;
 pub mod index_or_scan;
+pub mod period;
+pub mod predicate;
 pub(crate) mod relevance;
+mod route;
 pub mod scan;
 pub(crate) mod slots;
 mod states;
+pub mod warning;

@@ -7,20 +7,29 @@
 //! Any other scan needs all candidates, and fails instead. A scan is not a snapshot.
 
 mod compare;
+mod condition;
 mod groups;
-mod plan;
+mod observed;
+pub(crate) mod plan;
+mod virtual_columns;
 
 use super::fields::Fields;
+use super::predicate::Predicate;
 use super::states;
+use super::warning::Warning;
 use crate::definition::value::Value;
 use crate::offload::offload;
 use crate::rows::merge::Document;
-use crate::sink::query::{Field, Filter, Group, GroupQuery, Index, Ordering, Plan, Query, Test};
+use crate::sink::query::{Field, Filter, Group, GroupQuery, Index, Ordering, Query, Test};
 use crate::sink::{Sink, SinkError};
-use compare::{Condition, SortKey};
+use compare::SortKey;
+use condition::{Candidate, Condition, WORK_MAX};
+use observed::Observed;
+use plan::Source;
 use quokka_engine::partition::Partitions;
 use std::collections::{BTreeMap, HashSet};
 use tokio::time::{Instant, sleep};
+use virtual_columns::VirtualColumns;
 
 /// The default of `views.scan_max`.
 pub const ROWS_DEFAULT_MAX: usize = 50_000;
@@ -53,6 +62,16 @@ pub struct ScanPage<T> {
     pub next: Option<Vec<Value>>,
     /// How many rows were examined, or `None` if the query was not a scan.
     pub scanned: Option<usize>,
+    /// What could not be evaluated.
+    pub warnings: Vec<Warning>,
+}
+
+/// What a pass over the candidates has done.
+struct Pass {
+    scanned: usize,
+    /// The position of the last row, if more remain.
+    next: Option<Vec<Value>>,
+    warnings: Vec<Warning>,
 }
 
 impl ScanPage<Document> {
@@ -65,18 +84,20 @@ impl ScanPage<Document> {
 impl ScanPage<Group> {
     /// The approximate size of its values in bytes.
     pub fn weight(&self) -> usize {
-        self.items.iter().map(|group| weight_of(&group.by) + weight_of(&group.figures)).sum()
+        self.items.iter().map(weight_of_group).sum()
     }
+}
+
+/// The approximate size of a group's values in bytes.
+pub fn weight_of_group(group: &Group) -> usize {
+    weight_of(&group.by) + weight_of(&group.figures)
 }
 
 /// A planned scan.
 pub(crate) struct Scan {
-    /// The part of the query that the sink evaluates, and the order in which it returns candidates.
-    source: (Filter, Plan),
-    /// The other comparisons.
-    conditions: Vec<Condition>,
-    /// The order of the result, or `None` if it is that of the source.
-    sorted: Option<Vec<Ordering>>,
+    source: Source,
+    /// The whole filter, except the search and the caller's restriction.
+    condition: Condition,
     /// The fields by which the result is sorted or grouped.
     keys: Vec<Field>,
     advice: String,
@@ -102,31 +123,22 @@ fn weight_of(values: &[Value]) -> usize {
 impl Scan {
     /// Plans a scan. For groups, `order` has the grouping columns.
     pub(crate) fn new(
-        fields: &Fields,
-        filter: Filter,
-        excluded: Vec<(Field, Value)>,
-        visible: Vec<(Field, Test)>,
+        source: Source,
+        predicates: &[Predicate],
         order: &[Ordering],
-        groups: Option<&GroupQuery>,
+        advice: String,
     ) -> Scan {
-        let advice = plan::advice(fields, &filter.tests, &excluded, order, groups);
         let keys = order.iter().map(|ordering| ordering.field).collect();
-        let order = if groups.is_some() { &[] } else { order };
-        let plan::Source { filter, plan, rest, sorted } =
-            plan::choose(fields, filter, visible, order);
-        let tests = rest.into_iter().map(|(field, test)| Condition::passes(field, test));
-        let excluded = excluded.into_iter().map(|(field, value)| Condition::differs(field, value));
-        let conditions = tests.chain(excluded).collect();
-        Scan { source: (filter, plan), conditions, sorted, keys, advice }
+        Scan { source, condition: Condition::all(predicates), keys, advice }
     }
 
     pub(crate) fn order(&self) -> &[Ordering] {
-        self.sorted.as_ref().unwrap_or(&self.source.1.order)
+        self.source.sorted.as_ref().unwrap_or(&self.source.plan.order)
     }
 
     /// Whether its candidates are at most one page of rows with listed keys.
     pub(crate) fn is_by_keys(&self) -> bool {
-        let (filter, plan) = &self.source;
+        let Source { filter, plan, .. } = &self.source;
         let lists = |test: &_| match test {
             (Field::Key, Test::OneOf(keys)) => keys.len() <= PAGE,
             test => matches!(test, (Field::Key, Test::Equal(_))),
@@ -151,15 +163,16 @@ impl Scan {
             row.values.truncate(fields.definition.columns.len());
             row
         };
-        let Some(order) = &self.sorted else {
+        let Some(order) = &self.source.sorted else {
             let (mut items, mut bytes) = (Vec::new(), 0);
             let keep = |row| {
                 bytes += weight(&row);
                 items.push(stored(row));
                 items.len() < limit && bytes < RESULT_BYTES_MAX
             };
-            let (scanned, next) = self.each(fields, sink, after, budget, keep).await?;
-            return Ok(ScanPage { items, next, scanned: Some(scanned) });
+            let Pass { scanned, next, warnings } =
+                self.each((fields, None), sink, after, budget, keep).await?;
+            return Ok(ScanPage { items, next, scanned: Some(scanned), warnings });
         };
         let directions = || order.iter().map(|ordering| ordering.is_descending);
         let mut first = First::new(after.map(|after| SortKey::at(after, directions())), limit);
@@ -175,8 +188,8 @@ impl Scan {
             }
             true
         };
-        let scanned = self.all(fields, sink, budget, keep).await?;
-        Ok(first.finish(scanned))
+        let pass = self.all((fields, None), sink, budget, keep).await?;
+        Ok(first.finish(pass))
     }
 
     pub(crate) async fn groups(
@@ -186,24 +199,31 @@ impl Scan {
         query: &GroupQuery,
         budget: &Budget,
     ) -> Result<ScanPage<Group>, SinkError> {
-        let (mut totals, mut met) = (groups::Totals::new(query), HashSet::new());
+        let (mut totals, mut met) = (groups::Totals::new(fields, query), HashSet::new());
+        let mut is_within_limits = true;
         let add = |row: Document| {
-            if met.insert(row.key.clone()) {
-                totals.add(&row);
-            }
-            totals.bytes() < BYTES_MAX
+            is_within_limits = !met.insert(row.key.clone()) || totals.add(&row, BYTES_MAX);
+            is_within_limits
         };
-        let scanned = self.all(fields, sink, budget, add).await?;
+        let pass = self.all((fields, Some(query)), sink, budget, add).await;
+        if !is_within_limits {
+            return Err(SinkError::Refused(format!(
+                "the groups of this query exceed {} MiB, or their arrays have too many elements: {}",
+                BYTES_MAX >> 20,
+                self.advice
+            )));
+        }
+        let pass = pass?;
         let directions = || query.order.iter().map(|ordering| ordering.is_descending);
         let after = query.after.clone().map(|after| SortKey::at(after, directions()));
         let mut first = First::new(after, query.limit);
         offload(totals.bytes(), || {
             for group in totals.finish() {
                 let group = group?;
-                let bytes = weight_of(&group.by) + weight_of(&group.figures);
+                let bytes = weight_of_group(&group);
                 first.offer(SortKey::of(group.place(&query.order), directions()), bytes, group);
             }
-            Ok(first.finish(scanned))
+            Ok(first.finish(pass))
         })
         .await
     }
@@ -211,14 +231,14 @@ impl Scan {
     /// Like [`Scan::each`], but fails unless it reaches the last candidate.
     async fn all(
         &self,
-        fields: &Fields,
+        (fields, groups): (&Fields, Option<&GroupQuery>),
         sink: &dyn Sink,
         budget: &Budget,
         visit: impl FnMut(Document) -> bool,
-    ) -> Result<usize, SinkError> {
-        match self.each(fields, sink, None, budget, visit).await? {
-            (scanned, None) => Ok(scanned),
-            (_, Some(_)) => Err(SinkError::Refused(format!(
+    ) -> Result<Pass, SinkError> {
+        match self.each((fields, groups), sink, None, budget, visit).await? {
+            pass @ Pass { next: None, .. } => Ok(pass),
+            Pass { .. } => Err(SinkError::Refused(format!(
                 "to sort or aggregate, this query would scan more than {} {} (views.scan_max) or \
                  {} MiB: {}",
                 budget.rows_max,
@@ -230,22 +250,22 @@ impl Scan {
     }
 
     /// Passes the matching rows, with their virtual columns, to `visit` until it returns false or
-    /// the budget is spent. Returns the number of rows read and, if more remain, the position of
-    /// the last.
+    /// the budget is spent.
     async fn each(
         &self,
-        fields: &Fields,
+        (fields, groups): (&Fields, Option<&GroupQuery>),
         sink: &dyn Sink,
         after: Option<Vec<Value>>,
         budget: &Budget,
         mut visit: impl FnMut(Document) -> bool,
-    ) -> Result<(usize, Option<Vec<Value>>), SinkError> {
-        let (filter, plan) = self.source.clone();
-        let mut query = Query { filter, plan, after, limit: 0 };
-        let (mut scanned, mut bytes) = (0, 0);
-        let virtual_columns = fields.virtual_columns(&self.keys);
-        let steps = self.conditions.len() + fields.paths().len();
-        let (definition, needs_states) = (&*fields.definition, !fields.paths().is_empty());
+    ) -> Result<Pass, SinkError> {
+        let Source { filter, plan, .. } = &self.source;
+        let mut query = Query { filter: filter.clone(), plan: plan.clone(), after, limit: 0 };
+        let (mut scanned, mut bytes, mut observed) = (0, 0, Observed::new(fields));
+        let columns = VirtualColumns::new(fields, &self.keys, words_of(filter));
+        let mut steps = fields.paths().len();
+        self.condition.for_each_check(&mut |_, _| steps += 1);
+        let (definition, needs_states) = (&*fields.definition, fields.needs_states());
         loop {
             query.limit = PAGE.min(budget.rows_max - scanned);
             let began = Instant::now();
@@ -260,13 +280,10 @@ impl Scan {
             let examine = || -> Result<bool, SinkError> {
                 for mut row in rows.by_ref() {
                     query.after = Some(position(&row, &query.plan.order));
-                    let stored = weight(&row);
-                    let extracted = virtual_columns.append(&mut row, RESULT_BYTES_MAX);
-                    let examined = stored.max(extracted.ok_or_else(keys_too_large)?);
-                    (scanned, bytes) = (scanned + 1, bytes + examined);
                     let is_erased = needs_states && !states::has_state(definition, &row);
-                    let matches = !is_erased && self.conditions.iter().all(|it| it.holds(&row));
-                    let wants_more = !matches || visit(row);
+                    let (matches, examined) = self.examine(&mut row, &columns, &mut observed)?;
+                    (scanned, bytes) = (scanned + 1, bytes + examined);
+                    let wants_more = is_erased || !matches || visit(row);
                     if !wants_more || scanned >= budget.rows_max || bytes >= BYTES_MAX {
                         return Ok(true);
                     }
@@ -274,11 +291,13 @@ impl Scan {
                 Ok(false)
             };
             let is_stopped = offload(work, examine).await?;
-            if is_stopped {
-                return Ok((scanned, query.after.filter(|_| has_more || rows.len() > 0)));
-            }
-            if !has_more {
-                return Ok((scanned, None));
+            if is_stopped || !has_more {
+                let next = query.after.filter(|_| has_more || rows.len() > 0);
+                let warnings = match scanned {
+                    0 => Vec::new(),
+                    _ => observed.warnings(fields, &self.condition, (&self.keys, groups)),
+                };
+                return Ok(Pass { scanned, next, warnings });
             }
             let is_busy = |it: &Partitions| it.queue_depth() > 0 || !it.oldest_append().is_zero();
             if budget.partitions.as_ref().is_some_and(is_busy) {
@@ -286,6 +305,34 @@ impl Scan {
             }
         }
     }
+
+    /// Appends the virtual columns to a row. Returns whether it matches, and with how many bytes it
+    /// counts against the limit.
+    fn examine(
+        &self,
+        row: &mut Document,
+        columns: &VirtualColumns<'_>,
+        observed: &mut Observed,
+    ) -> Result<(bool, usize), SinkError> {
+        let computed = columns.compute(row, RESULT_BYTES_MAX).ok_or_else(keys_too_large)?;
+        let work = observed.add(columns, row, &computed).into();
+        let candidate = Candidate { row, columns, computed: &computed, work };
+        let (matches, work) = (candidate.meets(&self.condition, None), candidate.work.get());
+        if work > WORK_MAX {
+            return Err(SinkError::Refused(format!(
+                "the filters examine more than {} MiB of arrays in one document: use fewer",
+                WORK_MAX >> 20
+            )));
+        }
+        let examined = weight(row).max(computed.bytes).max(work / 2);
+        let values = computed.values;
+        row.values.extend(values);
+        Ok((matches, examined))
+    }
+}
+
+fn words_of(filter: &Filter) -> &[String] {
+    filter.words.as_deref().unwrap_or_default()
 }
 
 fn keys_too_large() -> SinkError {
@@ -325,9 +372,9 @@ impl<T> First<T> {
         }
     }
 
-    fn finish(self, scanned: usize) -> ScanPage<T> {
+    fn finish(self, Pass { scanned, warnings, .. }: Pass) -> ScanPage<T> {
         let next = self.end.and(self.kept.last_key_value()).map(|(key, _)| key.values());
         let items = self.kept.into_values().map(|(_, item)| item).collect();
-        ScanPage { items, next, scanned: Some(scanned) }
+        ScanPage { items, next, scanned: Some(scanned), warnings }
     }
 }

@@ -1,7 +1,8 @@
 //! Parses and validates the row changes that `map` returns for an event.
 
 use crate::definition::Definition;
-use crate::definition::value::{Kind, Value};
+use crate::definition::sums::SUMMED_MAX;
+use crate::definition::value::Value;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -61,11 +62,11 @@ fn check(
             if set.values().map(|text| text.get().len()).sum::<usize>() > BYTES_MAX {
                 return Err(format!("the change of {key:?} sets more than {BYTES_MAX} bytes"));
             }
-            Some(
-                set.into_iter()
-                    .map(|(name, json)| value(&name, json.get(), definition))
-                    .collect::<Result<_, String>>()?,
-            )
+            let names = definition.columns.keys().enumerate().filter(|_| definition.replace);
+            let omitted = names.filter(|(_, name)| !set.contains_key(*name));
+            let given = set.iter().map(|(name, json)| value(name, json.get(), definition));
+            let all = given.chain(omitted.map(|(column, _)| Ok((column, Value::Null))));
+            Some(all.collect::<Result<_, String>>()?)
         }
         _ => return Err(format!("the change of {key:?} must have either set or delete: true")),
     };
@@ -87,15 +88,27 @@ fn value(name: &str, json: &str, definition: &Definition) -> Result<(usize, Valu
     let value = kind
         .from_json(json)
         .map_err(|expected| format!("the column {name:?} expects {expected}"))?;
-    if let (Kind::String, Value::Text(text)) = (kind, &value)
-        && definition.is_indexed(name)
-        && text.chars().count() > INDEXED_MAX
-    {
-        return Err(format!(
+    check_limits(name, &value, definition).map(|()| (column, value))
+}
+
+/// Fails if a value is too large for an index or a total of its column.
+pub(crate) fn check_limits(
+    name: &str,
+    value: &Value,
+    definition: &Definition,
+) -> Result<(), String> {
+    let is_long = |text: &str| text.len() > INDEXED_MAX && text.chars().count() > INDEXED_MAX;
+    match value {
+        Value::Text(text) if is_long(text) && definition.is_indexed(name) => Err(format!(
             "the column {name:?} is indexed, so it allows at most {INDEXED_MAX} characters"
-        ));
+        )),
+        Value::Number(number) if number.abs() >= SUMMED_MAX && definition.is_summed(name) => {
+            Err(format!(
+                "a total sums the column {name:?}, so it allows only numbers below {SUMMED_MAX:e}"
+            ))
+        }
+        _ => Ok(()),
     }
-    Ok((column, value))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use crate::definition::Definition;
 use crate::rows::merge::Document;
-use crate::sink::query::{Field, Group, GroupQuery, Query, Test};
+use crate::sink::query::{Branch, Field, Group, GroupQuery, Query, Test};
 use async_trait::async_trait;
 use quokka_core::{EntityType, Partition, ShardId};
 use std::collections::{BTreeMap, HashMap};
@@ -153,6 +153,14 @@ pub trait Sink: Send + Sync + 'static {
         None
     }
 
+    /// Returns a copy of the sink whose `find` and `group` see only the rows that have an entry in
+    /// at least one branch, and ignore the index of their query. Returns `None` if that is
+    /// unsupported.
+    #[doc(hidden)]
+    fn among(&self, _branches: Vec<Branch>) -> Option<Arc<dyn Sink>> {
+        None
+    }
+
     /// Returns the rows that match a query, in its order.
     async fn find(&self, query: &Query) -> Result<Documents, SinkError>;
 
@@ -165,7 +173,8 @@ pub trait Sink: Send + Sync + 'static {
         false
     }
 
-    /// Describes each stored total that differs from the rows. Reads all rows.
+    /// Describes each stored total, and each index of elements, that differs from the rows. Reads
+    /// all rows.
     async fn wrong_totals(&self) -> Result<Vec<String>, SinkError> {
         Ok(Vec::new())
     }

@@ -5,6 +5,8 @@
 //! row, and deleted rows. A row is changed only if it is still at the revision that was read, and
 //! each statement is atomic.
 
+mod branches;
+mod elements;
 mod groups;
 mod pagination;
 mod source_index;
@@ -21,7 +23,7 @@ use crate::definition::value::{Kind, Value};
 use crate::definition::{Definition, KEY};
 use crate::offload::offload;
 use crate::rows::merge::Document;
-use crate::sink::query::{Field, Filter, GroupQuery, Index, Ordering, Plan, Query, Test};
+use crate::sink::query::{Branch, Field, Filter, GroupQuery, Index, Ordering, Query, Test};
 use async_trait::async_trait;
 use pagination::CursorKey;
 use quokka_core::{EntityType, Partition, ShardId};
@@ -54,13 +56,16 @@ pub struct Database {
     generation: u32,
     definition: Arc<Definition>,
     table: String,
-    /// The SQL names of the columns.
+    /// The SQL names of the key and the columns.
+    key: &'static str,
     columns: Vec<String>,
     totals: Vec<totals::TotalTable>,
     /// See [`Sink::fenced`].
     fence: Option<u64>,
     /// See [`Sink::restricted`].
     restrictions: Vec<Vec<Vec<(Field, Test)>>>,
+    /// See [`Sink::among`].
+    branches: Vec<Branch>,
 }
 
 impl From<StoreError> for SinkError {
@@ -92,7 +97,9 @@ impl Database {
             definition,
             table: format!("quokka_v{generation}_{view}"),
             fence: None,
+            key: KEY,
             restrictions: Vec::new(),
+            branches: Vec::new(),
         }
     }
 
@@ -121,7 +128,7 @@ impl Database {
 
     fn column(&self, field: Field) -> Expr {
         match field {
-            Field::Key => Expr::col(KEY),
+            Field::Key => Expr::col(self.key),
             Field::Column(column) => Expr::col(name(&self.columns[column])),
         }
     }
@@ -182,6 +189,18 @@ impl Database {
         pagination::beyond(&cursor_keys.collect::<Vec<_>>())
     }
 
+    /// Restricts a statement to the page of a query, and one more row.
+    fn limit_to(&self, select: &mut SelectStatement, query: &Query) {
+        select.cond_where(self.matches(&query.filter)).limit(query.limit as u64 + 1);
+        if let Some(position) = &query.after {
+            select.cond_where(self.after(&query.plan.order, position));
+        }
+        for ordering in &query.plan.order {
+            let direction = if ordering.is_descending { Order::Desc } else { Order::Asc };
+            select.order_by_expr(self.column(ordering.field), direction);
+        }
+    }
+
     /// Returns the result rows, and whether they reached the size limit, so that there may be more.
     async fn select(&self, statement: Sql) -> Result<(Vec<Cells>, bool), SinkError> {
         let rows = self.store.select(statement, READ_BYTES_MAX).await?;
@@ -190,29 +209,16 @@ impl Database {
         Ok((rows, is_cut))
     }
 
-    /// Returns the matching rows, and whether there may be more.
+    /// Returns the rows that `select` chooses among all, and whether there may be more.
     async fn documents(
         &self,
-        condition: Condition,
-        plan: &Plan,
-        limit: Option<usize>,
+        select: impl FnOnce(SelectStatement) -> Sql,
     ) -> Result<(Vec<Document>, bool), SinkError> {
-        let mut select = Statement::select();
-        select
-            .from(name(&self.table))
+        let mut all = Statement::select();
+        all.from(name(&self.table))
             .columns([KEY, REVISION, ORIGIN])
             .columns(self.columns.iter().map(|column| name(column)));
-        select.cond_where(condition);
-        for ordering in &plan.order {
-            select.order_by_expr(
-                self.column(ordering.field),
-                if ordering.is_descending { Order::Desc } else { Order::Asc },
-            );
-        }
-        if let Some(limit) = limit {
-            select.limit(limit as u64);
-        }
-        let (rows, is_cut) = self.select(self.forced(select, plan.index)).await?;
+        let (rows, is_cut) = self.select(select(all)).await?;
         // Of the large cells, only the origin is parsed.
         let bytes = rows.iter().filter_map(|cells| cells.get(2)?.as_ref()).map(String::len).sum();
         let documents = rows.into_iter().map(|cells| self.read_row(cells));
@@ -268,12 +274,11 @@ impl Sink for Database {
     }
 
     async fn read(&self, keys: &[&str]) -> Result<Read, SinkError> {
-        let plan = Plan {
-            order: vec![Ordering { field: Field::Key, is_descending: false }],
-            index: Some(Index::Key),
+        let select = |mut all: SelectStatement| {
+            all.and_where(Expr::col(KEY).is_in(keys.iter().copied())).order_by(KEY, Order::Asc);
+            self.forced(all, Some(Index::Key))
         };
-        let condition = Condition::all().add(Expr::col(KEY).is_in(keys.iter().copied()));
-        let (documents, is_cut) = self.documents(condition, &plan, None).await?;
+        let (documents, is_cut) = self.documents(select).await?;
         let last = documents
             .last()
             .filter(|_| is_cut)
@@ -294,7 +299,8 @@ impl Sink for Database {
         delete.from_table(name(&self.table)).and_where(Expr::col(KEY).eq(document.key.as_str()));
         delete.and_where(Expr::col(REVISION).eq(document.revision));
         let delete = vec![self.store.dialect().query(&delete)];
-        Ok(self.change_rows(&[text(&document.key)], delete, Vec::new()).await? > 0)
+        let elements = self.delete_elements_of(&document.key);
+        Ok(self.change_rows(&[text(&document.key)], delete, elements).await? > 0)
     }
 
     fn can_lose_writes(&self) -> bool {
@@ -365,13 +371,17 @@ impl Sink for Database {
         Some(Arc::new(sink))
     }
 
+    fn among(&self, branches: Vec<Branch>) -> Option<Arc<dyn Sink>> {
+        Some(Arc::new(Database { branches, ..self.clone() }))
+    }
+
     async fn find(&self, query: &Query) -> Result<Documents, SinkError> {
-        let mut condition = self.condition(&query.filter);
-        if let Some(position) = &query.after {
-            condition = condition.add(self.after(&query.plan.order, position));
-        }
-        let (mut documents, is_cut) =
-            self.documents(condition, &query.plan, Some(query.limit + 1)).await?;
+        let select = |mut all: SelectStatement| {
+            self.limit_to(&mut all, query);
+            all.cond_where(Condition::all().add(Expr::col(DELETED).eq(false)));
+            self.through_branches(all, query.plan.index, Some(query))
+        };
+        let (mut documents, is_cut) = self.documents(select).await?;
         let has_more = is_cut || documents.len() > query.limit;
         documents.truncate(query.limit);
         Ok(Documents { documents, has_more })
@@ -382,7 +392,7 @@ impl Sink for Database {
     }
 
     async fn wrong_totals(&self) -> Result<Vec<String>, SinkError> {
-        Ok(self.compare_totals().await?)
+        Ok([self.compare_totals().await?, self.compare_elements().await?].concat())
     }
 
     fn has_total_for(&self, query: &GroupQuery) -> bool {
@@ -390,11 +400,13 @@ impl Sink for Database {
     }
 
     async fn show(&self) -> Result<(), SinkError> {
-        let columns: Vec<String> = std::iter::once(KEY)
-            .chain(self.columns.iter().map(String::as_str))
-            .filter(|column| !self.definition.omits_states || *column != documents::STATE)
-            .map(|column| self.quoted(column))
-            .collect();
+        let is_hidden = |column: &str| {
+            column == documents::UNFIT
+                || (self.definition.omits_states && column == documents::STATE)
+        };
+        let columns = self.definition.columns.keys().zip(&self.columns);
+        let columns = columns.filter(|(column, _)| !is_hidden(column)).map(|(_, it)| it.as_str());
+        let columns = Vec::from_iter(std::iter::once(KEY).chain(columns).map(|it| self.quoted(it)));
         let (shown, columns, table) = (self.sql_view(), columns.join(", "), &self.table);
         let select = format!("SELECT {columns} FROM {table} WHERE {DELETED} = 0");
         let statements = match self.store.dialect() {
@@ -419,6 +431,7 @@ impl Sink for Database {
     async fn remove(&self) -> Result<(), SinkError> {
         let mut tables = self.tables_of_totals();
         tables.extend(self.has_source_index().then(|| self.source_table()));
+        tables.extend(self.element_tables().map(|it| it.sql.table));
         tables.push(self.table.clone());
         if self.has_words() && self.store.dialect() == Dialect::Sqlite {
             tables.insert(0, self.words_index());

@@ -65,6 +65,16 @@ pub enum Index {
     Declared(usize),
 }
 
+/// The entries of one index that pass some tests. A test of a column with the elements of an array
+/// applies to the element of the entry.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Branch {
+    /// The index.
+    pub index: Index,
+    /// Tests of its fields.
+    pub tests: Vec<(Field, Test)>,
+}
+
 /// How a query is executed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
@@ -213,7 +223,7 @@ pub fn after_prefix(prefix: &str) -> Option<String> {
 /// range and sort fields. Otherwise, the error names the index that is needed.
 pub fn plan(definition: &Definition, filter: &Filter, wanted: &[Ordering]) -> Result<Plan, String> {
     let compared = ComparedFields::of(filter);
-    let wanted = effective_order(filter, wanted);
+    let wanted = effective_order(&filter.tests, wanted);
     let has_words = filter.words.is_some();
     if !has_words && let Some(plan) = by_index(definition, &compared, &wanted) {
         return Ok(plan);
@@ -226,12 +236,9 @@ pub fn plan(definition: &Definition, filter: &Filter, wanted: &[Ordering]) -> Re
 }
 
 /// The sort keys that can make a difference.
-pub(crate) fn effective_order(filter: &Filter, wanted: &[Ordering]) -> Vec<Ordering> {
-    // An untyped parameter can equal both a string and a number.
+pub(crate) fn effective_order(tests: &[(Field, Test)], wanted: &[Ordering]) -> Vec<Ordering> {
     let is_fixed = |field: Field| {
-        filter.tests.iter().any(|(compared, test)| {
-            *compared == field && matches!(test, Test::Equal(it) if !matches!(it, Value::Json(_)))
-        })
+        tests.iter().any(|(compared, test)| *compared == field && matches!(test, Test::Equal(_)))
     };
     let mut wanted: Vec<Ordering> =
         wanted.iter().copied().filter(|it| !is_fixed(it.field)).collect();
@@ -242,8 +249,14 @@ pub(crate) fn effective_order(filter: &Filter, wanted: &[Ordering]) -> Vec<Order
     wanted
 }
 
-/// All indexes with their fields, starting with the primary key.
+/// The indexes that have one entry for each row.
 pub(crate) fn indexes(definition: &Definition) -> impl Iterator<Item = (Index, Vec<Field>)> {
+    let has_array = |at: usize| definition.array_of(&definition.indexes[at]).is_some();
+    all_indexes(definition).filter(move |it| !matches!(it.0, Index::Declared(at) if has_array(at)))
+}
+
+/// All indexes with their fields, starting with the primary key.
+pub(crate) fn all_indexes(definition: &Definition) -> impl Iterator<Item = (Index, Vec<Field>)> {
     let column = |name: &String| definition.column(name).map(|(column, _)| Field::Column(column));
     let declared = definition.indexes.iter().enumerate().map(move |(at, index)| {
         (Index::Declared(at), index.iter().filter_map(column).chain([Field::Key]).collect())
@@ -273,7 +286,7 @@ impl ComparedFields {
 }
 
 /// Fails if rows cannot be sorted by these fields.
-fn check_order(definition: &Definition, wanted: &[Ordering]) -> Result<(), String> {
+pub(crate) fn check_order(definition: &Definition, wanted: &[Ordering]) -> Result<(), String> {
     for ordering in wanted {
         let name = ordering.field.name(&definition.columns);
         if definition.columns.get(name) == Some(&Kind::String) && !definition.is_indexed(name) {

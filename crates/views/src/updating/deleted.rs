@@ -2,6 +2,8 @@
 //!
 //! Each row that such an entity has changed is rebuilt from its other sources, and from the
 //! entity's events since it was recreated. This is idempotent, and may run after later events.
+//!
+//! In a view with `replace`, every event counts as a deletion from the rows that it did not change.
 
 use crate::code::mapper::{Mapper, Since};
 use crate::rows::journal::Recording;
@@ -10,7 +12,7 @@ use crate::sink::{Read, Sink};
 use futures_util::future::try_join_all;
 use quokka_core::{EntityKey, Version};
 use quokka_storage::store::StoreError;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The most histories and rows that are read at once.
 const HISTORIES_MAX: usize = 8;
@@ -37,7 +39,13 @@ pub(crate) async fn take_out(
     }
     // Another updater may have used a later schema version.
     mapper.partitions.log().refresh_catalog().await?;
-    let by_key = rows_of(mapper, sink, deletions).await?;
+    let mut deletions = Vec::from_iter(deletions.iter().rev().cloned());
+    if mapper.module.definition.replace {
+        let mut entities = HashSet::new();
+        deletions.retain(|(entity, _)| entities.insert(entity.clone()));
+    }
+    deletions.reverse();
+    let by_key = rows_of(mapper, sink, &deletions).await?;
     let keys: Vec<&str> = by_key.keys().map(String::as_str).collect();
     let (mut keys, mut refused, mut attempts) = (keys.as_slice(), HashMap::new(), 0);
     while !keys.is_empty() {
@@ -46,8 +54,12 @@ pub(crate) async fn take_out(
         let mut changed = Vec::new();
         for document in &documents {
             let deletions = by_key.get(&document.key).map_or(&[][..], Vec::as_slice);
-            let applied = |of: &EntityKey| document.origin.version_of(&of.to_string());
-            if deletions.iter().any(|(entity, version)| *version <= applied(entity)) {
+            // Another updater has been here, unless this is the event's own change.
+            let is_applied = |(entity, version): &&Deletion| {
+                let source = document.origin.sources.get(&entity.to_string());
+                source.is_some_and(|(at, time)| at > version || (at == version && *time == 0))
+            };
+            if deletions.iter().any(is_applied) {
                 recording.add_gap();
             }
             let Some(rebuilt) = without(mapper, document, deletions).await? else { continue };
@@ -117,6 +129,9 @@ async fn without(
     let (mut sources, mut removed_until) = (before.origin.sources.clone(), 0);
     for (entity, deleted) in deletions {
         let Some((version, time)) = sources.get_mut(&entity.to_string()) else { continue };
+        if mapper.module.definition.replace && *version >= *deleted {
+            continue;
+        }
         removed_until = removed_until.max(*time);
         if *version <= *deleted {
             (*version, *time) = (*deleted, 0);

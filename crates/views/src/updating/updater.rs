@@ -256,7 +256,7 @@ impl Updater {
             return self.seed_next().await;
         }
         let Batch { entries, read_start: before, started, .. } = self.read(ahead).await?;
-        let is_deletion = |entry: &Arc<Entry>| self.parts.module.is_undone_by(entry.event());
+        let is_deletion = |entry: &Arc<Entry>| self.parts.module.ends_contributions(entry.event());
         if is_indexing && (entries.is_empty() || entries.iter().any(is_deletion)) {
             return Ok(1);
         }
@@ -385,7 +385,7 @@ impl Updater {
         for (at, entry) in entries.iter().enumerate() {
             if failures[at].is_some() {
                 failed.insert(entity_of(entry));
-            } else if self.parts.module.is_undone_by(entry.event()) {
+            } else if self.parts.module.ends_contributions(entry.event()) {
                 let deletion = (entity_of(entry), entry.event().version);
                 if !failed.contains(&deletion.0) && !self.skipped.contains(&deletion) {
                     deletions.push(deletion);

@@ -87,9 +87,11 @@ impl Views {
             for entry in own {
                 let Event { entity_id, command, version, .. } = entry.event();
                 let source = format!("{}/{entity_id}", entry.partition.entity_type);
-                if module.is_undone_by(entry.event()) {
+                if module.ends_contributions(entry.event()) {
                     changes.retain(|change| change.source != source);
                     *applied = None;
+                }
+                if module.is_undone_by(entry.event()) {
                     continue;
                 }
                 let failed =

@@ -100,6 +100,7 @@ async fn every_route_admits_only_authorized_callers() {
         ("POST /v1/entities/account/alice/tasks/close/run", "admin"),
         ("GET /v1/tasks", "admin"),
         ("POST /v1/admin/tasks/release", "admin"),
+        ("POST /v1/find", KNOWN),
         ("POST /v1/watch", KNOWN),
         ("DELETE /v1/callers/zoe", "admin"),
         ("GET /v1/admin/deliveries", "admin"),

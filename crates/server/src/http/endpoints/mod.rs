@@ -23,4 +23,4 @@ mod views;
 pub(super) use commands::Target;
 pub use problem_pages::explain;
 pub use views::page_of;
-pub(super) use views::{find_view, read_type, read_view, watch};
+pub(super) use views::{find, find_view, read_type, read_view, watch};

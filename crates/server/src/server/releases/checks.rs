@@ -12,7 +12,10 @@ use quokka_core::EntityType;
 use quokka_engine::rules::{Checked, RulesError, dry_run};
 use quokka_engine::tasks::{Unrunnable, unrunnable};
 use quokka_storage::store::OpenError;
+use quokka_storage::store::StoreError;
+use quokka_views::code::generated;
 use quokka_views::collection::documents;
+use quokka_views::offload::offload;
 
 /// The directory of the entity types, as messages name it.
 pub(super) const DIRECTORY: &str = "entities/";
@@ -54,6 +57,7 @@ impl Serving {
                 CodeError::refused(refusals)
             })?;
         checked.warnings.extend(warnings.into_iter().chain(shared_checks::lints(code)));
+        checked.warnings.extend(self.unfit_documents(code, &tables).await?);
         Ok(checked)
     }
 
@@ -63,6 +67,27 @@ impl Serving {
         let checked = self.parts.activator.check(&code.handlers, &tables).await;
         let checked = checked.map_err(|error| CodeError::of_rules(error, &code.handlers, ""))?;
         Ok((code, checked.warnings))
+    }
+
+    /// Warns if the most recently changed documents do not fit the columns of a changed `query`.
+    pub(super) async fn unfit_documents(
+        &self,
+        code: &Code,
+        tables: &[EntityType],
+    ) -> Result<Vec<String>, StoreError> {
+        let (store, log) = (&*self.parts.loader.store, self.partitions().log());
+        let (served, mut warnings) = (self.parts.views.versions(), Vec::new());
+        for view in code.views.iter().filter(|it| served.get(&it.name) != Some(&it.version)) {
+            let name = documents::type_of(view.name.as_str());
+            let name = name.filter(|_| view.definition.column(documents::UNFIT).is_some());
+            let handlers = name.and_then(|name| code.handlers.get(name));
+            if let Some(handlers) = handlers.filter(|it| tables.contains(it.entity_type())) {
+                let states = dry_run::newest_states(store, log, &**handlers).await?;
+                let bytes = states.iter().map(|(_, state)| state.len()).sum();
+                warnings.extend(offload(bytes, || generated::unfit_in(view, &states)).await);
+            }
+        }
+        Ok(warnings)
     }
 
     async fn check_documents(&self, code: &Code, tables: &[EntityType]) -> Result<(), CodeError> {

@@ -235,13 +235,18 @@ impl Serving {
             true => (shared_checks::find(&code.handlers, &[], &self.parts.hooks, None), Vec::new()),
             false => (self.findings(&code), shared_checks::lints(&code).collect()),
         };
+        let tables = Vec::from_iter(code.handlers.keys().cloned());
+        let unfit = match arrival {
+            Arrival::Reload => Box::pin(self.unfit_documents(&code, &tables)).await?,
+            Arrival::StartAlone | Arrival::Join | Arrival::Release(_) => Vec::new(),
+        };
         // Boxed, or the futures that contain it would exceed the compiler's recursion limit.
         let served = Box::pin(activator.serve(&code.handlers, &occasion)).await;
         let mut warnings =
             served.map_err(|error| CodeError::of_rules(error, &code.handlers, ""))?;
         *self.files.lock() = Some(code.manifest().digest());
         views.serve(code.views, &code.handlers, arrival);
-        warnings.extend(shared_checks::report(found).into_iter().chain(lints));
+        warnings.extend(shared_checks::report(found).into_iter().chain(lints).chain(unfit));
         Ok(warnings)
     }
 

@@ -3,10 +3,11 @@
 //! Values sort as null, booleans, numbers, times, strings, and then objects and arrays. Within one
 //! type, the order is that of the databases. A comparison matches only values of its own type.
 
+use crate::collection::documents::untyped;
+use crate::collection::paths::{elements, members};
 use crate::definition::value::{Kind, Value};
 use crate::rows::change::INDEXED_MAX;
-use crate::rows::merge::Document;
-use crate::sink::query::{Field, Test};
+use crate::sink::query::Test;
 use sha2::{Digest, Sha256};
 use std::cmp::Ordering;
 
@@ -19,7 +20,7 @@ pub(super) enum Number {
 
 /// A value without the differences that do not affect its order.
 #[derive(PartialEq, PartialOrd)]
-enum Comparable<'v> {
+pub(super) enum Comparable<'v> {
     Null,
     Boolean(bool),
     Number(Number),
@@ -63,7 +64,7 @@ impl PartialOrd for Number {
 }
 
 impl Comparable<'_> {
-    fn of(value: &Value) -> Comparable<'_> {
+    pub(super) fn of(value: &Value) -> Comparable<'_> {
         match (value, Number::of(value)) {
             (_, Some(number)) => Comparable::Number(number),
             (Value::Boolean(value), _) => Comparable::Boolean(*value),
@@ -101,27 +102,41 @@ pub(super) fn weight(value: &Value) -> usize {
     if let Value::Text(text) | Value::Json(text) = value { text.len() } else { 8 }
 }
 
-/// A comparison of a field.
-pub(super) struct Condition {
-    field: Field,
-    check: Check,
+/// Whether two canonical JSON values are equal. Numbers are compared by value.
+pub(super) fn is_same(one: &str, other: &str) -> bool {
+    fn pairwise<T>(
+        one: impl Iterator<Item = T>,
+        mut other: impl Iterator<Item = T>,
+        is_same: impl Fn(T, T) -> bool,
+    ) -> bool {
+        { one }.all(|it| other.next().is_some_and(|other| is_same(it, other)))
+            && other.next().is_none()
+    }
+    match (one.as_bytes().first(), other.as_bytes().first()) {
+        (Some(b'['), Some(b'[')) => pairwise(elements(one), elements(other), is_same),
+        (Some(b'{'), Some(b'{')) => pairwise(members(one), members(other), |it, other| {
+            it.0 == other.0 && is_same(it.1, other.1)
+        }),
+        (Some(b'-' | b'0'..=b'9'), Some(b'-' | b'0'..=b'9')) => {
+            compare(&untyped(one), &untyped(other)).is_eq()
+        }
+        _ => one == other,
+    }
 }
 
-/// The values of a check are sorted. They include every reading of an untyped parameter.
-enum Check {
+/// A [`Test`] that is ready to be applied. Its values are sorted.
+pub(super) enum Comparison {
     OneOf(Vec<Value>),
-    NoneOf(Vec<Value>),
     Beyond { bounds: Vec<Value>, side: Ordering, is_included: bool },
-    NotNull,
 }
 
 /// Expands each untyped parameter, which is [`Value::Json`], to a string and, if possible, a number
-/// or a boolean.
-fn readings(parameters: impl IntoIterator<Item = Value>) -> Vec<Value> {
+/// or a boolean. A bound that is a number is nothing else.
+fn readings(parameters: &[Value], is_bound: bool) -> Vec<Value> {
     let mut values = Vec::new();
     for parameter in parameters {
         let Value::Json(text) = parameter else {
-            values.push(parameter);
+            values.push(parameter.clone());
             continue;
         };
         // An unescaped plus sign was decoded as a space.
@@ -130,46 +145,34 @@ fn readings(parameters: impl IntoIterator<Item = Value>) -> Vec<Value> {
             Ok(integer) => Value::Integer(integer),
             Err(_) => Value::Json(integer.to_string()),
         });
-        values.extend(integer.or_else(|| Kind::Number.from_text(&number)));
-        values.extend(text.parse().ok().map(Value::Boolean));
-        values.push(Value::Text(text));
+        let number = integer.or_else(|| Kind::Number.from_text(&number));
+        values.extend((number.is_none() || !is_bound).then(|| Value::Text(text.clone())));
+        values.extend(number.or_else(|| text.parse().ok().map(Value::Boolean)));
     }
     values.sort_by(compare);
     values
 }
 
-impl Condition {
-    pub(super) fn passes(field: Field, test: Test) -> Condition {
-        let check = match test {
-            Test::Equal(value) => Check::OneOf(readings([value])),
-            Test::OneOf(values) => Check::OneOf(readings(values)),
-            Test::Above { bound: Value::Null, .. } => Check::NotNull,
-            Test::Above { bound, is_included } => {
-                Check::Beyond { bounds: readings([bound]), side: Ordering::Greater, is_included }
-            }
-            Test::Below { bound, is_included } => {
-                Check::Beyond { bounds: readings([bound]), side: Ordering::Less, is_included }
-            }
+impl Comparison {
+    pub(super) fn new(test: &Test) -> Comparison {
+        let beyond = |bound, side, is_included: &bool| {
+            let bounds = readings(std::slice::from_ref(bound), true);
+            Comparison::Beyond { bounds, side, is_included: *is_included }
         };
-        Condition { field, check }
+        match test {
+            Test::Equal(value) => Comparison::OneOf(readings(std::slice::from_ref(value), false)),
+            Test::OneOf(values) => Comparison::OneOf(readings(values, false)),
+            Test::Above { bound, is_included } => beyond(bound, Ordering::Greater, is_included),
+            Test::Below { bound, is_included } => beyond(bound, Ordering::Less, is_included),
+        }
     }
 
-    pub(super) fn differs(field: Field, value: Value) -> Condition {
-        Condition { field, check: Check::NoneOf(readings([value])) }
-    }
-
-    pub(super) fn holds(&self, row: &Document) -> bool {
-        let value = match self.field {
-            Field::Key => Comparable::Text(&row.key),
-            Field::Column(column) => Comparable::of(&row.values[column]),
-        };
-        let is_in =
-            |list: &[Value]| list.binary_search_by(|it| value.compare(it).reverse()).is_ok();
-        match &self.check {
-            Check::NotNull => value != Comparable::Null,
-            Check::OneOf(values) => is_in(values),
-            Check::NoneOf(values) => !matches!(value, Comparable::Composite(_)) && !is_in(values),
-            Check::Beyond { bounds, side, is_included } => {
+    pub(super) fn holds(&self, value: &Comparable<'_>) -> bool {
+        match self {
+            Comparison::OneOf(list) => {
+                list.binary_search_by(|it| value.compare(it).reverse()).is_ok()
+            }
+            Comparison::Beyond { bounds, side, is_included } => {
                 let mut orders = bounds.iter().filter_map(|bound| value.compare_alike(bound));
                 orders.any(|order| order == *side || (*is_included && order.is_eq()))
             }
@@ -239,7 +242,6 @@ impl Eq for SortKey {}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::collection::documents::untyped;
 
     const ASCENDING: [&str; 14] = [
         "null",
@@ -274,9 +276,9 @@ mod tests {
     #[test]
     fn an_untyped_parameter_is_read_as_the_type_of_the_stored_value() {
         let matching = |test: Test| {
-            let condition = Condition::passes(Field::Column(0), test);
-            let row = |json: &str| Document { values: vec![untyped(json)], ..Document::default() };
-            ASCENDING.into_iter().filter(|json| condition.holds(&row(json))).collect::<Vec<_>>()
+            let comparison = Comparison::new(&test);
+            let holds = |json: &&str| comparison.holds(&Comparable::of(&untyped(json)));
+            ASCENDING.into_iter().filter(holds).collect::<Vec<_>>()
         };
         let given = |text: &str| Value::Json(text.into());
         assert_eq!(matching(Test::Equal(given("5"))), ["5", "\"5\""]);
@@ -285,13 +287,15 @@ mod tests {
         assert_eq!(matching(Test::OneOf(vec![given("null"), given("[5]"), given("{}")])), [""; 0]);
         assert_eq!(matching(Test::Equal(Value::Null)), ["null"]);
         assert_eq!(matching(Test::Equal(given("9007199254740993"))), ["9007199254740993"]);
-        assert_eq!(
-            matching(Test::Below { bound: given("5"), is_included: false }),
-            ["-1.5", "\"\""]
-        );
-        assert_eq!(
-            matching(Test::Above { bound: Value::Null, is_included: false }),
-            ASCENDING[1..]
-        );
+        let below = |text| matching(Test::Below { bound: given(text), is_included: false });
+        assert_eq!((below("5"), below("a")), (vec!["-1.5"], vec!["\"\"", "\"5\""]));
+    }
+
+    #[test]
+    fn objects_and_arrays_are_equal_if_their_parts_are() {
+        assert!(is_same(r#"[1,{"a":2.0}]"#, r#"[1.0,{"a":2}]"#));
+        for (one, other) in [("[1]", "[1,1]"), ("[]", "{}"), (r#"{"a":1}"#, r#"{"b":1}"#)] {
+            assert!(!is_same(one, other) && !is_same(other, one), "{one} {other}");
+        }
     }
 }

@@ -1,34 +1,46 @@
 //! The groups and aggregates of a scan. As in SQL, an aggregate ignores values that it cannot use.
+//!
+//! A row with an array belongs to the group of each distinct element.
 
 use super::compare::{self, Number, SortKey};
+use super::virtual_columns::read;
+use crate::collection::paths::elements;
+use crate::definition::sums::FloatSum;
 use crate::definition::value::Value;
+use crate::query::fields::Fields;
 use crate::rows::merge::Document;
 use crate::sink::SinkError;
-use crate::sink::query::{Aggregate, Group, GroupQuery};
+use crate::sink::query::{Aggregate, Field, Group, GroupQuery};
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The approximate size in bytes of a group, and of each of its values, excluding strings.
 const OVERHEAD: usize = 64;
+/// How often one scan may add a row to a further group, because of its arrays.
+const REPEATS_MAX: usize = 1_000_000;
+/// Each time counts once more for this many bytes of the group's values.
+const LONG_BYTES: usize = 1024;
 
 /// The groups of the rows so far.
 pub(super) struct Totals<'q> {
     query: &'q GroupQuery,
+    fields: &'q Fields,
     /// The number of rows and the aggregates of each group.
     groups: BTreeMap<SortKey, (u64, Vec<Total>)>,
     bytes: usize,
+    repeats: usize,
 }
 
 enum Total {
     /// Integers are summed exactly. `floats` is `None` if there were only integers.
-    Sum { integers: i128, floats: Option<f64>, count: u64 },
+    Sum { integers: i128, floats: Option<FloatSum>, count: u64 },
     /// The smallest or largest value.
     Extreme(Value, Ordering),
 }
 
 impl<'q> Totals<'q> {
-    pub(super) fn new(query: &'q GroupQuery) -> Totals<'q> {
-        let mut totals = Totals { query, groups: BTreeMap::new(), bytes: 0 };
+    pub(super) fn new(fields: &'q Fields, query: &'q GroupQuery) -> Totals<'q> {
+        let mut totals = Totals { query, fields, groups: BTreeMap::new(), bytes: 0, repeats: 0 };
         if query.by.is_empty() {
             // This group exists even without rows.
             totals.group(Vec::new());
@@ -51,15 +63,46 @@ impl<'q> Totals<'q> {
         })
     }
 
-    pub(super) fn add(&mut self, row: &Document) {
-        let (query, mut grown) = (self.query, 0);
-        let (count, totals) =
-            self.group(query.by.iter().map(|by| row.values[*by].clone()).collect());
-        *count += 1;
-        for (total, (_, column)) in totals.iter_mut().zip(&query.figures) {
-            grown += total.add(&row.values[*column]);
+    /// Adds a row to its groups. Returns false, and may have skipped some, if they reach a limit.
+    pub(super) fn add(&mut self, row: &Document, bytes_max: usize) -> bool {
+        let query = self.query;
+        let choices = Vec::from_iter(query.by.iter().map(|by| self.values_of(*by, row)));
+        let count = choices.iter().fold(1, |count, values| values.len().saturating_mul(count));
+        self.repeats = self.repeats.saturating_add(count - 1);
+        for mut number in 0..count {
+            let choose = |values: &Vec<Value>| {
+                let value = values[number % values.len()].clone();
+                number /= values.len();
+                value
+            };
+            let by = Vec::from_iter(choices.iter().map(choose));
+            if count > 1 {
+                self.repeats += by.iter().map(compare::weight).sum::<usize>() / LONG_BYTES;
+            }
+            let (rows, totals) = self.group(by);
+            *rows += 1;
+            let totals = totals.iter_mut().zip(&query.figures);
+            let grown: usize = totals.map(|(total, it)| total.add(&row.values[it.1])).sum();
+            self.bytes += grown;
+            if self.bytes >= bytes_max || self.repeats > REPEATS_MAX {
+                return false;
+            }
         }
-        self.bytes += grown;
+        true
+    }
+
+    /// The values by which a row is grouped: at least one.
+    fn values_of(&self, column: usize, row: &Document) -> Vec<Value> {
+        let array = match &row.values[column] {
+            Value::Json(json) if json.starts_with('[') => json,
+            value => return vec![value.clone()],
+        };
+        let kind = self.fields.kind(Field::Column(column));
+        let values = elements(array).map(|json| read(kind, json)).filter(|it| *it != Value::Null);
+        let distinct =
+            BTreeSet::from_iter(values.map(|it| SortKey::at(vec![it], [false].into_iter())));
+        let values = Vec::from_iter(distinct.into_iter().flat_map(SortKey::into_values));
+        if values.is_empty() { vec![Value::Null] } else { values }
     }
 
     pub(super) fn finish(self) -> impl Iterator<Item = Result<Group, SinkError>> {
@@ -93,7 +136,7 @@ impl Total {
                 *count += 1;
                 match number {
                     Number::Integer(integer) => *integers += integer,
-                    Number::Float(float) => *floats.get_or_insert(0.0) += float,
+                    Number::Float(float) => floats.get_or_insert_default().add(float),
                 }
                 0
             }
@@ -116,7 +159,11 @@ impl Total {
                 return Ok(Value::Json(integers.to_string()));
             }
             Total::Sum { integers, floats, count } => {
-                (integers as f64 + floats.unwrap_or(0.0), count)
+                let sum = floats.map_or(integers as f64, |mut sum| {
+                    sum.add_integer(integers);
+                    sum.value()
+                });
+                (sum, count)
             }
         };
         if !sum.is_finite() {

@@ -3,12 +3,13 @@
 use super::pagination::{self, CursorKey, beyond};
 use super::totals::{COUNT, TotalTable, sum_column, values_column};
 use super::{Database, read_cell};
+use crate::definition::sums;
 use crate::definition::value::{Kind, Value};
 use crate::sink::query::{Aggregate, Field, Group, GroupField, GroupOrdering, GroupQuery};
 use crate::sink::{Groups, SinkError};
 use quokka_storage::store::table::name;
 use quokka_storage::store::{Cells, Dialect};
-use sea_query::{Expr, Order, Query as Statement, SelectStatement};
+use sea_query::{Expr, ExprTrait, Order, Query as Statement, SelectStatement};
 
 impl Database {
     pub(super) async fn find_groups(&self, query: &GroupQuery) -> Result<Groups, SinkError> {
@@ -17,7 +18,17 @@ impl Database {
         let index = query
             .index
             .filter(|_| !query.filter.tests.is_empty() && self.total_for(query).is_none());
-        let (rows, is_cut) = self.select(self.forced(self.select_groups(query)?, index)).await?;
+        let select = match self.element_tables().find(|it| query.by.contains(&it.array)) {
+            None => self.select_groups(query)?,
+            Some(elements) => {
+                let mut joined = self.clone();
+                joined.columns[elements.array].clone_from(&elements.sql.columns[elements.array]);
+                let mut select = joined.select_groups(query)?;
+                let is_of_row = Expr::col(elements.sql.key).equals(self.key);
+                select.left_join(name(&elements.sql.table), is_of_row).take()
+            }
+        };
+        let (rows, is_cut) = self.select(self.through_branches(select, index, None)).await?;
         let mut groups: Vec<Group> = rows
             .into_iter()
             .map(|cells| self.read_group(query, cells).ok_or_else(unreadable))
@@ -130,7 +141,9 @@ impl Database {
                 format!("SUM(CASE WHEN {count} > 0 THEN {sum} END)")
             }
         };
-        let sums = self.terms(column).into_iter().enumerate().map(sum);
+        let sums = Vec::from_iter(self.terms(column).into_iter().enumerate().map(sum));
+        let of_digits = sums.as_array().map(|digits| vec![sums::value_in_sql(digits)]);
+        let sums = of_digits.unwrap_or(sums).into_iter();
         match aggregate {
             Aggregate::Sum => sums.collect(),
             // Databases round averages differently, so compute it from the sum and the count.
@@ -154,6 +167,15 @@ impl Database {
     /// What is summed of each value of a column.
     pub(super) fn terms(&self, column: usize) -> Vec<String> {
         let value = self.quoted(&self.columns[column]);
+        let truncate = |number: &str| match self.store.dialect() {
+            Dialect::Sqlite => format!("CAST({number} AS INTEGER)"),
+            Dialect::MySql | Dialect::MariaDb => format!("CAST(TRUNCATE({number}, 0) AS SIGNED)"),
+        };
+        let is_summed =
+            self.definition.is_summed(Field::Column(column).name(&self.definition.columns));
+        if is_summed && self.kind(column) == Some(Kind::Number) {
+            return sums::digits_in_sql(&value, truncate);
+        }
         match self.has_halves(column) {
             true => vec![format!("{value} >> 32"), format!("{value} & 4294967295")],
             false => vec![value],
@@ -166,8 +188,10 @@ impl Database {
         self.store.dialect() == Dialect::Sqlite && self.kind(column) == Some(Kind::Integer)
     }
 
+    /// The type of a column's values, or of their elements.
     pub(super) fn kind(&self, column: usize) -> Option<Kind> {
-        self.definition.columns.values().nth(column).copied()
+        let own = self.definition.columns.values().nth(column).copied();
+        self.definition.element_kind(column).or(own)
     }
 
     fn read_group(&self, query: &GroupQuery, cells: Cells) -> Option<Group> {

@@ -29,6 +29,9 @@ impl Database {
         let mut table = self.table_with_columns();
         let mut further = Vec::new();
         for (number, columns) in self.definition.indexes.iter().enumerate() {
+            if self.definition.array_of(columns).is_some() {
+                continue;
+            }
             let mut index = sea_query::Index::create();
             // SQLite does not append the key to an index implicitly.
             index.name(self.index_name(number)).col(name(DELETED));
@@ -52,6 +55,7 @@ impl Database {
             further.extend(self.words_in_sqlite());
         }
         further.extend(self.has_source_index().then(|| self.create_source_table()));
+        further.extend(self.element_tables().flat_map(|it| it.create()));
         std::iter::once(dialect.schema(&table)).chain(further).collect()
     }
 
@@ -93,11 +97,15 @@ impl Database {
 
     /// The definition of the column of the view at this position.
     pub(super) fn column_definition(&self, column: usize) -> ColumnDef {
+        self.column_of_kind(column, self.definition.columns.values().nth(column).copied())
+    }
+
+    pub(super) fn column_of_kind(&self, column: usize, kind: Option<Kind>) -> ColumnDef {
         let (dialect, mut defined) =
             (self.store.dialect(), ColumnDef::new(name(&self.columns[column])));
         let is_indexed =
             self.definition.is_indexed(Field::Column(column).name(&self.definition.columns));
-        match self.kind(column).unwrap_or(Kind::Json) {
+        match kind.unwrap_or(Kind::Json) {
             Kind::String => defined.custom(text_type(dialect, is_indexed.then_some(INDEXED_MAX))),
             Kind::Time if dialect != Dialect::Sqlite => defined.custom(name("DATETIME(6)")),
             Kind::Json | Kind::Time => defined.custom(text_type(dialect, None)),

@@ -76,7 +76,9 @@ impl Database {
                 })
         };
         let usable = self.totals.iter().filter(serves);
-        usable.min_by_key(|total| total.by.len()).filter(|_| query.filter.words.is_none())
+        usable
+            .min_by_key(|total| total.by.len())
+            .filter(|_| query.filter.words.is_none() && self.branches.is_empty())
     }
 
     /// Creates the tables, and computes their contents unless that was done.
@@ -138,8 +140,8 @@ impl Database {
         [vec![dialect.schema(&table)], further].concat()
     }
 
-    /// Runs statements that change only the rows with these keys, atomically with those that add
-    /// their `entries` to the source index. Returns the number of rows that `changes` affected.
+    /// Runs statements that change only the rows with these keys, atomically with those that change
+    /// their `entries` in other tables. Returns the number of rows that `changes` affected.
     pub(super) async fn change_rows(
         &self,
         keys: &[SqlValue],

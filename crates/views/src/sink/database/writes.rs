@@ -1,5 +1,6 @@
 //! Writes rows, each only if it is still at the revision that was read.
 
+use super::elements::Entry;
 use super::{DELETED, Database, ORIGIN, REVISION, WORDS, source_index, sql};
 use crate::definition::KEY;
 use crate::definition::search;
@@ -12,6 +13,7 @@ use futures_util::future::try_join_all;
 use quokka_storage::store::table::{name, number, text};
 use quokka_storage::store::{Dialect, Sql, StoreError};
 use sea_query::{Expr, Func, InsertStatement, OnConflict, Query as Statement, Value as SqlValue};
+use std::collections::BTreeMap;
 
 /// The most bytes and values in one write statement.
 const WRITE_BYTES_MAX: usize = 4 << 20;
@@ -29,9 +31,21 @@ struct Row<'e> {
     values: Vec<SqlValue>,
     /// Its new entries in the source index.
     entries: &'e [Contribution],
-    /// The size of both.
+    /// All its entries in indexes of elements.
+    elements: Vec<Entry>,
+    /// The size of these three.
     size: usize,
-    is_new: bool,
+    document: &'e Document,
+}
+
+impl Row<'_> {
+    fn is_new(&self) -> bool {
+        self.document.revision <= 1
+    }
+
+    fn count_values(&self) -> usize {
+        self.values.len() + self.elements.iter().map(|entry| entry.values.len()).sum::<usize>()
+    }
 }
 
 impl Database {
@@ -48,7 +62,7 @@ impl Database {
         }
         // MySQL and MariaDB count a changed row twice.
         let per_change = if self.store.dialect() == Dialect::Sqlite { 1 } else { 2 };
-        let expected: u64 = rows.iter().map(|row| if row.is_new { 1 } else { per_change }).sum();
+        let expected: u64 = rows.iter().map(|row| if row.is_new() { 1 } else { per_change }).sum();
         let is_separate = self.has_words() && self.store.dialect() == Dialect::MySql;
         let mut touched = 0;
         if !is_separate {
@@ -93,7 +107,27 @@ impl Database {
     async fn commit(&self, rows: &[Row<'_>], statements: Vec<Sql>) -> Result<u64, StoreError> {
         let keys: Vec<SqlValue> = rows.iter().map(|row| row.values[0].clone()).collect();
         let entries: Vec<&Contribution> = rows.iter().flat_map(|row| row.entries).collect();
-        self.change_rows(&keys, statements, self.insert_entries(&entries)).await
+        let elements = Vec::from_iter(rows.iter().flat_map(|row| &row.elements));
+        let mut others = self.insert_entries(&entries);
+        others.extend(self.element_tables().flat_map(|it| it.replace(&keys, &elements)));
+        let changed = self.change_rows(&keys, statements, others).await;
+        if changed.is_err() && self.fails_on_conflict() && self.has_conflict(rows).await {
+            return Ok(0);
+        }
+        changed
+    }
+
+    /// The elements of a row must be written only together with it, so a row that is not at its
+    /// previous revision fails the whole transaction.
+    fn fails_on_conflict(&self) -> bool {
+        !self.definition.elements.is_empty()
+    }
+
+    async fn has_conflict(&self, rows: &[Row<'_>]) -> bool {
+        let revisions =
+            BTreeMap::from_iter(rows.iter().map(|it| (&*it.document.key, it.document.revision)));
+        let stored = self.revisions(&Vec::from_iter(revisions.keys().copied())).await;
+        stored.is_ok_and(|all| all.iter().any(|(key, at)| revisions.get(&**key) != Some(&(at + 1))))
     }
 
     /// The columns of the table that are written.
@@ -120,14 +154,16 @@ impl Database {
     /// The row, or `None` if it is too large for the database.
     fn fitting_row<'e>(
         &self,
-        document: &Document,
+        document: &'e Document,
         entries: &'e [Contribution],
         written: &mut Written,
     ) -> Result<Option<Row<'e>>, SinkError> {
         let (values, bytes_max) = (self.row(document)?, self.store.write_bytes_max());
+        let elements = Vec::from_iter(self.element_tables().flat_map(|it| it.entries(document)));
         // The statements for each total name the key twice more.
         let size = values.iter().map(weight).sum::<usize>()
             + 2 * self.totals.len() * document.key.len()
+            + elements.iter().flat_map(|entry| &entry.values).map(weight).sum::<usize>()
             + source_index::weight(entries);
         if size > bytes_max {
             written.refused.insert(
@@ -136,7 +172,7 @@ impl Database {
             );
             return Ok(None);
         }
-        Ok(Some(Row { values, entries, size, is_new: document.revision <= 1 }))
+        Ok(Some(Row { values, entries, elements, size, document }))
     }
 
     /// Writes the rows of a searchable view in MySQL, and returns the number of affected rows. If a
@@ -144,7 +180,7 @@ impl Database {
     /// statement's earlier rows, so searches never find them. New rows are therefore batched in a
     /// statement that fails on a duplicate, and all other rows are written one by one.
     async fn write_separately(&self, rows: Vec<Row<'_>>) -> Result<u64, StoreError> {
-        let (new, mut alone): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.is_new);
+        let (new, mut alone): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.is_new());
         let mut touched = 0;
         for rows in self.for_statements(new) {
             let insert = self.store.dialect().query(&self.insert_new(&rows));
@@ -170,11 +206,11 @@ impl Database {
         let bytes_max = self.store.write_bytes_max().min(WRITE_BYTES_MAX);
         let (mut statements, mut bytes, mut values) = (Vec::<Vec<_>>::new(), 0, 0);
         for row in rows {
-            (bytes, values) = (bytes + row.size, values + row.values.len());
+            (bytes, values) = (bytes + row.size, values + row.count_values());
             match statements.last_mut() {
                 Some(last) if bytes <= bytes_max && values <= WRITE_VALUES_MAX => last.push(row),
                 _ => {
-                    (bytes, values) = (row.size, row.values.len());
+                    (bytes, values) = (row.size, row.count_values());
                     statements.push(vec![row]);
                 }
             }
@@ -208,18 +244,22 @@ impl Database {
         let written = columns.iter().skip(1).copied();
         let conflict = if dialect == Dialect::Sqlite {
             let is_next = format!("{}.{REVISION} + 1 = excluded.{REVISION}", self.table);
-            OnConflict::column(KEY)
-                .update_columns(written.map(name))
-                .action_and_where(Expr::cust(is_next))
-                .to_owned()
+            let mut conflict = OnConflict::column(KEY);
+            if self.fails_on_conflict() {
+                let checked = format!("CASE WHEN {is_next} THEN excluded.{REVISION} END");
+                conflict.update_columns(written.filter(|column| *column != REVISION).map(name));
+                conflict.value(REVISION, Expr::cust(checked)).to_owned()
+            } else {
+                conflict.update_columns(written.map(name));
+                conflict.action_and_where(Expr::cust(is_next)).to_owned()
+            }
         } else {
             let assigned = written.map(|column| {
                 let is_next = Expr::cust(format!("{REVISION} + 1 = VALUES({REVISION})"));
                 let new = Expr::cust(format!("VALUES(`{column}`)"));
-                (
-                    name(column),
-                    Func::cust("IF").args([is_next, new, Expr::col(name(column))]).into(),
-                )
+                let fails = column == REVISION && self.fails_on_conflict();
+                let old = if fails { Expr::cust("NULL") } else { Expr::col(name(column)) };
+                (name(column), Func::cust("IF").args([is_next, new, old]).into())
             });
             OnConflict::new().values(assigned).to_owned()
         };

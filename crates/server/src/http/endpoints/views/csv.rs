@@ -8,7 +8,7 @@ use super::render::{self, FUNCTIONS};
 use crate::http::protocol::{EventStream, HttpResult, Problem, body, uncached, with_headers};
 use crate::http::state::{App, Shared};
 use crate::http::transport::Outgoing;
-use hyper::header::CONTENT_TYPE;
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use quokka_core::json_text;
 use quokka_platform::access::Access;
@@ -17,12 +17,16 @@ use quokka_views::collection::paths::key_at;
 use quokka_views::definition::KEY;
 use quokka_views::definition::value::Value;
 use quokka_views::offload::offload;
+use quokka_views::query::warning::Warning;
 use quokka_views::rows::merge::Document;
 use quokka_views::sink::query::{Field, GroupQuery};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const MEDIA_TYPE: &str = "text/csv; charset=utf-8";
+/// The header with the warnings of the first page, and its maximum size.
+const WARNINGS: &str = "quokka-warnings";
+const WARNINGS_BYTES_MAX: usize = 3000;
 /// How many rows are read at once. A scan that sorts reads all candidates again for each page.
 const PAGE: usize = 5000;
 /// The most fields of documents that get their own column, and the longest path of one in bytes.
@@ -42,12 +46,17 @@ pub(super) async fn export(
     page: Page,
     parts: &Parts,
 ) -> HttpResult {
+    if !page.facets.is_empty() {
+        return Err(Problem::invalid_query("facets", "CSV has no facets: group with by instead"));
+    }
     let app = &shared.app;
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;
     let left = page.limit.unwrap_or(usize::MAX);
-    let mut export = Export { after: page.start(&app.identity)?, page, left, columns: None };
+    let mut export =
+        Export { after: page.start(&app.identity)?, page, left, columns: None, warnings: None };
     let mut text = export.next_page(app).await?.ok_or_else(too_many_queries)?;
-    let response = if export.after.is_none() {
+    let warnings = warnings_header(export.warnings.as_deref().unwrap_or_default());
+    let mut response = if export.after.is_none() {
         turn.with(uncached(body::response(text)))
     } else {
         let busy = |_| Problem::overloaded("too many CSV downloads are running; retry later");
@@ -71,7 +80,20 @@ pub(super) async fn export(
             }
         })
     };
+    response.headers_mut().extend(warnings.map(|value| (HeaderName::from_static(WARNINGS), value)));
     Ok(with_headers(response, [(CONTENT_TYPE, MEDIA_TYPE)]))
+}
+
+/// The first warnings as a JSON array in ASCII, as many as proxies accept.
+fn warnings_header(warnings: &[Warning]) -> Option<HeaderValue> {
+    let escape = |unit| match u8::try_from(unit) {
+        Ok(byte @ ..0x7f) => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    let json = |count| serde_json::to_string(&warnings[..count]).ok();
+    let ascii = |json: String| String::from_iter(json.encode_utf16().map(escape));
+    let mut texts = (1..=warnings.len()).rev().filter_map(json).map(ascii);
+    texts.find(|text| text.len() <= WARNINGS_BYTES_MAX)?.try_into().ok()
 }
 
 struct Export {
@@ -82,6 +104,8 @@ struct Export {
     left: usize,
     /// `None` until the header is written.
     columns: Option<StateColumns>,
+    /// Those of the first page, once it is read.
+    warnings: Option<Vec<Warning>>,
 }
 
 /// The columns for the states of documents.
@@ -98,8 +122,11 @@ impl Export {
         let Some(_slot) = app.views.query_slot(self.page.select.reads()).await else {
             return Ok(None);
         };
-        let mut results =
-            self.page.find(self.after.take(), self.left.min(PAGE), &app.views.budget()).await?;
+        let views = self.warnings.is_none().then_some(&app.views);
+        let range = (self.after.take(), self.left.min(PAGE));
+        let outcome = self.page.complete(range, &app.views.budget(), views).await?;
+        self.warnings.get_or_insert(outcome.warnings);
+        let mut results = outcome.results;
         self.left -= results.len();
         self.after = results.take_next().filter(|_| self.left > 0);
         // Each row has a cell in each column, even if it has no such field.
@@ -132,7 +159,9 @@ impl Export {
             }
             (Results::Rows(found), ..) => {
                 for row in &found.items {
-                    write_line(&mut out, [&key_of(row)].into_iter().chain(&row.values));
+                    let columns = self.page.view.definition.columns.keys().zip(&row.values);
+                    let values = columns.filter(|(name, _)| self.page.shows(name)).map(|it| it.1);
+                    write_line(&mut out, [&key_of(row)].into_iter().chain(values));
                 }
             }
             (Results::Groups(_), None, _) => {}
@@ -160,7 +189,10 @@ impl Export {
                 columns = StateColumns::of(&states.collect::<Vec<_>>(), self.after.is_some());
                 METADATA.map(String::from).into_iter().chain(columns.names()).collect()
             }
-            _ => [KEY.into()].into_iter().chain(view.definition.columns.keys().cloned()).collect(),
+            _ => {
+                let columns = view.definition.columns.keys().filter(|name| self.page.shows(name));
+                [KEY.into()].into_iter().chain(columns.cloned()).collect()
+            }
         };
         write_line(out, names.into_iter().map(Value::Text).collect::<Vec<_>>().iter());
         columns

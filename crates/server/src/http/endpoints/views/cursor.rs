@@ -50,7 +50,7 @@ impl<'f> Column<'f> {
     fn at(fields: &'f Fields, column: usize) -> Column<'f> {
         let name = fields.name(Field::Column(column));
         let path = fields.path_of(Field::Column(column));
-        let kind = path.map(|(_, kind)| kind).or_else(|| fields.definition.columns.get(name));
+        let kind = path.map(|it| &it.kind).or_else(|| fields.definition.columns.get(name));
         Column { name, kind: kind.copied(), is_virtual: path.is_some() }
     }
 }
@@ -72,8 +72,8 @@ impl Signature {
 /// The number of a column. That of a virtual one comes from its name, so that it does not depend on
 /// the order of the parameters.
 fn number(fields: &Fields, column: usize) -> usize {
-    fields.path_of(Field::Column(column)).map_or(column, |(name, _)| {
-        let [one, two, three, ..] = <[u8; 32]>::from(Sha256::digest(name));
+    fields.path_of(Field::Column(column)).map_or(column, |path| {
+        let [one, two, three, ..] = <[u8; 32]>::from(Sha256::digest(&path.name));
         u32::from_be_bytes([1, one, two, three]) as usize
     })
 }

@@ -1,7 +1,7 @@
 //! Runs a query again whenever its result may have changed, once for all of its subscribers.
 
 use super::document::{self, view_for_document};
-use super::page::{self, Page, queryable, too_many_queries};
+use super::page::{self, Page, QueryText, queryable, too_many_queries};
 use super::query_syntax;
 use super::query_syntax::Parameters;
 use super::row_filter::RowFilter;
@@ -19,6 +19,7 @@ use quokka_platform::metrics::count_live_query_run;
 use quokka_views::collection::documents::type_of;
 use quokka_views::definition::value::Value;
 use quokka_views::offload::offload;
+use quokka_views::query::index_or_scan::Select;
 use quokka_views::sink::SinkError;
 use quokka_views::sink::query::{Field, Test};
 use quokka_views::{LiveView, Reads};
@@ -41,7 +42,7 @@ const RETRY_EVERY: Duration = Duration::from_millis(500);
 
 /// What a live query reads. A view is in the generation that was read last.
 enum Subject {
-    Query(Arc<LiveView>, Option<String>),
+    Query(Arc<LiveView>, QueryText),
     Row(Arc<LiveView>, String),
     Document(EntityKey),
 }
@@ -104,8 +105,10 @@ fn for_all_subscribers(problem: Problem) -> Problem {
 
 /// Prepares a live query. Those run one after another, so a scan would delay all others.
 fn followed(view: Arc<LiveView>, access: &Access, parameters: Parameters) -> Result<Page, Problem> {
-    let page = Page::new(view, access, parameters)?;
-    let Some(advice) = page.select.scan_advice() else { return Ok(page) };
+    let mut page = Page::new(view, access, parameters)?;
+    // The next run may be a minute away.
+    page.needs_fresh_warnings = true;
+    let Some(advice) = page.selects().find_map(Select::scan_advice) else { return Ok(page) };
     let detail = format!("a live query must be served entirely by an index: {advice}");
     Err(naming(Problem::new(Code::InvalidQuery, detail), page.view.name.as_str()))
 }
@@ -116,11 +119,11 @@ impl LiveQuery {
         shared: &Arc<Shared>,
         (access, account): (&Access, &Arc<Account>),
         (name, key): (&str, Option<&str>),
-        query: Option<&str>,
+        query: &QueryText,
     ) -> Result<LiveQuery, Problem> {
         let app = &shared.app;
         let (view, parameters) = if key.is_some() {
-            (view_for_document(app, access, name, query).await?, None)
+            (view_for_document(app, access, name, query.as_str()).await?, None)
         } else {
             let (view, parameters) = page::prepare(app, access, name, query).await?;
             (view, Some(parameters))
@@ -128,10 +131,13 @@ impl LiveQuery {
         let own = RowFilter::of(access, name, &view.definition)?;
         let charge = |own: &RowFilter| account.charge(Purpose::Start, own.weight());
         let _restriction = own.as_ref().map(charge).transpose()?;
-        let (signature, page) = offload(query_syntax::weight(query), || {
-            let selected = parameters
-                .as_ref()
-                .map(|it| (&it.selection, it.fields.paths(), it.shows_count, it.limit, &it.cursor));
+        let (signature, page) = offload(query_syntax::weight(query.as_str()), || {
+            let selected = parameters.as_ref().map(|it| {
+                let facets =
+                    Vec::from_iter(it.facets.iter().map(|it| (&it.name, it.fields.paths())));
+                let shown = (it.shows_count, &it.projection, facets, &it.comparisons.warnings);
+                (&it.selection, it.fields().paths(), it.limit, &it.cursor, shown)
+            });
             // Tests identify a column by its index, and a dropped view's generations are reused.
             let columns = &view.definition.columns;
             let signature = signature((name, view.generation, columns, own, key, selected));
@@ -139,11 +145,11 @@ impl LiveQuery {
         })
         .await;
         let page = page.transpose()?;
-        let reads = page.map_or(Reads::Page, |page| page.select.reads());
+        let reads = page.map_or(Reads::Page, |page| page.reads());
         let turn = shared.subscriptions.turn(&view.definition.sink, reads);
         let subject = match key {
             Some(key) => Subject::Row(view, key.to_owned()),
-            None => Subject::Query(view, query.map(str::to_owned)),
+            None => Subject::Query(view, query.clone()),
         };
         let (shared, access, account) = (shared.clone(), access.clone(), account.clone());
         Ok(LiveQuery { shared, access, subject, signature, turn, account, _restriction })
@@ -178,12 +184,13 @@ impl LiveQuery {
                 // Updates are limited by their turns, so they never wait for other queries.
                 let _slot = match purpose {
                     Purpose::Start => {
-                        let slot = app.views.query_slot(page.select.reads()).await;
+                        let slot = app.views.query_slot(page.reads()).await;
                         Some(slot.ok_or_else(too_many_queries)?)
                     }
                     Purpose::Update => None,
                 };
-                let results = page.first(&app.identity, &app.views.budget()).await?;
+                let results =
+                    page.first(&app.identity, &app.views.budget(), Some(&app.views)).await?;
                 charge.raise_to(results.weight())?;
                 page.render(&app.identity, results).await
             }
@@ -201,8 +208,8 @@ impl LiveQuery {
         Ok((Bytes::from_owner(ChargedEvent { text, _charge: charge }), of_request))
     }
 
-    async fn page(&self, view: &Arc<LiveView>, query: &Option<String>) -> Result<Page, Problem> {
-        let parameters = page::parse(&self.shared.app, view, query.as_deref()).await?;
+    async fn page(&self, view: &Arc<LiveView>, query: &QueryText) -> Result<Page, Problem> {
+        let parameters = page::parse(&self.shared.app, view, query).await?;
         followed(view.clone(), &self.access, parameters)
     }
 

@@ -1,8 +1,10 @@
 //! Queries on views and queryable types: rows by key, pages, aggregates, CSV and subscriptions.
 
+mod comparisons;
 mod csv;
 mod cursor;
 mod document;
+mod find_body;
 mod live_query;
 mod page;
 mod query_syntax;
@@ -12,8 +14,9 @@ mod row_filter;
 mod subscribe;
 mod wait;
 mod watch;
+mod where_syntax;
 
 pub use page::page_of;
-pub(crate) use read::{read_type, read_view};
+pub(crate) use read::{find, read_type, read_view};
 pub(crate) use wait::find_view;
 pub(crate) use watch::watch;

@@ -1,28 +1,28 @@
-//! Parses the query string of a query on a view or a queryable type.
+//! Parses the parameters of a query on a view or a queryable type.
 
+use super::comparisons::{Comparisons, Operand, Side, Subject, at_most, no_field};
 use crate::http::protocol::{Problem, request};
+use jiff::tz::TimeZone;
 use quokka_codegen::FOREIGN;
 use quokka_views::collection::documents;
 use quokka_views::definition::Definition;
-use quokka_views::definition::value::{Kind, Value};
-use quokka_views::query::fields::{FieldError, Fields};
+use quokka_views::definition::value::Kind;
+use quokka_views::query::fields::{Fields, SCORE};
 use quokka_views::query::index_or_scan::Selection;
+use quokka_views::query::period::Period;
+use quokka_views::query::predicate::{EXCLUDED_MAX, Predicate};
 use quokka_views::sink::query::{
-    self, Aggregate, Field, Filter, GroupField, GroupOrdering, GroupQuery, Ordering, Test,
+    self, Aggregate, Field, GroupField, GroupOrdering, GroupQuery, Ordering,
 };
-use std::borrow::Cow;
 
 /// The prefix of log tokens.
 pub(super) const TOKEN: &str = "s_";
 /// The fields of a group other than its grouping columns.
 pub(super) const AGGREGATES: [&str; 5] = ["count", "sum", "avg", "min", "max"];
-/// Limits on the sort or grouping columns, aggregates, comparisons, values and search words of a
-/// query. Each of them costs the database time and memory.
+/// Limits on the sort or grouping columns, aggregates and search words of a query. Each of them
+/// costs the database time and memory.
 const ORDER_MAX: usize = 8;
 const AGGREGATES_MAX: usize = 16;
-const TESTS_MAX: usize = 500;
-const EXCLUDED_MAX: usize = 50;
-const VALUES_MAX: usize = 10_000;
 const WORDS_MAX: usize = 100;
 
 /// The approximate memory of a parsed value, comparison or key of a path, excluding its text.
@@ -33,36 +33,78 @@ const PART_BYTES: usize = 64;
 pub(super) fn weight(query: Option<&str>) -> usize {
     let query = query.unwrap_or_default();
     // A separator may be percent-encoded.
-    let parts = query.bytes().filter(|byte| matches!(byte, b',' | b'&' | b'.' | b'%')).count();
+    let parts =
+        query.bytes().filter(|byte| matches!(byte, b',' | b'&' | b'.' | b'%' | b'{')).count();
     2 * query.len() + PART_BYTES * (parts + 1)
 }
 
 /// A parsed query.
 pub(super) struct Parameters {
-    pub fields: Fields,
+    pub comparisons: Comparisons,
     pub selection: Selection,
     pub shows_count: bool,
     pub limit: Option<usize>,
     pub cursor: Option<String>,
     pub token: Option<String>,
     pub wait: Option<String>,
+    /// The fields to return, or `None` for all.
+    pub projection: Option<Vec<String>>,
+    pub facets: Vec<Facet>,
+}
+
+/// A field whose values are counted over all matches.
+pub(super) struct Facet {
+    /// As the caller has written it.
+    pub name: String,
+    /// The fields of the filter, and this one.
+    pub fields: Fields,
+    pub column: usize,
 }
 
 impl Parameters {
-    /// Parses a query. A reserved name refers to a field if it has a comparison: `limit[eq]=5`.
-    pub(super) fn read(fields: Fields, query: Option<&str>) -> Result<Parameters, Problem> {
-        let mut found = Parameters {
-            fields,
+    /// A query for all rows.
+    pub(super) fn new(fields: Fields) -> Parameters {
+        Parameters {
+            comparisons: Comparisons::new(fields),
             selection: Selection::default(),
             shows_count: false,
             limit: None,
             cursor: None,
             token: None,
             wait: None,
-        };
+            projection: None,
+            facets: Vec::new(),
+        }
+    }
+
+    pub(super) fn fields(&self) -> &Fields {
+        &self.comparisons.fields
+    }
+
+    /// Parses a query string.
+    pub(super) fn read(fields: Fields, query: Option<&str>) -> Result<Parameters, Problem> {
+        Parameters::new(fields).with(request::pairs(query)?)
+    }
+
+    /// Whether these parameters group by a period. Only then is `zone` not a field.
+    pub(super) fn has_period(&self, pairs: &[(String, String)]) -> bool {
+        let by = pairs.iter().filter(|(name, _)| name == "by");
+        by.flat_map(|(_, names)| names.split(',')).any(|name| is_period(self.fields(), name))
+    }
+
+    /// Adds parameters. A reserved name refers to a field if it has a comparison: `limit[eq]=5`.
+    pub(super) fn with(self, mut pairs: Vec<(String, String)>) -> Result<Parameters, Problem> {
+        let (mut found, mut zone, mut excluded) = (self, None, 0);
+        if found.has_period(&pairs) {
+            let mut zones = pairs.extract_if(.., |(name, _)| name == "zone");
+            zones.try_for_each(|(name, value)| set_once(&mut zone, &name, value))?;
+        }
+        let zone = read_zone(zone.as_deref())?;
         let (mut limit, mut searched, mut orders) = (None, None, Vec::new());
-        for (name, value) in request::pairs(query)? {
-            let is_type = found.fields.is_type();
+        for (name, value) in pairs {
+            let is_type = found.fields().is_type();
+            excluded += usize::from(name.ends_with("[ne]"));
+            at_most(&name, excluded, EXCLUDED_MAX, "comparisons with ne")?;
             match name.as_str() {
                 "limit" => set_once(&mut limit, &name, value)?,
                 "cursor" => set_once(&mut found.cursor, &name, value)?,
@@ -70,14 +112,14 @@ impl Parameters {
                 "q" => set_once(&mut searched, &name, value)?,
                 "min"
                     if value.starts_with(TOKEN)
-                        && found.fields.definition.column(&value).is_none() =>
+                        && found.fields().definition.column(&value).is_none() =>
                 {
                     set_once(&mut found.token, &name, value)?
                 }
                 // Parameters of the listing, and of other databases, would match no documents.
                 "min" if is_type && value == "any" => {}
                 "include" if is_type && value == "state" => {}
-                name if is_type && FOREIGN.contains(&name) && !found.fields.declares(name) => {
+                name if is_type && FOREIGN.contains(&name) && !found.fields().declares(name) => {
                     let detail = format!(
                         "a query has no parameter {name}: it sorts with order, pages with cursor, \
                          and returns whole documents. To compare a field, write {name}[eq]=…"
@@ -86,19 +128,26 @@ impl Parameters {
                 }
                 "count" => found.read_count(&value)?,
                 "order" => orders.push(value),
-                "by" => found.read_by(&value)?,
+                "by" => found.read_by(&value, &zone)?,
                 _ => match aggregate_named(&name) {
                     Some(aggregate) => found.read_aggregates(aggregate, &name, &value)?,
-                    None => found.read_comparison(&name, &value)?,
+                    None => {
+                        let predicate = read_comparison(&mut found.comparisons, &name, &value)?;
+                        found.selection.predicates.push(predicate);
+                    }
                 },
             }
+        }
+        if let Some(text) = searched.as_ref().filter(|text| !text.trim().is_empty()) {
+            found.selection.words = Some(searched_words(text, &found.fields().definition)?);
+            found.comparisons.fields.search(false).map_err(|it| no_field("q", "q", it))?;
         }
         // The valid sort fields depend on whether the query is grouped.
         for order in orders {
             found.check_not_filter(&order)?;
             match found.selection.groups {
                 Some(_) => found.read_group_order(&order)?,
-                None => found.read_order(&order)?,
+                None => found.read_order(&order, searched.is_some())?,
             }
         }
         if let Some(groups) = &mut found.selection.groups {
@@ -107,8 +156,6 @@ impl Parameters {
                 add_once(&mut groups.order, ordering);
             }
         }
-        let words = searched.map(|text| searched_words(&text, &found.fields.definition));
-        found.selection.filter.words = words.transpose()?;
         found.limit = limit.map(|limit| request::limit(Some(&limit))).transpose()?;
         Ok(found)
     }
@@ -135,9 +182,9 @@ impl Parameters {
     fn check_not_filter(&self, order: &str) -> Result<(), Problem> {
         for (name, _) in order.split(',').map(direction) {
             let is_column =
-                self.fields.definition.column(name).is_some() || documents::is_metadata(name);
-            let is_explicit = is_column || name.contains('.') || name == "count";
-            if !is_explicit && self.fields.declares("order") && !self.fields.declares(name) {
+                self.fields().definition.column(name).is_some() || documents::is_metadata(name);
+            let is_explicit = is_column || name.contains('.') || ["count", SCORE].contains(&name);
+            if !is_explicit && self.fields().declares("order") && !self.fields().declares(name) {
                 let detail = format!(
                     "to filter by the field order, write order[eq]={name}; to sort by an \
                      undeclared field, write order=$.{name}"
@@ -148,10 +195,17 @@ impl Parameters {
         Ok(())
     }
 
-    fn read_order(&mut self, value: &str) -> Result<(), Problem> {
-        let order = &mut self.selection.order;
+    fn read_order(&mut self, value: &str, has_q: bool) -> Result<(), Problem> {
+        let (Selection { order, words, .. }, fields) =
+            (&mut self.selection, &mut self.comparisons.fields);
         for (name, is_descending) in value.split(',').map(direction) {
-            let (field, _) = self.fields.find(name).map_err(|it| no_field("order", name, it))?;
+            let found = match name {
+                SCORE if !has_q => Err(format!("{SCORE} needs a search: add q").into()),
+                // With an empty search, all rows have the same score.
+                SCORE => fields.search(words.is_some()),
+                name => fields.find(name).map(|(field, _)| Some(field)),
+            };
+            let Some(field) = found.map_err(|it| no_field("order", name, it))? else { continue };
             // A repeated field does not affect the order.
             if !order.iter().any(|known| known.field == field) {
                 order.push(Ordering { field, is_descending });
@@ -173,8 +227,10 @@ impl Parameters {
             {
                 GroupField::Figure(self.add_aggregate("order", function, column)?)
             } else {
-                let of_column = self.column("order", name).ok().map(|(column, _)| column);
-                let index = self.groups().by.iter().position(|column| Some(*column) == of_column);
+                let by = self.groups().by.clone();
+                let is_named =
+                    |at: &usize| self.fields().name(Field::Column(*at)) == self.spelling(name);
+                let index = by.iter().position(is_named);
                 GroupField::Common(index.ok_or_else(|| {
                     Problem::invalid_query(
                         "order",
@@ -188,10 +244,15 @@ impl Parameters {
         at_most("order", self.groups().order.len(), ORDER_MAX, "sort columns and aggregates")
     }
 
-    fn read_by(&mut self, value: &str) -> Result<(), Problem> {
+    /// The name of a field as [`Fields::name`] returns it.
+    fn spelling<'n>(&self, name: &'n str) -> &'n str {
+        if self.fields().is_type() { documents::canonical(name) } else { name }
+    }
+
+    fn read_by(&mut self, value: &str, zone: &TimeZone) -> Result<(), Problem> {
         for name in value.split(',') {
             if AGGREGATES.contains(&name) {
-                let advice = match self.fields.is_type() {
+                let advice = match self.fields().is_type() {
                     true => format!("write $.{name}"),
                     false => "rename the column".into(),
                 };
@@ -199,7 +260,7 @@ impl Parameters {
                     format!("{name} is a reserved field of groups: {advice} to group by it");
                 return Err(Problem::invalid_query("by", detail));
             }
-            let (column, _) = self.column("by", name)?;
+            let column = grouping_column(&mut self.comparisons.fields, ("by", name), zone)?;
             if !self.groups().by.contains(&column) {
                 self.groups().by.push(column);
             }
@@ -214,7 +275,8 @@ impl Parameters {
         value: &str,
     ) -> Result<(), Problem> {
         let first = value.split(',').next().unwrap_or_default();
-        let is_unknown = !self.fields.is_type() && self.fields.definition.column(first).is_none();
+        let is_unknown =
+            !self.fields().is_type() && self.fields().definition.column(first).is_none();
         if aggregate == Aggregate::Smallest && is_unknown {
             return Err(Problem::invalid_query(
                 "min",
@@ -233,7 +295,7 @@ impl Parameters {
         aggregate: Aggregate,
         name: &str,
     ) -> Result<usize, Problem> {
-        let (column, kind) = self.column(parameter, name)?;
+        let (column, kind) = column(&mut self.comparisons.fields, parameter, name)?;
         if matches!(aggregate, Aggregate::Sum | Aggregate::Average)
             && !matches!(kind, Kind::Integer | Kind::Number | Kind::Json)
         {
@@ -248,73 +310,79 @@ impl Parameters {
         }
         Ok(known.unwrap_or(aggregates.len() - 1))
     }
+}
 
-    /// Reads `field=value` and `field[comparison]=value`.
-    fn read_comparison(&mut self, parameter: &str, text: &str) -> Result<(), Problem> {
-        let (name, comparison) = match parameter.split_once('[') {
-            Some((name, rest)) => (name, rest.strip_suffix(']').unwrap_or("")),
-            None => (parameter, "eq"),
-        };
-        let texts = match comparison {
-            "in" => listed(text),
-            "is" | "not" => Vec::new(),
-            _ => vec![text.to_owned()],
-        };
-        let (field, kind) =
-            self.fields.find_for(name, &texts).map_err(|it| no_field(parameter, name, it))?;
-        let value = |text: &str| {
-            kind.from_text(&with_plus_signs(kind, text)).ok_or_else(|| {
-                Problem::invalid_query(parameter, format!("{name} must be {}", kind.expected()))
-            })
-        };
-        let Selection { filter: Filter { tests, .. }, excluded, .. } = &mut self.selection;
-        let mut add = |test| tests.push((field, test));
-        match comparison {
-            "eq" => add(Test::Equal(value(text)?)),
-            "ne" => excluded.push((field, value(text)?)),
-            "in" => add(Test::OneOf(texts.iter().map(|it| value(it)).collect::<Result<_, _>>()?)),
-            "is" if text == "null" => add(Test::Equal(Value::Null)),
-            "not" if text == "null" => {
-                // A field without a column may hold a value of any type.
-                let bound =
-                    if self.fields.path_of(field).is_some() { Value::Null } else { kind.least() };
-                add(Test::Above { is_included: bound != Value::Null, bound });
-            }
-            "gt" | "gte" => {
-                add(Test::Above { bound: value(text)?, is_included: comparison == "gte" })
-            }
-            "lt" | "lte" => {
-                add(Test::Below { bound: value(text)?, is_included: comparison == "lte" })
-            }
-            "prefix" if matches!(kind, Kind::String | Kind::Json) => {
-                if let Some(end) = query::after_prefix(text) {
-                    add(Test::Below { bound: Value::Text(end), is_included: false });
-                }
-                add(Test::Above { bound: Value::Text(text.to_owned()), is_included: true });
-            }
-            _ => {
-                return Err(Problem::invalid_query(
-                    parameter,
-                    "the comparisons are eq, ne, gt, gte, lt, lte, in, is and not (with null) and \
-                     prefix (for strings), as in balance[gte]=10",
-                ));
-            }
+/// Reads `field=value` and `field[comparison]=value`.
+fn read_comparison(
+    all: &mut Comparisons,
+    parameter: &str,
+    text: &str,
+) -> Result<Predicate, Problem> {
+    let (name, comparison) = match parameter.split_once('[') {
+        Some((name, rest)) => (name, rest.strip_suffix(']').unwrap_or("")),
+        None => (parameter, "eq"),
+    };
+    let (subject, operand) =
+        (Subject { parameter, name, is_in_element: false }, Operand::Text(text));
+    let list = if matches!(comparison, "in" | "all") { listed(text) } else { Vec::new() };
+    let operands = Vec::from_iter(list.iter().map(|text| Operand::Text(text)));
+    let predicate = match (comparison, Side::named(comparison)) {
+        (_, Some(side)) => Some(all.beyond(subject, side, operand)?),
+        ("eq", _) => Some(all.one_of(subject, &[operand])?),
+        ("ne", _) => Some(!all.one_of(subject, &[operand])?),
+        ("in", _) => Some(all.listed(subject, &operands)?),
+        ("all", _) => {
+            let each = operands.chunks(1).map(|one| all.one_of(subject, one));
+            Some(Predicate::All(each.collect::<Result<_, _>>()?))
         }
-        at_most(parameter, tests.len(), TESTS_MAX, "comparisons")?;
-        at_most(parameter, excluded.len(), EXCLUDED_MAX, "comparisons with ne")?;
-        let values = |test: &Test| if let Test::OneOf(values) = test { values.len() } else { 1 };
-        let count = tests.iter().map(|(_, test)| values(test)).sum();
-        at_most(parameter, count, VALUES_MAX, "values to compare with")
+        ("is", _) if text == "null" => Some(all.one_of(subject, &[Operand::NULL])?),
+        ("not", _) if text == "null" => Some(!all.one_of(subject, &[Operand::NULL])?),
+        ("prefix", _) => all.prefix(subject, text)?,
+        _ => None,
+    };
+    predicate.ok_or_else(|| {
+        Problem::invalid_query(
+            parameter,
+            "the comparisons are eq, ne, gt, gte, lt, lte, in, all, is and not (with null) and \
+             prefix (for strings), as in balance[gte]=10",
+        )
+    })
+}
+
+/// Whether a name such as `created:day` is a period, and not a field that has this name.
+fn is_period(fields: &Fields, name: &str) -> bool {
+    Period::split(name).is_some() && !fields.declares(name)
+}
+
+/// The default is UTC.
+pub(super) fn read_zone(name: Option<&str>) -> Result<TimeZone, Problem> {
+    // An unescaped plus sign, as in Etc/GMT+1, was decoded as a space.
+    let find = |name: &str| quokka_core::calendar::zone(&name.replace(' ', "+"));
+    name.map_or(Ok(TimeZone::UTC), find).map_err(|error| {
+        Problem::invalid_query("zone", format!("{error}: use a name such as Europe/Berlin"))
+    })
+}
+
+/// Finds a field or a period to group by.
+pub(super) fn grouping_column(
+    fields: &mut Fields,
+    (parameter, name): (&str, &str),
+    zone: &TimeZone,
+) -> Result<usize, Problem> {
+    match is_period(fields, name).then(|| fields.find_period(name, zone)) {
+        Some(Ok(Field::Column(column))) => Ok(column),
+        Some(Err(error)) => Err(no_field(parameter, name, error)),
+        Some(Ok(Field::Key)) | None => Ok(column(fields, parameter, name)?.0),
     }
+}
 
-    fn column(&mut self, parameter: &str, name: &str) -> Result<(usize, Kind), Problem> {
-        match self.fields.find(name).map_err(|error| no_field(parameter, name, error))? {
-            (Field::Column(column), kind) => Ok((column, kind)),
-            (Field::Key, _) => Err(Problem::invalid_query(
-                parameter,
-                "the key is unique, so it cannot be grouped or aggregated",
-            )),
-        }
+fn column(fields: &mut Fields, parameter: &str, name: &str) -> Result<(usize, Kind), Problem> {
+    match fields.find(name).map_err(|error| no_field(parameter, name, error))? {
+        (Field::Column(column), kind) => Ok((column, kind)),
+        (Field::Key, _) => Err(Problem::invalid_query(
+            parameter,
+            "the key is unique, so it cannot be grouped or aggregated",
+        )),
     }
 }
 
@@ -395,39 +463,20 @@ fn quoted(list: &str) -> Option<(String, Option<&str>)> {
     }
 }
 
-/// Restores an unescaped `+` in a time or number, which was decoded as a space:
-/// `2025-10-26T01:00:00+02:00`. A space between the date and the time of day is kept.
-fn with_plus_signs(kind: Kind, text: &str) -> Cow<'_, str> {
-    match (kind, text.rsplit_once(' ')) {
-        (Kind::Time, Some((moment, offset))) if moment.contains(['T', 't', ' ']) => {
-            Cow::Owned(format!("{moment}+{offset}"))
-        }
-        (Kind::Integer | Kind::Number, Some((before, after))) => {
-            Cow::Owned(format!("{before}+{after}"))
-        }
-        _ => Cow::Borrowed(text),
-    }
-}
-
-fn no_field(parameter: &str, name: &str, FieldError { message, available }: FieldError) -> Problem {
-    let problem = Problem::invalid_query(parameter, message);
-    if available.is_empty() {
-        return problem;
-    }
-    problem.with_available(name, available.iter().map(String::as_str))
-}
-
-fn at_most(parameter: &str, count: usize, max: usize, what: &str) -> Result<(), Problem> {
-    if count <= max {
-        Ok(())
-    } else {
-        Err(Problem::invalid_query(parameter, format!("a query may have at most {max} {what}")))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quokka_views::definition::value::Value;
+    use quokka_views::query::predicate::Check;
+    use quokka_views::sink::query::Test;
+
+    fn tests_of(found: &Parameters) -> Vec<(Field, Test)> {
+        let test = |predicate: &Predicate| match predicate {
+            Predicate::Of(field, Check::Passes(tests)) => (*field, tests[0].clone()),
+            other => panic!("{other:?}"),
+        };
+        found.selection.predicates.iter().map(test).collect()
+    }
 
     fn read(text: &str) -> Result<Parameters, Problem> {
         let definition = r#"{"from":["a"],"columns":{"owner":"string","limit":"integer","opened":"time","extra":"json"},"search":["owner"]}"#;
@@ -453,8 +502,8 @@ mod tests {
             (Field::Column(3), Test::Equal(Value::Text("b ob".into()))),
             (Field::Column(1), Test::Above { bound: Value::Integer(10), is_included: true }),
         ];
-        assert_eq!(found.selection.filter.tests, tests);
-        assert_eq!(found.selection.filter.words.map(|words| words.len()), Some(2));
+        assert_eq!(tests_of(&found), tests);
+        assert_eq!(found.selection.words.map(|words| words.len()), Some(2));
         assert_eq!(
             found.selection.order,
             [(Field::Column(1), true), (Field::Key, false)]
@@ -513,7 +562,7 @@ mod tests {
             ("n=%2B5", Value::Number(5.0)),
         ] {
             let found = read_in(columns, query).unwrap();
-            assert_eq!(found.selection.filter.tests[0].1, Test::Equal(expected), "{query}");
+            assert_eq!(tests_of(&found)[0].1, Test::Equal(expected), "{query}");
         }
     }
 
@@ -535,7 +584,7 @@ mod tests {
         }
         let found = read("owner[in]=%22Maria,+Anna%22,bob").unwrap();
         let names = ["Maria, Anna", "bob"].map(|name| Value::Text(name.into()));
-        assert_eq!(found.selection.filter.tests, [(Field::Column(3), Test::OneOf(names.into()))]);
+        assert_eq!(tests_of(&found), [(Field::Column(3), Test::OneOf(names.into()))]);
     }
 
     #[test]
@@ -553,7 +602,11 @@ mod tests {
             ("order=sum.limit", "no column \"sum.limit\""),
             ("by=owner&order=limit", "sorted by the columns in by, by count, and by aggregates"),
             ("by=owner&order=sum.opened", "not a numeric column"),
-            ("q=%20", "q contains no words"),
+            ("q=%21", "q contains no words"),
+            ("order=-$score", "needs a search"),
+            ("by=limit:day,key:day", "key is not a time"),
+            ("by=opened:day&zone=Berlin", "unknown time zone"),
+            ("by=opened&zone=UTC", "no column \"zone\""),
             ("q=a&q=b", "more than once"),
             ("count=1", "count[eq]"),
             ("min=abc", "must be a token"),

@@ -1,18 +1,23 @@
 //! Routes a read of a view or a type, by its parameters and its `Accept` header.
 
-use super::page::{self, Page, how_to_query};
+use super::page::{self, Page, QueryText, how_to_query};
 use super::query_syntax::TOKEN;
 use super::wait::unknown_view;
 use super::{csv, document, subscribe};
 use crate::http::endpoints::{documents, listing, unique};
-use crate::http::protocol::{Code, HttpResult, Media, Problem, body, request, uncached};
+use crate::http::protocol::{
+    Code, HttpResult, Media, Problem, RequestBody, body, request, uncached,
+};
 use crate::http::state::Shared;
 use crate::http::transport::Outgoing;
 use hyper::Method;
 use hyper::http::request::Parts;
+use quokka_core::Json;
 use quokka_platform::access::{Access, Right};
 use quokka_views::collection::documents::{type_of, view_of};
+use quokka_views::offload::offload;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// `GET /v1/views/{view}` and `GET /v1/views/{view}/{key}`.
 pub(crate) async fn read_view(
@@ -26,9 +31,10 @@ pub(crate) async fn read_view(
     if type_of(name).is_some() {
         return Err(unknown_view(&shared.app, access, name));
     }
+    let text = QueryText::of_url(parts.uri.query());
     match (key, preferred(parts)) {
-        (None, media) => query(shared, access, name, media, parts).await,
-        (key, Media::Events) => subscribe::follow(shared, access, name, key, parts).await,
+        (None, media) => query(shared, access, (name, &text), media, parts).await,
+        (key, Media::Events) => subscribe::follow(shared, access, (name, key), &text, parts).await,
         (Some(key), _) => {
             request::check_accept(&parts.headers, Media::Json)?;
             document::document(&shared.app, access, name, key, parts.uri.query()).await
@@ -62,7 +68,8 @@ pub(crate) async fn read_type(
     };
     let is_query = unlisted.is_some() || media != Media::Json || pairs.iter().any(is_minimum);
     if is_query && app.views.has_code(view.as_str()) {
-        return query(shared, access, view.as_str(), media, parts).await;
+        let text = QueryText::of_url(parts.uri.query());
+        return query(shared, access, (view.as_str(), &text), media, parts).await;
     }
     let advice = how_to_query(name);
     if let Some((parameter, _)) = unlisted {
@@ -81,10 +88,37 @@ pub(crate) async fn read_type(
     documents::list(shared, access, name, parts).await
 }
 
+/// `POST /v1/find`.
+pub(crate) async fn find(
+    shared: &Arc<Shared>,
+    access: &Access,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> HttpResult {
+    let since = Instant::now();
+    request::parameters(parts.uri.query(), [])?;
+    request::check_content(&parts.headers, Media::Json)?;
+    let body = shared.read_body(body, shared.app.options.body_max).await?;
+    let json = offload(body.len(), || Json::canonical(&body)).await;
+    let json = json.map_err(|error| Problem::malformed_json(&error))?;
+    let run = async || {
+        let view = offload(json.len(), || page::view_in(&shared.app, access, &json)).await?;
+        query(shared, access, (&view, &QueryText::Body(json.clone())), preferred(parts), parts)
+            .await
+    };
+    match run().await {
+        Err(problem) if Shared::depends_on_code(&problem) => {
+            shared.confirm_code(since).await?;
+            run().await
+        }
+        response => response,
+    }
+}
+
 fn preferred(parts: &Parts) -> Media {
     if request::prefers_csv(&parts.headers) {
         Media::Csv
-    } else if parts.method == Method::GET && request::prefers_events(&parts.headers) {
+    } else if parts.method != Method::HEAD && request::prefers_events(&parts.headers) {
         Media::Events
     } else {
         Media::Json
@@ -94,15 +128,15 @@ fn preferred(parts: &Parts) -> Media {
 async fn query(
     shared: &Arc<Shared>,
     access: &Access,
-    view: &str,
+    (view, text): (&str, &QueryText),
     media: Media,
     parts: &Parts,
 ) -> HttpResult {
     if media == Media::Events {
-        return subscribe::follow(shared, access, view, None, parts).await;
+        return subscribe::follow(shared, access, (view, None), text, parts).await;
     }
     request::check_accept(&parts.headers, media)?;
-    let (view, parameters) = page::prepare(&shared.app, access, view, parts.uri.query()).await?;
+    let (view, parameters) = page::prepare(&shared.app, access, view, text).await?;
     let page = Page::new(view, access, parameters)?;
     if media == Media::Csv {
         return csv::export(shared, access, page, parts).await;

@@ -9,6 +9,7 @@ use quokka_views::collection::documents::{self, IN_STATE, metadata};
 use quokka_views::definition::value::Value;
 use quokka_views::query::index_or_scan::Select;
 use quokka_views::query::scan::ScanPage;
+use quokka_views::query::warning::Warning;
 use quokka_views::rows::merge::Document;
 use quokka_views::sink::query::{Aggregate, Field, Group};
 use std::fmt::Write;
@@ -25,16 +26,21 @@ pub(super) const FUNCTIONS: [(Aggregate, &str); 4] = [
 const ITEM_BYTES: usize = 128;
 
 /// A page of a view's rows, or of a type's documents.
-pub(super) fn rows(view: &LiveView, found: ScanPage<Document>, next: Option<String>) -> String {
+pub(super) fn rows(
+    view: &LiveView,
+    shows: impl Fn(&str) -> bool,
+    found: ScanPage<Document>,
+    next: Option<String>,
+) -> String {
     let bytes = found.weight();
     let Some(entity_type) = documents::type_of(view.name.as_str()) else {
         return page("documents", found, bytes, next, |out, row| {
             out.push_str("{\"key\":");
             write_string(out, &row.key);
-            if !row.values.is_empty() {
-                out.push(',');
-            }
-            write_columns(out, view.definition.columns.keys().zip(&row.values));
+            let columns = view.definition.columns.keys().zip(&row.values);
+            let mut columns = columns.filter(|(name, _)| shows(name)).peekable();
+            out.extend(columns.peek().map(|_| ','));
+            write_columns(out, columns);
             out.push('}');
         });
     };
@@ -109,6 +115,27 @@ fn page<T>(
     }
     out.push('}');
     out
+}
+
+/// Adds the facets and the warnings to a page, if there are any.
+pub(super) fn add_details(out: &mut String, facets: Vec<(&str, Vec<Group>)>, warnings: &[Warning]) {
+    out.pop();
+    for (number, (name, groups)) in facets.iter().enumerate() {
+        out.push_str(if number > 0 { "," } else { ",\"facets\":{" });
+        write_string(out, name);
+        out.push_str(":[");
+        for (number, Group { by, count, .. }) in groups.iter().enumerate() {
+            out.push_str(if number > 0 { ",{" } else { "{" });
+            write_columns(out, ["value"].into_iter().zip(by));
+            let _ = write!(out, ",\"count\":{count}}}");
+        }
+        out.push_str(if number + 1 == facets.len() { "]}" } else { "]" });
+    }
+    if !warnings.is_empty() {
+        // Serializing these cannot fail.
+        out.extend([",\"warnings\":", &serde_json::to_string(warnings).unwrap_or_default()]);
+    }
+    out.push('}');
 }
 
 /// Appends `"column":value` for each column.

@@ -4,6 +4,7 @@
 //! as in any query, a slow client skips outdated results, and a client needs no token to reconnect.
 
 use super::live_query::LiveQuery;
+use super::page::QueryText;
 use super::query_syntax;
 use crate::http::protocol::{EventStream, Gone, HEARTBEAT, HttpResult, Problem};
 use crate::http::state::{Account, Charge, Purpose, Shared};
@@ -23,12 +24,12 @@ use tokio::time::{Instant, sleep};
 pub(super) async fn follow(
     shared: &Arc<Shared>,
     access: &Access,
-    name: &str,
-    key: Option<&str>,
+    (name, key): (&str, Option<&str>),
+    query: &QueryText,
     parts: &Parts,
 ) -> HttpResult {
-    let (account, query) = (shared.quotas.account(access), parts.uri.query());
-    let admission = Admission::new(shared, (access, &account), parts.uri.path(), query)?;
+    let account = shared.quotas.account(access);
+    let admission = Admission::new(shared, (access, &account), parts.uri.path(), query.as_str())?;
     let query = LiveQuery::of_view(shared, (access, &account), (name, key), query).await?;
     let _turn = Outgoing::page_turn(parts, &shared.stop).await?;
     // The client gets the error of a query when it reconnects.

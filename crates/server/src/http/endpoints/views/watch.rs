@@ -3,7 +3,7 @@
 //! The server keeps nothing between requests. To change the queries, a client sends a new request.
 
 use super::live_query::LiveQuery;
-use super::page::queryable;
+use super::page::{QueryText, queryable, view_in};
 use super::subscribe::{Admission, Results, Subscriber, results};
 use super::wait::unknown_view;
 use crate::http::policy::{ClientAddress, Types};
@@ -20,8 +20,8 @@ use hyper::http::request::Parts;
 use quokka_core::Json;
 use quokka_platform::access::{Access, Right};
 use quokka_views::collection::documents::type_of;
+use quokka_views::collection::paths::{elements, members};
 use quokka_views::offload::offload;
-use serde::Deserialize;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -30,10 +30,11 @@ use tokio_util::task::AbortOnDropHandle;
 /// The most queries in one request.
 const PATHS_MAX: usize = 100;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Wanted {
-    paths: Vec<String>,
+/// An entry of `paths`.
+enum Wanted {
+    Path(String),
+    /// A body of `POST /v1/find`.
+    Find(Json),
 }
 
 /// What the queries of a request share.
@@ -88,10 +89,19 @@ pub(crate) async fn watch(
     }))
 }
 
-fn parse(body: &[u8]) -> Result<Vec<String>, Problem> {
+fn parse(body: &[u8]) -> Result<Vec<Wanted>, Problem> {
     let text = Json::canonical(body).map_err(|error| Problem::malformed_json(&error))?;
-    let wanted: Option<Wanted> = text.parse().ok().filter(|_| text.as_str().starts_with('{'));
-    let paths = wanted.map(|it| it.paths).filter(|it| (1..=PATHS_MAX).contains(&it.len()));
+    let wanted = |json: &str| match json.starts_with('{') {
+        true => Some(Wanted::Find(Json::trusted(json.to_owned()))),
+        false => serde_json::from_str(json).ok().map(Wanted::Path),
+    };
+    let paths: Option<Vec<Wanted>> = match &Vec::from_iter(members(text.as_str()).take(2))[..] {
+        [(name, list)] if name == "paths" => {
+            elements(list).take(PATHS_MAX + 1).map(wanted).collect()
+        }
+        _ => None,
+    };
+    let paths = paths.filter(|it| (1..=PATHS_MAX).contains(&it.len()));
     paths.ok_or_else(|| {
         let form = r#"{"paths":["/v1/entities/account/alice", …]}"#;
         Problem::invalid_request(format!("the body must be {form}, with 1 to {PATHS_MAX} paths"))
@@ -103,19 +113,22 @@ fn split_query(path: &str) -> (&str, Option<&str>) {
 }
 
 impl Request {
-    fn admit(&self, path: &str) -> Result<Admission, Problem> {
-        if path.len() > self.shared.app.options.header_bytes_max {
-            let detail = "the path and query exceed the server's size limit";
-            return Err(Problem::new(Code::UriTooLong, detail));
-        }
-        let (path, query) = split_query(path);
+    fn admit(&self, wanted: &Wanted) -> Result<Admission, Problem> {
+        let (path, query) = match wanted {
+            Wanted::Path(path) if path.len() > self.shared.app.options.header_bytes_max => {
+                let detail = "the path and query exceed the server's size limit";
+                return Err(Problem::new(Code::UriTooLong, detail));
+            }
+            Wanted::Path(path) => split_query(path),
+            Wanted::Find(body) => ("", Some(body.as_str())),
+        };
         Admission::new(&self.shared, (&self.access, &self.account), path, query)
     }
 
     async fn events(
         self: Arc<Request>,
         index: usize,
-        admitted: Result<(String, Admission), Problem>,
+        admitted: Result<(Wanted, Admission), Problem>,
     ) -> BoxStream<'static, [Bytes; 2]> {
         let head = move |name| Bytes::from(format!("id: {index}\nevent: {name}\n"));
         // In a task of its own, because it holds slots that a slow client must not block.
@@ -139,7 +152,7 @@ impl Request {
         results.map(event).boxed()
     }
 
-    async fn start(&self, path: &str, admission: Admission) -> Result<Results, Problem> {
+    async fn start(&self, path: &Wanted, admission: Admission) -> Result<Results, Problem> {
         let query = match self.query(path).await {
             Err(problem) if Shared::depends_on_code(&problem) => {
                 self.shared.confirm_code(self.since).await?;
@@ -151,11 +164,19 @@ impl Request {
         results(&self.shared, query, admission).await
     }
 
-    /// Authorizes and validates a path as a `GET` of it would.
-    async fn query(&self, path: &str) -> Result<LiveQuery, Problem> {
+    /// Authorizes and validates a query as a request for it would.
+    async fn query(&self, wanted: &Wanted) -> Result<LiveQuery, Problem> {
         use Endpoint::{ListEntities, QueryView, ReadEntity, ViewRow};
         let (Request { shared, access, account, .. }, app) = (self, &self.shared.app);
-        let ((path, query), subscriber) = (split_query(path), (access, account));
+        let subscriber = (access, account);
+        let (path, query) = match wanted {
+            Wanted::Path(path) => split_query(path),
+            Wanted::Find(body) => {
+                let (view, text) = (view_in(app, access, body)?, QueryText::Body(body.clone()));
+                return LiveQuery::of_view(shared, subscriber, (&view, None), &text).await;
+            }
+        };
+        let text = &QueryText::of_url(query);
         let found = Match::find(&Method::GET, path)
             .filter(|it| [ListEntities, ReadEntity, QueryView, ViewRow].contains(&it.endpoint));
         let found = found.ok_or_else(|| {
@@ -178,12 +199,12 @@ impl Request {
             }
             ListEntities => {
                 let view = queryable(app, access, name)?;
-                LiveQuery::of_view(shared, subscriber, (view.as_str(), None), query).await
+                LiveQuery::of_view(shared, subscriber, (view.as_str(), None), text).await
             }
             _ if type_of(name).is_some() => Err(unknown_view(app, access, name)),
             endpoint => {
                 let key = (endpoint == ViewRow).then_some(id);
-                LiveQuery::of_view(shared, subscriber, (name, key), query).await
+                LiveQuery::of_view(shared, subscriber, (name, key), text).await
             }
         }
     }

@@ -1,0 +1,85 @@
+//! The periods of the calendar by which times can be grouped.
+
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ToSpan};
+
+/// The length of a period.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Period {
+    /// An hour on the clock. One that is repeated when the clocks go back is two periods.
+    Hour,
+    /// A day.
+    Day,
+    /// A week, from Monday.
+    Week,
+    /// A month.
+    Month,
+    /// A year.
+    Year,
+}
+
+impl Period {
+    /// Splits a name such as `created:day`.
+    pub fn split(name: &str) -> Option<(&str, Period)> {
+        let (field, period) = name.rsplit_once(':')?;
+        let period = match period {
+            "hour" => Period::Hour,
+            "day" => Period::Day,
+            "week" => Period::Week,
+            "month" => Period::Month,
+            "year" => Period::Year,
+            _ => return None,
+        };
+        Some((field, period))
+    }
+
+    /// The start of the period that has this time. Both are microseconds since 1970.
+    pub(crate) fn start(self, time: i64, zone: &TimeZone) -> Option<i64> {
+        let local = zone.to_datetime(Timestamp::from_microsecond(time).ok()?);
+        let first_day = match self {
+            Period::Hour => {
+                let seconds = i64::from(local.minute()) * 60 + i64::from(local.second());
+                return Some(time - seconds * 1_000_000 - time.rem_euclid(1_000_000));
+            }
+            Period::Day => local.date(),
+            Period::Week => {
+                local.date().checked_sub(local.weekday().to_monday_zero_offset().days()).ok()?
+            }
+            Period::Month => local.date().first_of_month(),
+            Period::Year => local.date().first_of_year(),
+        };
+        Some(first_day.to_zoned(zone.clone()).ok()?.timestamp().as_microsecond())
+    }
+}
+
+/// A time in RFC 3339, with the offset of the zone.
+pub(crate) fn in_zone(time: i64, zone: &TimeZone) -> Option<String> {
+    let time = Timestamp::from_microsecond(time).ok()?;
+    Some(time.display_with_offset(zone.to_offset(time)).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periods_follow_the_clocks_of_a_zone() {
+        for (period, zone, time, start) in [
+            ("hour", "Europe/Berlin", "2026-10-25T00:30:00.5Z", "2026-10-25T02:00:00+02:00"),
+            ("hour", "Europe/Berlin", "2026-10-25T01:30:00Z", "2026-10-25T02:00:00+01:00"),
+            ("hour", "Asia/Kathmandu", "2026-01-01T00:00:00Z", "2026-01-01T05:00:00+05:45"),
+            ("hour", "UTC", "1969-12-31T23:59:59.5Z", "1969-12-31T23:00:00+00:00"),
+            ("day", "Europe/Berlin", "2026-10-25T22:59:59Z", "2026-10-25T00:00:00+02:00"),
+            // This day had no midnight.
+            ("day", "America/Sao_Paulo", "2018-11-04T12:00:00Z", "2018-11-04T01:00:00-02:00"),
+            ("week", "UTC", "2027-01-03T23:59:59Z", "2026-12-28T00:00:00+00:00"),
+            ("month", "Europe/Berlin", "2026-03-31T22:00:00Z", "2026-04-01T00:00:00+02:00"),
+            ("year", "America/New_York", "2027-01-01T04:00:00Z", "2026-01-01T00:00:00-05:00"),
+        ] {
+            let period = Period::split(&format!("at:{period}")).unwrap().1;
+            let zone = quokka_core::calendar::zone(zone).unwrap();
+            let found = period.start(time.parse::<Timestamp>().unwrap().as_microsecond(), &zone);
+            assert_eq!(in_zone(found.unwrap(), &zone).unwrap(), start, "{time}");
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The filter model, to which both query syntaxes compile.
+//!
+//! A scan evaluates all of it. A sink gets only a [`Conjunction`] of simple tests, which has the
+//! same meaning for the values that fit their columns.
+
+use super::fields::Fields;
+use crate::definition::value::Value;
+use crate::sink::query::{Field, Test};
+
+/// The most values that a sink is asked to exclude.
+pub const EXCLUDED_MAX: usize = 50;
+
+/// A condition on a row.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Predicate {
+    /// All of these hold.
+    All(Vec<Predicate>),
+    /// At least one holds.
+    Any(Vec<Predicate>),
+    /// This does not hold.
+    Not(Box<Predicate>),
+    /// One of the values that the field's path reaches passes the check. Only a virtual column can
+    /// have a check other than [`Check::Passes`].
+    Of(Field, Check),
+}
+
+/// A condition on one value of a field.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Check {
+    /// The value, or one of its elements, passes all these tests. A missing value is `null`. An
+    /// operand that is [`Value::Json`] is a string of unknown type.
+    Passes(Vec<Test>),
+    /// The value, or one of its elements, equals this canonical JSON.
+    Equals(String),
+    /// The value is not missing.
+    Exists,
+    /// The value is an array of this length.
+    Size(usize),
+    /// The value is an array with an element for which the predicate holds. The fields in the
+    /// predicate are this field, or if `of_objects` is set, fields inside it.
+    Element {
+        /// Whether only objects can match.
+        of_objects: bool,
+        /// The condition on the element.
+        predicate: Box<Predicate>,
+    },
+}
+
+impl std::ops::Not for Predicate {
+    type Output = Predicate;
+
+    fn not(self) -> Predicate {
+        Predicate::Not(Box::new(self))
+    }
+}
+
+/// What an index can use of some predicates that must all hold.
+#[derive(Default, Clone)]
+pub(crate) struct Conjunction<'p> {
+    /// Each entry is one [`Check::Passes`].
+    pub tests: Vec<(Field, Vec<Test>)>,
+    /// The values that fields must not have.
+    pub excluded: Vec<(Field, Value)>,
+    /// Each has the predicates of one [`Predicate::Any`].
+    pub alternatives: Vec<&'p [Predicate]>,
+    /// Whether there are other predicates.
+    pub has_others: bool,
+}
+
+impl<'p> Conjunction<'p> {
+    pub(crate) fn of(fields: &Fields, predicates: &'p [Predicate]) -> Conjunction<'p> {
+        let mut all = Conjunction::default();
+        predicates.iter().for_each(|predicate| all.add(fields, predicate));
+        all
+    }
+
+    fn add(&mut self, fields: &Fields, predicate: &'p Predicate) {
+        match predicate {
+            Predicate::Any(all) if all.len() != 1 => self.alternatives.push(all),
+            Predicate::All(all) | Predicate::Any(all) => {
+                all.iter().for_each(|predicate| self.add(fields, predicate));
+            }
+            Predicate::Not(negated) => self.exclude(fields, negated),
+            Predicate::Of(field, Check::Passes(tests)) => self.tests.push((*field, tests.clone())),
+            Predicate::Of(..) => self.has_others = true,
+        }
+    }
+
+    fn exclude(&mut self, fields: &Fields, negated: &'p Predicate) {
+        let (field, values) = match negated {
+            Predicate::Any(all) => return all.iter().for_each(|it| self.exclude(fields, it)),
+            Predicate::All(all) if all.len() == 1 => return self.exclude(fields, &all[0]),
+            Predicate::Not(predicate) => return self.add(fields, predicate),
+            Predicate::Of(field, Check::Passes(tests)) => match tests.as_slice() {
+                [Test::Equal(value)] => (*field, std::slice::from_ref(value)),
+                [Test::OneOf(values)] => (*field, values.as_slice()),
+                _ => return self.has_others = true,
+            },
+            _ => return self.has_others = true,
+        };
+        for value in values {
+            match value {
+                // An array can lack null and have no element.
+                Value::Null if fields.is_scalar(field) => {
+                    let bound = fields.kind(field).least();
+                    self.tests.push((field, vec![Test::Above { bound, is_included: true }]));
+                }
+                _ if self.excluded.len() == EXCLUDED_MAX => return self.has_others = true,
+                value => self.excluded.push((field, value.clone())),
+            }
+        }
+    }
+
+    /// The tests, one by one.
+    pub(crate) fn flat(&self) -> Vec<(Field, Test)> {
+        let each = self.tests.iter();
+        each.flat_map(|(field, tests)| tests.iter().map(|test| (*field, test.clone()))).collect()
+    }
+
+    /// Whether a sink can evaluate all of it as tests and excluded values of its columns.
+    pub(crate) fn is_plain(&self, fields: &Fields) -> bool {
+        let mut named = self.tests.iter().map(|it| it.0).chain(self.excluded.iter().map(|it| it.0));
+        !self.has_others && self.alternatives.is_empty() && named.all(|it| fields.is_stored(it))
+    }
+}

@@ -1,0 +1,157 @@
+//! Evaluates a [`Predicate`] on a row.
+
+use super::compare::{Comparable, Comparison, is_same};
+use super::virtual_columns::{Computed, VirtualColumns, read};
+use crate::collection::paths::{Located, elements};
+use crate::definition::value::Kind;
+use crate::query::predicate::{self, Predicate};
+use crate::rows::merge::Document;
+use crate::sink::query::Field;
+use std::cell::Cell;
+
+/// The most bytes of arrays that are examined for one row, counting each comparison.
+pub(super) const WORK_MAX: usize = 16 << 20;
+
+/// A [`Predicate`] that is ready to be applied.
+pub(super) enum Condition {
+    All(Vec<Condition>),
+    Any(Vec<Condition>),
+    Not(Box<Condition>),
+    Of(Field, Check),
+}
+
+/// See [`predicate::Check`].
+pub(super) enum Check {
+    Passes(Vec<Comparison>),
+    Equals(String),
+    Exists,
+    Size(usize),
+    Element { of_objects: bool, condition: Box<Condition> },
+}
+
+/// A row that is being examined.
+pub(super) struct Candidate<'c> {
+    pub row: &'c Document,
+    pub columns: &'c VirtualColumns<'c>,
+    pub computed: &'c Computed<'c>,
+    /// How many bytes of arrays were examined. The result is arbitrary beyond [`WORK_MAX`].
+    pub work: Cell<usize>,
+}
+
+/// An element of an array, and the number of keys that lead to that array.
+type Element<'e> = (&'e str, usize);
+
+impl Condition {
+    pub(super) fn all(predicates: &[Predicate]) -> Condition {
+        Condition::All(predicates.iter().map(Condition::new).collect())
+    }
+
+    fn new(predicate: &Predicate) -> Condition {
+        let (field, check) = match predicate {
+            Predicate::All(all) => return Condition::all(all),
+            Predicate::Any(any) => return Condition::Any(any.iter().map(Condition::new).collect()),
+            Predicate::Not(negated) => return Condition::Not(Condition::new(negated).into()),
+            Predicate::Of(field, check) => (*field, check),
+        };
+        let check = match check {
+            predicate::Check::Passes(tests) => {
+                Check::Passes(tests.iter().map(Comparison::new).collect())
+            }
+            predicate::Check::Equals(json) => Check::Equals(json.clone()),
+            predicate::Check::Exists => Check::Exists,
+            predicate::Check::Size(size) => Check::Size(*size),
+            predicate::Check::Element { of_objects, predicate } => Check::Element {
+                of_objects: *of_objects,
+                condition: Condition::new(predicate).into(),
+            },
+        };
+        Condition::Of(field, check)
+    }
+
+    /// Calls a function for each check, including those of elements.
+    pub(super) fn for_each_check(&self, visit: &mut impl FnMut(Field, &Check)) {
+        match self {
+            Condition::All(all) | Condition::Any(all) => {
+                all.iter().for_each(|condition| condition.for_each_check(visit));
+            }
+            Condition::Not(negated) => negated.for_each_check(visit),
+            Condition::Of(field, check) => {
+                visit(*field, check);
+                if let Check::Element { condition, .. } = check {
+                    condition.for_each_check(visit);
+                }
+            }
+        }
+    }
+}
+
+impl Candidate<'_> {
+    /// Whether a condition holds for the row, or for an element of one of its arrays.
+    pub(super) fn meets(&self, condition: &Condition, within: Option<Element<'_>>) -> bool {
+        match condition {
+            Condition::All(all) => all.iter().all(|it| self.meets(it, within)),
+            Condition::Any(any) => any.iter().any(|it| self.meets(it, within)),
+            Condition::Not(negated) => !self.meets(negated, within),
+            Condition::Of(field, check) => self.passes(*field, check, within),
+        }
+    }
+
+    fn passes(&self, field: Field, check: &Check, within: Option<Element<'_>>) -> bool {
+        let Candidate { row, columns, computed, work } = self;
+        let at = columns.fields.virtual_position(field);
+        let is_single = within.is_none() && at.is_none_or(|at| !computed.located[at].is_array());
+        if let (Check::Passes(comparisons), true) = (check, is_single) {
+            let value = match field {
+                Field::Key => Comparable::Text(&row.key),
+                _ => Comparable::of(columns.value_of(field, row, &computed.values)),
+            };
+            return comparisons.iter().all(|comparison| comparison.holds(&value));
+        }
+        let Some(at) = at else { return false };
+        let steps = &columns.steps[at];
+        let located = match within {
+            Some((element, depth)) => Located::At(element, steps.len() - depth),
+            None => computed.located[at],
+        };
+        if let Located::At(json, _) = located {
+            work.set(work.get() + json.len());
+        }
+        // An element that is an array is one value.
+        let is_element = within.is_some_and(|(_, depth)| depth == steps.len());
+        let kind = columns.fields.paths()[at].kind;
+        let passes = |found| self.value_passes(found, check, (kind, steps.len()), is_element);
+        work.get() <= WORK_MAX && located.reach(steps).into_iter().any(passes)
+    }
+
+    fn value_passes(
+        &self,
+        found: Option<&str>,
+        check: &Check,
+        (kind, depth): (Kind, usize),
+        is_element: bool,
+    ) -> bool {
+        let json = found.unwrap_or("null");
+        let mut values = elements(if is_element { "" } else { json }).chain([json]);
+        match check {
+            Check::Passes(comparisons) => {
+                values.filter(|it| !it.starts_with(['[', '{'])).any(|it| {
+                    let value = read(kind, it);
+                    comparisons.iter().all(|comparison| comparison.holds(&Comparable::of(&value)))
+                })
+            }
+            Check::Equals(expected) => values.any(|value| is_same(value, expected)),
+            Check::Exists => found.is_some(),
+            Check::Size(size) => json.starts_with('[') && elements(json).count() == *size,
+            Check::Element { of_objects, condition } => elements(json).any(|element| {
+                let element = match element.as_bytes().first() {
+                    _ if !of_objects => element,
+                    Some(b'{') => element,
+                    // As in MongoDB, a nested array is an object without fields.
+                    Some(b'[') => "{}",
+                    _ => return false,
+                };
+                self.work.get() <= WORK_MAX && self.meets(condition, Some((element, depth)))
+            }),
+        }
+    }
+}

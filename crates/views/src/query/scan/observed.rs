@@ -1,0 +1,147 @@
+//! Notes which types of values a scan meets in each virtual column, and warns about those that its
+//! query cannot evaluate.
+
+use super::compare::{Comparable, Comparison};
+use super::condition::{Check, Condition};
+use super::virtual_columns::{Computed, VirtualColumns, read};
+use crate::collection::paths::Located;
+use crate::definition::value::{Kind, Value};
+use crate::query::fields::{Fields, Source};
+use crate::query::warning::{Cause, Warning};
+use crate::rows::merge::Document;
+use crate::sink::query::{Aggregate, Field, GroupQuery};
+
+/// A set of types.
+type Types = u8;
+
+const NULL: Types = 1;
+const BOOLEAN: Types = 2;
+const NUMBER: Types = 4;
+const TIME: Types = 8;
+const STRING: Types = 16;
+/// An object, or an array inside an array.
+const OBJECT: Types = 32;
+/// The field is an array, or inside one. The other types are then those of the elements.
+const ARRAY: Types = 64;
+const VALUES: Types = BOOLEAN | NUMBER | TIME | STRING | OBJECT;
+
+fn type_of(value: &Value) -> Types {
+    match Comparable::of(value) {
+        Comparable::Null => NULL,
+        Comparable::Boolean(_) => BOOLEAN,
+        Comparable::Number(_) => NUMBER,
+        Comparable::Time(_) => TIME,
+        Comparable::Text(_) => STRING,
+        Comparable::Composite(_) => OBJECT,
+    }
+}
+
+fn type_of_json(kind: Kind, json: &str) -> Types {
+    match json.as_bytes().first() {
+        Some(b'{' | b'[') => OBJECT,
+        Some(b'n') => NULL,
+        _ if kind == Kind::Time && read(kind, json) != Value::Null => TIME,
+        Some(b'"') => STRING,
+        Some(b't' | b'f') => BOOLEAN,
+        _ => NUMBER,
+    }
+}
+
+fn names(types: Types) -> String {
+    let all = ["", "booleans", "numbers", "times", "strings", "objects", "arrays"];
+    let present = all.into_iter().enumerate().skip(1).filter(|(bit, _)| types >> bit & 1 == 1);
+    Vec::from_iter(present.map(|(_, name)| name)).join(" and ")
+}
+
+/// The types in each virtual column.
+pub(super) struct Observed(Vec<Types>);
+
+impl Observed {
+    pub(super) fn new(fields: &Fields) -> Observed {
+        Observed(vec![0; fields.paths().len()])
+    }
+
+    /// Notes the values of a row. Returns the size of the arrays that it has examined.
+    pub(super) fn add(
+        &mut self,
+        columns: &VirtualColumns<'_>,
+        row: &Document,
+        computed: &Computed<'_>,
+    ) -> usize {
+        let mut bytes = 0;
+        for (at, (types, column)) in self.0.iter_mut().zip(columns.fields.paths()).enumerate() {
+            *types |= match (&column.source, computed.located[at]) {
+                (Source::Period(field, ..), _) if computed.values[at] == Value::Null => {
+                    type_of(columns.value_of(*field, row, &computed.values)) | NULL
+                }
+                (Source::Period(..) | Source::Score, _) => NULL,
+                (_, Located::Missing) => 0,
+                (_, field @ Located::At(json, left)) if field.is_array() => {
+                    bytes += json.len();
+                    let each = field.flatten(&columns.steps[at]).into_iter();
+                    let found = each.fold(0, |all, it| all | type_of_json(column.kind, it));
+                    if found != 0 || left == 0 { found | ARRAY } else { 0 }
+                }
+                (_, field) => type_of_json(column.kind, field.json()),
+            };
+        }
+        bytes
+    }
+
+    /// The warnings of a scan that has read at least one row. `order` has its sort fields.
+    pub(super) fn warnings(
+        &self,
+        fields: &Fields,
+        condition: &Condition,
+        (order, groups): (&[Field], Option<&GroupQuery>),
+    ) -> Vec<Warning> {
+        let seen = |field| fields.virtual_position(field).map_or(0, |at| self.0[at]);
+        let mut all = Vec::new();
+        let mut warn = |cause, field, types: Types, consequence: &str| {
+            let message = |name: &str| format!("{name} has {}, {consequence}", names(types));
+            all.extend((types != 0).then(|| Warning::new(cause, fields.name(field), message)));
+        };
+        condition.for_each_check(&mut |field, check| {
+            let Check::Passes(comparisons) = check else { return };
+            for comparison in comparisons.iter().filter(|_| fields.kind(field) == Kind::Json) {
+                let (Comparison::OneOf(values) | Comparison::Beyond { bounds: values, .. }) =
+                    comparison;
+                let given = values.iter().fold(0, |all, it| all | type_of(it)) & VALUES;
+                let is_range = matches!(comparison, Comparison::Beyond { .. });
+                if given != 0 && (is_range || seen(field) & given == 0) {
+                    let consequence = format!("which cannot be compared with {}", names(given));
+                    warn(Cause::TypeMismatch, field, seen(field) & VALUES & !given, &consequence);
+                }
+            }
+        });
+        for field in order.iter().filter(|_| groups.is_none()) {
+            let consequence = "which sort after all other values, and not by their elements";
+            warn(Cause::UnfitValues, *field, seen(*field) & ARRAY, consequence);
+        }
+        for (aggregate, column) in groups.iter().flat_map(|groups| &groups.figures) {
+            let ignored = match aggregate {
+                Aggregate::Sum | Aggregate::Average => (VALUES | ARRAY) & !NUMBER,
+                Aggregate::Smallest | Aggregate::Largest => OBJECT | ARRAY,
+            };
+            let field = Field::Column(*column);
+            warn(Cause::UnfitValues, field, seen(field) & ignored, "which the aggregate ignores");
+        }
+        let first = fields.definition.columns.len();
+        for (at, (column, types)) in fields.paths().iter().zip(&self.0).enumerate() {
+            if column.kind != Kind::Json {
+                let own = type_of(&column.kind.least());
+                let consequence = format!("which cannot be read as {}", names(own));
+                warn(
+                    Cause::UnfitValues,
+                    Field::Column(first + at),
+                    types & VALUES & !own,
+                    &consequence,
+                );
+            }
+        }
+        let unknown = fields.paths().iter().zip(&self.0).filter(|(_, types)| **types == 0);
+        let message = |name: &str| format!("no scanned document has the field {name}");
+        all.extend(unknown.map(|(it, _)| Warning::new(Cause::UnknownField, &it.name, message)));
+        all
+    }
+}

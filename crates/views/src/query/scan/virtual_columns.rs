@@ -1,0 +1,120 @@
+//! Computes the virtual columns of the rows of a scan.
+
+use crate::collection::documents;
+use crate::collection::paths::{Located, Paths};
+use crate::definition::search;
+use crate::definition::value::{Kind, Value};
+use crate::query::fields::{Fields, Source};
+use crate::rows::merge::Document;
+use crate::sink::query::Field;
+
+/// How to compute the virtual columns of one query.
+pub(super) struct VirtualColumns<'q> {
+    pub fields: &'q Fields,
+    /// The column of the state.
+    state: Option<usize>,
+    /// One for each virtual column. That of a column without a path finds nothing.
+    paths: Paths,
+    /// The keys of each path.
+    pub steps: Vec<Vec<&'q str>>,
+    /// The fields that need to tell one object or array from another.
+    keys: &'q [Field],
+    words: &'q [String],
+}
+
+/// The virtual columns of one row.
+pub(super) struct Computed<'r> {
+    pub located: Vec<Located<'r>>,
+    /// A path that leads through arrays has an array of all that it reaches.
+    pub values: Vec<Value>,
+    /// The size of their JSON. Nested fields overlap, so that can be many times that of the state.
+    pub bytes: usize,
+}
+
+/// Converts a value or an element as a column would, so that an index changes no result.
+pub(super) fn read(kind: Kind, json: &str) -> Value {
+    match kind {
+        _ if json.starts_with('[') => Value::Json(json.to_owned()),
+        Kind::Time => documents::typed(kind, json).unwrap_or(Value::Null),
+        Kind::Integer | Kind::Number => {
+            documents::typed(kind, json).unwrap_or_else(|| documents::untyped(json))
+        }
+        _ => documents::untyped(json),
+    }
+}
+
+/// The time that a value stands for.
+fn time_of(value: &Value) -> Option<i64> {
+    let mut json = String::new();
+    value.write(&mut json);
+    if let Value::Time(time) = documents::typed(Kind::Time, &json)? { Some(time) } else { None }
+}
+
+impl<'q> VirtualColumns<'q> {
+    pub(super) fn new(fields: &'q Fields, keys: &'q [Field], words: &'q [String]) -> Self {
+        let steps = Vec::from_iter(fields.paths().iter().map(|column| match column.source {
+            Source::State { .. } => documents::steps(&column.name).collect(),
+            Source::Period(..) | Source::Score => Vec::new(),
+        }));
+        let state = fields.definition.column(documents::STATE).map(|(column, _)| column);
+        let paths = Paths::new(steps.iter().map(|keys| keys.iter().copied()));
+        VirtualColumns { fields, state, paths, steps, keys, words }
+    }
+
+    /// Returns `None` if their size would exceed `bytes_max`.
+    pub(super) fn compute<'r>(&self, row: &'r Document, bytes_max: usize) -> Option<Computed<'r>> {
+        let state = self.state.map(|column| &row.values[column]);
+        let state = if let Some(Value::Json(state)) = state { state } else { "null" };
+        let (located, mut values, mut bytes) = (self.paths.locate(state), Vec::new(), 0);
+        for (at, column) in self.fields.paths().iter().enumerate() {
+            let value = match &column.source {
+                Source::State { .. } => {
+                    let is_key = self.keys.contains(&Field::Column(row.values.len() + at));
+                    let reached;
+                    let json = match located[at] {
+                        Located::At(json, _) if !is_key && json.starts_with(['{', '[']) => "{}",
+                        Located::At(_, 1..) => {
+                            reached =
+                                format!("[{}]", located[at].flatten(&self.steps[at]).join(","));
+                            &reached
+                        }
+                        field => field.json(),
+                    };
+                    bytes = Some(bytes + json.len()).filter(|bytes| *bytes <= bytes_max)?;
+                    read(column.kind, json)
+                }
+                Source::Period(field, period, zone) => {
+                    let time = time_of(self.value_of(*field, row, &values));
+                    time.and_then(|time| period.start(time, zone)).map_or(Value::Null, Value::Time)
+                }
+                Source::Score => Value::Number(self.score(row)),
+            };
+            values.push(value);
+        }
+        Some(Computed { located, values, bytes })
+    }
+
+    /// The value of a stored column, or of a virtual one among `computed`.
+    pub(super) fn value_of<'v>(
+        &self,
+        field: Field,
+        row: &'v Document,
+        computed: &'v [Value],
+    ) -> &'v Value {
+        match (self.fields.virtual_position(field), field) {
+            (Some(at), _) => &computed[at],
+            (None, Field::Column(column)) => &row.values[column],
+            (None, Field::Key) => &Value::Null,
+        }
+    }
+
+    fn score(&self, row: &Document) -> f64 {
+        let definition = &self.fields.definition;
+        let of_column = |name: &String| {
+            let Value::Text(text) = &row.values[definition.column(name)?.0] else { return None };
+            let weight = f64::from(definition.weights.get(name).copied().unwrap_or(1));
+            Some(weight * search::score(text, self.words, definition.matching()))
+        };
+        definition.search.iter().filter_map(of_column).sum()
+    }
+}
