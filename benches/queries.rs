@@ -51,6 +51,12 @@ export const query = {
   indexes: [["owner", "balance"]],
 };
 "#;
+const TAGGED: &str = r#"
+export const query = {
+  columns: { "tags[]": "string", balance: "integer" },
+  indexes: [["tags[]", "balance"]],
+};
+"#;
 const OWN_PUT: &str = r#"
 export const commands = {
   put: {
@@ -88,7 +94,7 @@ export default {
 };
 "#;
 /// The types that are filled before they become queryable.
-const FILLED: [&str; 4] = ["large", "small", "new", "old"];
+const FILLED: [&str; 6] = ["large", "small", "new", "old", "many_tagged", "few_tagged"];
 const DOCUMENTS_PER_OWNER: usize = 100;
 /// Queries cycle through this many owners, so that their rows are cached at either size.
 const OWNERS_QUERIED: usize = 200;
@@ -101,6 +107,12 @@ fn document(number: usize, count: usize) -> Value {
     let address = json!({"city": format!("city {}", number % 50), "zip": number % 90_000});
     let balance = number * SCATTER % 1009;
     json!({"owner": owner, "balance": balance, "address": address, "note": "x".repeat(320)})
+}
+
+/// Each tag is on a hundredth of the documents, whatever their number.
+fn tagged(number: usize) -> Value {
+    let tags = [number, number + 1].map(|it| format!("t{}", it % OWNERS_QUERIED));
+    json!({"tags": tags, "balance": number * SCATTER % 1009, "note": "x".repeat(350)})
 }
 
 fn median(mut values: Vec<f64>) -> f64 {
@@ -142,6 +154,11 @@ async fn main() {
         }
         if is_wanted("scans") {
             bench.scans().await;
+        }
+        if is_wanted("tags") {
+            bench.fill("many_tagged", arguments.documents, 1).await;
+            bench.fill("few_tagged", arguments.documents / 100, 1).await;
+            bench.tags().await;
         }
         if is_wanted("building") {
             bench.fill("new", arguments.with_history, 1).await;
@@ -218,9 +235,11 @@ impl<'b> Bench<'b> {
 
     /// Creates documents of about 400 bytes, patches them all in turn, and makes them queryable.
     async fn fill(&self, name: &str, count: usize, events: usize) {
+        let is_tagged = name.ends_with("tagged");
         let line = |event: usize| {
             let (number, round) = (event * SCATTER % count, event / count);
             let (command, request) = match round {
+                0 if is_tagged => ("put", tagged(number)),
                 0 => ("put", document(number, count)),
                 _ => ("patch", json!({"balance": round})),
             };
@@ -237,7 +256,8 @@ impl<'b> Bench<'b> {
             assert!(responses.lines().all(|response| response.contains("\"status\":200")));
         }
         let file = self.directory.join(format!("entities/{name}.js"));
-        std::fs::write(file, COLLECTION.to_owned() + QUERY).unwrap();
+        std::fs::write(file, COLLECTION.to_owned() + if is_tagged { TAGGED } else { QUERY })
+            .unwrap();
         let began = Instant::now();
         self.send(self.post("admin/handlers/reload")).await;
         self.caught_up(|view| view["view"] == format!("_{name}")).await;
@@ -307,6 +327,15 @@ impl<'b> Bench<'b> {
         };
         self.compare(["the first 20 of all, by index", "on a tenth of the documents"], " µs", all)
             .await;
+    }
+
+    async fn tags(&self) {
+        let page = async |case: usize| {
+            let name = ["many_tagged", "few_tagged"][case];
+            let path = |tag| format!("entities/{name}?tags=t{tag}&order=-balance&limit=20");
+            median_micros(async |tag| assert!(self.get(&path(tag)).await.len() > 20 * 400)).await
+        };
+        self.compare(["a page of a tag", "on a hundredth of the documents"], " µs", page).await;
     }
 
     async fn query(&self, name: &str, owner: usize) {

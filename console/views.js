@@ -12,7 +12,8 @@ const PAGE = 50;
 const RESERVED = /^(limit|cursor|wait|q|min|count|order|by|sum|avg|max|after|include|from)$/;
 const COMPARISONS = [
   ["eq", "="], ["ne", "≠"], ["gt", ">"], ["gte", "≥"], ["lt", "<"], ["lte", "≤"],
-  ["prefix", "starts with"], ["in", "one of"], ["is", "is null"], ["not", "is not null"],
+  ["prefix", "starts with"], ["in", "one of"], ["all", "has all of"],
+  ["is", "is null"], ["not", "is not null"],
 ];
 
 /**
@@ -128,7 +129,7 @@ export async function results(source, drawEntities) {
   const asked = new URLSearchParams(query);
   if (!asked.has("limit")) asked.set("limit", String(PAGE));
   /** @type {(page: any) => void} */
-  function draw({ entities, documents, groups, next }) {
+  function draw({ entities, documents, groups, next, warnings = [] }) {
     /** @type {any[]} */
     const rows = entities ?? documents ?? groups.map(flat);
     const names = Object.keys(groups ? rows[0] ?? {} : columns);
@@ -138,7 +139,9 @@ export async function results(source, drawEntities) {
     const content = rows.length
       ? entities ? drawEntities?.(rows) : table(heads, cells)
       : empty(`No results${next || cursor ? " on this page" : ""}.`);
-    renew(found, h("div.card", content),
+    const doubts = warnings.length > 0 && notice("warn", "The result may not be what you meant",
+      warnings.map((/** @type {any} */ it) => h("p", it.message)));
+    renew(found, doubts, h("div.card", content),
       pages(cursor, next, (cursor) => varied(here, query, { cursor })));
   }
   try {

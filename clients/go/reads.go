@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -62,6 +63,11 @@ type Parameter struct {
 	// No row can match, which the server's query syntax cannot express.
 	excludesAll bool
 	isForGroups bool
+	isFilter    bool
+	// The filter in the syntax of POST /v1/find, if it has one.
+	where string
+	// Only POST /v1/find can express it.
+	needsBody bool
 }
 
 // Min waits until the view has caught up to the token of a command, a bundle or a feed page.
@@ -86,7 +92,18 @@ func PageSize(documents int) Parameter {
 type Column[Value any] struct{ name string }
 
 func (c Column[Value]) compared(comparison string, value any) Parameter {
-	return Parameter{name: c.name + "[" + comparison + "]", value: fmt.Sprint(value)}
+	parameter := Parameter{name: c.name + "[" + comparison + "]", value: fmt.Sprint(value)}
+	parameter.isFilter = true
+	switch comparison {
+	case "prefix":
+	case "is":
+		parameter.where = c.operator("$eq", nil)
+	case "not":
+		parameter.where = c.operator("$ne", nil)
+	default:
+		parameter.where = c.operator("$"+comparison, value)
+	}
+	return parameter
 }
 
 // Equal matches rows in which the column has this value.
@@ -95,7 +112,9 @@ func (c Column[Value]) Equal(value Value) Parameter {
 	case "avg", "by", "count", "cursor", "limit", "max", "min", "order", "q", "sum", "wait":
 		return c.compared("eq", value)
 	}
-	return Parameter{name: c.name, value: fmt.Sprint(value)}
+	parameter := c.compared("eq", value)
+	parameter.name = c.name
+	return parameter
 }
 
 // NotEqual matches rows in which the column is null or has another value. Pass it several times to
@@ -131,6 +150,7 @@ func (c Column[Value]) In(values ...Value) Parameter {
 	}
 	parameter := c.compared("in", strings.Join(quoted, ","))
 	parameter.excludesAll = len(values) == 0
+	parameter.where = c.operator("$in", append([]Value{}, values...))
 	return parameter
 }
 
@@ -215,48 +235,29 @@ func (q Query[Item]) check() (canMatch bool, err error) {
 	return true, nil
 }
 
-// Each calls take for each item. If take returns an error, Each stops and returns it.
+// Each calls take for each item, and logs warnings. If take returns an error, Each stops and
+// returns it.
 func (q Query[Item]) Each(ctx context.Context, take func(Item) error) error {
-	if canMatch, err := q.check(); !canMatch {
-		return err
-	}
-	for cursor := (Parameter{}); ; {
-		var items []json.RawMessage
-		var next string
-		read := func(got reply) error {
-			var parsed struct {
-				Documents, Entities, Groups []json.RawMessage
-				Next                        string
-			}
-			err := decode(got.body, &parsed)
-			switch items, next = parsed.Documents, parsed.Next; q.list {
-			case "entities":
-				items = parsed.Entities
-			case "groups":
-				items = parsed.Groups
-			}
-			if err == nil && items == nil {
-				return errors.New("not a page of results")
-			}
+	logged := map[string]bool{}
+	for cursor := ""; ; {
+		found, err := q.Page(ctx, cursor)
+		if err != nil {
 			return err
 		}
-		path := q.path + queryOf(append([]Parameter{cursor}, q.parameters...))
-		if err := q.client.run(ctx, request{path: path}, &call{read: read}); err != nil {
-			return err
-		}
-		for _, text := range items {
-			var item Item
-			if err := decode(text, &item); err != nil {
-				return fmt.Errorf("quokka: the response does not match the generated types: %w", err)
+		for _, warning := range found.Warnings {
+			if !logged[warning.Message] {
+				log.Print("quokka: ", warning.Message)
 			}
+			logged[warning.Message] = true
+		}
+		for _, item := range found.Items {
 			if err := take(item); err != nil {
 				return err
 			}
 		}
-		if next == "" {
+		if cursor = found.Next; cursor == "" {
 			return nil
 		}
-		cursor = Parameter{name: "cursor", value: next}
 	}
 }
 

@@ -269,6 +269,9 @@ func (q Query[Item]) Watch(ctx context.Context) *watcher[[]Item] {
 	if canMatch, of.fault = q.check(); canMatch {
 		of.path = q.path
 	}
+	if q.needsBody() {
+		of.path, of.fault = "", errors.New("quokka: a watch cannot have facets or combined filters")
+	}
 	of.pick = func(fields map[string]json.RawMessage) json.RawMessage { return fields[q.list] }
 	return watch(ctx, q.client, of, func(result json.RawMessage) (items []Item, err error) {
 		err = decode(result, &items)

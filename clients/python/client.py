@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Generic, NotRequired, Self, TypedDict, TypeVar, cast, overload
 
 from .errors import QuokkaError, Refused, Unavailable, Unknown
+from .find import Page, as_json, log_warnings
 from .live import NOTHING, Subscription, Watch
 from .paths import PARAMETERS, checked, comparisons, encode, entity_path, query_of, segment
 from .tries import FIRST_WAIT, Cluster, Object, Question, Tries, header_text
@@ -413,6 +414,35 @@ class BaseQueries(BaseSource, Generic[T, Filter, Row]):
         parameters: Object = {"q": q, "order": order, "limit": limit, "min": min}
         return (self._item(one) for one in self._all(self._LIST, where, parameters))
 
+    def find(
+        self,
+        *where: Filter,
+        any_of: Sequence[Filter] | None = None,
+        none_of: Sequence[Filter] = (),
+        match: Mapping[str, object] | None = None,
+        facets: Sequence[str] = (),
+        q: str | None = None,
+        order: str | None = None,
+        limit: int | None = None,
+        cursor: str | None = None,
+        min: str | None = None,
+    ) -> Page[T]:
+        """Returns one page of the items that match all of `where`, at least one of `any_of`, none
+        of `none_of`, and `match`, which is an unchecked filter in the syntax of MongoDB."""
+        filters: list[object] = [match or {}, *map(as_json, where)]
+        if any_of is not None:
+            filters.append({"$or": [as_json(one) for one in any_of]})
+        filters += ({"$nor": [as_json(one)]} for one in none_of)
+        target = "type" if self._LIST == "entities" else "view"
+        body: Object = {target: self._path.rpartition("/")[2], "where": {"$and": filters}}
+        body |= {"facets": facets, "q": q, "order": order, "limit": limit}
+        body |= {"cursor": cursor, "min": min}
+        request = Request("POST", "/v1/find", JSON_CONTENT, encode(body).encode())
+        question = Question([], lambda it: is_list_of_objects(it.get(self._LIST)))
+        page = self._client._tries().ask(request, question)
+        items = [self._item(one) for one in page[self._LIST]]
+        return Page(items, page.get("facets", {}), page.get("warnings", []), page["next"])
+
     def groups(
         self,
         where: Filter | None = None,
@@ -516,8 +546,10 @@ class BaseQueries(BaseSource, Generic[T, Filter, Row]):
             return is_list_of_objects(body.get(list_name))
 
         query, cursor = self._query(list_name, where, parameters), None
+        logged: set[str] = set()
         while query is not None:
             body = self._client._read(self._path + query_of(**query, cursor=cursor), is_page)
+            log_warnings(body.get("warnings", ()), logged)
             yield from body[list_name]
             cursor = body.get("next")
             if cursor is None:

@@ -31,18 +31,27 @@ pub trait Queryable: Default + Serialize + DeserializeOwned {}
 
 /// A string, number or boolean, for comparison with a field whose type is not known.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Scalar(String);
+pub struct Scalar(String, Value);
 
 macro_rules! scalar_from {
     ($($source:ty),*) => {$(
         impl From<$source> for Scalar {
             fn from(value: $source) -> Scalar {
-                Scalar(value.to_string())
+                Scalar(value.to_string(), serde_json::json!(value))
             }
         }
     )*};
 }
 scalar_from!(&str, String, &String, bool, i32, i64, u32, u64, f64);
+
+impl Serialize for Scalar {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match &self.1 {
+            Value::Null => serializer.serialize_f64(f64::NAN),
+            value => value.serialize(serializer),
+        }
+    }
+}
 
 impl fmt::Display for Scalar {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {

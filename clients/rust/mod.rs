@@ -9,6 +9,7 @@ pub mod entities;
 mod erase;
 mod error;
 mod feed;
+pub mod find;
 mod finite;
 mod options;
 mod transport;

@@ -3,6 +3,8 @@
 use super::client::Client;
 use super::entities::Scalar;
 use super::error::{Error, typed};
+use super::find::{self, FacetValue, Warning};
+use super::transport::invalid;
 use super::watch::{Subject, Watch};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -16,72 +18,91 @@ const PARAMETERS: [&str; 11] =
 
 /// A column of type `T`. A view's row type has a constant for each column, and so have the fields
 /// of a queryable type.
-pub struct Column<Document, T, Name = &'static str>(Name, PhantomData<fn() -> (Document, T)>);
+pub struct Column<Document, T, Name = &'static str>(
+    pub(super) Name,
+    PhantomData<fn() -> (Document, T)>,
+);
 
 /// A filter on rows.
-pub struct ViewFilter<Document>((String, String), PhantomData<fn() -> Document>);
+pub struct ViewFilter<Document> {
+    /// As a parameter of a URL, if it can be one.
+    pub(super) parameter: Option<(String, String)>,
+    /// In the syntax of `POST /v1/find`, if that can express it.
+    pub(super) json: Option<Value>,
+    pub(super) document: PhantomData<fn() -> Document>,
+}
 
 /// A sort order for rows.
 pub struct ViewOrder<Document>(String, PhantomData<fn() -> Document>);
 
-impl<Document, T: ToString, Name: AsRef<str>> Column<Document, T, Name> {
+impl<Document, T: ToString + Serialize, Name: AsRef<str>> Column<Document, T, Name> {
     pub(super) const fn new(name: Name) -> Self {
         Column(name, PhantomData)
     }
 
-    fn compare(&self, comparison: &str, value: String) -> ViewFilter<Document> {
+    fn compare(&self, comparison: &str, value: T) -> ViewFilter<Document> {
+        self.filter(comparison, value.to_string(), self.matches(&format!("${comparison}"), value))
+    }
+
+    fn filter(
+        &self,
+        comparison: &str,
+        value: String,
+        in_body: ViewFilter<Document>,
+    ) -> ViewFilter<Document> {
         let name = self.0.as_ref();
         let is_plain = comparison == "eq" && !PARAMETERS.contains(&name);
         let name = if is_plain { name.to_owned() } else { format!("{name}[{comparison}]") };
-        ViewFilter((name, value), PhantomData)
+        ViewFilter { parameter: Some((name, value)), ..in_body }
     }
 
     /// Matches rows in which the column equals `value`.
     pub fn is(&self, value: impl Into<T>) -> ViewFilter<Document> {
-        self.compare("eq", value.into().to_string())
+        self.compare("eq", value.into())
     }
 
     /// Matches rows in which the column is null or differs from `value`. Add it several times to
     /// exclude several values.
     pub fn is_not(&self, value: impl Into<T>) -> ViewFilter<Document> {
-        self.compare("ne", value.into().to_string())
+        self.compare("ne", value.into())
     }
 
     /// Matches rows in which the column is greater than `value`.
     pub fn gt(&self, value: impl Into<T>) -> ViewFilter<Document> {
-        self.compare("gt", value.into().to_string())
+        self.compare("gt", value.into())
     }
 
     /// Matches rows in which the column is greater than or equal to `value`.
     pub fn gte(&self, value: impl Into<T>) -> ViewFilter<Document> {
-        self.compare("gte", value.into().to_string())
+        self.compare("gte", value.into())
     }
 
     /// Matches rows in which the column is less than `value`.
     pub fn lt(&self, value: impl Into<T>) -> ViewFilter<Document> {
-        self.compare("lt", value.into().to_string())
+        self.compare("lt", value.into())
     }
 
     /// Matches rows in which the column is less than or equal to `value`.
     pub fn lte(&self, value: impl Into<T>) -> ViewFilter<Document> {
-        self.compare("lte", value.into().to_string())
+        self.compare("lte", value.into())
     }
 
     /// Matches rows in which the column equals one of `values`.
     pub fn is_in(&self, values: impl IntoIterator<Item = impl Into<T>>) -> ViewFilter<Document> {
-        let quoted = |value: T| format!("\"{}\"", value.to_string().replace('"', "\"\""));
-        let values: Vec<String> = values.into_iter().map(|value| quoted(value.into())).collect();
-        self.compare("in", values.join(","))
+        let quoted = |value: &T| format!("\"{}\"", value.to_string().replace('"', "\"\""));
+        let values: Vec<T> = values.into_iter().map(Into::into).collect();
+        let list = Vec::from_iter(values.iter().map(quoted)).join(",");
+        self.filter("in", list, self.matches("$in", values))
     }
 
     /// Matches rows in which the column is null.
     pub fn is_null(&self) -> ViewFilter<Document> {
-        self.compare("is", "null".to_owned())
+        self.filter("is", "null".to_owned(), self.matches("$eq", ()))
     }
 
     /// Matches rows in which the column is not null.
     pub fn is_not_null(&self) -> ViewFilter<Document> {
-        self.compare("not", "null".to_owned())
+        self.filter("not", "null".to_owned(), self.matches("$ne", ()))
     }
 
     /// Sorts by the column, smallest first.
@@ -98,14 +119,14 @@ impl<Document, T: ToString, Name: AsRef<str>> Column<Document, T, Name> {
 impl<Document> Column<Document, String> {
     /// Matches rows in which the column starts with `beginning`.
     pub fn prefix(&self, beginning: impl Into<String>) -> ViewFilter<Document> {
-        self.compare("prefix", beginning.into())
+        self.filter("prefix", beginning.into(), ViewFilter::of(None))
     }
 }
 
 impl<Document, Name: AsRef<str>> Column<Document, Scalar, Name> {
     /// Matches rows in which the field is a string that starts with `beginning`.
     pub fn prefix(&self, beginning: impl Into<String>) -> ViewFilter<Document> {
-        self.compare("prefix", beginning.into())
+        self.filter("prefix", beginning.into(), ViewFilter::of(None))
     }
 }
 
@@ -125,11 +146,15 @@ struct Found {
     document: Map<String, Value>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct Page {
     #[serde(alias = "groups", alias = "entities")]
     documents: VecDeque<Value>,
     next: Option<String>,
+    #[serde(default)]
+    facets: BTreeMap<String, Vec<FacetValue>>,
+    #[serde(default)]
+    warnings: Vec<Warning>,
 }
 
 impl<Document: DeserializeOwned> ViewReader<Document> {
@@ -233,6 +258,7 @@ pub struct ViewQuery<Document, Item = Document> {
     view: ViewReader<Document>,
     /// How many of the view's first parameters are tokens. A later `min` names a column.
     tokens: usize,
+    filters: Vec<ViewFilter<Document>>,
     order: Vec<String>,
     /// Whether a filter excludes every row.
     is_empty: bool,
@@ -276,17 +302,27 @@ impl<Document> ViewQuery<Document, ViewGroup<Document>> {
 impl<Document, Item> ViewQuery<Document, Item> {
     fn new(view: ViewReader<Document>, read: fn(&Value) -> Result<Item, Error>) -> Self {
         let tokens = view.parameters.len();
-        ViewQuery { view, tokens, order: Vec::new(), is_empty: false, page: None, read }
+        let (filters, order) = Default::default();
+        ViewQuery { view, tokens, filters, order, is_empty: false, page: None, read }
     }
 
+    fn needs_body(&self) -> bool {
+        self.filters.iter().any(|filter| filter.parameter.is_none())
+            || self.view.parameters.iter().any(|(name, _)| name == "facets")
+    }
+
+    /// With the filters, unless they are sent in a body.
     fn parameters(&self) -> Vec<(String, String)> {
         let mut parameters = self.view.parameters.clone();
+        if !self.needs_body() {
+            parameters.extend(self.filters.iter().filter_map(|filter| filter.parameter.clone()));
+        }
         if !self.order.is_empty() {
             parameters.push(("order".to_owned(), self.order.join(",")));
         }
         // Without a filter or an order, the server would list the ids of a type instead.
         let is_listing = parameters.iter().all(|(name, _)| name == "limit" || name == "min");
-        if is_listing && self.view.path[0] == "entities" {
+        if is_listing && !self.needs_body() && self.view.path[0] == "entities" {
             parameters.push(("order".to_owned(), "entity_id".to_owned()));
         }
         parameters
@@ -298,10 +334,22 @@ impl<Document, Item> ViewQuery<Document, Item> {
     }
 
     /// Adds a filter. Rows must match all filters.
-    pub fn filter(mut self, ViewFilter((name, value), _): ViewFilter<Document>) -> Self {
+    pub fn filter(mut self, filter: ViewFilter<Document>) -> Self {
         // An empty list matches nothing, but the server would read it as one empty string.
-        self.is_empty |= name.ends_with("[in]") && value.is_empty();
-        self.with(&name, value)
+        let is_empty = |(name, value): &(String, String)| name.ends_with("[in]") && value.is_empty();
+        self.is_empty |= filter.parameter.as_ref().is_some_and(is_empty);
+        self.filters.push(filter);
+        self
+    }
+
+    /// Counts the values of a column among all matches. [`ViewQuery::page`] returns the counts.
+    pub fn facet<T>(self, column: Column<Document, T, impl AsRef<str>>) -> Self {
+        self.with("facets", column.0.as_ref())
+    }
+
+    /// Sorts the best matches of [`ViewQuery::search`] first.
+    pub fn ranked(self) -> Self {
+        self.order(ViewOrder("-$score".to_owned(), PhantomData))
     }
 
     /// Matches only rows that contain all of these words in the view's `search` columns.
@@ -320,7 +368,8 @@ impl<Document, Item> ViewQuery<Document, Item> {
         self.with("limit", limit.to_string())
     }
 
-    /// Returns the next item, or `None` after the last. Each page has its own deadline.
+    /// Returns the next item, or `None` after the last. Each page has its own deadline. Warnings
+    /// are printed to standard error.
     pub async fn next(&mut self) -> Result<Option<Item>, Error> {
         while !self.is_empty {
             let mut cursor = None;
@@ -329,13 +378,33 @@ impl<Document, Item> ViewQuery<Document, Item> {
                     return (self.read)(&document).map(Some);
                 }
                 let Some(next) = &page.next else { return Ok(None) };
-                cursor = Some(("cursor".to_owned(), next.clone()));
+                cursor = Some(next.clone());
             }
-            let mut parameters = self.parameters();
-            parameters.extend(cursor);
-            self.page = Some(self.view.client.read(&self.view.path, &parameters).await?);
+            let page = self.fetch(cursor.as_deref()).await?;
+            let printed = self.page.as_ref().map_or(&[][..], |before| &before.warnings);
+            for warning in page.warnings.iter().filter(|warning| !printed.contains(warning)) {
+                eprintln!("quokka: {}", warning.message);
+            }
+            self.page = Some(page);
         }
         Ok(None)
+    }
+
+    /// Returns the page after a cursor, or the first one, with its facets and warnings.
+    pub async fn page(&self, cursor: Option<&str>) -> Result<find::Page<Item>, Error> {
+        let Page { documents, next, facets, warnings } =
+            if self.is_empty { Page::default() } else { self.fetch(cursor).await? };
+        let items = documents.iter().map(self.read).collect::<Result<_, _>>()?;
+        Ok(find::Page { items, facets, warnings, next })
+    }
+
+    async fn fetch(&self, cursor: Option<&str>) -> Result<Page, Error> {
+        let (ViewReader { client, path, .. }, mut parameters) = (&self.view, self.parameters());
+        parameters.extend(cursor.map(|cursor| ("cursor".to_owned(), cursor.to_owned())));
+        match self.needs_body() {
+            true => find::send(client, *path, &parameters, &self.filters).await,
+            false => client.read(path, &parameters).await,
+        }
     }
 
     /// Watches the first page, whose size [`ViewQuery::page_size`] sets.
@@ -350,6 +419,9 @@ impl<Document, Item> ViewQuery<Document, Item> {
         let watch = Watch::new(&self.view.client, subject, move |items| {
             items.as_array().into_iter().flatten().map(read).collect()
         });
+        if self.needs_body() {
+            return watch.failing(invalid("a watch cannot have facets, or filters that need a body"));
+        }
         if self.is_empty { watch.without_rows() } else { watch }
     }
 

@@ -67,6 +67,14 @@ impl<T> Watch<T> {
         Watch { unstarted, task: None, newest, delivered: None, read: Box::new(read) }
     }
 
+    /// Makes an error the only result.
+    pub(super) fn failing(mut self, error: Error) -> Watch<T> {
+        if let Some(subscription) = self.unstarted.take() {
+            subscription.sender.send_modify(|newest| newest.failure = Some(error));
+        }
+        self
+    }
+
     /// Makes an empty list the only result, for a query that no row can match.
     pub(super) fn without_rows(mut self) -> Watch<T> {
         if let Some(subscription) = self.unstarted.take() {

@@ -2,7 +2,8 @@
 
 import { segment, type Sender } from "./commands.js";
 import { Refused } from "./errors.js";
-import { entriesOf, membersOf, widen, type Shape, type Table } from "./json.js";
+import { $checkFilter, type $Filter, type $Page, type $Warning } from "./find.js";
+import { entriesOf, membersOf, stringify, widen, type Shape, type Table } from "./json.js";
 import { ask } from "./outcome.js";
 import type { CallOptions } from "./transport.js";
 import type { $Watch, $WatchOptions } from "./watch.js";
@@ -38,6 +39,8 @@ export interface QueryOptions<Columns, Sorting> extends ViewOptions {
   readonly order?: Sorting | readonly Sorting[] | undefined;
   /** The page size. Break out of the loop to stop early. */
   readonly limit?: number | undefined;
+  /** Gets each distinct warning of `query` or `groups`. The default is `console.warn`. */
+  readonly onWarning?: ((warning: $Warning) => void) | undefined;
 }
 
 /** The columns to group by and to aggregate. */
@@ -167,6 +170,37 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
     }
   }
 
+  /** Returns one page of the matches of a filter, with the counts of the values of `facets`. */
+  async find<Name extends keyof Found & string = never>(
+    options: Omit<QueryOptions<$Filter<Found>, Sorting | "-$score">, "onWarning"> & {
+      readonly facets?: readonly Name[] | undefined;
+      readonly cursor?: string | null | undefined;
+    } = {},
+  ): Promise<$Page<Result, Found, Name>> {
+    const { where = {}, q, order, limit, cursor, min, facets = [] } = options;
+    $checkFilter(where, "where");
+    const name = this.#path.split("/").pop();
+    const target = this.#entity ? { type: name } : { view: name };
+    const body = stringify({ ...target, where, q, order, limit, cursor, min, facets });
+    const list = this.#entity ? "entities" : "documents";
+    const page = await ask(
+      this.#sender.servers.begin(options),
+      { path: "/v1/find", body, headers: { "content-type": "application/json" } },
+      { writes: false, read: ({ body }) => (Array.isArray(body[list]) ? body : undefined) },
+    );
+    const counts = (field: Name) =>
+      (membersOf(page["facets"])[field] as { value: unknown }[]).map((one) => {
+        const exact = widen({ [field]: one.value }, this.#shape, this.#sender.schemas.records);
+        return { ...one, value: membersOf(exact)[field] };
+      });
+    return {
+      items: (page[list] as unknown[]).map((one) => this.#item(one)),
+      facets: Object.fromEntries(facets.map((field) => [field, counts(field)])) as never,
+      warnings: (page["warnings"] ?? []) as $Warning[],
+      next: page["next"] as string | null,
+    };
+  }
+
   /** Yields the groups of matching rows, across pages. `order` also accepts `-sum.price`. */
   async *groups<
     By extends keyof Found & keyof Columns = never,
@@ -267,6 +301,8 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
     const { min } = options;
     const pathWith = this.#paths(list, options, aggregates);
     if (pathWith === undefined) return;
+    const { onWarning = ({ message }) => console.warn(`quokka: ${message}`) } = options;
+    const reported = new Set<string>();
     let cursor: unknown;
     do {
       const page = await ask(
@@ -274,10 +310,14 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
         { path: pathWith({ min, cursor }) },
         {
           writes: false,
-          read: ({ body: { [list]: items, next } }) =>
-            Array.isArray(items) ? { items: items as unknown[], next } : undefined,
+          read: ({ body: { [list]: items, next, warnings } }) =>
+            Array.isArray(items) ? { items: items as unknown[], next, warnings } : undefined,
         },
       );
+      for (const warning of (page.warnings ?? []) as $Warning[]) {
+        if (!reported.has(warning.message)) onWarning(warning);
+        reported.add(warning.message);
+      }
       yield* page.items;
       cursor = page.next;
     } while (typeof cursor === "string");

@@ -129,3 +129,12 @@ stage_mysql8() {
       store::mysql store::guards store::servers::mysql:: views::mysql::
   done
 }
+
+stage_mongodb() {
+  if ! tests/tools/mongodb can-install; then
+    echo "skipped: the comparison of filters with MongoDB, which needs micromamba"
+    return
+  fi
+  tests/tools/mongodb install || fail "MongoDB cannot be installed"
+  TEST_MONGODB=$PWD/tests/tools/mongodb cargo_test --test scenarios -- filters_find_what_mongodb
+}

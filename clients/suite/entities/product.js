@@ -13,6 +13,7 @@ export const commands = documents({
     // Also the name of a parameter.
     count: { type: "integer" },
     status: { enum: ["draft", "listed", "sold"] },
+    tags: { type: "array", items: text },
     maker: { type: "object", properties: { city: text } },
     stock: { type: "object", additionalProperties: { type: "integer" } },
   },

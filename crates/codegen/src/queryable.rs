@@ -94,7 +94,7 @@ pub(crate) fn unambiguous(name: &str) -> String {
     if is_reserved { format!("{IN_STATE}{name}") } else { name.to_owned() }
 }
 
-/// The paths that may hold a scalar. The search is breadth-first, so the limits drop the deepest.
+/// The paths that may hold scalars. The search is breadth-first, so the limits drop the deepest.
 fn scalars(state: &Type, records: &[Record]) -> BTreeMap<String, Type> {
     let mut found: BTreeMap<String, Type> = BTreeMap::new();
     let mut pending = VecDeque::from([(String::new(), state, Vec::new())]);
@@ -102,18 +102,18 @@ fn scalars(state: &Type, records: &[Record]) -> BTreeMap<String, Type> {
         let Some((prefix, holds, above)) = pending.pop_front() else { break };
         let is_held = |record: &&Record| {
             let is_named = |one: &Type| matches!(one, Type::Record(name) if *name == record.name);
-            holds.options().iter().any(is_named) && !above.contains(&&record.name)
+            elements(holds).any(is_named) && !above.contains(&&record.name)
         };
         for record in records.iter().filter(is_held) {
             for member in record.members.iter().filter(|one| can_be_named(&prefix, &one.name)) {
                 let path = format!("{prefix}{}", member.name);
-                if member.holds.options().iter().any(|one| matches!(one, Type::Record(_))) {
+                if elements(&member.holds).any(|one| matches!(one, Type::Record(_))) {
                     let above = [&above[..], &[&record.name]].concat();
                     pending.push_back((format!("{path}."), &member.holds, above));
                 }
                 let name = documents::canonical(&format!("{IN_STATE}{path}")).to_owned();
                 let mut options = Vec::from_iter(found.remove(&name));
-                options.extend(member.holds.options().iter().filter_map(scalar));
+                options.extend(elements(&member.holds).filter_map(scalar));
                 if !options.is_empty() && found.len() < FIELDS_MAX {
                     found.insert(name, Type::choice(options));
                 }
@@ -121,6 +121,14 @@ fn scalars(state: &Type, records: &[Record]) -> BTreeMap<String, Type> {
         }
     }
     found
+}
+
+/// The options of a type, with each list replaced by those of its elements.
+fn elements(holds: &Type) -> impl Iterator<Item = &Type> {
+    holds.options().iter().flat_map(|one| match one {
+        Type::List(element) => element.options(),
+        one => std::slice::from_ref(one),
+    })
 }
 
 /// At the start of a path, `-` would mean descending order, and `$` would be the prefix.
@@ -177,7 +185,8 @@ mod tests {
         let state = json!({"properties": {
             "key": text, "committed_at": text, "limit": {"enum": [1, 2, null]},
             "maker": {"properties": {"city": text, "key": true}}, "parent": {"$ref": "#"},
-            "shape": {"anyOf": shapes}, "price": int64, "seen": int64, "tags": {"items": text},
+            "shape": {"anyOf": shapes}, "price": int64, "seen": int64, "tags": {"type": "array", "items": text},
+            "lines": {"type": "array", "items": {"properties": {"sku": text}}},
             "a.b": text, "a,b": text, "-a": text, "": text,
         }});
         let columns = json!({"price": "integer", "seen": "time", "stock.oslo": "number"});
@@ -187,12 +196,14 @@ mod tests {
             "entity_id: string",
             "entity_version: number",
             "limit: number",
+            "lines.sku: string",
             "maker.city: string",
             "maker.key: unknown",
             "price: bigint",
             "seen: string",
             "shape.size: bigint | string",
             "stock.oslo: number",
+            "tags: string",
         ];
         assert_eq!(listed(Some(state), columns), (expected.map(String::from).into(), false));
     }

@@ -10,7 +10,7 @@ use super::queryable::Fields;
 use serde_json::Value;
 
 /// The fixed parts of the client, each after the parts that it imports.
-const PARTS: [&str; 10] = [
+const PARTS: [&str; 11] = [
     include_str!("../assets/clients/typescript/json.ts"),
     include_str!("../assets/clients/typescript/errors.ts"),
     include_str!("../assets/clients/typescript/transport.ts"),
@@ -18,6 +18,7 @@ const PARTS: [&str; 10] = [
     include_str!("../assets/clients/typescript/watch.ts"),
     include_str!("../assets/clients/typescript/erase.ts"),
     include_str!("../assets/clients/typescript/commands.ts"),
+    include_str!("../assets/clients/typescript/find.ts"),
     include_str!("../assets/clients/typescript/views.ts"),
     include_str!("../assets/clients/typescript/entities.ts"),
     include_str!("../assets/clients/typescript/client.ts"),

@@ -5,13 +5,15 @@
 import { documents } from "quokka:documents";
 
 const text = { type: "string", minLength: 1, maxLength: 200 };
+const description = { type: "string", maxLength: 2000 };
+const tags = { type: "array", items: text, maxItems: 20 };
 const count = { type: "integer", minimum: 1, maximum: 1_000_000 };
 const stock = { type: "integer", minimum: 0 };
 const price = { type: "integer", minimum: 0, maximum: 1_000_000_000, description: "integer cents" };
 
 const product = {
   type: "object",
-  properties: { sku: text, name: text, category: text, price, stock },
+  properties: { sku: text, name: text, description, category: text, tags, price, stock },
   required: ["sku", "name", "category", "price", "stock"],
   additionalProperties: false,
 };
@@ -36,7 +38,10 @@ export const commands = {
 };
 
 // Every field can be queried. An index keeps a query fast in a large collection.
-export const query = { indexes: [["category", "price"]], search: ["name"] };
+export const query = {
+  indexes: [["category", "price"], ["tags[]", "price"]],
+  search: { name: 3, description: 1 },
+};
 
 /** @type {Product.Unique} */
 export const unique = { sku: (state) => state.sku };

@@ -141,6 +141,10 @@ fn reads() -> Vec<Case> {
     let deepest = joined(&|n| format!("{}.f{n}[is]=null", nested(DEPTH - 2)), 32, "&");
     let enclosing = joined(&|n| format!("{}[not]=null", nested(n)), 32, "&");
     let query = |query: &str| case("ListEntities", format!("GET /v1/entities/doc?{query}"), 200);
+    let find = |mut body: Value, status| {
+        body["type"] = "doc".into();
+        case("Find", "POST /v1/find", status).json(body)
+    };
     let watch = |path: &dyn Fn(usize) -> String| {
         let paths = Vec::from_iter((0..100).map(path));
         case("Watch", "POST /v1/watch", 200).json(json!({ "paths": paths })).events(100)
@@ -157,6 +161,10 @@ fn reads() -> Vec<Case> {
         query(&format!("key=deep0&by={}", joined(&nested, 4, ","))),
         query("order=key").header("accept", "text/csv"),
         query("order=key&limit=1000").events(1),
+        find(json!({"where": {"$or": vec![json!({}); 300_000]}}), 400),
+        find(json!({"where": {"name": {"$in": vec![0; 500_000]}}}), 400),
+        find(json!({"where": {"$or": vec![json!({"text": {"$gt": "x".repeat(2000)}}); 490]}}), 200),
+        find(json!({"fields": Vec::from_iter((0..32).map(nested)), "limit": 1000}), 200),
         case("ReadEntity", "GET /v1/entities/doc/large0?version=9", 200),
         case("EntityEvents", "GET /v1/entities/doc/large0/events?limit=1000&include=state", 200),
         case("BundleEvents", "GET /v1/entities/doc/large0/events/2/bundle", 200),

@@ -37,6 +37,11 @@ async fn observe(caller: &Api) -> Vec<String> {
         "key=other0",
         "key[in]=other1,ann,ann-1&count",
         "q=word&count",
+        "q=word&order=-$score&limit=1",
+        "tags=t&limit=1",
+        "tags[in]=t,ann,other1&count",
+        "by=tags&count",
+        "m[gt]=0&secret[not]=null",
         "unique.name=other3",
         "unique.name=ann",
     ] {
@@ -44,6 +49,9 @@ async fn observe(caller: &Api) -> Vec<String> {
         received.push(format!("{query}: {}", caller.get(&path).await.body));
         received.push(format!("{query}: {}", caller.csv(&path).await.body));
     }
+    let either = json!({"$or": [{"tags": "t"}, {"n": 1}]});
+    let body = json!({"type": "item", "where": either, "facets": ["tags", "m"], "limit": 1});
+    received.push(caller.post("find", body).await.body);
     let live = caller.accepting("text/event-stream", "entities/item?order=-n");
     received.push(next_result(&mut Stream::of(live).await).await.to_string());
     received
@@ -52,7 +60,8 @@ async fn observe(caller: &Api) -> Vec<String> {
 on_each_engine!(always_authorized_results_do_not_depend_on_others_documents, bound);
 async fn bound(db: TestDb) {
     let code = items(
-        "export const query = { columns: { n: 'integer' }, indexes: [['n']], search: ['text'] };
+        "export const query = { columns: { n: 'integer', 'tags[]': 'string' },
+           indexes: [['n'], ['tags[]']], search: ['text'] };
          export const unique = { name: (state) => state.name };",
     );
     let callers =
@@ -65,7 +74,7 @@ async fn bound(db: TestDb) {
     let [root, ann, bob, cy, viewer] =
         [root, ann, bob, cy, viewer].map(|it| with_token(&server.base, &it.0));
     let item = |n: usize, id: String| {
-        (id.clone(), json!({"n": n % 3, "m": n, "text": "word", "name": id}))
+        (id.clone(), json!({"n": n % 3, "m": n, "text": "word", "name": id, "tags": ["t", id]}))
     };
     let own = ["ann", "bob-1", "bob-2", "cy", "cy-1"].into_iter().enumerate();
     root.put_items(own.map(|(n, id)| item(n, id.into()))).await;
@@ -80,6 +89,8 @@ async fn bound(db: TestDb) {
         ["an", "ann-1", "anna", "bob", "bob-", "bob_1", "c", "cy-", "cy0", "cya"].map(String::from);
     let others = near.into_iter().chain((0..20).map(|n| format!("other{n}")));
     root.put_items(others.enumerate().map(|(n, id)| item(n, id))).await;
+    root.put_items([("bob_2".into(), json!({"n": "x", "m": "x", "tags": [1], "secret": 1}))]).await;
+    root.until("entities/item?n=1", |page| page["warnings"].is_array()).await;
     has(&root.get("entities/item?order=m").await, 400, "scan_max");
     assert_eq!([observe(&ann).await, observe(&bob).await, observe(&cy).await], before);
     has(&ann.get("entities/item?unique.name=ann").await, 200, r#""entity_id":"ann""#);
@@ -89,6 +100,9 @@ async fn bound(db: TestDb) {
         bob.get(&format!("entities/item?order=key&cursor={}", cursor.as_str().unwrap())).await;
     assert_eq!(ids(page.json()["entities"].as_array().unwrap()), ["bob-1", "bob-2"]);
     has(&viewer.get("entities/item?count").await, 403, "");
+    has(&viewer.post("find", json!({"type": "item"})).await, 403, "");
+    has(&viewer.post("find", json!({"view": "_item"})).await, 404, r#""available":[]"#);
+    has(&ann.post("find", json!({"view": "any"})).await, 403, "");
     has(&viewer.get("views/_item").await, 404, r#""available":[]"#);
 }
 

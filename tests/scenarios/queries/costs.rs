@@ -13,6 +13,7 @@ on_both_servers! { database:
     a_cold_document_with_patches_is_one_statement
     unchanged_types_and_partitions_cost_few_statements
     a_build_shows_progress_lets_erasures_pass_and_resumes
+    a_page_of_elements_or_alternatives_reads_few_rows
 }
 
 /// A node behind a proxy, which polls only when a request needs it.
@@ -151,6 +152,41 @@ async fn unchanged_types_and_partitions_cost_few_statements(database: Database) 
     let others = Vec::from_iter(statements.iter().filter(is_about_others));
     // Each of these names all types.
     assert!(others.iter().all(|statement| statement.contains("t7")), "{others:#?}");
+}
+
+async fn a_page_of_elements_or_alternatives_reads_few_rows(database: Database) {
+    let code = items(
+        "export const query = { columns: { 'tags[]': 'string', s: 'string', n: 'integer' },
+           indexes: [['tags[]', 'n'], ['s', 'n']] };",
+    );
+    let (proxy, setup) = proxied(&code, &database).await;
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    node.put_items(
+        (0..2000).map(|n| (format!("i{n}"), json!({"tags": ["a", "b"], "s": "s", "n": n % 2}))),
+    )
+    .await;
+    let mut admin = database.admin().await;
+    for (filter, order) in [
+        (json!({"tags": "a"}), "n"),
+        (json!({"tags": "a", "n": 1}), "-key"),
+        (json!({"tags": {"$in": ["a", "b"]}}), "-n"),
+        (json!({"$or": [{"tags": "b"}, {"s": "s"}]}), "n"),
+    ] {
+        let mut body = json!({"type": "item", "where": filter, "order": order, "limit": 500});
+        body["cursor"] = node.find(body.clone()).await["next"].clone();
+        body["limit"] = 5.into();
+        let statements = proxy.record(async { drop(node.find(body.clone()).await) }).await;
+        let select = statements.iter().find(|it| it.contains("_branches")).unwrap();
+        let read = "SHOW SESSION STATUS LIKE 'Handler_read%'";
+        let mut counts = Vec::new();
+        for statement in ["DO 0", &select[select.find("SELECT").unwrap()..]] {
+            admin.query_drop(statement).await.unwrap();
+            let rows: Vec<(String, u64)> = admin.query(read).await.unwrap();
+            counts.push(rows.iter().map(|(_, count)| count).sum::<u64>());
+        }
+        assert!(counts[1] - counts[0] < 200, "{counts:?}: {select}");
+    }
 }
 
 async fn a_build_shows_progress_lets_erasures_pass_and_resumes(database: Database) {

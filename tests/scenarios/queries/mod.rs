@@ -4,7 +4,10 @@ mod access;
 mod commands;
 mod costs;
 mod csv;
+mod filters;
+mod find;
 mod lifecycle;
+mod model;
 mod random;
 mod scans;
 mod without_copy;
@@ -65,6 +68,13 @@ impl Api {
             let Some(next) = page["next"].as_str() else { return all };
             cursor = format!("&cursor={next}");
         }
+    }
+
+    /// One page of `POST /v1/find`.
+    async fn find(&self, body: Value) -> Value {
+        let reply = self.post("find", body.clone()).await;
+        assert_eq!(reply.status, 200, "{body}: {}", reply.body);
+        reply.json()
     }
 
     fn accepting(&self, media: &str, path: &str) -> reqwest::RequestBuilder {

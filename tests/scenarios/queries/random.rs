@@ -75,6 +75,9 @@ fn filter(documents: &mut Vec<&Value>, random: &mut StdRng) -> String {
         let operators =
             ["eq", "eq", "eq", "ne", "gt", "gte", "lt", "lte", "in", "is", "not", "prefix"];
         let operator = *operators[..if one.is_string() { 12 } else { 11 }].choose(random).unwrap();
+        // Without a column, such a bound is a number.
+        let is_bound = ["gt", "gte", "lt", "lte"].contains(&operator);
+        let one = if is_bound && one == "5" { json!("5th") } else { one };
         let text = match operator {
             "is" | "not" => "null".into(),
             "in" => format!("{},{}", parameter(&one), parameter(&other)),

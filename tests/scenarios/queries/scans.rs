@@ -143,9 +143,8 @@ async fn fields(db: TestDb) {
 
 #[tokio::test]
 async fn errors_say_how_to_make_a_query_work() {
-    let schema =
-        "export const state = { properties: { owner: {}, key: {}, tags: { type: 'array' } },
-        additionalProperties: false };";
+    let schema = "export const state = { properties: { owner: {}, key: {}, tags: { type: 'array' },
+        maker: { type: 'object' } }, additionalProperties: false };";
     let (db, code) = (TestDb::sqlite().unwrap(), items(schema));
     let server = code.on(&db).start();
     let node = Api::at(&server.base);
@@ -160,7 +159,8 @@ async fn errors_say_how_to_make_a_query_work() {
     assert_eq!(node.get("entities/item?include=state").await.body, listing.body);
     has(&node.get("entities/item?ownr=bob").await, 400, r#""nearest":"owner""#);
     has(&node.get("entities/item?sort=owner").await, 400, "sorts with order");
-    has(&node.get("entities/item?tags=a").await, 400, "cannot be compared");
+    has(&node.get("entities/item?tags=a").await, 200, "unknown-field");
+    has(&node.get("entities/item?maker=a").await, 400, "cannot be compared");
     has(&node.get("entities/item?tags[is]=null&count").await, 200, r#"{"count":1}"#);
     has(&node.get("entities/item?key=a").await, 400, "write $.key");
 }

@@ -17,6 +17,7 @@ const project = newProject();
 for (const [type, query] of Object.entries({
   product: {},
   memo: {},
+  wide: {},
   part: { columns: { size: "integer" }, indexes: [["size"]] },
 })) {
   writeFileSync(`${project}/entities/${type}.js`, `
@@ -35,6 +36,7 @@ after(() => Promise.all([browser.close(), server.stop()]));
 await server.send("product/lamp/put", { name: "Lämp", price: 40, maker: { city: "Oslo" }, key: 2 });
 await server.send("product/desk/put", { name: "Desk", price: 90, maker: { city: "Oslo" }, key: 3 });
 await server.send("product/mug/put", { name: "Mug", price: 8, from: "Rome", key: 1 });
+await server.send("wide/w/put", Object.fromEntries([..."abcdefgh"].map((key) => [key, 1])));
 const parts = Array.from({ length: 120 }, (_, size) => JSON.stringify({
   entity_type: "part", entity_id: `p-${100 + size}`, command: "put",
   request: { size, color: size === 119 ? "red" : "grey" },
@@ -109,6 +111,17 @@ at("documents/product", "documents are filtered, sorted and opened", {}, async (
   await follow(page, "desk");
   await seesVersion(page, 1);
   await sees(page, "h1", "product / desk");
+});
+
+at("documents/wide?h[gt]=0&z[is]=null", "columns are chosen, and warnings shown", {}, async (page) => {
+  const heads = () => page.locator("th").allInnerTexts();
+  await sees(page, ".notice.warn", /no scanned document has the field z/);
+  assert.deepEqual(await heads(), ["id", "a", "b", "c", "d", "e", "h", "version", "updated"]);
+  await page.locator("summary", { hasText: "8 fields" }).click();
+  await field(page, "a").uncheck();
+  await field(page, "g").check();
+  await run(page);
+  assert.deepEqual(await heads(), ["id", "b", "c", "d", "e", "g", "h", "version", "updated"]);
 });
 
 at("documents/product", "documents are counted and grouped", {}, async (page) => {

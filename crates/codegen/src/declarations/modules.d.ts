@@ -238,12 +238,14 @@ export declare namespace Reshape {
 
 /** For `export const query`, which makes a type queryable. `Field` is a path in the state. */
 export interface $Query<Field extends string> {
-  /** Up to 16 indexes of up to 3 fields each. */
-  indexes?: readonly (readonly Field[])[];
+  /** Up to 16 indexes of up to 3 fields each. One may be an array, such as `tags[]`. */
+  indexes?: readonly (readonly (Field | `${string}[]${string}`)[])[];
   /** The types of fields, if the state schema does not give them. */
-  columns?: { [Name in Field]?: "string" | "integer" | "number" | "boolean" | "time" };
-  /** The string fields for full-text search. */
-  search?: readonly Field[];
+  columns?: {
+    [Name in Field | `${string}[]${string}`]?: "string" | "integer" | "number" | "boolean" | "time";
+  };
+  /** The string fields for full-text search, or their weights in a ranking. */
+  search?: readonly Field[] | { [Name in Field]?: number };
   /** Search matches word prefixes and ignores accents. */
   loose?: boolean;
   /** A command's response waits until queries see it. */
@@ -288,7 +290,7 @@ export interface View<From> {
   from: string[];
   columns?: { [name: string]: "string" | "integer" | "number" | "boolean" | "time" | "json" };
   indexes?: string[][];
-  search?: string[];
+  search?: string[] | { [column: string]: number };
   loose?: boolean;
   sink?: string;
   ttl?: number;
@@ -297,5 +299,7 @@ export interface View<From> {
   totals?: { by?: string[]; sum?: string[] }[];
   /** Rows outlive `context.delete()`, whose event `map` gets with `null` as its state. */
   retain?: boolean;
+  /** The rows that `map` returns replace all earlier rows of the entity. */
+  replace?: boolean;
   map: (event: From) => Change | Change[] | null | undefined;
 }

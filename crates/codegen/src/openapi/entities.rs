@@ -102,7 +102,7 @@ fn add_documents(
                 .parameters(&["AfterId", "Limit", "Include", "MinOfRead"]),
             Some(columns) => {
                 let of_views = &parts.all["schemas"]["ViewPage"];
-                for member in ["groups", "scanned"] {
+                for member in ["groups", "scanned", "warnings"] {
                     page["properties"][member] = of_views["properties"][member].clone();
                 }
                 page["properties"]["next"]["description"] =

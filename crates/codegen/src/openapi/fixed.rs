@@ -65,9 +65,17 @@ fn add_for_callers(draft: &mut Draft<'_>) {
             .streams()
             .problems(&[404])
     });
+    draft.add("POST /v1/find", "find", |it, _| {
+        it.about("views", "Query a type or a view, with a filter in the syntax of MongoDB")
+            .takes(JSON, named("FindRequest"))
+            .returns(named("FindPage"))
+            .streams()
+            .returns_as("text/csv", json!({"type": "string"}))
+            .problems(&[404, 504])
+    });
     draft.add("POST /v1/watch", "watch", |it, _| {
-        let paths =
-            json!({"type": "array", "items": {"type": "string"}, "minItems": 1, "maxItems": 100});
+        let path = json!({"anyOf": [{"type": "string"}, named("FindRequest")]});
+        let paths = json!({"type": "array", "items": path, "minItems": 1, "maxItems": 100});
         let events = "The `id` of an event is the index of its path. The event `result` has the \
             current result, and `problem` ends that query.";
         it.about("feed", "Follow documents, rows and queries in one stream of events")

@@ -65,7 +65,7 @@ fn comparisons((column, kind): (String, &str)) -> Vec<Value> {
         Vec::from([equal, "[gt]", "[gte]", "[lt]", "[lte]"].map(|it| parameter(it, &value)));
     let listed = json!({"type": "string", "description": "Comma-separated values"});
     let null = json!({"type": "string", "enum": ["null"]});
-    all.extend([parameter("[in]", &listed), parameter("[is]", &null)]);
+    all.extend([parameter("[in]", &listed), parameter("[all]", &listed), parameter("[is]", &null)]);
     all.extend(["string", ANY].contains(&kind).then(|| parameter("[prefix]", &value)));
     let excluded = json!({"type": "array", "items": value, "maxItems": 50});
     all.extend([parameter("[ne]", &excluded), parameter("[not]", &null)]);

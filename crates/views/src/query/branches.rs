@@ -101,7 +101,7 @@ impl Planner<'_> {
                 own.tests.extend_from_slice(&all.tests);
                 own
             };
-            plans.extend(self.unite(alternatives.iter().map(with)));
+            plans.extend(self.unite(alternatives.iter().copied().map(with)));
         }
         // Each value of a list is a range of its own, which has the order of the next columns.
         let lists =

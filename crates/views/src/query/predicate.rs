@@ -62,9 +62,18 @@ pub(crate) struct Conjunction<'p> {
     /// The values that fields must not have.
     pub excluded: Vec<(Field, Value)>,
     /// Each has the predicates of one [`Predicate::Any`].
-    pub alternatives: Vec<&'p [Predicate]>,
+    pub alternatives: Vec<Vec<&'p Predicate>>,
     /// Whether there are other predicates.
     pub has_others: bool,
+}
+
+/// The predicates of nested [`Predicate::Any`].
+fn alternatives(predicate: &Predicate) -> Vec<&Predicate> {
+    match predicate {
+        Predicate::Any(any) => any.iter().flat_map(alternatives).collect(),
+        Predicate::All(all) if all.len() == 1 => alternatives(&all[0]),
+        predicate => vec![predicate],
+    }
 }
 
 impl<'p> Conjunction<'p> {
@@ -76,7 +85,9 @@ impl<'p> Conjunction<'p> {
 
     fn add(&mut self, fields: &Fields, predicate: &'p Predicate) {
         match predicate {
-            Predicate::Any(all) if all.len() != 1 => self.alternatives.push(all),
+            Predicate::Any(all) if all.len() != 1 => {
+                self.alternatives.push(alternatives(predicate))
+            }
             Predicate::All(all) | Predicate::Any(all) => {
                 all.iter().for_each(|predicate| self.add(fields, predicate));
             }

@@ -6,21 +6,28 @@ export const unique = {
 
 export const query = {
   copy: !INDEXING,
-  columns: { team: "string", email: "string", nick: "string" },
-  indexes: [["team", "email"], ...(INDEXING ? [["nick"]] : [])],
+  columns: { team: "string", email: "string", nick: "string", "tags[]": "string" },
+  indexes: [["team", "email"], ["tags[]", "email"], ...(INDEXING ? [["nick"]] : [])],
 };
+
+// The secret must also vanish from the index of these elements.
+function retag(state) {
+  state.tags = ["member", state.team, state.nick, state.secret].filter((tag) => tag != null);
+}
 
 export const commands = {
   join: {
     creates: true,
     handle(state, request) {
       Object.assign(state, request, { blocked: false, level: LEVEL });
+      retag(state);
     },
   },
   change: {
     handle(state, request) {
       const was = state.email;
       Object.assign(state, request);
+      retag(state);
       return { was };
     },
   },

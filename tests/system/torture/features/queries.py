@@ -37,7 +37,7 @@ SOMETIMES_COPIED = "member"
 # Each returns all documents, and cannot miss one that changes: it is either a single statement on
 # an index, or a scan in key order.
 COMPLETE = {
-    "member": ["order=team,email", "order=-blocked"],
+    "member": ["order=team,email", "order=-blocked", "tags=member"],
     "payer": ["order=-balance", "order=promised"],
     "journal": ["order=chain"],
 }
@@ -47,6 +47,8 @@ FINAL = {
         "order=team,email,key&limit=5",
         "team=t0&order=email,key",
         "nick[not]=null&order=nick",
+        "tags=t0&order=email,key&limit=5",
+        "tags=member&count",
         "blocked=false&order=-email,key&limit=5",
         "count",
         "by=team&count",
@@ -282,6 +284,8 @@ def evaluate(query: str, documents: list[Record]) -> list:
 
 
 def matches(value: object, operator: str, wanted: str) -> bool:
+    if isinstance(value, list):
+        return wanted in value
     if value is None or operator == "not":
         return value is not None
     return value >= int(wanted) if operator == "gte" else json.dumps(value).strip('"') == wanted

@@ -37,6 +37,12 @@ fn list<'j>(operator: &str, json: &'j str) -> Result<Vec<&'j str>, Problem> {
     found.ok_or_else(|| invalid(format!("{operator} needs an array")))
 }
 
+/// Rejects Extended JSON, such as `{"$date":…}`, which would silently match nothing.
+fn operand(json: &str) -> Result<Operand<'_>, Problem> {
+    let operator = members(json).find(|(key, _)| is_operator(key));
+    operator.map_or(Ok(Operand::Json(json)), |(key, _)| Err(unknown(&key)))
+}
+
 /// Compiles a filter in canonical JSON. `array` is the field to whose elements it applies, if any.
 pub(super) fn read_filter(
     all: &mut Comparisons,
@@ -90,15 +96,9 @@ fn read_operator(
     operator: &str,
     json: &str,
 ) -> Result<Predicate, Problem> {
-    let values = || {
-        let value = |json| match members(json).find(|(key, _)| is_operator(key)) {
-            Some((key, _)) => Err(unknown(&key)),
-            None => Ok(Operand::Json(json)),
-        };
-        list(operator, json)?.into_iter().map(value).collect::<Result<Vec<_>, _>>()
-    };
+    let values = || list(operator, json)?.into_iter().map(operand).collect::<Result<Vec<_>, _>>();
     if let Some(side) = operator.strip_prefix('$').and_then(Side::named) {
-        return all.beyond(subject, side, Operand::Json(json));
+        return all.beyond(subject, side, operand(json)?);
     }
     match (operator, json) {
         ("$eq", _) => all.one_of(subject, &[Operand::Json(json)]),

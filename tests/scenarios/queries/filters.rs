@@ -1,0 +1,205 @@
+//! Random filters on arrays and mixed types give the same results in scans, indexes and totals, in
+//! a model, and in MongoDB.
+
+use super::model::{self, compare, reach};
+use super::*;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+const INDEXED: &str = "export const query = {
+  columns: {
+    s: 'string', n: 'integer', f: 'number', 'tags[]': 'string', 'nums[]': 'integer',
+    'lines[].sku': 'string', 'lines[].q': 'integer',
+  },
+  indexes: [
+    ['s', 'n'], ['n'], ['tags[]', 'n'], ['s', 'tags[]'], ['nums[]'], ['lines[].sku', 's', 'n'],
+    ['lines[].q'],
+  ],
+  totals: [{ by: ['s', 'n'], sum: ['f'] }],
+};";
+
+type Documents = BTreeMap<String, Value>;
+
+fn seeded() -> StdRng {
+    let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
+    println!("to repeat this run, set SEED={seed}");
+    StdRng::seed_from_u64(seed)
+}
+
+fn both_types() -> Code {
+    let code = items(INDEXED);
+    code.write("entities/plain.js", &collection("export const query = {};"));
+    code
+}
+
+/// Replaces and deletes random documents of both types.
+async fn change(node: &Api, all: &mut Documents, is_well_typed: bool, random: &mut StdRng) {
+    let mut lines = Vec::new();
+    for _ in 0..150 {
+        let id = format!("e{}", random.random_range(0..80));
+        let (command, request) = match random.random_bool(0.1) && all.remove(&id).is_some() {
+            true => ("delete", Value::Null),
+            false => ("put", model::document(is_well_typed, random)),
+        };
+        all.extend(request.is_object().then(|| (id.clone(), request.clone())));
+        let to = |name| line(&format!("{name}/{id}/{command}"), "", request.clone());
+        lines.extend(["item", "plain"].map(to));
+    }
+    assert!(node.stream(lines.into_iter()).await.iter().all(|it| it["status"] == 200));
+    node.caught_up().await;
+}
+
+fn matching<'d>(all: &'d Documents, filter: &Value) -> Vec<&'d str> {
+    all.iter().filter(|(_, it)| model::matches(it, filter)).map(|(id, _)| &**id).collect()
+}
+
+/// The items of all pages, and the first page.
+async fn find(node: &Api, name: &str, mut body: Value) -> (Vec<Value>, Value) {
+    let (mut all, mut pages) = (Vec::new(), Vec::new());
+    body["type"] = name.into();
+    while pages.is_empty() || body["cursor"].is_string() {
+        let page = node.find(body.clone()).await;
+        all.extend(page["entities"].as_array().or(page["groups"].as_array()).unwrap().clone());
+        body["cursor"] = page["next"].clone();
+        pages.push(page);
+    }
+    (all, pages.swap_remove(0))
+}
+
+fn sorted_ids(found: &[Value]) -> Vec<&str> {
+    let mut ids = ids(found);
+    ids.sort_unstable();
+    ids
+}
+
+/// Returns whether the indexes served the filter.
+async fn check_rows(node: &Api, all: &Documents, filter: &Value, random: &mut StdRng) -> bool {
+    let order = *[None, None, Some("n"), Some("-n"), Some("key")].choose(random).unwrap();
+    let body = json!({"where": filter, "order": order, "limit": random.random_range(4..60)});
+    let mut is_served = false;
+    for name in ["plain", "item"] {
+        let (found, first) = find(node, name, body.clone()).await;
+        assert_eq!(sorted_ids(&found), matching(all, filter), "{name}: {body}");
+        let keys = Vec::from_iter(found.iter().map(|it| it["state"]["n"].as_i64()));
+        let is_sorted = match order {
+            Some("n") => keys.is_sorted(),
+            Some("-n") => keys.iter().rev().is_sorted(),
+            Some(_) => ids(&found).is_sorted(),
+            None => true,
+        };
+        assert!(is_sorted, "{name}: {body}");
+        is_served = first["scanned"].is_null();
+    }
+    is_served
+}
+
+async fn check_groups(node: &Api, all: &Documents, filter: &Value, random: &mut StdRng) {
+    let by = *["s", "tags", "nums", "lines.sku"].choose(random).unwrap();
+    let mut expected: BTreeMap<String, (u64, f64)> = BTreeMap::new();
+    for document in matching(all, filter).into_iter().map(|id| &all[id]) {
+        let values = reach(document, by).into_iter().flatten();
+        let values = values.flat_map(|it| it.as_array().map_or(std::slice::from_ref(it), |it| it));
+        let mut values =
+            BTreeSet::from_iter(values.filter(|it| !it.is_null()).map(Value::to_string));
+        values.extend(values.is_empty().then(|| "null".to_owned()));
+        for value in values {
+            let (count, sum) = expected.entry(value).or_default();
+            (*count, *sum) = (*count + 1, *sum + document["f"].as_f64().unwrap());
+        }
+    }
+    let body = json!({"where": filter, "by": by, "count": true, "sum": "f", "limit": 4});
+    let (groups, _) = find(node, "plain", body.clone()).await;
+    assert_eq!(find(node, "item", body.clone()).await.0, groups, "{body}");
+    assert_eq!(groups.len(), expected.len(), "{body}");
+    assert!(groups.is_sorted_by(|a, b| compare(&a[by], &b[by]).is_none_or(|it| it.is_lt())));
+    for group in groups {
+        let (count, sum) = expected[&group[by].to_string()];
+        assert_eq!(group["count"], count, "{body}");
+        assert!((group["sum"]["f"].as_f64().unwrap() - sum).abs() < 1e-9, "{body}");
+    }
+}
+
+on_each_engine!(view_catches_up_and_filters_have_one_meaning, random_filters, on_vitess);
+async fn random_filters(db: TestDb) {
+    let (random, code, all) = (&mut seeded(), both_types(), &mut Documents::new());
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    let mut served = 0;
+    for round in 0..2 {
+        change(&node, all, true, random).await;
+        node.put_items([(format!("erased{round}"), model::document(true, random))]).await;
+        node.erase(&format!("item/erased{round}")).await;
+        // The total serves these.
+        for filter in [json!({}), json!({"n": {"$gte": 1}}), json!({"s": {"$ne": "a"}})] {
+            let body =
+                json!({"where": filter, "by": "s", "avg": "f", "order": "-sum.f", "limit": 2});
+            let (groups, first) = find(&node, "item", body.clone()).await;
+            assert_eq!(
+                (groups, &first["scanned"]),
+                (find(&node, "plain", body).await.0, &Value::Null)
+            );
+        }
+        for _ in 0..100 {
+            let filter = model::filter(random);
+            served += usize::from(check_rows(&node, all, &filter, random).await);
+            check_groups(&node, all, &filter, random).await;
+        }
+    }
+    assert!(served > 20, "{served} queries used no scan");
+
+    // With values that do not fit their columns, an index changes a result only with a warning.
+    change(&node, all, false, random).await;
+    for _ in 0..100 {
+        let filter = model::filter(random);
+        let (body, expected) = (json!({"where": filter}), matching(all, &filter));
+        assert_eq!(sorted_ids(&find(&node, "plain", body.clone()).await.0), expected, "{body}");
+        let (found, first) = find(&node, "item", body.clone()).await;
+        let is_warned = first["warnings"].to_string().contains("unfit-values");
+        assert!(sorted_ids(&found) == expected || is_warned, "{body}");
+    }
+    let (is_sound, output) = code.on(&db).run(&["verify", "--views"]);
+    assert!(is_sound && !output.contains("not checked"), "{output}");
+}
+
+/// `tests/run --long` sets `TEST_MONGODB`.
+#[tokio::test]
+async fn filters_find_what_mongodb_finds() {
+    let Some(program) = std::env::var_os("TEST_MONGODB") else {
+        return println!("skipped: the comparison with MongoDB, which needs TEST_MONGODB");
+    };
+    let (random, code, all) = (&mut seeded(), both_types(), &mut Documents::new());
+    let db = TestDb::sqlite().unwrap();
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    change(&node, all, false, random).await;
+    let filters = Vec::from_iter((0..10_000).map(|_| model::filter(random)));
+    let mut mongodb = Command::new(program);
+    let mut mongodb =
+        mongodb.arg("find").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let input = json!({"documents": all, "filters": filters}).to_string();
+    mongodb.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    let output = mongodb.wait_with_output().unwrap().stdout;
+    let expected: Vec<BTreeSet<String>> = serde_json::from_slice(&output).unwrap();
+    assert_eq!(expected.len(), filters.len());
+    let mut differences = Vec::new();
+    for (filter, expected) in filters.iter().zip(expected) {
+        let (found, _) = find(&node, "plain", json!({"where": filter, "fields": []})).await;
+        let found = BTreeSet::from_iter(ids(&found).into_iter().map(str::to_owned));
+        let different = found.symmetric_difference(&expected).next();
+        differences.extend(
+            different
+                .map(|id| format!("{filter}: {} in quokka for {}", found.contains(id), all[id])),
+        );
+    }
+    differences.sort_by_key(String::len);
+    assert!(
+        differences.is_empty(),
+        "{} differ: {:#?}",
+        differences.len(),
+        &differences[..differences.len().min(20)]
+    );
+}
