@@ -26,7 +26,8 @@ macro_rules! template {
 /// The templates of `quokka new`.
 pub const TEMPLATES: [Template; 7] = [
     template!("bank": "entities/account.js", "entities/tests/account.js", "seed.jsonl"),
-    template!("catalog": "entities/product.js", "entities/sale.js", "entities/tests/product.js", "seed.jsonl"),
+    template!("catalog": "entities/product.js", "entities/sale.js",
+        "entities/tests/product.js", "seed.jsonl"),
     template!("chat": "entities/message.js", "entities/room.js", "entities/tests/chat.js",
         "seed.jsonl"),
     template!("red_packet": "entities/red_packet.js", "entities/tests/red_packet.js", "seed.jsonl"),

@@ -186,7 +186,7 @@ async fn disturb(database: Database) {
     readers.finish(&targets[0], &entities()).await;
 }
 
-/// A thousand waiting consumers cost the database fewer than ten statements per second.
+/// A thousand waiting consumers cost the database one statement for each `feed.poll`.
 async fn idle_consumers(database: Database) {
     let server = Setup::on(database.url()).start();
     post(&client(), &server.base, "account/a/deposit", "d-1", r#"{"amount":1}"#).await.unwrap();
@@ -225,17 +225,16 @@ async fn idle_consumers(database: Database) {
         }
         assert!(Instant::now() < give_up, "the consumers never became idle");
     }
-    let began = Instant::now();
+    let (began, before) = (Instant::now(), reads(&mut admin).await);
     tokio::time::sleep(Duration::from_secs(5)).await;
     let after = reads(&mut admin).await;
     let (statements, of_tasks) = (after.0 - before.0, after.1 - before.1);
     let seconds = began.elapsed().as_secs_f64();
     admin.query_drop("SET GLOBAL general_log = 0").await.unwrap();
-    assert!(
-        statements > 0 && (statements as f64) < 10.0 * seconds,
-        "{statements} reads in {seconds} s"
-    );
-    assert!((of_tasks as f64) < 2.5 * seconds, "{of_tasks} task polls in {seconds} s");
+    // Polls are at least 100 ms apart, and the end of the log is checked every 10 seconds.
+    let most = (seconds / 0.1).ceil() + (seconds / 10.0).ceil();
+    assert!(statements > 0 && statements as f64 <= most, "{statements} reads in {seconds} s");
+    assert!((of_tasks as f64) < 2.5 * seconds, "{of_tasks} background reads in {seconds} s");
     // All consumers receive the next commit.
     post(&client(), &server.base, "account/a/deposit", "d-2", r#"{"amount":1}"#).await.unwrap();
     for stream in &mut streams {
@@ -248,10 +247,10 @@ async fn idle_consumers(database: Database) {
     }
 }
 
-/// Counts the database's reads, as (other reads, task polls). Opening a connection, for example to
-/// replace an idle one, adds none.
+/// Counts the database's reads, as (other reads, polls for tasks and erasures). Opening a
+/// connection, for example to replace an idle one, adds none.
 async fn reads(admin: &mut mysql_async::Conn) -> (u64, u64) {
-    let count = "SELECT COUNT(*), COUNT(IF(argument LIKE '%quokka_tasks%', 1, NULL)) \
+    let count = "SELECT COUNT(*), COUNT(IF(argument RLIKE 'quokka_(tasks|eras)', 1, NULL)) \
         FROM mysql.general_log WHERE thread_id <> CONNECTION_ID() \
         AND (argument LIKE 'SELECT%' OR argument LIKE '(SELECT%')";
     let (all, of_tasks): (u64, u64) = admin.query_first(count).await.unwrap().unwrap();
