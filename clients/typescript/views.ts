@@ -172,7 +172,8 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
 
   /** Returns one page of the matches of a filter, with the counts of the values of `facets`. */
   async find<Name extends keyof Found & string = never>(
-    options: Omit<QueryOptions<$Filter<Found>, Sorting | "-$score">, "onWarning"> & {
+    options: QueryOptions<$Filter<Found>, Sorting | "-$score"> & {
+      readonly onWarning?: never;
       readonly facets?: readonly Name[] | undefined;
       readonly cursor?: string | null | undefined;
     } = {},
@@ -302,7 +303,7 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
     const pathWith = this.#paths(list, options, aggregates);
     if (pathWith === undefined) return;
     const { onWarning = ({ message }) => console.warn(`quokka: ${message}`) } = options;
-    const reported = new Set<string>();
+    const reported: string[] = [];
     let cursor: unknown;
     do {
       const page = await ask(
@@ -315,8 +316,9 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
         },
       );
       for (const warning of (page.warnings ?? []) as $Warning[]) {
-        if (!reported.has(warning.message)) onWarning(warning);
-        reported.add(warning.message);
+        if (reported.includes(warning.message)) continue;
+        reported.push(warning.message);
+        onWarning(warning);
       }
       yield* page.items;
       cursor = page.next;

@@ -167,6 +167,8 @@ async fn a_page_of_elements_or_alternatives_reads_few_rows(database: Database) {
     )
     .await;
     let mut admin = database.admin().await;
+    // The server does this by itself, some seconds after a table has grown.
+    admin.query_drop("ANALYZE TABLE quokka_v1__item, quokka_x0_1__item").await.unwrap();
     for (filter, order) in [
         (json!({"tags": "a"}), "n"),
         (json!({"tags": "a", "n": 1}), "-key"),

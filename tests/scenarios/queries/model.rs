@@ -1,4 +1,4 @@
-//! Generates documents and filters in the syntax of MongoDB, and evaluates them in the simplest way.
+//! Generates documents and filters in the syntax of MongoDB, and evaluates them simply.
 
 use super::*;
 use rand::RngExt;

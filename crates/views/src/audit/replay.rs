@@ -46,7 +46,8 @@ pub(super) struct Replay<'r> {
 /// The deletions and erasures in one partition, which undo earlier events.
 #[derive(Default)]
 struct Removals {
-    /// By source: the versions that delete or replace it, each with whether the updater has passed it.
+    /// By source: the versions that delete or replace it, each with whether the updater has passed
+    /// it.
     deletions: HashMap<String, Vec<(Version, bool)>>,
     erased: HashSet<String>,
 }
