@@ -336,7 +336,8 @@ impl<Document, Item> ViewQuery<Document, Item> {
     /// Adds a filter. Rows must match all filters.
     pub fn filter(mut self, filter: ViewFilter<Document>) -> Self {
         // An empty list matches nothing, but the server would read it as one empty string.
-        let is_empty = |(name, value): &(String, String)| name.ends_with("[in]") && value.is_empty();
+        let is_empty =
+            |(name, value): &(String, String)| name.ends_with("[in]") && value.is_empty();
         self.is_empty |= filter.parameter.as_ref().is_some_and(is_empty);
         self.filters.push(filter);
         self
@@ -420,7 +421,8 @@ impl<Document, Item> ViewQuery<Document, Item> {
             items.as_array().into_iter().flatten().map(read).collect()
         });
         if self.needs_body() {
-            return watch.failing(invalid("a watch cannot have facets, or filters that need a body"));
+            return watch
+                .failing(invalid("a watch cannot have facets, or filters that need a body"));
         }
         if self.is_empty { watch.without_rows() } else { watch }
     }

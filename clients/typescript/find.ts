@@ -36,7 +36,7 @@ export interface $Warning {
 }
 
 /** One page of results. */
-export interface $Page<Result, Found, Name extends keyof Found> {
+export interface $ResultPage<Result, Found, Name extends keyof Found> {
   readonly items: Result[];
   /** The most frequent values among all matches. */
   readonly facets: { readonly [By in Name]: { value: Found[By] & {}; count: number }[] };

@@ -2,7 +2,7 @@
 
 import { segment, type Sender } from "./commands.js";
 import { Refused } from "./errors.js";
-import { $checkFilter, type $Filter, type $Page, type $Warning } from "./find.js";
+import { $checkFilter, type $Filter, type $ResultPage, type $Warning } from "./find.js";
 import { entriesOf, membersOf, stringify, widen, type Shape, type Table } from "./json.js";
 import { ask } from "./outcome.js";
 import type { CallOptions } from "./transport.js";
@@ -177,7 +177,7 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
       readonly facets?: readonly Name[] | undefined;
       readonly cursor?: string | null | undefined;
     } = {},
-  ): Promise<$Page<Result, Found, Name>> {
+  ): Promise<$ResultPage<Result, Found, Name>> {
     const { where = {}, q, order, limit, cursor, min, facets = [] } = options;
     $checkFilter(where, "where");
     const name = this.#path.split("/").pop();

@@ -106,7 +106,7 @@ async fn a_body_selects_fields_and_periods_and_names_its_mistakes() {
     let node = Api::at(&server.base);
     fill(&node).await;
     let page = node
-        .find(json!({"type": "item", "where": {"key": "b"}, "fields": ["maker.city", "tags"]}))
+        .find(json!({"type": "item", "where": {"key": "b"}, "fields": "maker.city,tags"}))
         .await;
     assert_eq!(
         page["entities"][0]["state"],
@@ -137,6 +137,9 @@ async fn a_body_selects_fields_and_periods_and_names_its_mistakes() {
         (filter(json!({"at": {"$gt": {"$date": 1}}})), 400, "operator $date"),
         (filter(json!({"$or": []})), 400, "at least one filter"),
         (filter(json!({"price": "5"})), 400, "price must be an integer"),
+        (filter(json!({"price": {"lt": 5}})), 400, "or have an operator"),
+        (filter(json!({"brand": {"$ne": ["x", "y"]}})), 400, "or have an operator"),
+        (filter(json!({"tags[]": "eco"})), 400, "without []"),
         (filter(json!({"price": {"$gt": 1, "a": 2}})), 400, "mixes operators and fields"),
         (filter(json!({"$or": vec![json!({"price": 1}); 501]})), 400, "at most 500"),
         (filter(json!([])), 400, "must be an object"),
@@ -185,6 +188,8 @@ async fn what_cannot_be_evaluated_is_reported() {
     ] {
         check(query, expected).await;
     }
+    let page = node.find(json!({"type": "item", "where": {"price": {"lt": 30}}})).await;
+    assert_eq!(warnings(&page), "type-mismatch price");
     let csv = node.accepting("text/csv", "entities/item?größe[gt]=0").send().await.unwrap();
     let header: Value =
         serde_json::from_str(csv.headers()["quokka-warnings"].to_str().unwrap()).unwrap();

@@ -63,7 +63,7 @@ fn operators(path: &str, depth: usize, random: &mut StdRng) -> Value {
     let value = |random: &mut StdRng| match random.random_range(0..12) {
         0 => Value::Null,
         1 if UNTYPED.contains(&path) => anything(2, random),
-        1 => several(2, random, |random| scalar(path, random)),
+        1 if !["s", "n"].contains(&path) => several(2, random, |random| scalar(path, random)),
         _ => scalar(path, random),
     };
     let one = |_| {

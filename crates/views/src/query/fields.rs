@@ -112,6 +112,9 @@ impl Fields {
             }
         }
         match Field::find(name, &self.definition.columns).filter(|_| name != UNFIT) {
+            Some(_) if self.definition.elements.contains_key(name) => {
+                Err(format!("a query names the array {name} without []").into())
+            }
             Some((_, Kind::Json)) => {
                 Err(format!("{name} is a JSON column, which cannot be sorted or compared").into())
             }
@@ -234,7 +237,7 @@ impl Fields {
     }
 
     /// Whether a field is declared to have at most one value.
-    pub(crate) fn is_scalar(&self, field: Field) -> bool {
+    pub fn is_scalar(&self, field: Field) -> bool {
         self.path_of(field).is_none_or(|it| it.source != Source::State { is_scalar: false })
     }
 

@@ -128,7 +128,7 @@ fn of_column(definition: &Definition, column: &str) -> Warning {
     Warning::new(Cause::UnfitValues, column.trim_end_matches(ELEMENTS), |name| {
         format!(
             "in some documents, {name} is not {expected}, so the result may lack or miscount \
-             them: correct the documents, or the type in query.columns"
+             them: correct the documents, or the type in query.columns, where an array needs []"
         )
     })
 }

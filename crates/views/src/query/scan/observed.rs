@@ -102,6 +102,12 @@ impl Observed {
             all.extend((types != 0).then(|| Warning::new(cause, fields.name(field), message)));
         };
         condition.for_each_check(&mut |field, check| {
+            if let Check::Equals(json) = check {
+                let given = if json.starts_with('[') { ARRAY } else { OBJECT };
+                let others = if seen(field) & given == 0 { seen(field) & VALUES } else { 0 };
+                let consequence = format!("which cannot be compared with {}", names(given));
+                warn(Cause::TypeMismatch, field, others, &consequence);
+            }
             let Check::Passes(comparisons) = check else { return };
             for comparison in comparisons.iter().filter(|_| fields.kind(field) == Kind::Json) {
                 let (Comparison::OneOf(values) | Comparison::Beyond { bounds: values, .. }) =

@@ -114,8 +114,11 @@ pub(crate) fn advice(
         names.is_empty() || fields.definition.indexes.iter().any(|it| it.starts_with(&names));
     let steps = [
         (!exists).then(|| format!("add {} to {option}", serde_json::Value::from(names))),
-        (!columns.is_empty())
-            .then(|| format!("declare the type of {} in query.columns", columns.join(", "))),
+        (!columns.is_empty()).then(|| {
+            let (columns, array) = (columns.join(", "), "in both, add [] to the name of an array");
+            let hint = if exists { String::new() } else { format!(" ({array})") };
+            format!("declare the type of {columns} in query.columns{hint}")
+        }),
     ];
     match steps.into_iter().flatten().collect::<Vec<_>>().join(", and ") {
         steps if steps.is_empty() => {

@@ -93,7 +93,7 @@ impl Comparisons {
             }
         }
         for composite in operands.iter().filter(|it| it.is_composite()) {
-            any.push(self.in_state(subject, Check::Equals(composite.text().to_owned()))?);
+            any.push(self.equals(subject, composite.text())?);
         }
         if let Some(field) = field {
             // In SQL, null is in no list.
@@ -109,6 +109,22 @@ impl Comparisons {
             }
         }
         Ok(if any.len() == 1 { any.remove(0) } else { Predicate::Any(any) })
+    }
+
+    /// The field equals an array or an object. Fails if its type rules that out, because the
+    /// caller has probably forgotten an operator.
+    fn equals(&mut self, subject: Subject<'_>, json: &str) -> Result<Predicate, Problem> {
+        let predicate = self.in_state(subject, Check::Equals(json.to_owned()))?;
+        if let Predicate::Of(field, _) = predicate
+            && self.fields.kind(field) != Kind::Json
+            && (self.fields.is_scalar(field) || json.starts_with('{'))
+        {
+            let (name, expected) = (subject.name, self.fields.kind(field).expected());
+            let detail =
+                format!("{name} must be {expected}, or have an operator such as $in or $lt");
+            return Err(Problem::invalid_query(subject.parameter, detail));
+        }
+        Ok(predicate)
     }
 
     /// The field is in a list. Unlike an equality, this never fixes a column of an index.

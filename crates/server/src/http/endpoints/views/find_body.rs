@@ -68,6 +68,12 @@ fn texts(name: &str, json: &str) -> Result<Vec<String>, Problem> {
     at_most(name, all.len(), ENTRIES_MAX, "entries in a list").map(|()| all)
 }
 
+/// Like [`texts`], for names, which may also be separated by commas.
+fn names(name: &str, json: &str) -> Result<Vec<String>, Problem> {
+    let texts = texts(name, json)?;
+    Ok(texts.iter().flat_map(|text| text.split(',')).take(ENTRIES_MAX).map(str::to_owned).collect())
+}
+
 /// Parses a body that has passed [`target`].
 pub(super) fn read(fields: Fields, body: &Json) -> Result<Parameters, Problem> {
     let (mut found, mut pairs, mut facets) = (Parameters::new(fields), Vec::new(), Vec::new());
@@ -77,8 +83,8 @@ pub(super) fn read(fields: Fields, body: &Json) -> Result<Parameters, Problem> {
             "where" => {
                 found.selection.predicates.push(read_filter(&mut found.comparisons, json, None)?)
             }
-            "fields" => found.projection = Some(projection(found.fields(), texts(&name, json)?)?),
-            "facets" => facets = texts(&name, json)?,
+            "fields" => found.projection = Some(projection(found.fields(), names(&name, json)?)?),
+            "facets" => facets = names(&name, json)?,
             name => pairs.extend(texts(name, json)?.into_iter().map(|it| (name.to_owned(), it))),
         }
     }
