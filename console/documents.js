@@ -2,8 +2,8 @@
 
 import { path, request, withQuery } from "./api.js";
 import {
-  cell, count, documentHref, empty, fill, form, h, input, labelled, latest, link, linkButton, main,
-  pages, replaceHash, search, side, table, time,
+  cell, documentHref, empty, fill, form, h, latest, link, linkButton, main, pages, replaceHash,
+  search, side, table, time,
 } from "./dom.js";
 import { entity } from "./entity.js";
 import { isObject, member } from "./json.js";
@@ -11,9 +11,8 @@ import { heading, queryForm, results } from "./views.js";
 
 const PAGE = 50;
 const COLUMNS_MAX = 6;
-const FIELDS_MAX = 100;
-/** @type {Map<string, Set<string>>} The columns that the user has chosen, by type. */
-const chosenColumns = new Map();
+/** @type {Map<string, string>} The columns that the user has typed, by type. */
+const chosen = new Map();
 /** Fields of a state that a query must prefix with `$.`. */
 const AMBIGUOUS = /^(key$|committed_at$|entity_|-)/;
 /** Fields of a state that a query cannot name. */
@@ -54,6 +53,11 @@ async function list({ offer, query, signal }, { name, idMax, mayRead, isQueryabl
   const from = search("Go to id", {
     value: query.get("from"), pattern: "[\\w\\-]*", maxlength: idMax, "data-first": true,
   });
+  const columns = search("Columns", { value: chosen.get(name) });
+  columns.onchange = () => {
+    chosen.set(name, columns.value);
+    dispatchEvent(new Event("hashchange"));
+  };
   query.delete("after");
   query.delete("from");
   const source = { name, api, here, query, signal };
@@ -79,54 +83,29 @@ async function list({ offer, query, signal }, { name, idMax, mayRead, isQueryabl
   const open = () => (location.hash = documentHref(name, from.value));
   const makers = commands.filter((command) => command.makesId).map((command) =>
     linkButton(path`#/send/${name}/${command.name}`, command.name));
-  return main(name, [form("tools", open, from), h("div.senders", makers)],
+  return main(name, [form("tools", open, from), columns, h("div.senders", makers)],
     isQueryable && queryForm(source), errorBox, found, mayRead && !isQueryable &&
       h("small", "To filter these documents, add ", h("code", "export const query = {}"), "."));
 }
 
 /**
- * Renders entities as a table, with a list from which the user chooses its columns. Until then it
- * has the fields that the query names, and the first others. The query form suggests all fields.
+ * Renders entities as a table. Unless the user has chosen its columns, they are the filtered fields
+ * and the first others. The query form suggests these fields.
  * @type {(source: Source, entities: any[], isQueryable?: boolean) => HTMLElement[]}
  */
 function rows(source, entities, isQueryable) {
-  const found = entities.flatMap(({ state }) =>
-    isObject(state) ? Object.keys(state).slice(0, FIELDS_MAX) : []);
-  const keys = [...new Set(found)].slice(0, FIELDS_MAX);
-  const queried = [...source.query.keys(), ...source.query.get("order")?.split(",") ?? []]
-    .map((name) => name.replace(/^-?(\$\.)?/, "").split(/[.[]/)[0]);
-  const isQueried = (/** @type {string} */ key) => Number(queried.includes(key));
-  const first = [...keys].sort((a, b) => isQueried(b) - isQueried(a)).slice(0, COLUMNS_MAX);
-  const chosen = new Set(chosenColumns.get(source.name) ?? first);
-  /** @type {(key: string) => string} */
-  const field = (key) => (UNNAMEABLE.test(key) ? "" : key.replace(AMBIGUOUS, "$$.$&"));
-  /** @type {(columns: string[]) => string[]} */
-  const fields = (columns) =>
-    (isQueryable ? ["entity_id", ...columns.map(field), "entity_version", "committed_at"] : []);
-  const draw = () => {
-    const columns = keys.filter((key) => chosen.has(key));
-    const labels = ["id", ...columns.map((key) => key.slice(0, 40)), "version", "updated"];
-    const heads = labels.map((label, at) => heading(source, fields(columns)[at], label));
-    return table(heads, entities.map(({ entity_id, state, version, committed_at }) => [
-      h("a.code", { href: documentHref(source.name, entity_id) }, entity_id),
-      ...columns.map((key) => cell(member(state, key))),
-      h("td.number.dim", version),
-      h("td.dim", time(committed_at)),
-    ]));
-  };
-  const shown = h("div", draw());
-  const choices = keys.map((key) => labelled(input(key.slice(0, 40), {
-    type: "checkbox",
-    checked: chosen.has(key),
-    onchange: () => {
-      if (!chosen.delete(key)) chosen.add(key);
-      chosenColumns.set(source.name, chosen);
-      fill(shown, draw());
-    },
-  })));
-  const chooser = h("details", h("summary", `Choose among ${count(keys.length, "field")}`),
-    h("div.tools", choices));
-  const options = fields(keys).map((value) => h("option", { value }));
-  const hasChoice = keys.length > COLUMNS_MAX || chosenColumns.has(source.name);
-  return [shown, ...(hasChoice ? [chooser] : []), h("datalist", { id: "fields" }, options)];
+  const keys = entities.flatMap(({ state }) => (isObject(state) ? Object.keys(state) : []));
+  const filtered = [...source.query.keys()].map((it) => it.split(/[.[]/)[0]);
+  const first = new Set([...filtered.filter((it) => keys.includes(it)), ...keys]);
+  const columns = chosen.get(source.name)?.match(/[^, ]+/g) ?? [...first].slice(0, COLUMNS_MAX);
+  const labels = ["id", ...columns.map((key) => key.slice(0, 40)), "version", "updated"];
+  const named = columns.map((key) => (UNNAMEABLE.test(key) ? "" : key.replace(AMBIGUOUS, "$$.$&")));
+  const fields = isQueryable ? ["entity_id", ...named, "entity_version", "committed_at"] : [];
+  const heads = labels.map((label, at) => heading(source, fields[at], label));
+  return [table(heads, entities.map(({ entity_id, state, version, committed_at }) => [
+    h("a.code", { href: documentHref(source.name, entity_id) }, entity_id),
+    ...columns.map((key) => cell(member(state, key))),
+    h("td.number.dim", version),
+    h("td.dim", time(committed_at)),
+  ])), h("datalist", { id: "fields" }, fields.map((value) => h("option", { value })))];
 }

@@ -139,9 +139,8 @@ export async function results(source, drawEntities) {
     const content = rows.length
       ? entities ? drawEntities?.(rows) : table(heads, cells)
       : empty(`No results${next || cursor ? " on this page" : ""}.`);
-    const doubts = warnings.length > 0 && notice("warn", "The result may not be what you meant",
-      warnings.map((/** @type {any} */ it) => h("p", it.message)));
-    renew(found, doubts, h("div.card", content),
+    renew(found, warnings.map((/** @type {any} */ it) => notice("warn", it.message)),
+      h("div.card", content),
       pages(cursor, next, (cursor) => varied(here, query, { cursor })));
   }
   try {

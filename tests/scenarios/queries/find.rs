@@ -1,6 +1,12 @@
 //! `POST /v1/find`, indexes of arrays, facets, ranking, periods and warnings.
 
 use super::*;
+use quokka_views::Definition;
+use quokka_views::definition::value::Value as Cell;
+use quokka_views::rows::change::Change;
+use quokka_views::rows::merge::{Document, Sourced};
+use quokka_views::sink::Sink;
+use quokka_views::sink::database::Database;
 
 const CATALOG: &str = "export const query = {
   columns: { 'tags[]': 'string', brand: 'string', price: 'integer', at: 'time' },
@@ -91,6 +97,52 @@ async fn indexes(db: TestDb) {
         assert!(execute(&db, &format!("UPDATE quokka_x0_1__item SET {damage}")).await);
         let (is_sound, output) = code.on(&db).run(&["verify", "--views"]);
         assert!(!is_sound && output.contains("differs from the rows"), "{output}");
+    }
+}
+
+on_each_engine!(view_catches_up_and_a_late_writer_changes_no_element, late_writer);
+async fn late_writer(db: TestDb) {
+    let definition = json!({"from": ["item"], "columns": {"t[]": "json"}, "indexes": [["t[]"]],
+        "elements": {"t[]": "integer"}});
+    let definition = std::sync::Arc::new(Definition::stored(&definition.to_string()).unwrap());
+    let view = quokka_core::EntityType::trusted("_item");
+    let sink = Database::new(open(&db).await, &view, 1, definition);
+    sink.prepare().await.unwrap();
+    let row = |key: &str, revision, elements: &str| {
+        let change = Change { key: key.into(), set: Some(vec![(0, Cell::Json(elements.into()))]) };
+        let (source, mut row) = (format!("item/{key}"), Document::new(key, 1));
+        row.apply(&[&Sourced { source, version: 1, time: 1, is_reshaping: false, change }]);
+        Document { revision, ..row }
+    };
+    for (rows, has_conflicts, expected) in [
+        (vec![row("a", 1, "[1,2]")], false, "a 1 a 2"),
+        (vec![row("a", 1, "[3]"), row("b", 1, "[4]")], true, "a 1 a 2"),
+        (vec![row("a", 2, "[2,3]"), row("b", 1, "[4]")], false, "a 2 a 3 b 4"),
+        (vec![row("a", 2, "[]")], true, "a 2 a 3 b 4"),
+    ] {
+        assert_eq!(sink.write(&rows).await.unwrap().has_conflicts, has_conflicts, "{expected}");
+        assert!(!sink.forget(&row("a", 9, "[]")).await.unwrap());
+        let entries = "SELECT _key, _column0 FROM quokka_x0_1__item ORDER BY _column0";
+        assert_eq!(select(&db, entries).await, expected);
+    }
+}
+
+on_each_engine!(a_total_of_numbers_does_not_drift, drift);
+async fn drift(db: TestDb) {
+    let code =
+        items("export const query = { columns: { f: 'number' }, totals: [{ sum: ['f'] }] };");
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    node.put_items((0..10).map(|n| (format!("i{n}"), json!({"f": 0.1})))).await;
+    for (value, expected) in [
+        (json!(9e17), r#"{"f":9e17}}],"next":null}"#),
+        (json!(-19.99), r#"{"f":-18.99}}],"next":null}"#),
+        (json!(1e300), r#"{"f":1}}],"next":null,"warnings":[{"code":"unfit-values""#),
+        (json!(0), r#"{"f":1}}],"next":null}"#),
+    ] {
+        let token = node.ok("item/x/put", json!({"f": value})).await["token"].clone();
+        let path = format!("entities/item?sum=f&wait=60s&min={}", token.as_str().unwrap());
+        has(&node.get(&path).await, 200, expected);
     }
 }
 

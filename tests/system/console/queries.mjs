@@ -116,12 +116,11 @@ at("documents/product", "documents are filtered, sorted and opened", {}, async (
 at("documents/wide?h[gt]=0&z[is]=null", "columns are chosen, and warnings shown", {}, async (page) => {
   const heads = () => page.locator("th").allInnerTexts();
   await sees(page, ".notice.warn", /no scanned document has the field z/);
-  assert.deepEqual(await heads(), ["id", "a", "b", "c", "d", "e", "h", "version", "updated"]);
-  await page.locator("summary", { hasText: "8 fields" }).click();
-  await field(page, "a").uncheck();
-  await field(page, "g").check();
+  assert.deepEqual(await heads(), ["id", "h", "a", "b", "c", "d", "e", "version", "updated"]);
+  await field(page, "Columns").fill("g, b");
+  await turn(page, () => field(page, "Columns").press("Enter"));
   await run(page);
-  assert.deepEqual(await heads(), ["id", "b", "c", "d", "e", "g", "h", "version", "updated"]);
+  assert.deepEqual(await heads(), ["id", "g", "b", "version", "updated"]);
 });
 
 at("documents/product", "documents are counted and grouped", {}, async (page) => {
