@@ -102,6 +102,7 @@ async fn indexes(db: TestDb) {
 
 on_each_engine!(view_catches_up_and_a_late_writer_changes_no_element, late_writer);
 async fn late_writer(db: TestDb) {
+    Code::new("").on(&db).start().stop();
     let definition = json!({"from": ["item"], "columns": {"t[]": "json"}, "indexes": [["t[]"]],
         "elements": {"t[]": "integer"}});
     let definition = std::sync::Arc::new(Definition::stored(&definition.to_string()).unwrap());
