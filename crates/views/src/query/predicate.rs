@@ -1,6 +1,6 @@
 //! The filter model, to which both query syntaxes compile.
 //!
-//! A scan evaluates all of it. A sink gets only a [`Conjunction`] of simple tests, which has the
+//! A scan evaluates all of it. A sink gets only a conjunction of simple tests, which has the
 //! same meaning for the values that fit their columns.
 
 use super::fields::Fields;

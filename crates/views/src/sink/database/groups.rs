@@ -142,7 +142,7 @@ impl Database {
             }
         };
         let sums = Vec::from_iter(self.terms(column).into_iter().enumerate().map(sum));
-        let of_digits = sums.as_array().map(|digits| vec![sums::value_in_sql(digits)]);
+        let of_digits = sums.first_chunk().map(|digits| vec![sums::value_in_sql(digits)]);
         let sums = of_digits.unwrap_or(sums).into_iter();
         match aggregate {
             Aggregate::Sum => sums.collect(),
