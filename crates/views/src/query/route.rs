@@ -103,12 +103,10 @@ impl<'p> Planning<'p> {
         };
         // No index can have a period or a score, so one for the filter is enough.
         let may_scan = fields.is_type() || fields.definition.scans;
-        if !may_scan && (fields.paths().is_empty() || !is_served) {
-            return Err(self
-                .index_for(&[])
-                .err()
-                .filter(|_| !fields.paths().is_empty())
-                .unwrap_or(reason));
+        if !may_scan && fields.paths().is_empty() {
+            return Err(reason);
+        } else if !may_scan && !is_served {
+            return Err(self.index_for(&[]).err().unwrap_or(reason));
         }
         let of_index = Source::of_index(fields, self.filter.clone(), visible, &wanted);
         let (sink, source) = match branches.filter(|(_, it)| it.fit > of_index.fit) {
