@@ -75,7 +75,12 @@ pub async fn execute(db: &TestDb, statement: &str) -> u64 {
         TestDb::Server(_) | TestDb::Vitess(_) => {
             let mut changed = 0;
             for mut server in db.servers().await {
-                server.query_drop(statement).await.unwrap();
+                // In a deadlock with a running node, the server may roll back this statement.
+                while let Err(error) = server.query_drop(statement).await {
+                    let is_deadlock =
+                        matches!(&error, mysql_async::Error::Server(it) if it.code == 1213);
+                    assert!(is_deadlock, "{statement}: {error}");
+                }
                 changed += server.affected_rows();
             }
             changed

@@ -114,8 +114,11 @@ async fn nodes_support_schema_2_heartbeats_and_report_their_versions() {
     let db = TestDb::sqlite().unwrap();
     let refusal = r#"{"detail":"this is no heartbeat: missing field `node` at line 1"}"#;
     let (_front, leader, other) = behind_leader(&db, (400, refusal)).await;
-    let shares = async || read(&other, "/v1/cluster").await.json()["nodes"][1]["shards"] == 32;
-    until("both own shards", shares).await;
+    // Each node, the leader too, updates its status at its own heartbeats.
+    for node in [&other, &leader] {
+        let shares = async || read(node, "/v1/cluster").await.json()["nodes"][1]["shards"] == 32;
+        until("both own shards", shares).await;
+    }
     // The builder records the commit of this build.
     let _ = quokka::Quokka::builder();
     let program = Program::this();
