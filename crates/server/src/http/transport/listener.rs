@@ -28,7 +28,7 @@ use tracing::field::Empty;
 
 /// How many connections over the limit can be sent a 503 concurrently. Further ones are closed
 /// without a response.
-const REFUSED_MAX: usize = 64;
+pub(super) const REFUSED_MAX: usize = 64;
 /// The pause after `accept` fails.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 

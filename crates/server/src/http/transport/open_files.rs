@@ -1,5 +1,6 @@
 //! The process's limit of open files, and the share of it that connections may use.
 
+use super::listener::REFUSED_MAX;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Raises the process's limit of open files to its hard limit, and returns the resulting limit.
@@ -17,15 +18,17 @@ pub fn raise_open_files() -> Option<u64> {
     }
 }
 
-/// The connection limit of a process that may open `files` files. `files_reserved`, but at most
-/// half, are left for the database, the handler processes and temporary files.
+/// The connection limit of a process that may open `files` files. At most half are left for other
+/// uses: `files_reserved` for the database, the handler processes and temporary files, and one for
+/// each connection that is being refused.
 pub(crate) fn connections_within(
     connections_max: usize,
     files: Option<u64>,
     files_reserved: u64,
 ) -> usize {
     let Some(files) = files else { return connections_max };
-    let fitting = usize::try_from(files - files_reserved.min(files / 2)).unwrap_or(usize::MAX);
+    let reserved = (files_reserved + REFUSED_MAX as u64).min(files / 2);
+    let fitting = usize::try_from(files - reserved).unwrap_or(usize::MAX);
     // A small shortfall needs no action from the operator.
     if fitting < connections_max / 2 {
         tracing::warn!(
@@ -47,7 +50,7 @@ mod tests {
         for (connections_max, files, expected) in [
             (1000, None, 1000),
             (1000, Some(5000), 1000),
-            (1000, Some(1050), 950),
+            (1000, Some(1050), 886),
             (1000, Some(150), 75),
         ] {
             assert_eq!(
