@@ -10,26 +10,26 @@ use crate::sink::query::{Field, Test};
 /// The most values that a sink is asked to exclude.
 pub const EXCLUDED_MAX: usize = 50;
 
-/// A condition on a row.
+/// A condition on a row. A scan converts its tests to another `T`.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Predicate {
+pub enum Predicate<T = Test> {
     /// All of these hold.
-    All(Vec<Predicate>),
+    All(Vec<Predicate<T>>),
     /// At least one holds.
-    Any(Vec<Predicate>),
+    Any(Vec<Predicate<T>>),
     /// This does not hold.
-    Not(Box<Predicate>),
+    Not(Box<Predicate<T>>),
     /// One of the values that the field's path reaches passes the check. Only a virtual column can
     /// have a check other than [`Check::Passes`].
-    Of(Field, Check),
+    Of(Field, Check<T>),
 }
 
 /// A condition on one value of a field.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Check {
+pub enum Check<T = Test> {
     /// The value, or one of its elements, passes all these tests. A missing value is `null`. An
     /// operand that is [`Value::Json`] is a string of unknown type.
-    Passes(Vec<Test>),
+    Passes(Vec<T>),
     /// The value, or one of its elements, equals this canonical JSON.
     Equals(String),
     /// The value is not missing.
@@ -42,7 +42,7 @@ pub enum Check {
         /// Whether only objects can match.
         of_objects: bool,
         /// The condition on the element.
-        predicate: Box<Predicate>,
+        predicate: Box<Predicate<T>>,
     },
 }
 

@@ -79,8 +79,8 @@ impl<'p> Planning<'p> {
         if let Some(route) = self.by_total() {
             return Ok(route);
         }
-        let reason = match self.by_index() {
-            Ok(route) => return route,
+        let reason = match self.single_index() {
+            Ok((plan, skips_rows)) => return self.by_index(plan, skips_rows),
             Err(reason) => reason,
         };
         let Planning { fields, selection: Selection { visible, groups, .. }, .. } = self;
@@ -137,20 +137,23 @@ impl<'p> Planning<'p> {
         is_served.then(|| Route::new(sink, method, is_page))
     }
 
-    /// The outer error says why no single index serves the query, and the inner one why the sink
-    /// refuses it.
-    fn by_index(&self) -> Result<Result<Route, String>, String> {
+    /// Like [`Planning::index_for`], for the whole query.
+    fn single_index(&self) -> Result<(Plan, bool), String> {
         let (stored, has_array) = self.stored_order()?;
-        let (plan, skips_rows) = self.index_for(if has_array { &[] } else { &stored })?;
+        let found = self.index_for(if has_array { &[] } else { &stored })?;
         if has_array {
             query::check_order(&self.fields.definition, &stored)?;
         }
+        Ok(found)
+    }
+
+    fn by_index(&self, plan: Plan, skips_rows: bool) -> Result<Route, String> {
         let excluded = &self.conjunction.excluded;
         let has_equal = self.filter.tests.iter().any(|(_, it)| matches!(it, Test::Equal(_)));
         let walks_index = !has_equal && (skips_rows || !excluded.is_empty());
         let is_small = self.selection.groups.is_none() && plan.index.is_some() && !walks_index;
         let method = Method::Sink(self.visible_filter(), plan);
-        Ok(without(self.sink.clone(), excluded).map(|sink| Route::new(sink, method, is_small)))
+        Ok(Route::new(without(self.sink.clone(), excluded)?, method, is_small))
     }
 
     fn by_branches(

@@ -4,7 +4,7 @@ use super::compare::{Comparable, Comparison, is_same};
 use super::virtual_columns::{Computed, VirtualColumns, read};
 use crate::collection::paths::{Located, elements};
 use crate::definition::value::Kind;
-use crate::query::predicate::{self, Predicate};
+use crate::query::predicate::{Check, Predicate};
 use crate::rows::merge::Document;
 use crate::sink::query::Field;
 use std::cell::Cell;
@@ -13,21 +13,7 @@ use std::cell::Cell;
 pub(super) const WORK_MAX: usize = 16 << 20;
 
 /// A [`Predicate`] that is ready to be applied.
-pub(super) enum Condition {
-    All(Vec<Condition>),
-    Any(Vec<Condition>),
-    Not(Box<Condition>),
-    Of(Field, Check),
-}
-
-/// See [`predicate::Check`].
-pub(super) enum Check {
-    Passes(Vec<Comparison>),
-    Equals(String),
-    Exists,
-    Size(usize),
-    Element { of_objects: bool, condition: Box<Condition> },
-}
+pub(super) type Condition = Predicate<Comparison>;
 
 /// A row that is being examined.
 pub(super) struct Candidate<'c> {
@@ -54,22 +40,20 @@ impl Condition {
             Predicate::Of(field, check) => (*field, check),
         };
         let check = match check {
-            predicate::Check::Passes(tests) => {
-                Check::Passes(tests.iter().map(Comparison::new).collect())
-            }
-            predicate::Check::Equals(json) => Check::Equals(json.clone()),
-            predicate::Check::Exists => Check::Exists,
-            predicate::Check::Size(size) => Check::Size(*size),
-            predicate::Check::Element { of_objects, predicate } => Check::Element {
+            Check::Passes(tests) => Check::Passes(tests.iter().map(Comparison::new).collect()),
+            Check::Equals(json) => Check::Equals(json.clone()),
+            Check::Exists => Check::Exists,
+            Check::Size(size) => Check::Size(*size),
+            Check::Element { of_objects, predicate } => Check::Element {
                 of_objects: *of_objects,
-                condition: Condition::new(predicate).into(),
+                predicate: Condition::new(predicate).into(),
             },
         };
         Condition::Of(field, check)
     }
 
     /// Calls a function for each check, including those of elements.
-    pub(super) fn for_each_check(&self, visit: &mut impl FnMut(Field, &Check)) {
+    pub(super) fn for_each_check(&self, visit: &mut impl FnMut(Field, &Check<Comparison>)) {
         match self {
             Condition::All(all) | Condition::Any(all) => {
                 all.iter().for_each(|condition| condition.for_each_check(visit));
@@ -77,8 +61,8 @@ impl Condition {
             Condition::Not(negated) => negated.for_each_check(visit),
             Condition::Of(field, check) => {
                 visit(*field, check);
-                if let Check::Element { condition, .. } = check {
-                    condition.for_each_check(visit);
+                if let Check::Element { predicate, .. } = check {
+                    predicate.for_each_check(visit);
                 }
             }
         }
@@ -96,7 +80,7 @@ impl Candidate<'_> {
         }
     }
 
-    fn passes(&self, field: Field, check: &Check, within: Option<Element<'_>>) -> bool {
+    fn passes(&self, field: Field, check: &Check<Comparison>, within: Option<Element<'_>>) -> bool {
         let Candidate { row, columns, computed, work } = self;
         let at = columns.fields.virtual_position(field);
         let is_single = within.is_none() && at.is_none_or(|at| !computed.located[at].is_array());
@@ -126,7 +110,7 @@ impl Candidate<'_> {
     fn value_passes(
         &self,
         found: Option<&str>,
-        check: &Check,
+        check: &Check<Comparison>,
         (kind, depth): (Kind, usize),
         is_element: bool,
     ) -> bool {
@@ -142,7 +126,7 @@ impl Candidate<'_> {
             Check::Equals(expected) => values.any(|value| is_same(value, expected)),
             Check::Exists => found.is_some(),
             Check::Size(size) => json.starts_with('[') && elements(json).count() == *size,
-            Check::Element { of_objects, condition } => elements(json).any(|element| {
+            Check::Element { of_objects, predicate } => elements(json).any(|element| {
                 let element = match element.as_bytes().first() {
                     _ if !of_objects => element,
                     Some(b'{') => element,
@@ -150,7 +134,7 @@ impl Candidate<'_> {
                     Some(b'[') => "{}",
                     _ => return false,
                 };
-                self.work.get() <= WORK_MAX && self.meets(condition, Some((element, depth)))
+                self.work.get() <= WORK_MAX && self.meets(predicate, Some((element, depth)))
             }),
         }
     }

@@ -2,11 +2,12 @@
 //! query cannot evaluate.
 
 use super::compare::{Comparable, Comparison};
-use super::condition::{Check, Condition};
+use super::condition::Condition;
 use super::virtual_columns::{Computed, VirtualColumns, read};
 use crate::collection::paths::Located;
 use crate::definition::value::{Kind, Value};
 use crate::query::fields::{Fields, Source};
+use crate::query::predicate::Check;
 use crate::query::warning::{Cause, Warning};
 use crate::rows::merge::Document;
 use crate::sink::query::{Aggregate, Field, GroupQuery};
