@@ -74,13 +74,7 @@ pub(crate) async fn run(
         text = format!("{text}&{}", String::from_utf8_lossy(form.trim_ascii()));
     }
     let parse = || query(&shared.app.types(access).with(LongIds::Any), access, Some(&text));
-    let mut query = match offload(text.len(), parse).await {
-        Err(problem) if Shared::depends_on_code(&problem) => {
-            shared.confirm_code(since).await?;
-            offload(text.len(), parse).await?
-        }
-        query => query?,
-    };
+    let mut query = shared.with_active_code(since, || offload(text.len(), parse)).await?;
     drop(text);
     if let Some(own) = only_entity(access, &query.scope) {
         query.scope = Scope::Entity(own);

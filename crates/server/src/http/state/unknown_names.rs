@@ -48,6 +48,21 @@ impl Shared {
         }
     }
 
+    /// Runs `attempt` for a request that had arrived at `since`, and once more with the active
+    /// release if it finds a name unknown.
+    pub(crate) async fn with_active_code<T, F: Future<Output = Result<T, Problem>>>(
+        &self,
+        since: Instant,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Problem> {
+        match attempt().await {
+            Err(problem) if Shared::depends_on_code(&problem) => {}
+            outcome => return outcome,
+        }
+        self.confirm_code(since).await?;
+        attempt().await
+    }
+
     /// Resolves the types and entities of a request that had arrived at `since`. If one is unknown
     /// or its id is too long, `find` runs again, with the active release and the stored entities.
     pub(crate) async fn resolve<T>(

@@ -101,18 +101,12 @@ pub(crate) async fn find(
     let body = shared.read_body(body, shared.app.options.body_max).await?;
     let json = offload(body.len(), || Json::canonical(&body)).await;
     let json = json.map_err(|error| Problem::malformed_json(&error))?;
-    let run = async || {
+    let run = || async {
         let view = offload(json.len(), || page::view_in(&shared.app, access, &json)).await?;
         query(shared, access, (&view, &QueryText::Body(json.clone())), preferred(parts), parts)
             .await
     };
-    match run().await {
-        Err(problem) if Shared::depends_on_code(&problem) => {
-            shared.confirm_code(since).await?;
-            run().await
-        }
-        response => response,
-    }
+    shared.with_active_code(since, run).await
 }
 
 fn preferred(parts: &Parts) -> Media {

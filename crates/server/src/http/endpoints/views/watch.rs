@@ -153,13 +153,7 @@ impl Request {
     }
 
     async fn start(&self, path: &Wanted, admission: Admission) -> Result<Results, Problem> {
-        let query = match self.query(path).await {
-            Err(problem) if Shared::depends_on_code(&problem) => {
-                self.shared.confirm_code(self.since).await?;
-                self.query(path).await?
-            }
-            query => query?,
-        };
+        let query = self.shared.with_active_code(self.since, || self.query(path)).await?;
         let _turn = self.starting.lock().await;
         results(&self.shared, query, admission).await
     }
