@@ -28,6 +28,9 @@ pub const KEY: &str = "key";
 /// The built-in sink.
 pub const DATABASE: &str = "database";
 
+/// A set of columns, with a bit for each position.
+pub type ColumnSet = u128;
+
 /// Everything that a view module declares, except its function.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

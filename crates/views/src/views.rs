@@ -204,8 +204,11 @@ impl Views {
         selects: &[&Select],
         is_fresh: bool,
     ) -> Result<Vec<Warning>, SinkError> {
-        let (store, log) = (&*self.0.parts.store, self.0.parts.partitions.log());
-        let subject = Subject { name: &view.name, sink: &view.sink, store, log };
+        let (store, catalog) = (&*self.0.parts.store, self.0.parts.partitions.log().catalog());
+        let generation = (view.name.clone(), view.generation);
+        let journal = self.update_tasks().get(&generation).map(|task| task.journal.clone());
+        let (name, sink, journal) = (&view.name, &view.sink, journal.as_deref());
+        let subject = Subject { name, sink, store, rules: &catalog.rules, journal };
         self.0.flaws.warnings(&subject, selects, is_fresh).await
     }
 

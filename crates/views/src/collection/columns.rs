@@ -2,9 +2,9 @@
 
 use super::documents::{self, COMMITTED_AT, ELEMENTS, SHAPE, STATE, UNFIT, VERSION};
 use super::paths::{Located, Paths};
-use crate::definition::Definition;
 use crate::definition::sums::SUMMED_MAX;
 use crate::definition::value::{Kind, Value};
+use crate::definition::{ColumnSet, Definition};
 use crate::rows::change::{INDEXED_MAX, check_limits};
 use quokka_core::StoredEvent;
 use std::collections::BTreeSet;
@@ -12,9 +12,6 @@ use std::sync::Arc;
 
 /// The most distinct elements of one array that are indexed.
 pub(crate) const ELEMENTS_MAX: usize = 1000;
-
-/// A set of columns, with a bit for each position.
-pub type ColumnSet = u128;
 
 /// The columns of one definition.
 pub(crate) struct Columns {
@@ -25,6 +22,11 @@ pub(crate) struct Columns {
 
 fn is_from_state(column: &str) -> bool {
     !documents::is_metadata(column) && column != UNFIT
+}
+
+/// The set in a value of the column [`UNFIT`].
+pub(crate) fn unfit_in(value: &Value) -> ColumnSet {
+    value.text().and_then(|set| ColumnSet::from_str_radix(&set, 16).ok()).unwrap_or(0)
 }
 
 /// Describes the values that fit a column.

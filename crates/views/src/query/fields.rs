@@ -5,11 +5,10 @@
 //! can compute. So do the period of a time and the score of a search.
 
 use super::period::Period;
-use crate::collection::columns::ColumnSet;
 use crate::collection::documents::{self, UNFIT};
 use crate::collection::state_schema::{Allowed, StateSchema};
 use crate::definition::value::Kind;
-use crate::definition::{Definition, KEY};
+use crate::definition::{ColumnSet, Definition, KEY};
 use crate::sink::query::Field;
 use jiff::tz::TimeZone;
 use quokka_core::Json;

@@ -3,15 +3,15 @@
 
 use super::index_or_scan::Select;
 use super::warning::{Cause, Warning};
-use crate::collection::columns::{self, ColumnSet};
+use crate::collection::columns;
 use crate::collection::documents::{ELEMENTS, UNFIT};
-use crate::definition::Definition;
 use crate::definition::value::Value;
+use crate::definition::{ColumnSet, Definition};
+use crate::rows::journal::Journal;
 use crate::sink::query::{Field, Filter, GroupOrdering, GroupQuery, Index, Test};
 use crate::sink::{Sink, SinkError};
 use parking_lot::Mutex;
 use quokka_core::EntityType;
-use quokka_storage::log::Log;
 use quokka_storage::store::{Store, rules};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -24,24 +24,55 @@ const REUSE_FACTOR: u32 = 50;
 const REUSE_MAX: Duration = Duration::from_secs(5);
 const PAGE: usize = 1000;
 
-#[derive(Clone, Copy)]
+type AllRules = BTreeMap<EntityType, rules::Rules>;
+
+#[derive(Clone)]
 struct Finding {
+    /// The sink of the view's generation.
+    sink: Weak<dyn Sink>,
+    /// Changes with the rules of its types, as when a migration begins.
+    revision: u64,
+    began: Instant,
+    reused_until: Instant,
     unfit: ColumnSet,
     is_migrating: bool,
 }
 
-/// The last finding for each view, with the sink of its generation and the end of its reuse.
+/// The last finding for each view.
 #[derive(Default)]
-pub(crate) struct Flaws(Mutex<HashMap<EntityType, Reusable>>);
-
-type Reusable = (Weak<dyn Sink>, Instant, Finding);
+pub(crate) struct Flaws(Mutex<HashMap<EntityType, Finding>>);
 
 /// A view and its sources.
 pub(crate) struct Subject<'s> {
     pub name: &'s EntityType,
     pub sink: &'s Arc<dyn Sink>,
     pub store: &'s dyn Store,
-    pub log: &'s Log,
+    /// As this node has cached them.
+    pub rules: &'s AllRules,
+    /// That of its updater, if that runs on this node.
+    pub journal: Option<&'s Journal>,
+}
+
+impl Finding {
+    async fn new(view: &Subject<'_>, definition: &Definition) -> Result<Finding, SinkError> {
+        let (sink, began) = (Arc::downgrade(view.sink), Instant::now());
+        let revision = revision(definition, view.rules);
+        // The cached rules do not follow the progress of a migration.
+        let is_migrating = is_migrating(definition, view.rules)
+            && is_migrating(definition, &rules::read(view.store).await?);
+        let unfit = unfit_columns(definition, &**view.sink, &[]).await?;
+        let reused_until = Instant::now() + REUSE_MAX.min(began.elapsed() * REUSE_FACTOR);
+        Ok(Finding { sink, revision, began, reused_until, unfit, is_migrating })
+    }
+
+    /// Whether it can be reused for a query that names these columns.
+    fn serves(&self, view: &Subject<'_>, definition: &Definition, named: ColumnSet) -> bool {
+        let written = view.journal.map_or(0, |journal| journal.unfit_since(self.began));
+        written & named & !self.unfit == 0
+            && self.sink.ptr_eq(&Arc::downgrade(view.sink))
+            && self.revision == revision(definition, view.rules)
+            && Instant::now() < self.reused_until
+    }
 }
 
 impl Flaws {
@@ -55,24 +86,17 @@ impl Flaws {
         let Some(select) = selects.first() else { return Ok(Vec::new()) };
         let definition = &*select.fields().definition;
         let named = selects.iter().fold(0, |all, select| all | select.fields().named());
-        let may_migrate = is_migrating(definition, &view.log.catalog().rules);
+        let may_migrate = is_migrating(definition, view.rules);
         if !may_migrate && (named == 0 || definition.column(UNFIT).is_none()) {
             return Ok(Vec::new());
         }
-        let sink = Arc::downgrade(view.sink);
         let known = self.0.lock().get(view.name).cloned();
-        let known = known.filter(|it| !is_fresh && it.0.ptr_eq(&sink) && Instant::now() < it.1);
-        let Finding { mut unfit, is_migrating } = match known {
-            Some((.., finding)) => finding,
+        let known = known.filter(|finding| !is_fresh && finding.serves(view, definition, named));
+        let Finding { mut unfit, is_migrating, .. } = match known {
+            Some(finding) => finding,
             None => {
-                let began = Instant::now();
-                // The cached rules do not follow the progress of a migration.
-                let is_migrating =
-                    may_migrate && is_migrating(definition, &rules::read(view.store).await?);
-                let unfit = unfit_columns(definition, &**view.sink, &[]).await?;
-                let until = Instant::now() + REUSE_MAX.min(began.elapsed() * REUSE_FACTOR);
-                let finding = Finding { unfit, is_migrating };
-                self.0.lock().insert(view.name.clone(), (sink, until, finding));
+                let finding = Finding::new(view, definition).await?;
+                self.0.lock().insert(view.name.clone(), finding.clone());
                 finding
             }
         };
@@ -87,7 +111,11 @@ impl Flaws {
     }
 }
 
-fn is_migrating(definition: &Definition, all: &BTreeMap<EntityType, rules::Rules>) -> bool {
+fn revision(definition: &Definition, all: &AllRules) -> u64 {
+    definition.from.iter().filter_map(|name| Some(all.get(name.as_str())?.revision)).sum()
+}
+
+fn is_migrating(definition: &Definition, all: &AllRules) -> bool {
     let mut sources = definition.from.iter().filter_map(|name| all.get(name.as_str()));
     sources.any(|rules| rules.progress.reshaped_to.is_some())
 }
@@ -113,9 +141,8 @@ async fn unfit_columns(
     let mut unfit = 0;
     loop {
         let page = sink.group(&query).await?;
-        let sets = page.groups.iter().filter_map(|group| group.by.first()?.text());
-        unfit |=
-            sets.filter_map(|it| ColumnSet::from_str_radix(&it, 16).ok()).fold(0, |a, b| a | b);
+        let sets = page.groups.iter().flat_map(|group| &group.by).map(columns::unfit_in);
+        unfit = sets.fold(unfit, |all, set| all | set);
         query.after = page.groups.last().filter(|_| page.has_more).map(|last| last.by.clone());
         if query.after.is_none() {
             return Ok(unfit);

@@ -2,14 +2,16 @@
 //! them to decide whether to run again.
 //!
 //! The journal is kept in memory, and only while it has readers. It may have gaps, but each reader
-//! learns of them, and must then assume that every row has changed.
+//! learns of them, and must then assume that every row has changed. Writes of values that do not
+//! fit their columns are always noted, because they end the reuse of warnings.
 
 use super::merge::Document;
+use crate::definition::ColumnSet;
 use crate::definition::value::Value;
 use parking_lot::Mutex;
 use quokka_core::EntityType;
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -89,12 +91,27 @@ struct State {
     rows: VecDeque<(Instant, Row)>,
     bytes: usize,
     read_at: Option<Instant>,
+    /// For each column, as a set of one, when a value that does not fit was last written.
+    unfit_at: BTreeMap<ColumnSet, Instant>,
 }
 
 impl Journal {
     pub(crate) fn new() -> Journal {
         let end = Cursor { journal: rand::random(), next: 0 };
-        Journal(Mutex::new(State { end, rows: VecDeque::new(), bytes: 0, read_at: None }))
+        let (rows, unfit_at) = Default::default();
+        Journal(Mutex::new(State { end, rows, bytes: 0, read_at: None, unfit_at }))
+    }
+
+    /// Records that values which do not fit these columns have just been written.
+    pub(crate) fn add_unfit(&self, columns: ColumnSet) {
+        let each = (0..ColumnSet::BITS).map(|at| 1 << at).filter(|column| columns & column != 0);
+        self.0.lock().unfit_at.extend(each.map(|column| (column, Instant::now())));
+    }
+
+    /// The columns that have been given such values since this time.
+    pub(crate) fn unfit_since(&self, time: Instant) -> ColumnSet {
+        let state = self.0.lock();
+        state.unfit_at.iter().filter(|(_, at)| **at >= time).map(|(column, _)| column).sum()
     }
 
     pub(crate) fn since(&self, cursor: Option<Cursor>) -> Changes {

@@ -18,6 +18,8 @@ use crate::catalog::{Catalog, DeadLetter};
 use crate::code::mapper::{Mapper, sourced};
 use crate::code::migrations::Migrations;
 use crate::code::module::Module;
+use crate::collection::columns::unfit_in;
+use crate::collection::documents::UNFIT;
 use crate::definition::Definition;
 use crate::fence::Fence;
 use crate::rows::journal::Journal;
@@ -409,13 +411,14 @@ impl Updater {
 
     async fn write(&self, changes: &[Sourced]) -> Result<sink::Refused, sink::SinkError> {
         let Parts { module, journal, .. } = &self.parts;
-        sink::apply_recording(
-            self.sink(),
-            module.definition.columns.len(),
-            changes,
-            journal.record(),
-        )
-        .await
+        let (sink, columns) = (self.sink(), module.definition.columns.len());
+        let refused = sink::apply_recording(sink, columns, changes, journal.record()).await;
+        if let Some((column, _)) = module.definition.column(UNFIT) {
+            let values = changes.iter().flat_map(|it| it.change.set.iter().flatten());
+            let sets = values.filter(|(at, _)| *at == column).map(|(_, value)| unfit_in(value));
+            journal.add_unfit(sets.fold(0, |all, set| all | set));
+        }
+        refused
     }
 
     fn mapper(&self) -> Mapper<'_> {
