@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log"
 	"net/http"
 	"strings"
 )
@@ -20,9 +21,23 @@ type resultPage[Item any] struct {
 		Count int64
 	}
 	// Warnings say why the result may not be what the query meant.
-	Warnings []struct{ Code, Field, Message string }
+	Warnings []warning
 	// Next is the cursor of the next page. It is empty after the last.
 	Next string
+}
+
+type warning = struct{ Code, Field, Message string }
+
+// A warningLog has the warnings that were logged.
+type warningLog map[warning]bool
+
+func (logged warningLog) add(warnings []warning) {
+	for _, one := range warnings {
+		if !logged[one] {
+			log.Print("quokka: ", one.Message)
+		}
+		logged[one] = true
+	}
 }
 
 // operator returns a filter as JSON, or "" if JSON cannot express its operand.
@@ -50,6 +65,24 @@ func (c Column[Value]) Facet() Parameter {
 	return Parameter{name: "facets", value: c.name, needsBody: true}
 }
 
+func (c Column[Value]) path() string { return c.name }
+
+// Select returns only these fields of each row or state. The items are not typed, because they may
+// lack required fields.
+func (q Query[Item]) Select(fields ...interface{ path() string }) Query[map[string]any] {
+	parameters := append([]Parameter{}, q.parameters...)
+	for _, field := range fields {
+		parameters = append(parameters, Parameter{name: "fields", value: field.path(), needsBody: true})
+	}
+	return Query[map[string]any]{q.client, q.path, q.list, parameters}
+}
+
+// Ranked sorts the best matches of [Search] first.
+func (q Query[Item]) Ranked() Query[Item] {
+	q.parameters = append([]Parameter{{name: "order", value: "-$score"}}, q.parameters...)
+	return q
+}
+
 func combined(operator string, filters []Parameter) Parameter {
 	all := make([]string, len(filters))
 	for index, filter := range filters {
@@ -73,31 +106,11 @@ func (p Parameter) And(others ...Parameter) Parameter {
 // Not matches rows that do not match this filter.
 func (p Parameter) Not() Parameter { return combined("$nor", []Parameter{p}) }
 
-func (q Query[Item]) needsBody() bool {
-	for _, parameter := range q.parameters {
-		if parameter.needsBody {
-			return true
-		}
-	}
-	return false
-}
-
-// request builds a GET, or POST /v1/find if a parameter needs it.
-func (q Query[Item]) request(cursor string) (request, error) {
-	parameters := append([]Parameter{}, q.parameters...)
-	if cursor != "" {
-		parameters = append(parameters, Parameter{name: "cursor", value: cursor})
-	}
-	if !q.needsBody() {
-		return request{path: q.path + queryOf(parameters)}, nil
-	}
-	body, filters := map[string]any{}, []Parameter{inBody("{}")}
-	target := "view"
-	if strings.HasPrefix(q.path, "/v1/entities/") {
-		target = "type"
-	}
-	body[target] = q.path[strings.LastIndex(q.path, "/")+1:]
+// encodeQuery returns a query as a path, or as a body of POST /v1/find if a parameter needs that.
+func encodeQuery(path string, parameters []Parameter) (any, error) {
+	body, filters, needsBody := map[string]any{}, []Parameter{inBody("{}")}, false
 	for _, one := range parameters {
+		needsBody = needsBody || one.needsBody
 		switch values, _ := body[one.name].([]string); {
 		case one.isFilter:
 			filters = append(filters, one)
@@ -105,12 +118,30 @@ func (q Query[Item]) request(cursor string) (request, error) {
 			body[one.name] = append(values, one.value)
 		}
 	}
-	where := combined("$and", filters).where
-	if where == "" {
-		return request{}, errors.New("quokka: only filters can be combined, and not Prefix or NaN")
+	if !needsBody {
+		return path + queryOf(parameters), nil
 	}
-	body["where"] = json.RawMessage(where)
-	text, err := json.Marshal(body)
+	where, target := combined("$and", filters).where, "view"
+	if where == "" {
+		return nil, errors.New("quokka: only filters can be combined, and not Prefix or NaN")
+	}
+	if strings.HasPrefix(path, "/v1/entities/") {
+		target = "type"
+	}
+	body[target], body["where"] = path[strings.LastIndex(path, "/")+1:], json.RawMessage(where)
+	return body, nil
+}
+
+func (q Query[Item]) request(cursor string) (request, error) {
+	parameters := append([]Parameter{}, q.parameters...)
+	if cursor != "" {
+		parameters = append(parameters, Parameter{name: "cursor", value: cursor})
+	}
+	query, err := encodeQuery(q.path, parameters)
+	if path, isPath := query.(string); isPath || err != nil {
+		return request{path: path}, err
+	}
+	text, err := json.Marshal(query)
 	header := http.Header{"Content-Type": {"application/json"}}
 	return request{path: "/v1/find", header: header, body: text}, err
 }

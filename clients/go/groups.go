@@ -3,6 +3,7 @@ package quokka
 import (
 	"encoding/json"
 	"reflect"
+	"regexp"
 	"strings"
 )
 
@@ -30,6 +31,11 @@ func (g *ViewGroup[Document]) UnmarshalJSON(text []byte) error {
 			delete(common, "$."+name)
 		}
 	}
+	for name, start := range common {
+		if column := periodName.ReplaceAllString(name, ""); common[column] == nil {
+			common[column] = start
+		}
+	}
 	aggregates["by"] = common
 	for _, name := range []string{"by", "sum", "min", "max"} {
 		if columns, isThere := aggregates[name].(map[string]any); !isThere {
@@ -44,6 +50,8 @@ func (g *ViewGroup[Document]) UnmarshalJSON(text []byte) error {
 	}
 	return decode(text, (*plainGroup[Document])(g))
 }
+
+var periodName = regexp.MustCompile(`:(hour|day|week|month|year)$`)
 
 type plainGroup[Document any] ViewGroup[Document]
 
@@ -65,6 +73,13 @@ func (v view[Document]) Groups(parameters ...Parameter) Query[ViewGroup[Document
 
 func groupsOf[Document any](c *Client, path string, given []Parameter) Query[ViewGroup[Document]] {
 	parameters := append([]Parameter{forGroups("count", "true")}, given...)
+	zones := map[string]bool{"": true}
+	for _, one := range given {
+		if !zones[one.zone] {
+			parameters = append(parameters, forGroups("zone", one.zone))
+		}
+		zones[one.zone] = true
+	}
 	return Query[ViewGroup[Document]]{c, path, "groups", parameters}
 }
 
@@ -79,6 +94,14 @@ func OrderGroups(aggregates ...string) Parameter {
 
 // By groups rows by the column's value.
 func (c Column[Value]) By() Parameter { return forGroups("by", c.name) }
+
+// ByPeriod groups a time by "hour", "day", "week", "month" or "year", in a time zone such as "UTC".
+// A group has the start of its period as the column's value.
+func (c Column[Value]) ByPeriod(period, zone string) Parameter {
+	parameter := forGroups("by", c.name+":"+period)
+	parameter.zone = zone
+	return parameter
+}
 
 // Sum requests the column's sum in each group.
 func (c Column[Value]) Sum() Parameter { return forGroups("sum", c.name) }

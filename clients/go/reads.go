@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -68,6 +67,8 @@ type Parameter struct {
 	where string
 	// Only POST /v1/find can express it.
 	needsBody bool
+	// The time zone of a period.
+	zone string
 }
 
 // Min waits until the view has caught up to the token of a command, a bundle or a feed page.
@@ -109,7 +110,7 @@ func (c Column[Value]) compared(comparison string, value any) Parameter {
 // Equal matches rows in which the column has this value.
 func (c Column[Value]) Equal(value Value) Parameter {
 	switch c.name {
-	case "avg", "by", "count", "cursor", "limit", "max", "min", "order", "q", "sum", "wait":
+	case "avg", "by", "count", "cursor", "limit", "max", "min", "order", "q", "sum", "wait", "zone":
 		return c.compared("eq", value)
 	}
 	parameter := c.compared("eq", value)
@@ -238,18 +239,13 @@ func (q Query[Item]) check() (canMatch bool, err error) {
 // Each calls take for each item, and logs warnings. If take returns an error, Each stops and
 // returns it.
 func (q Query[Item]) Each(ctx context.Context, take func(Item) error) error {
-	logged := map[string]bool{}
+	logged := warningLog{}
 	for cursor := ""; ; {
 		found, err := q.Page(ctx, cursor)
 		if err != nil {
 			return err
 		}
-		for _, warning := range found.Warnings {
-			if !logged[warning.Message] {
-				log.Print("quokka: ", warning.Message)
-			}
-			logged[warning.Message] = true
-		}
+		logged.add(found.Warnings)
 		for _, item := range found.Items {
 			if err := take(item); err != nil {
 				return err

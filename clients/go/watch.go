@@ -138,8 +138,9 @@ func (w *watcher[Result]) try(address string) reply {
 	silence := w.client.options.TryTimeout + heartbeatTime
 	timer := time.AfterFunc(silence, cancel)
 	defer timer.Stop()
-	path := w.subject.path + queryOf(w.subject.parameters)
-	body, _ := json.Marshal(map[string][]string{"paths": {path}})
+	// Watch has checked the parameters.
+	query, _ := encodeQuery(w.subject.path, w.subject.parameters)
+	body, _ := json.Marshal(map[string][]any{"paths": {query}})
 	header := http.Header{"Content-Type": {"application/json"}, "Accept": {"text/event-stream"}}
 	req := request{path: "/v1/watch", header: header, body: body}
 	outgoing, err := w.client.build(ctx, address, &req)
@@ -268,11 +269,14 @@ func (q Query[Item]) Watch(ctx context.Context) *watcher[[]Item] {
 	var canMatch bool
 	if canMatch, of.fault = q.check(); canMatch {
 		of.path = q.path
+		_, of.fault = encodeQuery(q.path, q.parameters)
 	}
-	if q.needsBody() {
-		of.path, of.fault = "", errors.New("quokka: a watch cannot have facets or combined filters")
+	logged := warningLog{}
+	of.pick = func(fields map[string]json.RawMessage) json.RawMessage {
+		warnings, _ := As[[]warning](fields["warnings"])
+		logged.add(warnings)
+		return fields[q.list]
 	}
-	of.pick = func(fields map[string]json.RawMessage) json.RawMessage { return fields[q.list] }
 	return watch(ctx, q.client, of, func(result json.RawMessage) (items []Item, err error) {
 		err = decode(result, &items)
 		return items, err

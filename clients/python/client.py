@@ -10,9 +10,10 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Generic, NotRequired, Self, TypedDict, TypeVar, cast, overload
 
 from .errors import QuokkaError, Refused, Unavailable, Unknown
-from .find import Page, as_json, log_warnings
 from .live import NOTHING, Subscription, Watch
-from .paths import PARAMETERS, checked, comparisons, encode, entity_path, query_of, segment
+from .paths import PARAMETERS, checked, encode, entity_path, query_of, segment
+from .queries import JSON_CONTENT, BaseQueries, BaseSource, is_list_of_objects
+from .queries import ViewGroup as ViewGroup
 from .tries import FIRST_WAIT, Cluster, Object, Question, Tries, header_text
 from .wire import Node, Request, trusting
 
@@ -27,7 +28,6 @@ Filter = TypeVar("Filter", bound=Mapping[str, object])
 POLL_SECONDS = 25
 # Longer parameters of the feed are sent in a body, because proxies limit the length of URLs.
 FEED_QUERY_MAX = 4000
-JSON_CONTENT = "Content-Type: application/json\r\n"
 FORM_CONTENT = "Content-Type: application/x-www-form-urlencoded\r\n"
 MEMBERS = {"entity_type", "entity_id", "command", "command_id", "request", "if_version", "from"}
 
@@ -115,18 +115,6 @@ class FeedPage(Generic[T]):
 
     events: list[T]
     next: str
-
-
-@dataclass(slots=True)
-class ViewGroup(Generic[T]):
-    """The aggregates of a group of rows. Each part has only the requested columns."""
-
-    by: T
-    count: int
-    sum: T
-    avg: dict[str, float | None]
-    min: T
-    max: T
 
 
 class Comparison(TypedDict, Generic[T], total=False):
@@ -374,193 +362,11 @@ class BaseEntity(Generic[T]):
             return None if "code" in body else NOTHING
 
         path = entity_path(self._type, self._id)
-        subscription = Subscription(self._client._cluster, path, None, pick)
+        subscription = Subscription(self._client._cluster, lambda _: path, None, pick)
         return Watch(subscription, lambda found: None if found is None else Snapshot(*found))
 
     def _run(self, command: Command[Response]) -> Response:
         return self._client.send(command).response
-
-
-class BaseSource:
-    """A view, or an entity type as a whole."""
-
-    def __init__(self, client: BaseClient[Any], path: str) -> None:
-        self._client, self._path = client, path
-
-
-class BaseQueries(BaseSource, Generic[T, Filter, Row]):
-    """Queries that return items of type `T`. `Row` has the columns or fields.
-
-    If a command's token is passed as `min`, a read waits until it includes that command.
-    """
-
-    #: The field of a page that has the items.
-    _LIST: ClassVar[str] = "documents"
-
-    def query(
-        self,
-        where: Filter | None = None,
-        *,
-        q: str | None = None,
-        order: str | None = None,
-        limit: int | None = None,
-        min: str | None = None,
-    ) -> Iterator[T]:
-        """Yields the items that match `where` and contain the words `q`, in pages of `limit`.
-
-        Pages are fetched as needed, each with its own deadline. `order` looks like
-        `"owner,-balance"`.
-        """
-        parameters: Object = {"q": q, "order": order, "limit": limit, "min": min}
-        return (self._item(one) for one in self._all(self._LIST, where, parameters))
-
-    def find(
-        self,
-        *where: Filter,
-        any_of: Sequence[Filter] | None = None,
-        none_of: Sequence[Filter] = (),
-        match: Mapping[str, object] | None = None,
-        facets: Sequence[str] = (),
-        q: str | None = None,
-        order: str | None = None,
-        limit: int | None = None,
-        cursor: str | None = None,
-        min: str | None = None,
-    ) -> Page[T]:
-        """Returns one page of the items that match all of `where`, at least one of `any_of`, none
-        of `none_of`, and `match`, which is an unchecked filter in the syntax of MongoDB."""
-        filters: list[object] = [match or {}, *map(as_json, where)]
-        if any_of is not None:
-            filters.append({"$or": [as_json(one) for one in any_of]})
-        filters += ({"$nor": [as_json(one)]} for one in none_of)
-        target = "type" if self._LIST == "entities" else "view"
-        body: Object = {target: self._path.rpartition("/")[2], "where": {"$and": filters}}
-        body |= {"facets": facets, "q": q, "order": order, "limit": limit}
-        body |= {"cursor": cursor, "min": min}
-        request = Request("POST", "/v1/find", JSON_CONTENT, encode(body).encode())
-        question = Question([], lambda it: is_list_of_objects(it.get(self._LIST)))
-        page = self._client._tries().ask(request, question)
-        items = [self._item(one) for one in page[self._LIST]]
-        return Page(items, page.get("facets", {}), page.get("warnings", []), page["next"])
-
-    def groups(
-        self,
-        where: Filter | None = None,
-        *,
-        by: str | Sequence[str] = (),
-        sum: str | Sequence[str] = (),
-        avg: str | Sequence[str] = (),
-        min_of: str | Sequence[str] = (),
-        max_of: str | Sequence[str] = (),
-        q: str | None = None,
-        order: str | None = None,
-        limit: int | None = None,
-        min: str | None = None,
-    ) -> Iterator[ViewGroup[Row]]:
-        """Yields groups of the items that `query` would return.
-
-        Without `by`, all items form one group. `order` also accepts an aggregate, such as
-        `-sum.price`.
-        """
-        requested = columns_of(by=by, sum=sum, avg=avg, min=min_of, max=max_of)
-        parameters: Object = {"q": q, "order": order, "limit": limit, **self._aggregates(requested)}
-        # `min` carries both columns and a token. The server distinguishes them.
-        parameters["min"] = [one for one in (parameters["min"], min) if one is not None] or None
-        for group in self._all("groups", where, parameters):
-            yield self._group(group, requested)
-
-    def watch(
-        self,
-        where: Filter | None = None,
-        *,
-        q: str | None = None,
-        order: str | None = None,
-        limit: int | None = None,
-        min: str | None = None,
-    ) -> Watch[list[T]]:
-        """Watches the first page of `query`, which has at most `limit` items."""
-        parameters: Object = {"q": q, "order": order, "limit": limit}
-        return self._watch(self._LIST, where, parameters, min, self._item)
-
-    def watch_groups(
-        self,
-        where: Filter | None = None,
-        *,
-        by: str | Sequence[str] = (),
-        sum: str | Sequence[str] = (),
-        avg: str | Sequence[str] = (),
-        min_of: str | Sequence[str] = (),
-        max_of: str | Sequence[str] = (),
-        q: str | None = None,
-        order: str | None = None,
-        limit: int | None = None,
-        min: str | None = None,
-    ) -> Watch[list[ViewGroup[Row]]]:
-        """Watches the first page of `groups`, which has at most `limit` groups."""
-        requested = columns_of(by=by, sum=sum, avg=avg, min=min_of, max=max_of)
-        parameters: Object = {"q": q, "order": order, "limit": limit, **self._aggregates(requested)}
-        return self._watch("groups", where, parameters, min, lambda it: self._group(it, requested))
-
-    def _aggregates(self, requested: Mapping[str, Sequence[str]]) -> Object:
-        spelled = {name: ",".join(map(self._spell, columns)) for name, columns in requested.items()}
-        return {"count": "true", **{name: text or None for name, text in spelled.items()}}
-
-    def _group(self, group: Object, requested: Mapping[str, Sequence[str]]) -> ViewGroup[Row]:
-        parts = {name: group.pop(name, {}) for name in ("sum", "avg", "min", "max")}
-        count, parts["by"] = group.pop("count"), group
-        # The server keeps the prefix `$.` only where it is necessary.
-        for name, part in parts.items():
-            for column in requested[name]:
-                for key in (self._spell(column), column.removeprefix("$.")):
-                    if column not in part and key in part:
-                        part[column] = part.pop(key)
-        return ViewGroup(count=count, **parts)
-
-    def _query(self, list_name: str, where: Filter | None, parameters: Object) -> Object | None:
-        """Returns all parameters of a request, or None if no row can match."""
-        spelled = {self._spell(name): wanted for name, wanted in (where or {}).items()}
-        tests = dict(comparisons(spelled))
-        if list_name == "entities" and not tests and parameters["q"] is None:
-            # Without a filter or an order, the server would list the ids of a type instead.
-            parameters["order"] = parameters["order"] or "entity_id"
-        return None if None in tests.values() else {**tests, **parameters}
-
-    def _watch(
-        self,
-        list_name: str,
-        where: Filter | None,
-        parameters: Object,
-        min: str | None,
-        item: Callable[[Object], Response],
-    ) -> Watch[list[Response]]:
-        def pick(body: Object) -> Any:
-            return body[list_name] if is_list_of_objects(body.get(list_name)) else NOTHING
-
-        query = self._query(list_name, where, parameters)
-        path = None if query is None else self._path + query_of(**query)
-        subscription = Subscription(self._client._cluster, path, min, pick)
-        return Watch(subscription, lambda items: [item(one) for one in items])
-
-    def _all(self, list_name: str, where: Filter | None, parameters: Object) -> Iterator[Any]:
-        def is_page(body: Object) -> bool:
-            return is_list_of_objects(body.get(list_name))
-
-        query, cursor = self._query(list_name, where, parameters), None
-        logged: set[str] = set()
-        while query is not None:
-            body = self._client._read(self._path + query_of(**query, cursor=cursor), is_page)
-            log_warnings(body.get("warnings", ()), logged)
-            yield from body[list_name]
-            cursor = body.get("next")
-            if cursor is None:
-                return
-
-    def _spell(self, name: str) -> str:
-        """Returns the name of a column in a request."""
-        return name
-
-    def _item(self, body: Object) -> T:
-        return cast(T, body)
 
 
 class BaseView(BaseQueries[T, Filter, T]):
@@ -587,7 +393,9 @@ class BaseView(BaseQueries[T, Filter, T]):
             return columns if columns is None or isinstance(columns, dict) else NOTHING
 
         path = f"{self._path}/{segment(key)}"
-        subscription = Subscription(self._client._cluster, path, min, pick)
+        subscription = Subscription(
+            self._client._cluster, lambda token: path + query_of(min=token), min, pick
+        )
         return Watch(subscription, lambda it: None if it is None else cast(T, {"key": key, **it}))
 
 
@@ -642,20 +450,12 @@ class BaseQueryable(BaseQueries[Entity[T], Filter, Row], BaseLookup[T]):
         return entity_of(body)
 
 
-def columns_of(**given: str | Sequence[str]) -> dict[str, Sequence[str]]:
-    return {name: it.split(",") if isinstance(it, str) else it for name, it in given.items()}
-
-
 def entity_of(body: Object) -> Entity[Any]:
     return Entity(body["entity_id"], body["version"], body["state"], body["committed_at"])
 
 
 def is_command_answer(body: Object) -> bool:
     return "response" in body and "version" in body
-
-
-def is_list_of_objects(value: object) -> bool:
-    return isinstance(value, list) and all(isinstance(one, dict) for one in value)
 
 
 def answer_of(body: Object) -> Answer[Any]:

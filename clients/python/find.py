@@ -42,7 +42,7 @@ def as_json(where: Mapping[str, object]) -> dict[str, object]:
 
     def operator(column: str, test: str, value: object) -> tuple[str, object]:
         if test not in OPERATORS:
-            raise ValueError(f"{column}: find has no comparison {test!r}")
+            raise ValueError(f"{column}: find, matching and select cannot use {test!r}")
         is_list = isinstance(value, Iterable) and not isinstance(value, (str, bytes, Mapping))
         if isinstance(value, Iterable) and is_list:
             return OPERATORS[test], list(value)

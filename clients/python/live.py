@@ -8,7 +8,6 @@ import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Generic, Self, TypeVar
-from urllib.parse import quote
 
 from .errors import Refused
 from .paths import encode
@@ -63,12 +62,16 @@ class Watch(Generic[T_co]):
 class Subscription:
     """The state that a watch shares with its thread.
 
-    `path` is None for a query that no row can match. `pick` returns the part of an event that is
-    the result, or `NOTHING` if it has none.
+    `path` returns the entry of `paths` with a token, and is None for a query that no row can match.
+    `pick` returns the part of an event that is the result, or `NOTHING` if it has none.
     """
 
     def __init__(
-        self, cluster: Cluster, path: str | None, min: str | None, pick: Callable[[Object], Any]
+        self,
+        cluster: Cluster,
+        path: Callable[[str | None], str | Object] | None,
+        min: str | None,
+        pick: Callable[[Object], Any],
     ) -> None:
         self.cluster, self.path, self.min, self.pick = cluster, path, min, pick
         self.silence = cluster.try_timeout + HEARTBEAT_SECONDS
@@ -121,12 +124,9 @@ class Subscription:
 
     def reconnect_until_closed(self) -> None:
         tries = Tries(self.cluster, math.inf, self.silence)
-        while not self.is_closed:
-            path = self.path or ""
-            if self.min is not None:
-                path += f"{'&' if '?' in path else '?'}min={quote(self.min, safe='')}"
+        while self.path and not self.is_closed:
             self.partial, self.fields, self.problem = bytearray(), {}, {}
-            began, body = time.monotonic(), encode({"paths": [path]}).encode()
+            began, body = time.monotonic(), encode({"paths": [self.path(self.min)]}).encode()
             reply = tries.send(Request("POST", "/v1/watch", HEADERS, body, self))
             if self.is_closed:
                 return

@@ -8,7 +8,8 @@ from urllib.parse import quote, urlencode
 T = TypeVar("T")
 
 # Reserved parameter names. A column with such a name needs `[eq]`.
-PARAMETERS = {"limit", "cursor", "wait", "q", "order", "by", "count", "sum", "avg", "min", "max"}
+AGGREGATES = {"by", "zone", "count", "sum", "avg", "min", "max"}
+PARAMETERS = {"limit", "cursor", "wait", "q", "order", *AGGREGATES}
 
 encode = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
 

@@ -4,7 +4,7 @@ use super::client::Client;
 use super::error::{Error, typed};
 use super::finite::is_finite;
 use super::options::Pending;
-use super::transport::{invalid, random};
+use super::transport::{invalid, path, random};
 use super::watch::{Subject, Watch};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -217,7 +217,8 @@ impl Target {
             None => json.get("code").map(|_| Value::Null),
         };
         let parts = &["entities", self.entity_type, &self.entity_id];
-        Watch::new(&self.client, Subject { parts, parameters: &[], tokens: 0, pick }, typed)
+        let entry = &|parameters: &_| path(parts, parameters).map(Value::from);
+        Watch::new(&self.client, Subject { entry, parameters: &[], tokens: 0, pick }, typed)
     }
 }
 

@@ -2,12 +2,10 @@
 //!
 //! These names are not re-exported, so that they cannot collide with generated ones.
 
-use super::client::Client;
 use super::error::Error;
 use super::finite::is_finite;
-use super::transport::{Request, invalid};
+use super::transport::invalid;
 use super::view::{Column, ViewFilter};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -44,6 +42,33 @@ pub struct Warning {
     pub field: Option<String>,
     /// What happened, and what to do.
     pub message: String,
+}
+
+/// Prints those of the warnings that the previous page or result did not have.
+pub(super) fn print_new(warnings: &[Warning], previous: &[Warning]) {
+    for warning in warnings.iter().filter(|warning| !previous.contains(warning)) {
+        eprintln!("quokka: {}", warning.message);
+    }
+}
+
+/// A period of the calendar, by which times can be grouped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Period {
+    /// An hour on the clock.
+    Hour,
+    /// A day.
+    Day,
+    /// A week, from Monday.
+    Week,
+    /// A month.
+    Month,
+    /// A year.
+    Year,
+}
+
+impl Period {
+    /// In the order of the variants.
+    pub(super) const SUFFIXES: [&str; 5] = [":hour", ":day", ":week", ":month", ":year"];
 }
 
 impl<Document, T: Serialize, Name: AsRef<str>> Column<Document, T, Name> {
@@ -90,12 +115,12 @@ impl<Document> std::ops::Not for ViewFilter<Document> {
     }
 }
 
-pub(super) async fn send<Document, T: DeserializeOwned>(
-    client: &Client,
+/// The body of `POST /v1/find`.
+pub(super) fn body<Document>(
     [kind, name]: [&str; 2],
     parameters: &[(String, String)],
     filters: &[ViewFilter<Document>],
-) -> Result<T, Error> {
+) -> Result<Value, Error> {
     let filters = filters.iter().map(|filter| filter.json.clone()).chain([Some(json!({}))]);
     let filters: Option<Vec<Value>> = filters.collect();
     let filters = filters.ok_or_else(|| invalid("prefix, NaN and infinity cannot be combined"))?;
@@ -106,7 +131,5 @@ pub(super) async fn send<Document, T: DeserializeOwned>(
     let mut body = json!(lists);
     body[if kind == "views" { "view" } else { "type" }] = name.into();
     body["where"] = json!({ "$and": filters });
-    let body = Some(("application/json", body.to_string()));
-    let request = Request { path: "/v1/find".to_owned(), body, ..Request::default() };
-    client.transport.attempts().settle(&request, &[], |it| serde_json::from_value(it).ok()).await
+    Ok(body)
 }

@@ -3,8 +3,8 @@
 use super::client::Client;
 use super::entities::Scalar;
 use super::error::{Error, typed};
-use super::find::{self, FacetValue, Warning};
-use super::transport::invalid;
+use super::find::{self, FacetValue, Period, Warning};
+use super::transport::{Request, path};
 use super::watch::{Subject, Watch};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::marker::PhantomData;
 
 /// Reserved parameter names. A column with such a name needs `[eq]`.
-const PARAMETERS: [&str; 11] =
-    ["avg", "by", "count", "cursor", "limit", "max", "min", "order", "q", "sum", "wait"];
+const PARAMETERS: [&str; 12] =
+    ["avg", "by", "count", "cursor", "limit", "max", "min", "order", "q", "sum", "wait", "zone"];
 
 /// A column of type `T`. A view's row type has a constant for each column, and so have the fields
 /// of a queryable type.
@@ -185,7 +185,8 @@ impl<Document: DeserializeOwned> ViewReader<Document> {
     pub fn watch_document(&self, key: &str) -> Watch<Option<Document>> {
         let (parts, parameters) = (&[self.path[0], self.path[1], key], &self.parameters);
         let pick = |mut json: Value| json.get_mut("document").map(Value::take);
-        let subject = Subject { parts, parameters, tokens: parameters.len(), pick };
+        let entry = &|parameters: &_| path(parts, parameters).map(Value::from);
+        let subject = Subject { entry, parameters, tokens: parameters.len(), pick };
         let key = key.to_owned();
         Watch::new(&self.client, subject, move |json| {
             typed::<Option<_>>(json)?.map(|columns| row(&key, columns)).transpose()
@@ -244,7 +245,10 @@ where
         for (name, value) in typed::<Map<String, Value>>(&columns)? {
             // A field of an entity type has the prefix if it has the name of an aggregate.
             let plain = name.strip_prefix("$.").filter(|plain| PARAMETERS.contains(plain));
-            all.insert(plain.unwrap_or(&name).to_owned(), value);
+            let name = plain.unwrap_or(&name);
+            let time = Period::SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix));
+            let time = time.filter(|_| !all.contains_key(name));
+            all.insert(time.unwrap_or(name).to_owned(), value);
         }
         typed(&all.into())
     };
@@ -271,6 +275,18 @@ impl<Document> ViewQuery<Document, ViewGroup<Document>> {
     /// Groups rows by this column.
     pub fn by<T>(self, column: Column<Document, T, impl AsRef<str>>) -> Self {
         self.with("by", column.0.as_ref())
+    }
+
+    /// Groups a time by period. A group has the start of its period as the column's value.
+    pub fn by_period<T>(
+        self,
+        column: Column<Document, T, impl AsRef<str>>,
+        period: Period,
+        zone: &str,
+    ) -> Self {
+        let name = format!("{}{}", column.0.as_ref(), Period::SUFFIXES[period as usize]);
+        let has_zone = self.view.parameters.contains(&("zone".to_owned(), zone.to_owned()));
+        if has_zone { self } else { self.with("zone", zone) }.with("by", name)
     }
 
     /// Requests the column's sum.
@@ -308,7 +324,7 @@ impl<Document, Item> ViewQuery<Document, Item> {
 
     fn needs_body(&self) -> bool {
         self.filters.iter().any(|filter| filter.parameter.is_none())
-            || self.view.parameters.iter().any(|(name, _)| name == "facets")
+            || self.view.parameters.iter().any(|(name, _)| name == "facets" || name == "fields")
     }
 
     /// With the filters, unless they are sent in a body.
@@ -348,6 +364,17 @@ impl<Document, Item> ViewQuery<Document, Item> {
         self.with("facets", column.0.as_ref())
     }
 
+    /// Returns only the columns that are selected. The items are JSON, because they may lack
+    /// required fields.
+    pub fn select<T>(
+        self,
+        column: Column<Document, T, impl AsRef<str>>,
+    ) -> ViewQuery<Document, Value> {
+        let ViewQuery { view, tokens, filters, order, is_empty, page, .. } =
+            self.with("fields", column.0.as_ref());
+        ViewQuery { view, tokens, filters, order, is_empty, page, read: typed }
+    }
+
     /// Sorts the best matches of [`ViewQuery::search`] first.
     pub fn ranked(self) -> Self {
         self.order(ViewOrder("-$score".to_owned(), PhantomData))
@@ -383,9 +410,7 @@ impl<Document, Item> ViewQuery<Document, Item> {
             }
             let page = self.fetch(cursor.as_deref()).await?;
             let printed = self.page.as_ref().map_or(&[][..], |before| &before.warnings);
-            for warning in page.warnings.iter().filter(|warning| !printed.contains(warning)) {
-                eprintln!("quokka: {}", warning.message);
-            }
+            find::print_new(&page.warnings, printed);
             self.page = Some(page);
         }
         Ok(None)
@@ -400,11 +425,24 @@ impl<Document, Item> ViewQuery<Document, Item> {
     }
 
     async fn fetch(&self, cursor: Option<&str>) -> Result<Page, Error> {
-        let (ViewReader { client, path, .. }, mut parameters) = (&self.view, self.parameters());
+        let (client, mut parameters) = (&self.view.client, self.parameters());
         parameters.extend(cursor.map(|cursor| ("cursor".to_owned(), cursor.to_owned())));
+        let request = match self.encode(&parameters)? {
+            Value::String(path) => Request { path, ..Request::default() },
+            body => {
+                let body = Some(("application/json", body.to_string()));
+                Request { path: "/v1/find".to_owned(), body, ..Request::default() }
+            }
+        };
+        let read = |json| serde_json::from_value(json).ok();
+        client.transport.attempts().settle(&request, &[], read).await
+    }
+
+    /// The path, or the body of `POST /v1/find`.
+    fn encode(&self, parameters: &[(String, String)]) -> Result<Value, Error> {
         match self.needs_body() {
-            true => find::send(client, *path, &parameters, &self.filters).await,
-            false => client.read(path, &parameters).await,
+            true => find::body(self.view.path, parameters, &self.filters),
+            false => path(&self.view.path, parameters).map(Value::from),
         }
     }
 
@@ -415,15 +453,12 @@ impl<Document, Item> ViewQuery<Document, Item> {
     {
         let pick =
             |json| Some(serde_json::from_value::<Page>(json).ok()?.documents.into_iter().collect());
-        let (parts, parameters, read) = (&self.view.path, &self.parameters(), self.read);
-        let subject = Subject { parts, parameters, tokens: self.tokens, pick };
+        let (parameters, read) = (&self.parameters(), self.read);
+        let entry = &|parameters: &_| self.encode(parameters);
+        let subject = Subject { entry, parameters, tokens: self.tokens, pick };
         let watch = Watch::new(&self.view.client, subject, move |items| {
             items.as_array().into_iter().flatten().map(read).collect()
         });
-        if self.needs_body() {
-            return watch
-                .failing(invalid("a watch cannot have facets, or filters that need a body"));
-        }
         if self.is_empty { watch.without_rows() } else { watch }
     }
 

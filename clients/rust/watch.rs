@@ -3,8 +3,9 @@
 //! These names are not re-exported, so that they cannot collide with generated ones.
 
 use super::client::Client;
-use super::error::{Error, Failure};
-use super::transport::{Request, path};
+use super::error::{Error, Failure, typed};
+use super::find::{Warning, print_new};
+use super::transport::Request;
 use reqwest::header::{ACCEPT, HeaderMap, HeaderValue};
 use serde_json::{Value, json};
 use std::fmt;
@@ -35,12 +36,16 @@ pub struct Watch<T> {
 #[derive(Default)]
 struct Newest {
     result: Option<Value>,
+    warnings: Vec<Warning>,
     failure: Option<Error>,
 }
 
+/// Builds the entry of `paths` with these parameters.
+type Entry<'a> = &'a dyn Fn(&[(String, String)]) -> Result<Value, Error>;
+
 /// What is watched.
 pub(super) struct Subject<'a> {
-    pub(super) parts: &'a [&'a str],
+    pub(super) entry: Entry<'a>,
     pub(super) parameters: &'a [(String, String)],
     /// How many of the first parameters are tokens, which apply only to the first result.
     pub(super) tokens: usize,
@@ -51,11 +56,11 @@ pub(super) struct Subject<'a> {
 impl<T> Watch<T> {
     pub(super) fn new(
         client: &Client,
-        Subject { parts, parameters, tokens, pick }: Subject<'_>,
+        Subject { entry, parameters, tokens, pick }: Subject<'_>,
         read: impl Fn(&Value) -> Result<T, Error> + Send + Sync + 'static,
     ) -> Watch<T> {
         let (sender, newest) = channel(Newest::default());
-        let unstarted = match (path(parts, parameters), path(parts, &parameters[tokens..])) {
+        let unstarted = match (entry(parameters), entry(&parameters[tokens..])) {
             (Ok(first), Ok(later)) => {
                 Some(Subscription { client: client.clone(), first, later, pick, sender })
             }
@@ -65,14 +70,6 @@ impl<T> Watch<T> {
             }
         };
         Watch { unstarted, task: None, newest, delivered: None, read: Box::new(read) }
-    }
-
-    /// Makes an error the only result.
-    pub(super) fn failing(mut self, error: Error) -> Watch<T> {
-        if let Some(subscription) = self.unstarted.take() {
-            subscription.sender.send_modify(|newest| newest.failure = Some(error));
-        }
-        self
     }
 
     /// Makes an empty list the only result, for a query that no row can match.
@@ -128,9 +125,9 @@ impl<T> fmt::Debug for Watch<T> {
 
 struct Subscription {
     client: Client,
-    /// The path until the first result, and after it.
-    first: String,
-    later: String,
+    /// The entry of `paths` until the first result, and after it.
+    first: Value,
+    later: Value,
     pick: fn(Value) -> Option<Value>,
     sender: Sender<Newest>,
 }
@@ -181,8 +178,10 @@ impl Subscription {
 
     /// A malformed event ends the attempt.
     fn publish(&self, json: Value) -> ControlFlow<()> {
+        let warnings: Vec<Warning> = typed(&json["warnings"]).unwrap_or_default();
         let Some(result) = (self.pick)(json) else { return ControlFlow::Break(()) };
-        self.sender.send_modify(|newest| newest.result = Some(result));
+        print_new(&warnings, &self.sender.borrow().warnings);
+        self.sender.send_replace(Newest { result: Some(result), warnings, failure: None });
         ControlFlow::Continue(())
     }
 }

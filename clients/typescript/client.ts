@@ -176,7 +176,8 @@ export class BaseEntity<Value> {
     const pick = (body: Table<unknown>) =>
       isSnapshot(body) ? body : typeof body["code"] === "string" ? null : undefined;
     const read = (result: unknown) => (result === null ? null : this.#snapshot(result));
-    return this.#sender.watches.watch({ path: this.#path(), pick, read }, options);
+    const path = this.#path();
+    return this.#sender.watches.watch({ path: () => path, pick, read }, options);
   }
 
   #path(): string {

@@ -1,4 +1,6 @@
-// The types of `find`, which sends filters in the syntax of MongoDB.
+// What only `POST /v1/find` can express: filters in the syntax of MongoDB, facets and fields.
+
+import { entriesOf, membersOf, type Table } from "./json.js";
 
 /** The conditions on a field. For an array, one element must meet each of them. */
 export interface $Operators<Value> {
@@ -43,6 +45,52 @@ export interface $ResultPage<Result, Found, Name extends keyof Found> {
   readonly warnings: $Warning[];
   /** Pass it as `cursor` for the next page. It is null after the last. */
   readonly next: string | null;
+}
+
+/** A state of which only some fields were requested. */
+export type $Parts<Value> = Value extends object
+  ? { readonly [Name in keyof Value]?: $Parts<Value[Name]> }
+  : Value;
+
+/** A row or an entity of which only some fields were requested. */
+export type $Selected<Result> = Result extends { entity_id: string; state: unknown }
+  ? { readonly [Name in keyof Result]: Name extends "state" ? $Parts<Result[Name]> : Result[Name] }
+  : Partial<Result>;
+
+/** A time, grouped by the periods of the calendar. */
+export type $Period<Found> =
+  `${keyof Found & string}:${"hour" | "day" | "week" | "month" | "year"}`;
+
+/** What a group has in common. For a period, that is its start. */
+export type $Common<Found, By extends PropertyKey> = {
+  readonly [Name in By]: Name extends keyof Found ? Found[Name] : string | null;
+};
+
+/** Converts the `where` of `query` to the syntax of MongoDB. */
+export function $asFilter(where: unknown): Table<unknown> {
+  const operator = ([test, value]: [string, unknown]) => {
+    if (test === "prefix") throw new TypeError("prefix cannot be used after matching or select");
+    return [test === "ne" && Array.isArray(value) ? "$nin" : `$${test}`, value];
+  };
+  const filter = ([name, given]: [string, unknown]) => {
+    const tests = Object.entries(membersOf(given));
+    return [name, tests.length === 0 ? given : Object.fromEntries(tests.map(operator))];
+  };
+  return Object.fromEntries(entriesOf(membersOf(where)).map(filter));
+}
+
+/** Returns a function that passes on each distinct warning of some pages once. */
+export function $warner(
+  onWarning: (warning: $Warning) => void = (it) => console.warn(`quokka: ${it.message}`),
+): (page: Table<unknown>) => void {
+  const reported: string[] = [];
+  return ({ warnings = [] }) => {
+    for (const warning of warnings as $Warning[]) {
+      if (reported.includes(warning.message)) continue;
+      reported.push(warning.message);
+      onWarning(warning);
+    }
+  };
 }
 
 /** Throws if a filter has a value that JSON would drop. */

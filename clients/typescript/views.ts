@@ -2,7 +2,8 @@
 
 import { segment, type Sender } from "./commands.js";
 import { Refused } from "./errors.js";
-import { $checkFilter, type $Filter, type $ResultPage, type $Warning } from "./find.js";
+import { $asFilter, $checkFilter, $warner } from "./find.js";
+import type { $Common, $Filter, $Period, $ResultPage, $Selected, $Warning } from "./find.js";
 import { entriesOf, membersOf, stringify, widen, type Shape, type Table } from "./json.js";
 import { ask } from "./outcome.js";
 import type { CallOptions } from "./transport.js";
@@ -35,18 +36,20 @@ export interface QueryOptions<Columns, Sorting> extends ViewOptions {
   readonly where?: Columns | undefined;
   /** Words for full-text search. */
   readonly q?: string | undefined;
-  /** The columns to sort by. Prefix a column with `-` for descending order. */
-  readonly order?: Sorting | readonly Sorting[] | undefined;
+  /** The columns to sort by. Prefix a column with `-` for descending order. `-$score` ranks. */
+  readonly order?: Sorting | "-$score" | readonly (Sorting | "-$score")[] | undefined;
   /** The page size. Break out of the loop to stop early. */
   readonly limit?: number | undefined;
-  /** Gets each distinct warning of `query` or `groups`. The default is `console.warn`. */
+  /** Gets each distinct warning. The default is `console.warn`. */
   readonly onWarning?: ((warning: $Warning) => void) | undefined;
 }
 
 /** The columns to group by and to aggregate. */
 export interface GroupOptions<By, Summed, Averaged, Least, Most> {
-  /** If omitted, all matching rows form one group. */
+  /** If omitted, all matching rows form one group. `created:day` groups a time by period. */
   readonly by?: readonly By[] | undefined;
+  /** The time zone of periods. The default is UTC. */
+  readonly zone?: string | undefined;
   readonly sum?: readonly Summed[] | undefined;
   readonly avg?: readonly Averaged[] | undefined;
   /** Named `minOf` because `min` is the token to wait for. */
@@ -67,10 +70,11 @@ type $Grouping = GroupOptions<unknown, unknown, unknown, unknown, unknown>;
 type NumberColumn<Found> = keyof Found &
   { [Name in keyof Found]: Found[Name] extends number | bigint | null ? Name : never }[keyof Found];
 type FigureOrder<Columns> =
-  `${"" | "-"}${"count" | `${"sum" | "avg" | "min" | "max"}.${keyof Columns & string}`}`;
+  | `${"" | "-"}${"count" | `${"sum" | "avg" | "min" | "max"}.${keyof Columns & string}`}`
+  | `${"" | "-"}${$Period<Columns>}`;
 
 /** Reserved parameter names. A column with such a name needs `[eq]`. */
-const PARAMETERS = /^(limit|cursor|wait|q|order|by|count|sum|avg|min|max)$/;
+const PARAMETERS = /^(limit|cursor|wait|q|order|by|zone|count|sum|avg|min|max)$/;
 /** More names that a query of an entity type could take for a parameter or a token. */
 const reservedOfTypes = /^(after|include|sort|skip|offset|any)$|^(unique\.|s_)/;
 
@@ -154,6 +158,8 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
   /** The shape of an entity, or undefined for a view. */
   readonly #entity: Shape | undefined;
   readonly #spell: (name: string) => string;
+  /** What `matching` and `select` have added. Such a reader sends all queries in a body. */
+  #narrowing: { filters: unknown[]; fields?: readonly string[] } | undefined;
 
   constructor(sender: Sender, path: string, shape: Shape, entity?: Shape) {
     this.#sender = sender;
@@ -161,6 +167,18 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
     this.#shape = shape;
     this.#entity = entity;
     this.#spell = entity ? unambiguous : String;
+  }
+
+  /** Returns a reader whose queries, groups and watches also apply this filter. */
+  matching(filter: $Filter<Found>): $QueryReader<Found, Columns, Sorting, Result> {
+    return this.#narrowed({ filters: [...(this.#narrowing?.filters ?? []), filter] });
+  }
+
+  /** Returns a reader whose rows or states have only these fields. */
+  select(
+    ...fields: (keyof Found & string)[]
+  ): $QueryReader<Found, Columns, Sorting, $Selected<Result>> {
+    return this.#narrowed({ fields });
   }
 
   /** Yields all matching rows or entities, fetching pages as needed. */
@@ -172,23 +190,16 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
 
   /** Returns one page of the matches of a filter, with the counts of the values of `facets`. */
   async find<Name extends keyof Found & string = never>(
-    options: QueryOptions<$Filter<Found>, Sorting | "-$score"> & {
+    options: QueryOptions<$Filter<Found>, Sorting> & {
       readonly onWarning?: never;
       readonly facets?: readonly Name[] | undefined;
       readonly cursor?: string | null | undefined;
     } = {},
   ): Promise<$ResultPage<Result, Found, Name>> {
     const { where = {}, q, order, limit, cursor, min, facets = [] } = options;
-    $checkFilter(where, "where");
-    const name = this.#path.split("/").pop();
-    const target = this.#entity ? { type: name } : { view: name };
-    const body = stringify({ ...target, where, q, order, limit, cursor, min, facets });
     const list = this.#entity ? "entities" : "documents";
-    const page = await ask(
-      this.#sender.servers.begin(options),
-      { path: "/v1/find", body, headers: { "content-type": "application/json" } },
-      { writes: false, read: ({ body }) => (Array.isArray(body[list]) ? body : undefined) },
-    );
+    const body = this.#body(where, { q, order, limit, cursor, min, facets });
+    const page = await this.#page(list, body, options);
     const counts = (field: Name) =>
       (membersOf(page["facets"])[field] as { value: unknown }[]).map((one) => {
         const exact = widen({ [field]: one.value }, this.#shape, this.#sender.schemas.records);
@@ -204,7 +215,7 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
 
   /** Yields the groups of matching rows, across pages. `order` also accepts `-sum.price`. */
   async *groups<
-    By extends keyof Found & keyof Columns = never,
+    By extends (keyof Found & keyof Columns) | $Period<Found> = never,
     Summed extends NumberColumn<Found> = never,
     Averaged extends NumberColumn<Found> = never,
     Least extends keyof Found & keyof Columns = never,
@@ -213,7 +224,7 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
     options: QueryOptions<Columns, Sorting | FigureOrder<Columns>> &
       GroupOptions<By, Summed, Averaged, Least, Most> = {},
   ): AsyncGenerator<
-    Pick<Found, By> &
+    $Common<Found, By> &
       GroupFigures<Pick<Found, Summed>, Averaged, Pick<Found, Least>, Pick<Found, Most>>,
     void
   > {
@@ -230,7 +241,7 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
 
   /** Watches the first page of `groups`, which has at most `limit` groups. */
   watchGroups<
-    By extends keyof Found & keyof Columns = never,
+    By extends (keyof Found & keyof Columns) | $Period<Found> = never,
     Summed extends NumberColumn<Found> = never,
     Averaged extends NumberColumn<Found> = never,
     Least extends keyof Found & keyof Columns = never,
@@ -240,19 +251,28 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
       GroupOptions<By, Summed, Averaged, Least, Most> &
       $WatchOptions = {},
   ): $Watch<
-    (Pick<Found, By> &
+    ($Common<Found, By> &
       GroupFigures<Pick<Found, Summed>, Averaged, Pick<Found, Least>, Pick<Found, Most>>)[]
   > {
     const read = (group: unknown) => this.#group(group, options) as never;
     return this.#watch("groups", options, this.#aggregates(options), read);
   }
 
+  #narrowed<Value>(change: object): $QueryReader<Found, Columns, Sorting, Value> {
+    const parts = [this.#sender, this.#path, this.#shape, this.#entity] as const;
+    const reader = new $QueryReader<Found, Columns, Sorting, Value>(...parts);
+    reader.#narrowing = { filters: [], ...this.#narrowing, ...change };
+    return reader;
+  }
+
   #item(one: unknown): Result {
     return widen(one, this.#entity ?? this.#shape, this.#sender.schemas.records) as Result;
   }
 
-  #aggregates({ by, sum, avg, minOf, maxOf }: $Grouping): string[][] {
+  #aggregates({ by, zone, sum, avg, minOf, maxOf }: $Grouping): string[][] {
     const aggregates = [["count", "true"]];
+    // Without a period, the server would read it as a filter.
+    if (zone !== undefined && String(by).includes(":")) aggregates.push(["zone", zone]);
     const min = minOf?.map((name) => this.#spell(String(name)));
     for (const [name, columns] of Object.entries({ by, sum, avg, min, max: maxOf })) {
       if (columns?.length) aggregates.push([name, String(columns)]);
@@ -274,16 +294,43 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
     };
   }
 
-  /** Returns a function that builds the path with more parameters, unless no row can match. */
-  #paths(list: string, options: QueryOptions<Columns, string>, aggregates: string[][]) {
-    const { q, order = [], limit } = options;
-    const tests = comparisons(options.where, this.#spell);
+  /** The body of `POST /v1/find`. */
+  #body(where: unknown, parameters: Table<unknown>): Table<unknown> {
+    const { filters = [], fields } = this.#narrowing ?? {};
+    const $and = [...filters, where];
+    for (const filter of $and) $checkFilter(filter, "where");
+    const target = { [this.#entity ? "type" : "view"]: this.#path.split("/").pop() };
+    return { ...target, where: { $and }, fields, ...parameters };
+  }
+
+  /** Returns a function that builds the path or body of a page, unless no row can match. */
+  #queries(list: string, options: QueryOptions<Columns, string>, aggregates: string[][]) {
+    const { where, q, order = [], limit } = options;
+    const tests = comparisons(where, this.#spell);
     if (tests === undefined) return undefined;
+    if (this.#narrowing !== undefined) {
+      const { min: least = [], ...others } = Object.fromEntries(aggregates);
+      const body = this.#body($asFilter(where), { q, order, limit, ...others });
+      return (token?: string, cursor?: unknown) => {
+        return { ...body, min: [least, token ?? []].flat(), cursor };
+      };
+    }
     // Without a filter or an order, the server would list the ids of a type instead.
     const isListing = list === "entities" && tests.length === 0 && q === undefined;
     const sorting = String(order) || (isListing ? "entity_id" : undefined);
-    return (more: Table<unknown>) =>
-      withQuery(this.#path, { q, order: sorting, limit, ...more }, [...tests, ...aggregates]);
+    return (min?: string, cursor?: unknown) =>
+      withQuery(this.#path, { q, order: sorting, limit, min, cursor }, [...tests, ...aggregates]);
+  }
+
+  #page(list: string, query: string | object, options: CallOptions): Promise<Table<unknown>> {
+    const headers = { "content-type": "application/json" };
+    return ask(
+      this.#sender.servers.begin(options),
+      typeof query === "string"
+        ? { path: query }
+        : { path: "/v1/find", body: stringify(query), headers },
+      { writes: false, read: ({ body }) => (Array.isArray(body[list]) ? body : undefined) },
+    );
   }
 
   #watch<Value>(
@@ -292,36 +339,24 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
     aggregates: string[][],
     item: (one: unknown) => Value,
   ): $Watch<Value[]> {
-    const path = this.#paths(list, options, aggregates)?.({});
-    const pick = ({ [list]: items }: Table<unknown>) => (Array.isArray(items) ? items : undefined);
+    const [path, warn] = [this.#queries(list, options, aggregates), $warner(options.onWarning)];
+    const pick = (page: Table<unknown>) => {
+      warn(page);
+      return Array.isArray(page[list]) ? page[list] : undefined;
+    };
     const read = (items: unknown) => (items as unknown[]).map(item);
     return this.#sender.watches.watch({ path, min: options.min, pick, read }, options);
   }
 
   async *#all(list: string, options: QueryOptions<Columns, string>, aggregates: string[][]) {
-    const { min } = options;
-    const pathWith = this.#paths(list, options, aggregates);
-    if (pathWith === undefined) return;
-    const { onWarning = ({ message }) => console.warn(`quokka: ${message}`) } = options;
-    const reported: string[] = [];
+    const [query, warn] = [this.#queries(list, options, aggregates), $warner(options.onWarning)];
+    if (query === undefined) return;
     let cursor: unknown;
     do {
-      const page = await ask(
-        this.#sender.servers.begin(options),
-        { path: pathWith({ min, cursor }) },
-        {
-          writes: false,
-          read: ({ body: { [list]: items, next, warnings } }) =>
-            Array.isArray(items) ? { items: items as unknown[], next, warnings } : undefined,
-        },
-      );
-      for (const warning of (page.warnings ?? []) as $Warning[]) {
-        if (reported.includes(warning.message)) continue;
-        reported.push(warning.message);
-        onWarning(warning);
-      }
-      yield* page.items;
-      cursor = page.next;
+      const page = await this.#page(list, query(options.min, cursor), options);
+      warn(page);
+      yield* page[list] as unknown[];
+      cursor = page["next"];
     } while (typeof cursor === "string");
   }
 }
@@ -361,7 +396,8 @@ export class ViewReader<Found, Columns, Sorting extends string> extends $QueryRe
 
   /** Watches the row with this key. The result is null while there is none. */
   watchDocument(key: string, options: ViewOptions & $WatchOptions = {}): $Watch<Found | null> {
-    const path = `${this.#path}/${segment(key)}`;
+    const row = `${this.#path}/${segment(key)}`;
+    const path = (min?: string) => withQuery(row, { min });
     const pick = ({ document }: Table<unknown>) =>
       typeof document === "object" ? document : undefined;
     const read = (columns: unknown) => (columns instanceof Object ? this.#row(key, columns) : null);

@@ -25,8 +25,11 @@ export interface $WatchOptions {
 
 /** What is watched. */
 export interface $Subject<Value> {
-  /** Undefined for a query that no row can match, whose only result is an empty list. */
-  readonly path: string | undefined;
+  /**
+   * Returns the entry of `paths`, with this token. It is undefined for a query that no row can
+   * match, whose only result is an empty list.
+   */
+  readonly path: ((min?: string) => string | object) | undefined;
   /** The token that the first result must include. */
   readonly min?: string | undefined;
   /** Returns the part of an event that is the result, or undefined if it has none. */
@@ -69,11 +72,6 @@ const pathPauseMax = 30_000;
 
 function isRetryable(status: number): boolean {
   return status === 429 || status >= 500;
-}
-
-function pathOf({ subject: { path = "" }, min }: $Subscription): string {
-  if (min === undefined) return path;
-  return `${path}${path.includes("?") ? "&" : "?"}min=${encodeURIComponent(min)}`;
 }
 
 /** Returns a function that takes the text of a stream in parts, and reports complete events. */
@@ -214,7 +212,7 @@ export class $Watches {
       const incoming = await tries.send({
         path: "/v1/watch",
         headers: { "content-type": "application/json", accept: "text/event-stream" },
-        body: JSON.stringify({ paths: sent.map(pathOf) }),
+        body: stringify({ paths: sent.map(({ subject, min }) => subject.path?.(min)) }),
         silence: heartbeatTime,
         receive: eventParser((id, name, data) => {
           const one = sent[parseInt(id)];

@@ -115,6 +115,12 @@ export async function collections(): Promise<bigint | null> {
   products.query({ where: { "$.stock.oslo": { above: 3 } } });
   // @ts-expect-error: strings cannot be summed.
   products.groups({ sum: ["name"] });
+  // @ts-expect-error: an alternative has types too.
+  products.matching({ $or: [{ tags: 5 }] });
+  // @ts-expect-error: no such period.
+  products.groups({ by: ["committed_at:decade"] });
+  // @ts-expect-error: a field that was not selected is missing.
+  for await (const { state } of products.select("name").query()) state.price.toString();
   // @ts-expect-error: an account is not queryable.
   quokka.entities.account.query();
   // @ts-expect-error: the generated view is not a view.

@@ -14,6 +14,7 @@ const MODULES: &[(&str, &str)] = &[
     ("find.py", include_str!("../assets/clients/python/find.py")),
     ("live.py", include_str!("../assets/clients/python/live.py")),
     ("paths.py", include_str!("../assets/clients/python/paths.py")),
+    ("queries.py", include_str!("../assets/clients/python/queries.py")),
     ("tries.py", include_str!("../assets/clients/python/tries.py")),
     ("wire.py", include_str!("../assets/clients/python/wire.py")),
 ];
