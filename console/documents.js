@@ -46,7 +46,7 @@ function before(id, idMax) {
  * Without a query, shows the listing, which is current even while the type is being indexed.
  * @type {(place: Place, type: Type) => Promise<HTMLElement>}
  */
-async function list({ offer, query, signal }, { name, idMax, mayRead, isQueryable, commands }) {
+async function list({ offer, query, signal }, { name, idMax, mayRead, indexed, commands }) {
   const [errorBox, found] = [h("div"), h("div")];
   const [api, here] = [path`/v1/entities/${name}`, path`#/documents/${name}`];
   let after = query.get("after");
@@ -62,7 +62,7 @@ async function list({ offer, query, signal }, { name, idMax, mayRead, isQueryabl
   query.delete("from");
   const source = { name, api, here, query, signal };
   /** @type {(entities: any[]) => any} */
-  const draw = (entities) => rows(source, entities, isQueryable);
+  const draw = (entities) => rows(source, entities, indexed);
   const load = latest(signal, errorBox, async () => {
     if (!mayRead) return fill(found, offer.refusal("list these documents", `read:${name}`));
     if (!from.validity.valid) return fill(found, empty("Use only letters, digits, _ and -."));
@@ -74,7 +74,7 @@ async function list({ offer, query, signal }, { name, idMax, mayRead, isQueryabl
     fill(found, h("div.card", entities.length ? draw(entities) : empty(none)),
       pages(after, next, (after) => withQuery(here, { after })));
   });
-  if (isQueryable && [...query].some(([key, value]) => value && key !== "limit")) {
+  if (indexed && [...query].some(([key, value]) => value && key !== "limit")) {
     fill(found, await results(source, draw));
   } else {
     from.oninput = () => ((after = null), load());
@@ -84,23 +84,23 @@ async function list({ offer, query, signal }, { name, idMax, mayRead, isQueryabl
   const makers = commands.filter((command) => command.makesId).map((command) =>
     linkButton(path`#/send/${name}/${command.name}`, command.name));
   return main(name, [form("tools", open, from), columns, h("div.senders", makers)],
-    isQueryable && queryForm(source), errorBox, found, mayRead && !isQueryable &&
+    indexed && queryForm(source), errorBox, found, mayRead && !indexed &&
       h("small", "To filter these documents, add ", h("code", "export const query = {}"), "."));
 }
 
 /**
- * Renders entities as a table. Unless the user has chosen its columns, they are the filtered fields
- * and the first others. The query form suggests these fields.
- * @type {(source: Source, entities: any[], isQueryable?: boolean) => HTMLElement[]}
+ * Renders entities as a table. Unless the user has chosen its columns, they are the filtered fields,
+ * the indexed ones and the first others. The query form suggests these fields.
+ * @type {(source: Source, entities: any[], indexed?: string[]) => HTMLElement[]}
  */
-function rows(source, entities, isQueryable) {
+function rows(source, entities, indexed) {
   const keys = entities.flatMap(({ state }) => (isObject(state) ? Object.keys(state) : []));
-  const filtered = [...source.query.keys()].map((it) => it.split(/[.[]/)[0]);
-  const first = new Set([...filtered.filter((it) => keys.includes(it)), ...keys]);
+  const preferred = [...source.query.keys(), ...indexed ?? []].map((it) => it.split(/[.[]/)[0]);
+  const first = new Set([...preferred.filter((it) => keys.includes(it)), ...keys]);
   const columns = chosen.get(source.name)?.match(/[^, ]+/g) ?? [...first].slice(0, COLUMNS_MAX);
   const labels = ["id", ...columns.map((key) => key.slice(0, 40)), "version", "updated"];
   const named = columns.map((key) => (UNNAMEABLE.test(key) ? "" : key.replace(AMBIGUOUS, "$$.$&")));
-  const fields = isQueryable ? ["entity_id", ...named, "entity_version", "committed_at"] : [];
+  const fields = indexed ? ["entity_id", ...named, "entity_version", "committed_at"] : [];
   const heads = labels.map((label, at) => heading(source, fields[at], label));
   return [table(heads, entities.map(({ entity_id, state, version, committed_at }) => [
     h("a.code", { href: documentHref(source.name, entity_id) }, entity_id),

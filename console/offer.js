@@ -34,8 +34,7 @@ export class Offer {
       name,
       idMax: (get ?? post).parameters[0].schema.maxLength,
       mayRead: Boolean(listing),
-      isQueryable: listing?.parameters.some((/** @type {any} */ it) =>
-        this.resolve(it).name === "order"),
+      indexed: listing?.["x-columns"],
       hasHistory: this.has(`/v1/entities/${name}/{id}/events`),
       commands: [],
     };

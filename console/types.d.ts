@@ -23,7 +23,8 @@ interface Type {
   name: string;
   idMax: number;
   mayRead: boolean;
-  isQueryable?: boolean;
+  /** The fields that have a column, if the type is queryable. */
+  indexed?: string[];
   hasHistory: boolean;
   commands: Command[];
 }

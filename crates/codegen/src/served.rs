@@ -5,7 +5,7 @@ use quokka_core::transaction::{TargetRejection, Uses};
 use quokka_core::{CommandName, Creates, EntityType, Json};
 use quokka_handler::{Description, HandlerSet, uses_graph};
 use quokka_views::Definition;
-use quokka_views::collection::documents::UNFIT;
+use quokka_views::collection::documents::{ELEMENTS, UNFIT};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -46,6 +46,10 @@ impl Declared {
         for (name, definition) in views {
             let mut columns = definition.columns.clone();
             columns.retain(|name, _| name != UNFIT && !definition.elements.contains_key(name));
+            // Filters and groups treat an array as its elements.
+            for (name, kind) in &definition.elements {
+                columns.entry(name.trim_end_matches(ELEMENTS).to_owned()).or_insert(*kind);
+            }
             let columns = serde_json::from_value(json!(columns)).unwrap_or_default();
             declared.views.insert(name.to_string(), columns);
         }

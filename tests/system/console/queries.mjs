@@ -17,7 +17,7 @@ const project = newProject();
 for (const [type, query] of Object.entries({
   product: {},
   memo: {},
-  wide: {},
+  wide: { columns: { f: "integer", "g[]": "integer" }, indexes: [["f"], ["g[]"]] },
   part: { columns: { size: "integer" }, indexes: [["size"]] },
 })) {
   writeFileSync(`${project}/entities/${type}.js`, `
@@ -37,6 +37,7 @@ await server.send("product/lamp/put", { name: "Lämp", price: 40, maker: { city:
 await server.send("product/desk/put", { name: "Desk", price: 90, maker: { city: "Oslo" }, key: 3 });
 await server.send("product/mug/put", { name: "Mug", price: 8, from: "Rome", key: 1 });
 await server.send("wide/w/put", Object.fromEntries([..."abcdefgh"].map((key) => [key, 1])));
+await server.send("wide/w/patch", { g: [1] });
 const parts = Array.from({ length: 120 }, (_, size) => JSON.stringify({
   entity_type: "part", entity_id: `p-${100 + size}`, command: "put",
   request: { size, color: size === 119 ? "red" : "grey" },
@@ -116,7 +117,7 @@ at("documents/product", "documents are filtered, sorted and opened", {}, async (
 at("documents/wide?h[gt]=0&z[is]=null", "columns are chosen, and warnings shown", {}, async (page) => {
   const heads = () => page.locator("th").allInnerTexts();
   await sees(page, ".notice.warn", /no scanned document has the field z/);
-  assert.deepEqual(await heads(), ["id", "h", "a", "b", "c", "d", "e", "version", "updated"]);
+  assert.deepEqual(await heads(), ["id", "h", "f", "g", "a", "b", "c", "version", "updated"]);
   await field(page, "Columns").fill("g, b");
   await turn(page, () => field(page, "Columns").press("Enter"));
   await run(page);

@@ -5,6 +5,7 @@ use super::operation::{Draft, Operation};
 use super::queries::{kinds, queried};
 use crate::declared::{DeclaredCommand, DeclaredEntity};
 use crate::queryable::Columns;
+use quokka_views::collection::documents::is_metadata;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -108,8 +109,10 @@ fn add_documents(
                 page["properties"]["next"]["description"] =
                     "Pass as `cursor`, or as `after` in a listing; null at the end".into();
                 page["required"] = json!(["next"]);
+                let indexed = columns.keys().filter(|column| !is_metadata(column));
                 let it = it
                     .about(name, "List, query, count and aggregate entities")
+                    .with("x-columns", json!(Vec::from_iter(indexed)))
                     .with("description", format!("{QUERY}\n\n{LOOKUP}"))
                     .parameters(&["AfterId", "Include"]);
                 queried(it, kinds(entity.state.as_ref(), columns).into_iter())
