@@ -63,6 +63,11 @@ test("an old state is migrated", () => {
   equal(a.given({ old: 4 }, { shape: 0 }).state, { count: 4 });
 });
 
+test("a view with replace has only the rows of the newest events", () => {
+  [a, b, a, a].forEach((thing) => thing.add(1));
+  equal(view("newest"), [{ key: "1" }, { key: "3" }]);
+});
+
 test("view queries return all pages, and omit deleted entities", () => {
   for (let count = 100; count < 350; count += 1) entity("thing", `t${count}`).add(count);
   equal(view("counts", { "count[gte]": 110 }).length, 240);

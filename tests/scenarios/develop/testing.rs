@@ -11,6 +11,9 @@ const VIEW: &str = "export default {
     return { key: entity_id, set: { count: state.count } };
   },
 };";
+const REPLACING: &str = "export default {
+  from: ['thing'], replace: true, map: ({ state }) => ({ key: `${state.count}`, set: {} }),
+};";
 const HEAD: &str = "import { at, by, entity, equal, ok, refuses, test, together, view } from \
                     'quokka:test'; const a = entity('thing', 'a'), b = entity('thing', 'b');\n";
 
@@ -18,6 +21,7 @@ fn with_tests(tests: &str) -> Project {
     Project::with(&[
         ("entities/thing.js", THING),
         ("views/counts.js", VIEW),
+        ("views/newest.js", REPLACING),
         ("entities/tests/thing.js", &format!("{HEAD}{tests}")),
     ])
 }

@@ -107,6 +107,41 @@ async fn rows_are_read_from_redis_and_opensearch() {
     until(&server, "/health/ready", |ready| ready["stopped_views"].is_null()).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replaced_rows_leave_redis_and_opensearch() {
+    let (Some(db), Some(redis), Some(search)) =
+        (TestDb::sqlite(), SinkServer::redis(), SinkServer::search())
+    else {
+        return;
+    };
+    let directory = tempfile::tempdir().unwrap();
+    for sink in ["cache", "search"] {
+        let text = format!(
+            "export default {{ from: ['account'], sink: '{sink}', replace: true,
+               columns: {{ id: 'string' }},
+               map: (it) => ({{ key: `${{it.state.balance}}`, set: {{ id: it.entity_id }} }}) }};"
+        );
+        std::fs::write(directory.path().join(format!("in_{sink}.js")), text).unwrap();
+    }
+    let server = with_sinks(with_views(db.setup(), directory.path()), &redis, &search).start();
+    for (id, expected) in
+        [("a", ["a", "", ""]), ("b", ["b", "", ""]), ("b", ["a", "b", ""]), ("b", ["a", "", "b"])]
+    {
+        let sent = command(&server, &format!("account/{id}/deposit"), &json!({"amount": 1})).await;
+        let min = format!("min={}&wait=30s", sent["token"].as_str().unwrap());
+        for (balance, holder) in (1..).zip(expected) {
+            for name in ["in_cache", "in_search"] {
+                let path = format!("/v1/views/{name}/{balance}?{min}");
+                let reply = get(&client(), &server.base, &path).await.unwrap();
+                match holder {
+                    "" => assert_eq!(reply.summary(), "404 not-in-view", "{path}"),
+                    id => assert_eq!(reply.json()["document"]["id"], id, "{path}"),
+                }
+            }
+        }
+    }
+}
+
 /// A row that Redis evicts is written again with the next event of its entity. If Redis is flushed,
 /// all rows are written again, however busy the view is.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

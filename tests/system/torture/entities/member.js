@@ -6,12 +6,17 @@ export const unique = {
 
 export const query = {
   copy: !INDEXING,
-  columns: { team: "string", email: "string", nick: "string", "tags[]": "string" },
+  columns: {
+    team: "string", email: "string", nick: "string", "tags[]": "string",
+    rank: "integer", secret: "integer",
+  },
   indexes: [["team", "email"], ["tags[]", "email"], ...(INDEXING ? [["nick"]] : [])],
 };
 
-// The secret must also vanish from the index of these elements.
+// The secret must also vanish from the index of these elements. It never fits its column, and a
+// rank does so only at times.
 function retag(state) {
+  state.rank = state.team === "t0" && state.nick == null ? "none" : 1;
   state.tags = ["member", state.team, state.nick, state.secret].filter((tag) => tag != null);
 }
 

@@ -24,7 +24,7 @@ from features.transactions import ROOTS, is_callee
 from history import History, Record, load
 from plants import damages, plants
 
-LISTS = ["query_results", "token_queries", "view_keys"]
+LISTS = ["query_results", "token_queries", "view_keys", "query_warnings"]
 STATEMENTS = [
     r"^SELECT DISTINCT entity_id FROM \(",  # a rebuild lists the entities to copy
     r"(INSERT|UPDATE) .*quokka_v\d+__",
@@ -63,6 +63,8 @@ FINAL = {
     ],
     "journal": ["order=chain,key", "count&sum=chain"],
 }
+# The integer columns of members that may hold other values.
+LOOSE = ("rank", "secret")
 UNREADABLE = (*GONE, sqlite3.OperationalError)  # a fault, or a table that was just dropped
 
 Report = Callable[[str, str], None]
@@ -193,7 +195,20 @@ async def wait_for_sql(me: Client, entity_type: str, queried: list[list]) -> lis
         await asyncio.sleep(0.2)
 
 
+async def read_warnings(me: Client, node: int) -> Record:
+    """The fields about which a query warns. With a token, the warnings are current."""
+    status, page = await me.read(node, "/v1/feed?types=member&since=now")
+    if status == 200:
+        query = f"count&sum={','.join(LOOSE)}&min={page['next_batch']}"
+        status, page = await me.read(node, f"/v1/entities/member?{query}")
+    if status != 200:
+        raise Unreadable(f"the warnings of members cannot be read: {status} {page}")
+    unfit = [one["field"] for one in page.get("warnings", []) if one["code"] == "unfit-values"]
+    return Record(node=node, fields=unfit)
+
+
 async def observe(me: Client) -> None:
+    me.history.query_warnings[:] = [await read_warnings(me, it) for it in range(me.cluster.size)]
     results = me.history.query_results
     results.clear()
     for entity_type, queries in FINAL.items():
@@ -235,6 +250,11 @@ def check(history: History, events: Events, report: Report) -> None:
 
 def check_final(history: History, events: Events, report: Report) -> None:
     newest = [found[-1] for _, found in sorted(events.by_entity.items()) if found[-1].state]
+    members = [event.state for event in newest if model.type_of(event.entity) == "member"]
+    unfit = [name for name in LOOSE if any(isinstance(one.get(name), str) for one in members)]
+    for one in history.query_warnings:
+        if one.fields != unfit:
+            report("query-warning", f"node {one.node} warns of {one.fields} instead of {unfit}")
     for result in history.query_results:
         documents = [event for event in newest if model.type_of(event.entity) == result.type]
         if result.via == "json":
@@ -369,6 +389,11 @@ def unsorted_scan(history: History) -> None:
 @plants("query-aggregate")
 def wrong_count(history: History) -> None:
     first_result(history, query="count").found[0].count += 1
+
+
+@plants("query-warning")
+def warning_without_cause(history: History) -> None:
+    history.query_warnings[0].fields.append("team")
 
 
 @plants("query-csv")

@@ -18,7 +18,7 @@ STATEMENTS = [
     r"(INSERT|UPDATE) .*quokka_v\d",
     "INSERT INTO `quokka_views_offsets`",
 ]
-VIEWS = ("balances", "funds", "people", "teams", "trail")
+VIEWS = ("balances", "funds", "memberships", "people", "teams", "trail")
 RICHEST = "/v1/views/funds?order=-balance&limit=5"
 
 
@@ -98,6 +98,7 @@ def expected_rows(events):
             rows["funds", entity_id] = {"balance": state.balance}
         else:
             rows["people", entity_id] = {"email": state.email, "team": state.team}
+            rows["memberships", f"{entity_id}:{state.team}"] = {"team": state.team}
             for team, write in last_team_writes(life).items():
                 teams[team].append(write)
     return rows | {("teams", team): {"last": max(writes)[1]} for team, writes in teams.items()}
