@@ -94,7 +94,9 @@ impl Kind {
                 _ => return None,
             },
             Kind::Time => {
-                let moment = || text.parse::<Timestamp>().ok();
+                // Stored times have no offset, and a parse that fails is slow.
+                let may_have_offset = text.bytes().skip(10).any(|byte| b"Zz+-".contains(&byte));
+                let moment = || may_have_offset.then(|| text.parse::<Timestamp>().ok())?;
                 let in_utc = || Offset::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
                 let time = milliseconds(text)
                     .or_else(|| moment().or_else(in_utc).map(Timestamp::as_microsecond));

@@ -235,10 +235,10 @@ impl Database {
         let mut next = || cells.next().flatten();
         let (key, revision, origin) =
             (next()?, next()?.parse().ok()?, serde_json::from_str(&next()?).ok()?);
-        let values = cells
-            .zip(self.definition.columns.values())
-            .map(|(cell, kind)| read_cell(cell, *kind))
-            .collect::<Option<_>>()?;
+        let mut values = Vec::with_capacity(self.columns.len());
+        for (cell, kind) in cells.zip(self.definition.columns.values()) {
+            values.push(read_cell(cell, *kind)?);
+        }
         Some(Document { key, values, origin, revision })
     }
 }
