@@ -89,8 +89,8 @@ async function list({ offer, query, signal }, { name, idMax, mayRead, indexed, c
 }
 
 /**
- * Renders entities as a table. Unless the user has chosen its columns, they are the filtered fields,
- * the indexed ones and the first others. The query form suggests these fields.
+ * Renders entities as a table. Unless the user has chosen its columns, they are the filtered
+ * fields, the indexed ones and the first others. The query form suggests these fields.
  * @type {(source: Source, entities: any[], indexed?: string[]) => HTMLElement[]}
  */
 function rows(source, entities, indexed) {

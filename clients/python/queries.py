@@ -176,9 +176,10 @@ class BaseQueries(BaseSource, Generic[T, Filter, Row]):
 
     def _aggregates(self, requested: Mapping[str, Sequence[str]], zone: str | None) -> Object:
         spelled = {name: ",".join(map(self._spell, columns)) for name, columns in requested.items()}
-        # Without a period, the server would read it as a filter.
-        spelled["zone"] = zone if zone and ":" in spelled["by"] else ""
-        return {"count": "true", **{name: text or None for name, text in spelled.items()}}
+        # The server would read it as a filter.
+        if zone is not None and ":" not in spelled["by"]:
+            raise ValueError("zone requires a period in by")
+        return {"count": "true", "zone": zone} | {name: it or None for name, it in spelled.items()}
 
     def _group(self, group: Object, requested: Mapping[str, Sequence[str]]) -> ViewGroup[Row]:
         parts = {name: group.pop(name, {}) for name in ("sum", "avg", "min", "max")}

@@ -62,8 +62,8 @@ export type $Period<Found> =
   `${keyof Found & string}:${"hour" | "day" | "week" | "month" | "year"}`;
 
 /** What a group has in common. For a period, that is its start. */
-export type $Common<Found, By extends PropertyKey> = {
-  readonly [Name in By]: Name extends keyof Found ? Found[Name] : string | null;
+export type $Common<Found, By extends PropertyKey> = Pick<Found, By & keyof Found> & {
+  readonly [Name in By as Name extends keyof Found ? never : Name]: string | null;
 };
 
 /** Converts the `where` of `query` to the syntax of MongoDB. */

@@ -271,8 +271,11 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
 
   #aggregates({ by, zone, sum, avg, minOf, maxOf }: $Grouping): string[][] {
     const aggregates = [["count", "true"]];
-    // Without a period, the server would read it as a filter.
-    if (zone !== undefined && String(by).includes(":")) aggregates.push(["zone", zone]);
+    if (zone !== undefined) {
+      // The server would read it as a filter.
+      if (!String(by).includes(":")) throw new TypeError("zone requires a period in by");
+      aggregates.push(["zone", zone]);
+    }
     const min = minOf?.map((name) => this.#spell(String(name)));
     for (const [name, columns] of Object.entries({ by, sum, avg, min, max: maxOf })) {
       if (columns?.length) aggregates.push([name, String(columns)]);
@@ -340,6 +343,8 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
     item: (one: unknown) => Value,
   ): $Watch<Value[]> {
     const [path, warn] = [this.#queries(list, options, aggregates), $warner(options.onWarning)];
+    // A value that is not JSON throws here, and not in the request that all watches share.
+    stringify(path?.());
     const pick = (page: Table<unknown>) => {
       warn(page);
       return Array.isArray(page[list]) ? page[list] : undefined;

@@ -33,6 +33,8 @@ for wanted in (["ann", "bob"], {"one_of": "ann"}):
 for empty in (dict[str, str](), {"gte": None}, {"one_of": [None]}):
     with raises(TypeError, "type cannot be compared"):
         next(quokka.views.event.query({"type": empty}))
+with raises(ValueError, "zone requires a period"):
+    next(quokka.views.event.groups(by="type", zone="UTC"))
 with raises(ValueError, "types is empty"):
     next(quokka.follow(types=[]))
 

@@ -59,6 +59,8 @@ for (const extra of [
 }
 const filters = new Map([["type", "a"]]) as never;
 await assert.rejects(unsent.views.event.query({ where: filters }).next(), TypeError);
+await assert.rejects(unsent.views.event.groups({ zone: "UTC" }).next(), /requires a period/);
+assert.throws(() => unsent.views.event.matching({ type: NaN as never }).watch(), TypeError);
 
 // Each value comes back with its declared type.
 const echo = served((_, body) => `{"version":1,"response":${body}}`).view("one");

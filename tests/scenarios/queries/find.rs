@@ -77,6 +77,13 @@ async fn indexes(db: TestDb) {
         let request = node.0.post(format!("{}/v1/{path}", node.1)).body(body.to_string());
         request.header("content-type", "application/json").header("accept", "text/event-stream")
     };
+    for (name, value, advice) in
+        [("order", "maker.zip", "add maker.zip to query.columns"), ("by", "at:day", "have at:day")]
+    {
+        let mut scan = body.clone();
+        scan[name] = value.into();
+        has(&send(request("find", scan)).await.unwrap(), 400, advice);
+    }
     let mut live = Stream::of(request("find", body.clone())).await;
     let mut watched = Stream::of(request("watch", json!({"paths": [body]}))).await;
     assert_eq!(listed(&next_result(&mut live).await), "");

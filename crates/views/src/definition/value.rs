@@ -210,6 +210,16 @@ mod tests {
     }
 
     #[test]
+    fn a_time_in_a_text_may_have_any_offset_or_none() {
+        let expected = Kind::Time.from_json(r#""2026-12-17T18:00:00Z""#).ok();
+        for text in
+            ["2026-12-17 18:00:00", "2026-12-17t18:00z", "2026-12-17T13:00-05:00", "20261217T19+01"]
+        {
+            assert_eq!(Kind::Time.from_text(text), expected, "{text}");
+        }
+    }
+
+    #[test]
     fn invalid_values_are_rejected() {
         for (kind, json) in [
             (Kind::String, "5"),

@@ -73,11 +73,18 @@ pub(crate) fn advice(
     let is_computed =
         |it: &fields::VirtualColumn| !matches!(it.source, fields::Source::State { .. });
     if let Some(computed) = fields.paths().iter().find(|it| is_computed(it)) {
-        return format!("no index has {}, so narrow the query by indexed filters", computed.name);
+        let name = &computed.name;
+        return format!("no index can have {name}, and indexed filters only narrow the scan");
     }
+    let aggregates = groups.iter().flat_map(|it| &it.figures).map(|it| Field::Column(it.1));
     if !conjunction.alternatives.is_empty() {
-        return "give each alternative an index that serves it together with the other filters"
-            .into();
+        let used = order.iter().map(|it| it.field).chain(aggregates);
+        let mut virtual_columns =
+            used.filter(|it| fields.elements_of(*it).is_none()).filter_map(|it| fields.path_of(it));
+        let more =
+            virtual_columns.next().map(|it| format!(", and add {} to query.columns", it.name));
+        let each = "give each alternative an index that serves it together with the other filters";
+        return format!("{each}{}", more.unwrap_or_default());
     }
     let (tests, excluded) = (conjunction.flat(), &conjunction.excluded);
     let (equal, ranges): (Vec<_>, Vec<_>) =
@@ -97,7 +104,6 @@ pub(crate) fn advice(
             index.push(field);
         }
     }
-    let aggregates = groups.iter().flat_map(|it| &it.figures).map(|it| Field::Column(it.1));
     // The database can aggregate only columns. Those of an index are declared by naming them there.
     let indexed = index.iter().filter_map(|field| fields.path_of(*field));
     let mut columns: Vec<&str> = indexed
