@@ -208,6 +208,7 @@ pub mod config {
     #[doc(inline)]
     pub use crate::compat::config::{Extended, load, load_extended};
     #[doc(inline)]
+    pub use quokka_engine::delivery::Format as DeliveryFormat;
     pub use quokka_server::config::{ConfigError, Delivery, Hook, Overrides, Start, Verify};
     #[doc(hidden)]
     pub use quokka_server::config::{

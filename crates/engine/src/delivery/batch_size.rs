@@ -1,13 +1,12 @@
 //! The number of events in a batch. It adapts to what the receiver accepts.
 
-/// The most events in a batch.
-const EVENTS_MAX: usize = 500;
 /// The most full batches between two attempts to grow.
 const GROW_AFTER_MAX: u32 = 32;
 
 /// Halves after failures, and doubles after successes.
 pub(super) struct BatchSize {
     events: usize,
+    events_max: usize,
     /// Whether one more failure halves it.
     has_failed: bool,
     /// Whether it has grown, and no batch of the new size has succeeded yet.
@@ -19,9 +18,10 @@ pub(super) struct BatchSize {
 }
 
 impl BatchSize {
-    pub(super) fn new() -> BatchSize {
+    pub(super) fn new(events_max: usize) -> BatchSize {
         BatchSize {
-            events: EVENTS_MAX,
+            events: events_max,
+            events_max,
             has_failed: false,
             is_untested: false,
             successes: 0,
@@ -55,12 +55,12 @@ impl BatchSize {
         if self.is_untested {
             (self.is_untested, self.grow_after) = (false, 1);
         }
-        if self.events == EVENTS_MAX {
+        if self.events == self.events_max {
             return;
         }
         self.successes += 1;
         if self.successes >= self.grow_after {
-            self.events = (self.events * 2).min(EVENTS_MAX);
+            self.events = (self.events * 2).min(self.events_max);
             (self.is_untested, self.successes) = (true, 0);
         }
     }
@@ -88,12 +88,12 @@ mod tests {
 
     #[test]
     fn batches_shrink_after_a_repeated_failure() {
-        assert_eq!(attempts(&mut BatchSize::new(), 600, 200)[..4], [500, 500, 250, 125]);
+        assert_eq!(attempts(&mut BatchSize::new(500), 600, 200)[..4], [500, 500, 250, 125]);
     }
 
     #[test]
     fn isolated_failures_keep_the_size() {
-        let mut size = BatchSize::new();
+        let mut size = BatchSize::new(500);
         for _ in 0..3 {
             size.record_failure(500, false);
             size.record_success(500);
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn batches_grow_again() {
-        let mut size = BatchSize::new();
+        let mut size = BatchSize::new(500);
         size.record_failure(1, true);
         let expected = [1, 2, 4, 8, 16, 32, 64, 128, 256, 500, 500];
         assert_eq!(attempts(&mut size, 1511, 500), expected);
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_receiver_at_its_limit_rarely_gets_a_larger_batch() {
-        let mut size = BatchSize::new();
+        let mut size = BatchSize::new(500);
         let all = attempts(&mut size, 100_000, 100);
         let failed = all.iter().filter(|sent| **sent > 100).count();
         assert!(failed * 25 < all.len(), "{failed} of {}", all.len());

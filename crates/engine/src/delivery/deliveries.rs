@@ -1,5 +1,6 @@
 //! The configured deliveries of a node, their status, and resetting them.
 
+use super::format::Format;
 use crate::cluster::Cluster;
 use crate::feed::{Feed, FeedError, Follower, Freshness, Rejected, Scope, Selection, Since};
 use crate::tasks::Tasks;
@@ -24,6 +25,10 @@ pub struct Delivery {
     pub since: Since,
     /// The name of a destination of calls.
     pub to: String,
+    /// How a batch is encoded.
+    pub format: Format,
+    /// The most events in a batch.
+    pub batch_max: usize,
 }
 
 /// Why a delivery cannot read the feed.

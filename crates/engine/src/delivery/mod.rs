@@ -6,7 +6,9 @@
 mod batch_size;
 mod deliveries;
 mod failover;
+mod format;
 mod sections;
 mod sender;
 
 pub use deliveries::{Deliveries, Delivery, DeliveryError, State, Status, Statuses};
+pub use format::Format;

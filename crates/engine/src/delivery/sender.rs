@@ -8,6 +8,7 @@ use super::deliveries::{Deliveries, Delivery, DeliveryError};
 use super::failover::Verified;
 use crate::feed::{Delivered, FeedError, Tokens};
 use data_encoding::HEXLOWER;
+use quokka_core::tasks::HttpOptions;
 use quokka_platform::backoff::Backoff;
 use quokka_platform::calls::Call;
 use quokka_platform::metrics::DeliveryMetrics;
@@ -59,7 +60,8 @@ impl<'d> Sender<'d> {
         delivery: &'d Delivery,
         metrics: &'d DeliveryMetrics,
     ) -> Sender<'d> {
-        let (backoff, size) = (Backoff::between(RETRY_MIN, RETRY_MAX), BatchSize::new());
+        let backoff = Backoff::between(RETRY_MIN, RETRY_MAX);
+        let size = BatchSize::new(delivery.batch_max.min(delivery.format.events_max()));
         Sender { of, name, delivery, metrics, backoff, size, logged: None }
     }
 
@@ -215,30 +217,24 @@ impl<'d> Sender<'d> {
     }
 
     async fn post(&self, events: &[Delivered], resets: u64) -> Result<(), Failure> {
-        let to = &self.delivery.to;
+        let Delivery { to, format, .. } = self.delivery;
         let destination = self.of.tasks.destination(to);
         let destination =
             destination.ok_or_else(|| Failure::new(format!("calls to {to} are disabled")))?;
-        let mut body = String::from("{\"events\":[");
-        for (number, Delivered { entry, .. }) in events.iter().enumerate() {
-            body.push_str(if number > 0 { "," } else { "" });
-            entry.write(&mut body);
-        }
-        body.push_str("]}");
+        let body = format.body(events);
         // A retry may have more events, so only equal bodies may have equal ids.
         let parts = [self.name.as_bytes(), &resets.to_be_bytes(), body.as_bytes()];
         let id = self.of.store.identity().derive("delivery", &parts);
         let id = format!("msg_{}", HEXLOWER.encode(&id[..16]));
         let call = Call { id: &id, version: 0, path: None, url: None, body: &body };
-        let request = destination.request(&call, &Default::default());
+        let mut options = HttpOptions::default();
+        options.headers.insert("content-type".into(), format.content_type().into());
+        let request = destination.request(&call, &options);
         let mut request = request.map_err(Failure::new)?;
         request.headers.remove("quokka-version");
         let (reply, _) = destination.exchange(request).await.map_err(Failure::new)?;
-        if (200..300).contains(&reply.status) {
-            return Ok(());
-        }
-        Err(Failure {
-            reason: format!("status {}", reply.status),
+        format.check(&reply).map_err(|reason| Failure {
+            reason,
             retry_after: reply.retry_after,
             is_too_large: reply.status == TOO_LARGE,
         })

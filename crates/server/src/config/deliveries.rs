@@ -2,13 +2,13 @@
 
 use super::Call;
 use quokka_core::EntityType;
-use quokka_engine::delivery;
+use quokka_engine::delivery::{self, Format};
 use quokka_engine::feed::Since;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// `[deliveries.NAME]`: a part of the feed that is posted to an HTTP endpoint.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct Delivery {
@@ -18,6 +18,17 @@ pub struct Delivery {
     pub since: Start,
     /// The name of the `[calls.NAME]` section with the URL.
     pub to: String,
+    /// How a batch is encoded.
+    pub format: Format,
+    /// The most events in a batch.
+    pub batch_max: usize,
+}
+
+impl Default for Delivery {
+    fn default() -> Delivery {
+        let (types, since, to, format) = Default::default();
+        Delivery { types, since, to, format, batch_max: 500 }
+    }
 }
 
 /// Where a new delivery starts.
@@ -48,7 +59,11 @@ impl Delivery {
         if calls.get(&self.to).is_none_or(|call| call.url.is_none()) {
             return Err(("to", "must name a section [calls.NAME] that has a url".into()));
         }
+        if self.batch_max == 0 {
+            return Err(("batch_max", "must be at least 1".into()));
+        }
+        let (format, batch_max) = (self.format, self.batch_max);
         let since = if self.since == Start::Now { Since::Now } else { Since::Start };
-        Ok(delivery::Delivery { types, since, to: self.to.clone() })
+        Ok(delivery::Delivery { types, since, to: self.to.clone(), format, batch_max })
     }
 }

@@ -214,6 +214,8 @@ const DELIVERY_RULES: Rules = &[
     ("types", Texts(is_section_name, "a list of entity types, such as [\"account\"]")),
     ("since", Word(&["beginning", "now"])),
     ("to", Text(is_section_name, "the name of a section [calls.NAME]")),
+    ("format", Word(&["json", "jsonl", "kafka"])),
+    ("batch_max", Count(1, 10_000)),
 ];
 
 const HOOK_RULES: Rules = &[
