@@ -35,8 +35,6 @@ tests:
       - { series: 'quokka_tasks_stuck', values: 0x30 }
       - { series: 'quokka_task_commands_failed_total', values: 0 3x29 }
       - { series: 'quokka_hooks_total{hook="a", outcome="accepted"}', values: 0+5x30 }
-      - { series: 'quokka_hooks_total{hook="a", outcome="unverified"}', values: 0+1x30 }
-      - { series: 'quokka_hooks_total{hook="a", outcome="failed"}', values: 0 1x29 }
       - { series: 'quokka_hooks_total{hook="", outcome="unverified"}', values: 0+1x30 }
       - { series: 'up{job="other"}', values: 0x30 }
     promql_expr_test:
@@ -246,6 +244,26 @@ tests:
           - { labels: '{alertname="QuokkaTasksStuck"}', value: 1 }
           - { labels: '{alertname="QuokkaWebhooksFail", hook="a"}', value: 1 }
           - { labels: '{alertname="QuokkaWebhooksFail", hook="b"}', value: 1 }
+          - { labels: '{alertname="QuokkaWebhookLost", hook="a"}', value: 1 }
+          - { labels: '{alertname="QuokkaWebhookLost", hook="b"}', value: 1 }
+
+  - name: single webhooks are lost while others succeed
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_hooks_total{hook="a", outcome="accepted"}', values: 0+5x30 }
+      - { series: 'quokka_hooks_total{hook="a", outcome="unverified"}', values: 0+1x30 }
+      - { series: 'quokka_hooks_total{hook="b", outcome="failed"}', values: 0 1x29 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="QuokkaWebhookLost", hook="a"}', value: 1 }
+          - { labels: '{alertname="QuokkaWebhookLost", hook="b"}', value: 1 }
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="QuokkaWebhookLost", hook="a"}', value: 1 }
 
   - name: deliveries lag or are stopped
     interval: 1m

@@ -138,6 +138,15 @@ groups:
         annotations:
           summary: Incoming webhooks keep failing or cannot be verified. The log has the reason.
 
+      # For senders that never retry, such as GitHub. Exclude the hooks of the others by name.
+      - alert: QuokkaWebhookLost
+        expr: >-
+          sum without (instance, outcome)
+            (increase(quokka_hooks_total{hook!="", outcome=~"failed|unverified|stale"}[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: An incoming webhook got an error. Redeliver it, unless its sender retries.
+
       - alert: QuokkaDeliveryBehind
         expr: max without (instance) (quokka_delivery_lag_seconds) > 300
         for: 5m

@@ -316,3 +316,28 @@ async fn slow_and_compressed_deliveries_and_those_at_the_admin_address_are_refus
     assert_eq!(&start, b"HTTP/1.1 408");
     assert_eq!(rows(&db, "notice").await, 0);
 }
+
+#[tokio::test]
+async fn equal_bodies_run_once_for_each_value_of_the_id_headers() {
+    const HEADER: &str = "x-shopify-hmac-sha256";
+    let section = format!("verify='hmac',header='{HEADER}',secret='{SECRET}',run='notice.receive'");
+    let body = r#"{"type":"paid"}"#;
+    let signed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), body.as_bytes());
+    for (id_headers, reuse, runs) in [("'X-Topic'", "replay", 3), ("", "replay", 1), ("", "refuse", 1)] {
+        let (db, code) = (TestDb::sqlite().unwrap(), code());
+        let section = format!("{{{section},expose=['x-topic'],id_headers=[{id_headers}]}}");
+        let server = code.on(&db).set("hooks.shop", &section).set("commands.reuse", reuse).start();
+        for topic in ["orders/create", "orders/paid", "orders/updated"].repeat(2) {
+            let request = client().post(format!("{}/v1/hooks/shop", server.base)).body(body);
+            let request = request.header(HEADER, HEXLOWER.encode(signed.as_ref()));
+            assert_eq!(send(request.header("x-topic", topic)).await.unwrap().status, 200);
+        }
+        assert_eq!(till(&server.base).await, runs);
+        if runs == 1 {
+            server.has_logged("drops a webhook of Shopify").await;
+            server.has_logged("although a header differs").await;
+        } else {
+            assert!(!server.log().contains("id_headers"), "{}", server.log());
+        }
+    }
+}

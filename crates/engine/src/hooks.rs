@@ -13,7 +13,7 @@ pub fn fault(hook: &Hook, handlers: &HandlerSet) -> Option<String> {
         let Hook { name, entity_type, command, expose, .. } = hook;
         let schemas = handlers.get(entity_type)?.description().schemas.commands.get(command)?;
         let request = schemas.request.as_ref()?.parse().ok()?;
-        let has_object = matches!(hook.scheme(), Scheme::Stripe);
+        let has_object = matches!(hook.scheme(), Scheme::Stripe | Scheme::Paddle);
         schema::excludes_all(&request, expose, has_object).then(|| {
             format!(
                 "hooks.{name} runs {entity_type}.{command}, whose request schema no webhook can \
@@ -50,7 +50,23 @@ pub fn exposure(hook: &Hook, handlers: &HandlerSet) -> Option<String> {
     })
 }
 
+/// A warning if the name of the signature's header reveals a sender that needs other settings.
+pub fn mismatch(hook: &Hook) -> Option<String> {
+    let Scheme::Hmac { header } = hook.scheme() else { return None };
+    let advice = match header.as_str() {
+        "x-shopify-hmac-sha256" if hook.id_headers.is_empty() => {
+            "drops a webhook of Shopify that has the body of an earlier one: set id_headers = \
+             [\"x-shopify-topic\", \"x-shopify-webhook-id\"]"
+        }
+        "x-slack-signature" => "cannot verify Slack's signatures: set verify = \"slack\"",
+        "paddle-signature" => "cannot verify Paddle's signatures: set verify = \"paddle\"",
+        "x-twilio-signature" => "cannot verify Twilio's signatures, which are not supported",
+        _ => return None,
+    };
+    Some(format!("hooks.{} {advice}", hook.name))
+}
+
 /// The fault, if there is one, and what is unsafe.
 pub fn warnings(hook: &Hook, handlers: &HandlerSet) -> Vec<String> {
-    fault(hook, handlers).into_iter().chain(exposure(hook, handlers)).collect()
+    [fault(hook, handlers), exposure(hook, handlers), mismatch(hook)].into_iter().flatten().collect()
 }

@@ -9,10 +9,11 @@ use hyper::header::{CONTENT_TYPE, HeaderMap};
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::tasks::is_form;
 use quokka_core::{CommandId, CommandName, EntityId, EntityType, Json};
+use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// One `[hooks.NAME]` section.
@@ -28,6 +29,8 @@ pub struct Hook {
     pub command: CommandName,
     /// The lower-case names of the headers that the command receives.
     pub expose: Vec<String>,
+    /// The lower-case names of the headers that are part of a delivery's id.
+    pub id_headers: BTreeSet<String>,
 }
 
 /// The command for one delivery.
@@ -53,11 +56,27 @@ impl Hook {
     /// after a deploy reaches the same entity.
     pub fn delivery(&self, headers: &HeaderMap, body: &[u8]) -> Option<Delivery> {
         let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-        let id = self.scheme().delivery_id(headers, body)?;
+        let mut id = self.scheme().delivery_id(headers, body)?;
+        for name in &self.id_headers {
+            for value in headers.get_all(name) {
+                id += &format!(" {name}:{}", HEXLOWER.encode(value.as_bytes()));
+            }
+        }
         let entity_id = EntityId::new(&id, ENTITY_ID_LIMIT)
             .unwrap_or_else(|_| EntityId::trusted(&HEXLOWER.encode(&Sha256::digest(&id))));
         let command_id = CommandId::of_hook(&self.name, &entity_id);
         Some(Delivery { entity_id, command_id, request: self.request(headers, body) })
+    }
+
+    /// An exposed header in which a duplicate differs from the request that was `recorded`.
+    pub fn differing_header(&self, headers: &HeaderMap, recorded: &Json) -> Option<&str> {
+        #[derive(Deserialize)]
+        struct Request {
+            headers: Value,
+        }
+        let before = recorded.parse::<Request>().ok()?.headers;
+        let now: Value = exposed(headers, &self.expose).parse().ok()?;
+        self.expose.iter().map(String::as_str).find(|name| before[name] != now[name])
     }
 
     fn request(&self, headers: &HeaderMap, body: &[u8]) -> Json {

@@ -10,6 +10,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use subtle::ConstantTimeEq;
 
 const STRIPE_HEADER: &str = "stripe-signature";
+const PADDLE_HEADER: &str = "paddle-signature";
+const SLACK_HEADER: &str = "x-slack-signature";
 const TEXT_KEY_BYTES_MIN: usize = 8;
 
 /// How a sender signs. All use HMAC-SHA256.
@@ -19,6 +21,10 @@ pub enum Scheme {
     Standard,
     /// Stripe: the timestamp and the body.
     Stripe,
+    /// Slack: the timestamp and the body.
+    Slack,
+    /// Paddle Billing: the timestamp and the body.
+    Paddle,
     /// The body alone.
     Hmac {
         /// The lower-case name of the header with the signature.
@@ -32,7 +38,7 @@ impl Scheme {
         match self {
             Scheme::Standard => "whsec_ and a key of at least 16 bytes in Base64",
             Scheme::Stripe => "the endpoint's signing secret, which starts with whsec_",
-            Scheme::Hmac { .. } => "at least 8 characters, with one secret on each line",
+            Scheme::Slack | Scheme::Paddle | Scheme::Hmac { .. } => "at least 8 characters, with one secret on each line",
         }
     }
 
@@ -42,7 +48,12 @@ impl Scheme {
         let signatures = ["webhook-signature", "svix-signature", STRIPE_HEADER];
         of_all.contains(&name)
             || signatures.contains(&name)
-            || matches!(self, Scheme::Hmac { header } if header == name)
+            || match self {
+                Scheme::Standard | Scheme::Stripe => false,
+                Scheme::Slack => name == SLACK_HEADER,
+                Scheme::Paddle => name == PADDLE_HEADER,
+                Scheme::Hmac { header } => name == header,
+            }
     }
 
     /// The id that all attempts of a delivery share. It depends only on what is signed, so a
@@ -52,12 +63,33 @@ impl Scheme {
         struct Event {
             id: String,
         }
+        #[derive(Deserialize)]
+        struct Notification {
+            event_id: String,
+        }
+        let event_id = || Some(serde_json::from_slice::<Notification>(body).ok()?.event_id);
+        let hash = || HEXLOWER.encode(&Sha256::digest(body));
         let id = match self {
             Scheme::Standard => standard_header(headers, "id")?.to_owned(),
             Scheme::Stripe => serde_json::from_slice::<Event>(body).ok()?.id,
-            Scheme::Hmac { .. } => HEXLOWER.encode(&Sha256::digest(body)),
+            Scheme::Paddle => event_id()?,
+            // Slash commands and interactions are forms without an event.
+            Scheme::Slack => event_id().unwrap_or_else(hash),
+            Scheme::Hmac { .. } => hash(),
         };
         Some(id).filter(|id| !id.is_empty())
+    }
+
+    /// The text to return if a verified request is not a delivery, but the sender's test of the URL.
+    pub fn challenge(&self, body: &[u8]) -> Option<String> {
+        #[derive(Deserialize)]
+        struct Handshake {
+            r#type: String,
+            challenge: String,
+        }
+        let body = (*self == Scheme::Slack).then_some(body)?;
+        let handshake: Handshake = serde_json::from_slice(body).ok()?;
+        (handshake.r#type == "url_verification").then_some(handshake.challenge)
     }
 }
 
@@ -102,7 +134,7 @@ impl Verifier {
                 .map(|text| key(text).filter(|_| text.starts_with("whsec_")))
                 .collect::<Option<_>>()?,
             // Such a secret may be a phrase, whose words must not become keys.
-            Scheme::Hmac { .. } => (secrets.lines().map(str::trim))
+            Scheme::Slack | Scheme::Paddle | Scheme::Hmac { .. } => (secrets.lines().map(str::trim))
                 .filter(|line| !line.is_empty())
                 .map(key)
                 .collect::<Option<_>>()?,
@@ -139,6 +171,16 @@ impl Verifier {
     fn parse(&self, headers: &HeaderMap) -> Option<Claim> {
         let base64 = |text: &str| BASE64.decode(text.as_bytes()).ok();
         let hex = |text: &str| HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok();
+        // One header with the timestamp and the signatures, such as `t=1,v1=ab,v1=cd`.
+        let listed = |header, separator: char, [time, signature]: [&str; 2], joint: char| {
+            let parts = text(headers, header)?.split(separator).map(str::trim);
+            let time = parts.clone().find_map(|part| part.strip_prefix(time))?;
+            Some(Claim {
+                prefix: format!("{time}{joint}"),
+                time: Some(time.parse().ok()?),
+                signatures: parts.filter_map(|part| hex(part.strip_prefix(signature)?)).collect(),
+            })
+        };
         Some(match &self.scheme {
             Scheme::Standard => {
                 let id = standard_header(headers, "id").filter(|id| !contains_timestamp(id))?;
@@ -151,13 +193,14 @@ impl Verifier {
                     signatures: signatures.collect(),
                 }
             }
-            Scheme::Stripe => {
-                let parts = text(headers, STRIPE_HEADER)?.split(',').map(str::trim);
-                let time = parts.clone().find_map(|part| part.strip_prefix("t="))?;
+            Scheme::Stripe => listed(STRIPE_HEADER, ',', ["t=", "v1="], '.')?,
+            Scheme::Paddle => listed(PADDLE_HEADER, ';', ["ts=", "h1="], ':')?,
+            Scheme::Slack => {
+                let time = text(headers, "x-slack-request-timestamp")?;
                 Claim {
-                    prefix: format!("{time}."),
+                    prefix: format!("v0:{time}:"),
                     time: Some(time.parse().ok()?),
-                    signatures: parts.filter_map(|part| hex(part.strip_prefix("v1=")?)).collect(),
+                    signatures: vec![hex(text(headers, SLACK_HEADER)?.strip_prefix("v0=")?)?],
                 }
             }
             Scheme::Hmac { header } => {

@@ -4,6 +4,7 @@ use super::units::Secret;
 use quokka_core::{CommandName, EntityType};
 use quokka_platform::hooks::{self, Scheme, Verifier};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ pub struct Hook {
     pub run: String,
     /// The request headers that the command receives.
     pub expose: Vec<String>,
+    /// The headers that distinguish deliveries with equal bodies, for [`Verify::Hmac`].
+    pub id_headers: Vec<String>,
     /// How far a signed timestamp may be from the node's clock.
     #[serde(with = "humantime_serde")]
     pub tolerance: Duration,
@@ -41,11 +44,15 @@ pub enum Verify {
     Stripe,
     /// An HMAC of the body alone, as GitHub sends.
     Hmac,
+    /// Slack.
+    Slack,
+    /// Paddle Billing.
+    Paddle,
 }
 
 impl Default for Hook {
     fn default() -> Hook {
-        let (verify, header, secret, secret_file, run, expose) = Default::default();
+        let (verify, header, secret, secret_file, run, expose, id_headers) = Default::default();
         Hook {
             verify,
             header,
@@ -53,6 +60,7 @@ impl Default for Hook {
             secret_file,
             run,
             expose,
+            id_headers,
             tolerance: Duration::from_secs(300),
         }
     }
@@ -70,7 +78,7 @@ impl Hook {
     pub fn build(&self, name: &str) -> Result<hooks::Hook, (&'static str, String)> {
         let wrong = |key, message: &str| Err((key, message.to_owned()));
         let scheme = match (self.verify, &self.header) {
-            (None, _) => return wrong("verify", "is missing; set it to standard, stripe or hmac"),
+            (None, _) => return wrong("verify", "is missing; set it to standard, stripe, slack, paddle or hmac"),
             (Some(Verify::Hmac), Some(it)) => Scheme::Hmac { header: it.to_ascii_lowercase() },
             (Some(Verify::Hmac), None) => {
                 return wrong("header", "is missing; name the header that has the signature");
@@ -78,6 +86,8 @@ impl Hook {
             (Some(_), Some(_)) => return wrong("header", "applies only to verify = \"hmac\""),
             (Some(Verify::Standard), None) => Scheme::Standard,
             (Some(Verify::Stripe), None) => Scheme::Stripe,
+            (Some(Verify::Slack), None) => Scheme::Slack,
+            (Some(Verify::Paddle), None) => Scheme::Paddle,
         };
         let Some((entity_type, command)) = target(&self.run) else {
             return wrong("run", "is missing; set it to a command, such as stripe_event.receive");
@@ -85,6 +95,13 @@ impl Hook {
         let expose: Vec<String> = self.expose.iter().map(|it| it.to_ascii_lowercase()).collect();
         if let Some(name) = expose.iter().find(|name| scheme.is_secret(name)) {
             return wrong("expose", &format!("has {name}, which must not be recorded in events"));
+        }
+        let id_headers = BTreeSet::from_iter(self.id_headers.iter().map(|it| it.to_ascii_lowercase()));
+        if !id_headers.is_empty() && self.verify != Some(Verify::Hmac) {
+            return wrong("id_headers", "applies only to verify = \"hmac\", which has no signed id");
+        }
+        if let Some(name) = id_headers.iter().find(|name| scheme.is_secret(name)) {
+            return wrong("id_headers", &format!("has {name}, which can change between attempts"));
         }
         let Some(secret) = &self.secret else {
             return wrong("secret", "is missing; set it, or set secret_file");
@@ -94,6 +111,6 @@ impl Hook {
         let Some(verifier) = Verifier::new(scheme, secret.expose(), self.tolerance) else {
             return wrong(key, &format!("has an invalid secret; expected {expected}"));
         };
-        Ok(hooks::Hook { name: name.to_owned(), verifier, entity_type, command, expose })
+        Ok(hooks::Hook { name: name.to_owned(), verifier, entity_type, command, expose, id_headers })
     }
 }

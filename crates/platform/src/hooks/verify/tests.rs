@@ -9,8 +9,9 @@ const OTHER: &str = "whsec_AAECAwQFBgcICQoLDA0ODw==";
 const NOW: u64 = 1_800_000_000;
 const BODY: &[u8] = br#"{"id":"evt_1"}"#;
 
-fn schemes() -> [Scheme; 3] {
-    [Scheme::Standard, Scheme::Stripe, Scheme::Hmac { header: "x-signature".into() }]
+fn schemes() -> [Scheme; 5] {
+    let hmac = Scheme::Hmac { header: "x-signature".into() };
+    [Scheme::Standard, Scheme::Stripe, Scheme::Slack, Scheme::Paddle, hmac]
 }
 
 fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
@@ -23,6 +24,7 @@ fn mac(secret: &str, parts: &[&[u8]]) -> Vec<u8> {
 }
 
 fn signed(scheme: &Scheme, secret: &str, time: u64) -> HeaderMap {
+    let hex = |prefix: String| HEXLOWER.encode(&mac(secret, &[prefix.as_bytes(), BODY]));
     match scheme {
         Scheme::Standard => headers(&[
             ("webhook-id", "msg_1"),
@@ -30,8 +32,15 @@ fn signed(scheme: &Scheme, secret: &str, time: u64) -> HeaderMap {
             ("webhook-signature", &Keys::parse(secret).unwrap().sign("msg_1", time, BODY)),
         ]),
         Scheme::Stripe => {
-            let signature = HEXLOWER.encode(&mac(secret, &[format!("{time}.").as_bytes(), BODY]));
+            let signature = hex(format!("{time}."));
             headers(&[(STRIPE_HEADER, &format!("t={time},v1=00,v1={signature},v0=00"))])
+        }
+        Scheme::Slack => headers(&[
+            ("x-slack-request-timestamp", &time.to_string()),
+            (SLACK_HEADER, &format!("v0={}", hex(format!("v0:{time}:")))),
+        ]),
+        Scheme::Paddle => {
+            headers(&[(PADDLE_HEADER, &format!("ts={time};h1={}", hex(format!("{time}:"))))])
         }
         Scheme::Hmac { .. } => headers(&[("x-signature", &BASE64.encode(&mac(secret, &[BODY])))]),
     }
@@ -86,7 +95,7 @@ fn no_byte_of_the_body_or_of_a_signed_header_can_change() {
 
 #[test]
 fn a_timestamp_must_be_within_the_tolerance() {
-    for scheme in &schemes()[..2] {
+    for scheme in &schemes()[..4] {
         let at = |time| verify(scheme, SECRET, &signed(scheme, SECRET, time), BODY);
         assert_eq!([NOW - 300, NOW + 300].map(at), [Ok(()); 2]);
         assert_eq!([NOW - 301, NOW + 301, 0, u64::MAX].map(at), [Err(Unverified::Stale); 4]);
@@ -108,7 +117,7 @@ fn a_signed_text_cannot_be_split_differently() {
 
 #[test]
 fn the_words_of_a_phrase_are_not_secrets() {
-    let (scheme, phrase) = (&schemes()[2], "different characters everywhere");
+    let (scheme, phrase) = (&schemes()[4], "different characters everywhere");
     assert_eq!(verify(scheme, phrase, &signed(scheme, phrase, NOW), BODY), Ok(()));
     assert!(verify(scheme, phrase, &signed(scheme, "characters", NOW), BODY).is_err());
     for scheme in schemes() {
@@ -123,12 +132,13 @@ fn hook(scheme: Scheme) -> Hook {
         entity_type: EntityType::trusted("event"),
         command: CommandName::trusted("receive"),
         expose: vec!["x-kind".into(), "x-absent".into()],
+        id_headers: Default::default(),
     }
 }
 
 #[test]
 fn ids_of_deliveries_never_change() {
-    let [standard, stripe, hmac] = schemes().map(hook);
+    let [standard, stripe, slack, paddle, mut hmac] = schemes().map(hook);
     let id = |hook: &Hook, header: &str, body: &[u8]| {
         let delivery = hook.delivery(&headers(&[("svix-id", header)]), body)?;
         assert_eq!(delivery.command_id.as_str(), format!("hook shop {}", delivery.entity_id));
@@ -141,6 +151,13 @@ fn ids_of_deliveries_never_change() {
     assert_eq!(id(&stripe, "unsigned", BODY).unwrap(), "evt_1");
     assert_eq!(id(&hmac, "unsigned", b"").unwrap(), of_empty);
     assert_eq!([&b"{}"[..], br#"{"id":""}"#].map(|body| id(&stripe, "", body)), [None, None]);
+    for hook in [&slack, &paddle] {
+        assert_eq!(id(hook, "", br#"{"event_id":"Ev1","id":"other"}"#).unwrap(), "Ev1");
+    }
+    assert_eq!((id(&slack, "", b"").unwrap(), id(&paddle, "", BODY)), (of_empty.into(), None));
+    hmac.id_headers = ["svix-id".into(), "x-absent".into()].into();
+    let with_header = "69cb39524c00f51cebf66e984337ff009e00597af5f0f0ca6303be809498d884";
+    assert_eq!(id(&hmac, "a", b"").unwrap(), with_header);
 }
 
 #[test]

@@ -219,12 +219,13 @@ const DELIVERY_RULES: Rules = &[
 ];
 
 const HOOK_RULES: Rules = &[
-    ("verify", Word(&["standard", "stripe", "hmac"])),
+    ("verify", Word(&["standard", "stripe", "slack", "paddle", "hmac"])),
     ("header", Text(is_header_name, "the name of a header, such as x-hub-signature-256")),
     ("secret", Text(is_given, "a string that is not empty")),
     ("secret_file", Text(is_given, "the path of a readable file")),
     ("run", Text(is_command, "an entity type and a command, such as stripe_event.receive")),
     ("expose", Texts(is_header_name, "a list of header names, such as [\"x-github-event\"]")),
+    ("id_headers", Texts(is_header_name, "a list of header names, such as [\"x-shopify-topic\"]")),
     ("tolerance", Time(s(1), s(86_400))),
 ];
 

@@ -86,6 +86,8 @@ fn errors_in_hooks_are_reported_without_secrets() {
         (format!("verify = 'none'\n{run}\n{secret}"), "allowed: \"standard\" or"),
         (format!("verify = 'stripe'\n{secret}"), "hooks.a.run (from all layers together): is miss"),
         (format!("verify = 'stripe'\nrun = 'event'\n{secret}"), "allowed: an entity type and"),
+        (format!("{stripe}\n{secret}\nid_headers = ['a']"), "which has no signed id"),
+        (format!("verify = 'hmac'\nheader = 'a'\n{run}\nid_headers = ['A']"), "has a, which can"),
         (stripe.clone(), "hooks.a.secret (from all layers together): is missing"),
         (format!("{stripe}\nsecret = 'sk_test_hush'"), "starts with whsec_"),
         (format!("{stripe}\nsecret = ['hush']"), "hooks.a.secret (from FILE): is not allowed"),

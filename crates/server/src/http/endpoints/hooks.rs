@@ -1,17 +1,18 @@
 //! `POST /v1/hooks/{name}`: verifies an incoming webhook, and runs its command.
 //!
-//! Senders retry until they get a 2xx, so it is returned only for a delivery that has an event.
+//! A 2xx ends the sender's retries, so it is returned only for a delivery that has an event.
 
 use super::commands::{failed, wait_for_sync_views};
 use crate::http::policy::ClientAddress;
 use crate::http::protocol::{
-    Body, Code, HttpResult, Problem, RequestBody, RequestId, read_raw_body, request,
+    Body, Code, HttpResult, Problem, RequestBody, RequestId, body, read_raw_body, request, with_headers,
 };
 use crate::http::state::Shared;
 use bytes::Bytes;
 use hyper::Response;
+use hyper::header::CONTENT_TYPE;
 use hyper::http::request::Parts;
-use quokka_core::{EventOutcome, Failure, Replay};
+use quokka_core::{CommandResponse, EventOutcome, Failure, Replay};
 use quokka_engine::cluster::RequestSender;
 use quokka_engine::hooks;
 use quokka_engine::partition::{Command, CommandError, WhenFull};
@@ -82,6 +83,9 @@ pub(crate) async fn receive(
         Ok(body) => body,
         Err(refusal) => return refuse(name, refusal),
     };
+    if let Some(challenge) = offload(body.len(), || hook.scheme().challenge(&body)).await {
+        return Ok(with_headers(body::response(challenge), [(CONTENT_TYPE, "text/plain")]));
+    }
     let outcome = deliver(shared, &hook, parts, &body, request_id).await;
     outcome.as_ref().map_or(HookOutcome::Failed, |outcome| *outcome).count(name);
     outcome.map(|_| Response::new(Body::empty()))
@@ -137,7 +141,7 @@ async fn deliver(
     let Hook { name, entity_type, command, .. } = hook;
     let delivery = offload(body.len(), || hook.delivery(&parts.headers, body)).await;
     let Some(Delivery { entity_id, command_id, request }) = delivery else {
-        let detail = "the delivery has no id: a Stripe event must be JSON with a string as its id";
+        let detail = "the delivery has no id: its JSON needs the string id (Stripe) or event_id";
         tracing::warn!(hook = name, "a webhook failed: {detail}");
         return Err(Problem::invalid_request(detail));
     };
@@ -179,7 +183,9 @@ async fn deliver(
             Ok(HookOutcome::Rejected)
         }
         // A retry may differ from the first attempt, in a counter or a header.
-        Ok(_) | Err(CommandError::Reused(_) | CommandError::Failed(Failure::Erased)) => {
+        Ok((original, Replay::Mismatch)) => Ok(differing_duplicate(hook, parts, &original).await),
+        Err(CommandError::Reused(original)) => Ok(differing_duplicate(hook, parts, &original).await),
+        Ok((_, Replay::Again)) | Err(CommandError::Failed(Failure::Erased)) => {
             Ok(HookOutcome::Duplicate)
         }
         Err(error) => {
@@ -201,4 +207,20 @@ async fn deliver(
             Err(problem.with_causes(app.options.shows_causes))
         }
     }
+}
+
+/// Warns if a header suggests that the duplicate is a delivery of its own.
+async fn differing_duplicate(hook: &Hook, parts: &Parts, original: &CommandResponse) -> HookOutcome {
+    let CommandResponse { request, entity_id, .. } = original;
+    if let Some(header) = offload(request.len(), || hook.differing_header(&parts.headers, request)).await {
+        let entity = format!("{}/{entity_id}", hook.entity_type);
+        tracing::warn!(
+            hook = hook.name,
+            entity,
+            header,
+            "a webhook was dropped as a duplicate, although a header differs: if the header \
+             distinguishes deliveries, add it to id_headers"
+        );
+    }
+    HookOutcome::Duplicate
 }

@@ -85,6 +85,7 @@ fn of_hooks(all: &Hooks, handlers: &HandlerSet, served: Option<&HandlerSet>) -> 
         let before = served.and_then(|served| served.get(&hook.entity_type));
         let check = before.filter(|code| code.is_internal(&hook.command)).map(|_| Override::Hooks);
         found.extend(hooks::exposure(&hook, handlers).map(|message| Finding { check, message }));
+        found.extend(hooks::mismatch(&hook).map(|message| Finding { check: None, message }));
     }
     found
 }
