@@ -226,7 +226,7 @@ import! {
 import! {
     quokka => commands time;
     quokka::commands => main;
-    quokka::config => Delivery Extended Hook Start Verify load_extended;
+    quokka::config => Delivery DeliveryFormat Extended Hook Start Verify load_extended;
     quokka::server => RereadExtended;
     quokka::time => Local TimeError add instant local;
 }

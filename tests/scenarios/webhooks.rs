@@ -323,7 +323,9 @@ async fn equal_bodies_run_once_for_each_value_of_the_id_headers() {
     let section = format!("verify='hmac',header='{HEADER}',secret='{SECRET}',run='notice.receive'");
     let body = r#"{"type":"paid"}"#;
     let signed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), body.as_bytes());
-    for (id_headers, reuse, runs) in [("'X-Topic'", "replay", 3), ("", "replay", 1), ("", "refuse", 1)] {
+    for (id_headers, reuse, runs) in
+        [("'X-Topic'", "replay", 3), ("", "replay", 1), ("", "refuse", 1)]
+    {
         let (db, code) = (TestDb::sqlite().unwrap(), code());
         let section = format!("{{{section},expose=['x-topic'],id_headers=[{id_headers}]}}");
         let server = code.on(&db).set("hooks.shop", &section).set("commands.reuse", reuse).start();

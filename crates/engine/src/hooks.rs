@@ -68,5 +68,8 @@ pub fn mismatch(hook: &Hook) -> Option<String> {
 
 /// The fault, if there is one, and what is unsafe.
 pub fn warnings(hook: &Hook, handlers: &HandlerSet) -> Vec<String> {
-    [fault(hook, handlers), exposure(hook, handlers), mismatch(hook)].into_iter().flatten().collect()
+    [fault(hook, handlers), exposure(hook, handlers), mismatch(hook)]
+        .into_iter()
+        .flatten()
+        .collect()
 }

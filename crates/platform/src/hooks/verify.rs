@@ -38,7 +38,9 @@ impl Scheme {
         match self {
             Scheme::Standard => "whsec_ and a key of at least 16 bytes in Base64",
             Scheme::Stripe => "the endpoint's signing secret, which starts with whsec_",
-            Scheme::Slack | Scheme::Paddle | Scheme::Hmac { .. } => "at least 8 characters, with one secret on each line",
+            Scheme::Slack | Scheme::Paddle | Scheme::Hmac { .. } => {
+                "at least 8 characters, with one secret on each line"
+            }
         }
     }
 
@@ -134,10 +136,12 @@ impl Verifier {
                 .map(|text| key(text).filter(|_| text.starts_with("whsec_")))
                 .collect::<Option<_>>()?,
             // Such a secret may be a phrase, whose words must not become keys.
-            Scheme::Slack | Scheme::Paddle | Scheme::Hmac { .. } => (secrets.lines().map(str::trim))
-                .filter(|line| !line.is_empty())
-                .map(key)
-                .collect::<Option<_>>()?,
+            Scheme::Slack | Scheme::Paddle | Scheme::Hmac { .. } => {
+                (secrets.lines().map(str::trim))
+                    .filter(|line| !line.is_empty())
+                    .map(key)
+                    .collect::<Option<_>>()?
+            }
         };
         (!keys.is_empty()).then_some(Verifier { scheme, keys, tolerance })
     }

@@ -78,7 +78,12 @@ impl Hook {
     pub fn build(&self, name: &str) -> Result<hooks::Hook, (&'static str, String)> {
         let wrong = |key, message: &str| Err((key, message.to_owned()));
         let scheme = match (self.verify, &self.header) {
-            (None, _) => return wrong("verify", "is missing; set it to standard, stripe, slack, paddle or hmac"),
+            (None, _) => {
+                return wrong(
+                    "verify",
+                    "is missing; set it to standard, stripe, slack, paddle or hmac",
+                );
+            }
             (Some(Verify::Hmac), Some(it)) => Scheme::Hmac { header: it.to_ascii_lowercase() },
             (Some(Verify::Hmac), None) => {
                 return wrong("header", "is missing; name the header that has the signature");
@@ -96,9 +101,13 @@ impl Hook {
         if let Some(name) = expose.iter().find(|name| scheme.is_secret(name)) {
             return wrong("expose", &format!("has {name}, which must not be recorded in events"));
         }
-        let id_headers = BTreeSet::from_iter(self.id_headers.iter().map(|it| it.to_ascii_lowercase()));
+        let id_headers =
+            BTreeSet::from_iter(self.id_headers.iter().map(|it| it.to_ascii_lowercase()));
         if !id_headers.is_empty() && self.verify != Some(Verify::Hmac) {
-            return wrong("id_headers", "applies only to verify = \"hmac\", which has no signed id");
+            return wrong(
+                "id_headers",
+                "applies only to verify = \"hmac\", which has no signed id",
+            );
         }
         if let Some(name) = id_headers.iter().find(|name| scheme.is_secret(name)) {
             return wrong("id_headers", &format!("has {name}, which can change between attempts"));
@@ -111,6 +120,13 @@ impl Hook {
         let Some(verifier) = Verifier::new(scheme, secret.expose(), self.tolerance) else {
             return wrong(key, &format!("has an invalid secret; expected {expected}"));
         };
-        Ok(hooks::Hook { name: name.to_owned(), verifier, entity_type, command, expose, id_headers })
+        Ok(hooks::Hook {
+            name: name.to_owned(),
+            verifier,
+            entity_type,
+            command,
+            expose,
+            id_headers,
+        })
     }
 }

@@ -111,6 +111,7 @@ fn the_keys_of_named_sections_are_all_explained() {
     let manuals = [
         include_str!("../../../../../docs/guides/calls.md"),
         include_str!("../../../../../docs/guides/webhooks.md"),
+        include_str!("../../../../../docs/guides/deliveries.md"),
     ];
     for ((_, rules), manual) in load::SECTION_RULES.into_iter().zip(manuals) {
         for (key, _) in rules {

@@ -5,7 +5,8 @@
 use super::commands::{failed, wait_for_sync_views};
 use crate::http::policy::ClientAddress;
 use crate::http::protocol::{
-    Body, Code, HttpResult, Problem, RequestBody, RequestId, body, read_raw_body, request, with_headers,
+    Body, Code, HttpResult, Problem, RequestBody, RequestId, body, read_raw_body, request,
+    with_headers,
 };
 use crate::http::state::Shared;
 use bytes::Bytes;
@@ -184,7 +185,9 @@ async fn deliver(
         }
         // A retry may differ from the first attempt, in a counter or a header.
         Ok((original, Replay::Mismatch)) => Ok(differing_duplicate(hook, parts, &original).await),
-        Err(CommandError::Reused(original)) => Ok(differing_duplicate(hook, parts, &original).await),
+        Err(CommandError::Reused(original)) => {
+            Ok(differing_duplicate(hook, parts, &original).await)
+        }
         Ok((_, Replay::Again)) | Err(CommandError::Failed(Failure::Erased)) => {
             Ok(HookOutcome::Duplicate)
         }
@@ -210,9 +213,15 @@ async fn deliver(
 }
 
 /// Warns if a header suggests that the duplicate is a delivery of its own.
-async fn differing_duplicate(hook: &Hook, parts: &Parts, original: &CommandResponse) -> HookOutcome {
+async fn differing_duplicate(
+    hook: &Hook,
+    parts: &Parts,
+    original: &CommandResponse,
+) -> HookOutcome {
     let CommandResponse { request, entity_id, .. } = original;
-    if let Some(header) = offload(request.len(), || hook.differing_header(&parts.headers, request)).await {
+    if let Some(header) =
+        offload(request.len(), || hook.differing_header(&parts.headers, request)).await
+    {
         let entity = format!("{}/{entity_id}", hook.entity_type);
         tracing::warn!(
             hook = hook.name,
