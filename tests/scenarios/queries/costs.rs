@@ -210,11 +210,13 @@ async fn the_check_for_warnings_is_reused_only_until_they_have_a_cause(database:
         node.put_items([(field.into(), json!({field: "1"}))]).await;
         assert!(has_warning(field).await, "{field}");
     }
-    let checks = proxy.delays();
+    let (checks, began) = (proxy.delays(), std::time::Instant::now());
     for _ in 0..20 {
         assert!(has_warning("n").await);
     }
-    assert!(checks >= 3 && proxy.delays() < checks + 20, "{checks}, {}", proxy.delays());
+    // A check is reused for 5 seconds.
+    let expired = 1 + began.elapsed().as_secs() as usize / 5;
+    assert!(checks >= 3 && proxy.delays() <= checks + expired, "{checks}, {}", proxy.delays());
 
     node.erase("item/n").await;
     let token = node.ok("item/a/patch", json!({})).await["token"].clone();

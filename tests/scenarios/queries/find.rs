@@ -244,6 +244,8 @@ async fn what_cannot_be_evaluated_is_reported() {
         ("sum=rating&max=tags", "unfit-values rating, unfit-values tags"),
         ("order=tags", "unfit-values tags"),
         ("by=order:day", "unfit-values order:day"),
+        ("committed_at[gte]=29990101", "type-mismatch committed_at"),
+        ("committed_at[gte]=1798761600", "type-mismatch committed_at"),
         ("committed_at[lt]=2027", "type-mismatch committed_at"),
     ] {
         check(query, expected).await;

@@ -93,25 +93,44 @@ struct State {
     read_at: Option<Instant>,
     /// For each column, as a set of one, when a value that does not fit was last written.
     unfit_at: BTreeMap<ColumnSet, Instant>,
+    /// The columns for which such values are being written, and may already be visible.
+    unfit_pending: ColumnSet,
 }
 
 impl Journal {
     pub(crate) fn new() -> Journal {
         let end = Cursor { journal: rand::random(), next: 0 };
         let (rows, unfit_at) = Default::default();
-        Journal(Mutex::new(State { end, rows, bytes: 0, read_at: None, unfit_at }))
+        Journal(Mutex::new(State {
+            end,
+            rows,
+            bytes: 0,
+            read_at: None,
+            unfit_at,
+            unfit_pending: 0,
+        }))
     }
 
-    /// Records that values which do not fit these columns have just been written.
-    pub(crate) fn add_unfit(&self, columns: ColumnSet) {
+    /// Runs a write of values that do not fit these columns, and records it.
+    pub(crate) async fn write_unfit<T>(
+        &self,
+        columns: ColumnSet,
+        write: impl Future<Output = T>,
+    ) -> T {
+        self.0.lock().unfit_pending |= columns;
+        let result = write.await;
         let each = (0..ColumnSet::BITS).map(|at| 1 << at).filter(|column| columns & column != 0);
-        self.0.lock().unfit_at.extend(each.map(|column| (column, Instant::now())));
+        let mut state = self.0.lock();
+        state.unfit_at.extend(each.map(|column| (column, Instant::now())));
+        state.unfit_pending &= !columns;
+        result
     }
 
-    /// The columns that have been given such values since this time.
+    /// The columns that may have been given such values since this time.
     pub(crate) fn unfit_since(&self, time: Instant) -> ColumnSet {
         let state = self.0.lock();
-        state.unfit_at.iter().filter(|(_, at)| **at >= time).map(|(column, _)| column).sum()
+        let written = state.unfit_at.iter().filter(|(_, at)| **at >= time);
+        written.fold(state.unfit_pending, |all, (column, _)| all | column)
     }
 
     pub(crate) fn since(&self, cursor: Option<Cursor>) -> Changes {
@@ -196,5 +215,19 @@ impl Drop for Recording<'_> {
         state.rows.extend(rows.into_iter().map(|row| (now, row)));
         drop(state);
         journal.trim();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn unfit_values_count_from_the_start_of_their_write() {
+        let journal = Journal::new();
+        let (before, later) =
+            (Instant::now(), Instant::now() + std::time::Duration::from_secs(3600));
+        assert_eq!(journal.write_unfit(5, async { journal.unfit_since(later) }).await, 5);
+        assert_eq!([before, later].map(|time| journal.unfit_since(time)), [5, 0]);
     }
 }

@@ -412,13 +412,13 @@ impl Updater {
     async fn write(&self, changes: &[Sourced]) -> Result<sink::Refused, sink::SinkError> {
         let Parts { module, journal, .. } = &self.parts;
         let (sink, columns) = (self.sink(), module.definition.columns.len());
-        let refused = sink::apply_recording(sink, columns, changes, journal.record()).await;
-        if let Some((column, _)) = module.definition.column(UNFIT) {
+        let unfit = module.definition.column(UNFIT).map_or(0, |(column, _)| {
             let values = changes.iter().flat_map(|it| it.change.set.iter().flatten());
             let sets = values.filter(|(at, _)| *at == column).map(|(_, value)| unfit_in(value));
-            journal.add_unfit(sets.fold(0, |all, set| all | set));
-        }
-        refused
+            sets.fold(0, |all, set| all | set)
+        });
+        let write = sink::apply_recording(sink, columns, changes, journal.record());
+        journal.write_unfit(unfit, write).await
     }
 
     fn mapper(&self) -> Mapper<'_> {
