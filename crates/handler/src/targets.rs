@@ -1,16 +1,25 @@
 //! Checks that the command of a task can run under the given code: its type and command exist, and
 //! a timer's request fits the schema. A handler knows only its own type, so this runs outside it.
+//! It also warns about schedules that mislead.
 
 use super::contract::{HandlerSet, Handlers};
 use super::schema::Schema;
+use parking_lot::Mutex;
 use quokka_core::execute::HandlerFaultKind;
 use quokka_core::tasks::{OutsideCall, Timer, Wanted, changes};
 use quokka_core::{CommandName, EntityType, Failure, HandlerFault, Json, Outcome};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
+/// The most distinct warnings, because a schedule can come from a request.
+const WARNINGS_MAX: usize = 100;
+
 /// The commands that tasks can run.
-pub struct Targets(BTreeMap<EntityType, Target>);
+pub struct Targets {
+    types: BTreeMap<EntityType, Target>,
+    warn: fn(&str),
+    warned: Mutex<HashSet<String>>,
+}
 
 struct Target {
     code: Arc<dyn Handlers>,
@@ -25,7 +34,14 @@ impl Targets {
             let schemas = code.commands().keys().map(|name| (name.clone(), OnceLock::new()));
             Target { code: code.clone(), schemas: schemas.collect() }
         };
-        Targets(handlers.iter().map(|(name, code)| (name.clone(), target(code))).collect())
+        let types = handlers.iter().map(|(name, code)| (name.clone(), target(code))).collect();
+        Targets { types, warn: |warning| tracing::warn!("{warning}"), warned: Mutex::default() }
+    }
+
+    /// Passes each distinct warning to `warn` instead of the log.
+    #[must_use]
+    pub fn with_warnings_to(self, warn: fn(&str)) -> Targets {
+        Targets { warn, ..self }
     }
 
     /// Returns a failure if the command has set a task that cannot run.
@@ -48,9 +64,12 @@ impl Targets {
         match task {
             Wanted::Call(OutsideCall { then: None, .. }) => Ok(()),
             Wanted::Call(OutsideCall { then: Some(then), .. }) => self.find(owner, then).map(drop),
-            Wanted::Timer(Timer { run, request, on, .. }) => {
+            Wanted::Timer(Timer { run, request, on, times, .. }) => {
                 let entity_type = on.as_ref().map_or(owner, |on| &on.entity_type);
                 let target = self.find(entity_type, run)?;
+                if let Some(warning) = times.warning() {
+                    self.warn_once(format!("a timer for {entity_type}.{run}: {warning}"));
+                }
                 let most = target.code.entity_id_max();
                 if on.as_ref().is_some_and(|on| on.entity_id.as_str().len() > most) {
                     return Err(format!("ids of {entity_type} have at most {most} characters"));
@@ -60,8 +79,15 @@ impl Targets {
         }
     }
 
+    fn warn_once(&self, warning: String) {
+        let mut warned = self.warned.lock();
+        if warned.len() < WARNINGS_MAX && warned.insert(warning.clone()) {
+            (self.warn)(&warning);
+        }
+    }
+
     fn find(&self, entity_type: &EntityType, command: &CommandName) -> Result<&Target, String> {
-        let target = self.0.get(entity_type).filter(|target| !target.code.is_retired());
+        let target = self.types.get(entity_type).filter(|target| !target.code.is_retired());
         let target = target.ok_or_else(|| format!("there is no entity type {entity_type}"))?;
         let description = target.code.description();
         if !description.commands.contains_key(command) || description.reads.contains(command) {

@@ -1,7 +1,10 @@
 //! Cron timers, against Python's `zoneinfo` and in each database.
 
 use super::timed::{Bells, Code, now, pending};
+use crate::develop::project::Project;
 use crate::support::python;
+use crate::support::quokka::client;
+use crate::support::test_db::TestDb;
 use crate::support::test_db::{TestDb, on_each_engine};
 use quokka_core::tasks::Wanted;
 use quokka_core::{CommandName, EntityId, EntityKey, EntityType};
@@ -46,4 +49,24 @@ async fn stored(db: TestDb) {
         Bells::at(&server.base).ok("a/change", json!({"ring": options})).await;
         assert_eq!(pending(&db, &format!("planned_at = {planned} AND version = 1")).await, 1);
     }
+}
+
+#[tokio::test]
+async fn a_misleading_pattern_causes_one_warning_in_tests_and_in_the_log() {
+    const WARNING: &str = "matches only one minute with */90";
+    let job = "export const commands = { tick: { creates: 'if-missing', handle(state, _, context) {
+        context.schedule('tick', { cron: '*/90 * * * *', zone: 'UTC' }); } } };";
+    let test = "import { entity, test } from 'quokka:test';
+        for (const id of ['a', 'b']) test(id, () => void entity('job', id).tick());";
+    let project = Project::with(&[("entities/job.js", job), ("entities/tests/job.js", test)]);
+    assert_eq!(project.run(&["test"], 0).matches(WARNING).count(), 1);
+    let db = TestDb::sqlite().unwrap();
+    let setup = db.setup().entities(&project.path().join("entities"));
+    let server = setup.start();
+    let request = client().post(format!("{}/v1/entities/job/a/tick", server.base));
+    assert_eq!(request.send().await.unwrap().status(), 200);
+    server.has_logged(WARNING).await;
+    server.stop();
+    // A timer that is already pending is found at startup.
+    setup.start().has_logged(WARNING).await;
 }

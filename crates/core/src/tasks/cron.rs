@@ -1,29 +1,19 @@
 //! Cron patterns in a time zone. The crate `croner` finds matching wall-clock times, and this
 //! module maps them to instants, so that a clock change never loses a run at a fixed time.
 
+use super::cron_syntax::Pattern;
 use croner::errors::CronError;
-use croner::parser::{CronParser, Seconds, Year};
 use croner::{CivilDateTime, CronDateTime, Resolution, Weekday};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use std::cmp::Ordering;
 
-const FIELDS: [&str; 5] = [
-    "minute (0-59)",
-    "hour (0-23)",
-    "day of the month (1-31 or L)",
-    "month (1-12 or JAN-DEC)",
-    "weekday (0-7 or SUN-SAT)",
-];
-const PATTERN_BYTES_MAX: usize = 256;
-pub(super) const FORM: &str =
-    "five fields (minute, hour, day, month, weekday), as in \"0 3 1 * *\"";
-
 /// A schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Cron {
     pattern: Box<croner::Cron>,
+    text: String,
     zone: TimeZone,
     /// Whether the minute and hour have no wildcard or step. Such a time runs once on a day that
     /// skips or repeats it. Other patterns run whenever the wall clock matches.
@@ -32,26 +22,14 @@ pub(super) struct Cron {
 
 impl Cron {
     pub(super) fn parse(text: &str, zone: TimeZone) -> Result<Cron, String> {
-        let fields: Vec<&str> = text.split_whitespace().collect();
-        if fields.len() != 5 || text.len() > PATTERN_BYTES_MAX || !text.is_ascii() {
-            return Err(format!("cron must be {FORM}"));
-        }
-        let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
-        let parser = parser.build();
-        let pattern = parser.parse(text).map_err(|_| {
-            // The parser's error names no field, so each is tried alone.
-            let is_invalid = |at: &usize| {
-                let mut alone = ["*"; 5];
-                alone[*at] = fields[*at];
-                parser.parse(&alone.join(" ")).is_err()
-            };
-            match (0..5).find(is_invalid) {
-                Some(at) => format!("cron: {:?} is not valid as the {}", fields[at], FIELDS[at]),
-                None => format!("cron must be {FORM}"),
-            }
-        })?;
-        let is_fixed = !fields[..2].iter().any(|field| field.contains(['*', '/']));
-        Ok(Cron { pattern: Box::new(pattern), zone, is_fixed })
+        let fields = Pattern::split(text)?;
+        let pattern = Box::new(fields.compile()?);
+        Ok(Cron { pattern, text: text.to_owned(), zone, is_fixed: fields.is_fixed() })
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        let surprise = Pattern::split(&self.text).ok()?.surprise()?;
+        Some(format!("the cron pattern {:?} {surprise}", self.text))
     }
 
     /// The first run after `time`, in milliseconds since 1970.

@@ -8,6 +8,7 @@
 //! whichever node fires it.
 
 mod cron;
+mod cron_syntax;
 mod effects;
 mod fields;
 mod firing;

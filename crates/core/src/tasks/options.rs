@@ -1,6 +1,7 @@
 //! Parses and validates the options of tasks, as handlers pass them and events record them.
 
-use super::cron::{self, Cron};
+use super::cron::Cron;
+use super::cron_syntax;
 use super::fields::Fields;
 use super::http::HttpOptions;
 use super::names::task_name;
@@ -117,7 +118,7 @@ impl Fields<'_> {
     fn rule(&self) -> Result<Rule, String> {
         let form = "a time of day such as \"03:00\"";
         let daily: Option<String> = self.get("daily", form)?;
-        let pattern: Option<String> = self.get("cron", cron::FORM)?;
+        let pattern: Option<String> = self.get("cron", cron_syntax::FORM)?;
         let name: Option<String> = self.get("zone", "a string such as \"Europe/Berlin\"")?;
         let zone = |option: &str| match &name {
             Some(name) => calendar::zone(name),

@@ -60,6 +60,11 @@ impl First {
 }
 
 impl Times {
+    /// A warning if the schedule does not do what it seems to say.
+    pub fn warning(&self) -> Option<String> {
+        if let Rule::Cron(cron) = &self.rule { cron.warning() } else { None }
+    }
+
     /// The first time for a task of this entity that a handler set at `about`. The commit may be
     /// hours from that.
     pub fn first(&self, entity: &EntityKey, about: i64) -> First {

@@ -233,6 +233,16 @@ fn a_cron_timer_follows_the_calendar_and_the_wall_clock() {
         ("30 2 * * *", berlin, "2027-03-28T00:59:59.999Z", "2027-03-28T01:00Z 2027-03-29T00:30Z"),
         ("30 2 * * *", berlin, "2027-10-31T00:00Z", "2027-10-31T02:30+02 2027-11-01T02:30+01"),
         ("30 * * * *", berlin, "2027-10-31T00:00Z", "2027-10-31T02:30+02 2027-10-31T02:30+01"),
+        // As in Kubernetes.
+        ("0 0 1 * */1", "UTC", "2027-01-01T00:00Z", "2027-02-01T00:00Z 2027-03-01T00:00Z"),
+        ("0 0 1 * 3,?/01", "UTC", "2027-01-01T00:00Z", "2027-02-01T00:00Z"),
+        ("0 9 */1 * MON", "UTC", "2027-01-01T00:00Z", "2027-01-04T09:00Z 2027-01-11T09:00Z"),
+        ("0 0 5,* * MON", "UTC", "2027-01-01T00:00Z", "2027-01-04T00:00Z 2027-01-11T00:00Z"),
+        ("0 0 */2 * MON", "UTC", "2027-01-01T00:00Z", "2027-01-03T00:00Z 2027-01-04T00:00Z"),
+        ("*/90 * * * *", "UTC", "2027-01-01T00:00Z", "2027-01-01T01:00Z 2027-01-01T02:00Z"),
+        ("5/30 ? * * *", "UTC", "2027-01-01T00:00Z", "2027-01-01T00:05Z 2027-01-01T00:35Z"),
+        ("0 0 * * MON/2", "UTC", "2027-01-01T00:00Z", "2027-01-04T00:00Z 2027-01-06T00:00Z"),
+        ("@weekly", "UTC", "2027-01-01T00:00Z", "2027-01-03T00:00Z 2027-01-10T00:00Z"),
         // The gap ends at midnight, on a day that the pattern does not match.
         ("30 23 27 * *", "America/Nuuk", "2027-03-01T00:00Z", "2027-03-28T00:00-01"),
     ] {
@@ -269,7 +279,7 @@ fn invalid_cron_patterns_and_request_options_are_explained() {
     };
     for (options, expected) in [
         (cron("0 0 0 1 * *", "UTC"), "five fields"),
-        (cron("@daily", "UTC"), "five fields"),
+        (cron("@reboot", "UTC"), "five fields"),
         (cron("60 0 * * *", "UTC"), "\"60\" is not valid as the minute"),
         (cron("0 */0 * * *", "UTC"), "is not valid as the hour"),
         (cron("0 0 * * FRI-MON", "UTC"), "is not valid as the weekday"),

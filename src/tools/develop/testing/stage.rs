@@ -12,6 +12,7 @@ use crate::tools::develop::again::{self, Happened};
 use crate::tools::develop::project::{self, Code};
 use crate::tools::develop::show;
 use crate::tools::terminal;
+use crate::tools::terminal::say;
 use anyhow::{Context, anyhow, bail, ensure};
 use quokka_codegen::Declared;
 use quokka_codegen::declared::document_schema;
@@ -139,7 +140,8 @@ impl World {
         let world = World {
             commands: 0,
             config: config.clone(),
-            targets: Targets::new(&code.handlers),
+            targets: Targets::new(&code.handlers)
+                .with_warnings_to(|warning| say(format!("warning: {warning}"))),
             hooks: config.hooks.clone(),
             destinations: destinations(config)?,
             unconfigured: HashSet::new(),
