@@ -50,6 +50,8 @@ pub(crate) async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
         js::Options { dev: false, ..js_options(&config, RandomKey::of(store.identity())) };
     let handlers = project::handlers(&config, &again::options(options.clone())).await?;
     let all = project::handlers(&config, &again::with_more_time(options.clone())).await?;
+    let earlier =
+        project::earlier_handlers(&config, &again::with_more_time(options.clone())).await?;
     let tables = store.tables().await?;
     for name in &args.types {
         ensure!(handlers.contains_key(name.as_str()), "no module found for entity type {name}");
@@ -74,6 +76,7 @@ pub(crate) async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
             with_more_time,
             large,
             all: &all,
+            earlier: earlier.as_ref(),
             tables: &tables,
             last,
             show,

@@ -32,6 +32,17 @@ pub(crate) async fn handlers(
     load(config, options).await.map_err(|error| shown(config.entities.path.as_deref(), error))
 }
 
+/// Loads the entity types with the earlier `quokka:documents`, if they use that module.
+pub(crate) async fn earlier_handlers(
+    config: &Settings,
+    options: &js::Options,
+) -> Result<Option<HandlerSet>, LoadError> {
+    let Some(directory) = &config.entities.path else { return Ok(None) };
+    let sources = js::Sources::read(directory).map_err(LoadError::Sources)?;
+    let Some(sources) = sources.with_earlier_built_in() else { return Ok(None) };
+    js::load_without_logging(&sources, &directory.display().to_string(), options).await.map(Some)
+}
+
 fn shown(directory: Option<&Path>, error: LoadError) -> anyhow::Error {
     match in_directory(directory, error) {
         LoadError::Sources(problems) => {

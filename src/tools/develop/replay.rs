@@ -80,6 +80,9 @@ pub(crate) struct Replay<'r> {
     /// The handlers of all types, with the longer time limit, and the types that have a table.
     pub all: &'r HandlerSet,
     pub tables: &'r [EntityType],
+    /// The same with the earlier built-in module. A command that either reproduces does not differ,
+    /// because its handler has not changed.
+    pub earlier: Option<&'r HandlerSet>,
     /// Replays only this many of the newest events.
     pub last: Option<u64>,
     /// How many differences are printed.
@@ -120,6 +123,7 @@ impl Replay<'_> {
                     .partition(|one| one.before.state.as_ref().map_or(0, State::len) < self.large);
                 let mut differing = again::run(self.handlers, &small, ROW_BYTES_MAX).await?;
                 differing.extend(again::run(self.with_more_time, &large, ROW_BYTES_MAX).await?);
+                self.remove_earlier(&mut differing).await?;
                 for (one, entry) in &transactions {
                     match self.transaction(one, &entry.stored).await? {
                         Some(lines) if lines.is_empty() => {}
@@ -138,6 +142,19 @@ impl Replay<'_> {
             }
         }
         Ok(found)
+    }
+
+    /// Removes the commands that the earlier built-in module reproduces.
+    async fn remove_earlier(&self, differing: &mut Vec<(&Happened, String)>) -> anyhow::Result<()> {
+        let Some(code) = self.earlier.and_then(|all| all.get(self.handlers.entity_type())) else {
+            return Ok(());
+        };
+        for (one, lines) in std::mem::take(differing) {
+            if !again::run(&**code, std::slice::from_ref(one), ROW_BYTES_MAX).await?.is_empty() {
+                differing.push((one, lines));
+            }
+        }
+        Ok(())
     }
 
     fn heading(&self, Happened { before, task, .. }: &Happened) -> String {

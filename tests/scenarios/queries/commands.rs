@@ -184,3 +184,46 @@ fn a_rust_type_can_be_queryable() {
     let problems = views_of(json!({"indexes": [["other"]]})).err().unwrap();
     assert!(problems[0].file == "item" && problems[0].message.contains("other is unknown"));
 }
+
+#[tokio::test]
+async fn a_path_in_a_patch_is_rejected_and_earlier_ones_still_replay() {
+    let (db, code) = (TestDb::sqlite().unwrap(), items(""));
+    // This stores the key as a name, as version 0.23.0 did.
+    let earlier = "export const commands = Object.fromEntries(['put', 'patch'].map((name) =>
+        [name, { creates: 'if-missing', handle: (state, it) => void Object.assign(state, it) }]));";
+    let caller = "export const commands = { go: { creates: true, uses: ['item.patch'],
+        handle: (state, request, context) => context.run('item', 'a', 'patch', request) } };";
+    code.write("entities/item.js", earlier);
+    code.write("entities/caller.js", caller);
+    let setup = code.on(&db);
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    let mut document = json!({"address": {"city": "Oslo", "geo": {}}, "tags": ["a"], "v1": 1});
+    let dotted = json!({"address.city": "Bergen"});
+    node.ok("item/a/put", document.clone()).await;
+    let original = node.command("item/a/patch", "old", dotted.clone()).await;
+    node.ok("caller/a/go", dotted.clone()).await;
+    code.write("entities/item.js", &collection(""));
+    has(&node.reload().await, 200, "");
+    has(&node.command("item/a/patch", "old", dotted.clone()).await, 200, &original.body);
+    for padding in [0, 200_000] {
+        node.ok("item/a/patch", json!({"padding": "x".repeat(padding)})).await;
+        for (patch, pointer) in [
+            (dotted.clone(), "/address.city"),
+            (json!({"address.geo": null}), "/address.geo"),
+            (json!({"address": {"city": "Bergen", "geo.lat": 1}}), "/address/geo.lat"),
+            (json!({"tags.0": "b"}), "/tags.0"),
+            (json!({"new": {}, "new.a/b": 1}), "/new.a~1b"),
+        ] {
+            has(&node.command("item/a/patch", "", patch).await, 422, pointer);
+        }
+    }
+    let names = json!({"address.city": null, "padding": null, "v1.2": 2, "example.org": 3});
+    node.ok("item/a/patch", names).await;
+    (document["v1.2"], document["example.org"]) = (2.into(), 3.into());
+    assert_eq!(node.get("entities/item/a").await.json()["state"], document);
+    let (is_same, output) = setup.run(&["replay"]);
+    assert!(is_same && !output.contains("not checked"), "{output}");
+    code.write("entities/item.js", &collection("export const state = { required: ['v2'] };"));
+    assert!(!setup.run(&["replay"]).0);
+}

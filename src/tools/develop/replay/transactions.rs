@@ -35,6 +35,19 @@ impl Replay<'_> {
         then: &Happened,
         stored: &StoredEvent,
     ) -> anyhow::Result<Option<String>> {
+        let found = self.compare(then, stored).await?;
+        let Some(all) = self.earlier.filter(|_| found.as_deref() != Some("")) else {
+            return Ok(found);
+        };
+        let earlier = Replay { all, ..*self }.compare(then, stored).await?;
+        Ok(if earlier.as_deref().is_none_or(str::is_empty) { earlier } else { found })
+    }
+
+    async fn compare(
+        &self,
+        then: &Happened,
+        stored: &StoredEvent,
+    ) -> anyhow::Result<Option<String>> {
         let mut rerun = self.rerun(then, stored, &[], None).await?;
         // If calls have moved, their ids no longer find their events. This search does, slowly.
         let mut callees = Vec::new();

@@ -10,18 +10,30 @@ const OPERATORS =
   "$push $pull $pullAll $pop $addToSet";
 const isOperator = (name) => name[0] === "$" && OPERATORS.split(" ").includes(name);
 
+// Whether a key such as "address.city" is meant as a path. A field of that name can be removed.
+function isPath(target, name, value) {
+  if (!name.includes(".") || (value === null && Object.hasOwn(target, name))) return false;
+  const first = name.split(".", 1)[0];
+  return Object.hasOwn(target, first) && typeof target[first] === "object" && target[first] !== null;
+}
+
+const below = (pointer, name) => `${pointer}/${name.replaceAll("~", "~0").replaceAll("/", "~1")}`;
+
 // Applies a JSON Merge Patch (RFC 7396) in place. `pointer` is the position of both.
 function merge(target, patch, pointer) {
   for (const name of Object.keys(patch)) {
     const value = patch[name];
-    if (value === null) {
+    if (isPath(target, name, value)) {
+      const message = `a patch has no paths such as ${name}: nest the objects, or send the whole array`;
+      throw reject("invalid-document", message, [{ message, pointer: below(pointer, name) }]);
+    } else if (value === null) {
       delete target[name];
     } else if (isOperator(name)) {
       const message = `a patch has no operators such as ${name}: send the new values`;
       throw reject("invalid-document", message, [{ message, pointer: `${pointer}/${name}` }]);
     } else if (isObject(value)) {
       if (!Object.hasOwn(target, name) || !isObject(target[name])) target[name] = {};
-      merge(target[name], value, `${pointer}/${name.replaceAll("~", "~0").replaceAll("/", "~1")}`);
+      merge(target[name], value, below(pointer, name));
     } else {
       target[name] = value;
     }
