@@ -2,7 +2,7 @@
 // commands share, disables code generation from strings, and makes time and randomness per-command.
 //
 // Handlers can catch errors from this file and store them. Do not change their text or position.
-(function (random, log, isDev, requestOf, scratch, extendsDate) {
+(function (random, log, isDev, requestOf, scratch, extendsDate, isLibraryLoading) {
   "use strict";
   const { apply, construct, defineProperty, deleteProperty, getOwnPropertyDescriptor, getPrototypeOf, ownKeys } = Reflect;
   const { freeze } = Object;
@@ -31,13 +31,13 @@
     }
   }
 
-  // The command's time. Undefined during module evaluation, which must not depend on the command.
+  // The command's time. Undefined during module evaluation, and null in `reshape` and `unique`.
   let now;
   const time = () => {
-    if (now === undefined) {
+    if (now === null || (now === undefined && !isLibraryLoading())) {
       throw new TypeError("the time is known only while a command runs");
     }
-    return now;
+    return now ?? 0;
   };
   const EngineDate = Date;
   const CommandDate = function Date(...parts) {
@@ -347,7 +347,7 @@
 
   // Runs a `reshape` function. Returns [state, whether it returned an object outside the state].
   const reshape = (exports, key, state, entityId) => {
-    now = undefined;
+    now = null;
     const context = freeze({ entityId, replaceState: (value) => void (state = value) });
     const returned = apply(exports.reshape[key], undefined, [state, context]);
     return [state, isObject(returned) && !holds(state, returned)];
@@ -355,7 +355,7 @@
 
   // Runs one function of `unique`.
   const unique = (valueOf, state) => {
-    now = undefined;
+    now = null;
     return valueOf(state) ?? null;
   };
 

@@ -4,10 +4,12 @@
 use super::host::Host;
 use super::locale;
 use super::scratch::Scratch;
-use rquickjs::{Array, Ctx, Error, Exception, Function, Object, Persistent};
+use rquickjs::{Array, Atom, Ctx, Error, Exception, Function, Object, Persistent};
 use std::rc::Rc;
 
 const PRELUDE: &str = include_str!("prelude.js");
+/// How deep the stack is searched for the file that is being evaluated.
+const FRAMES_MAX: isize = 200;
 
 /// The prelude's functions, in their realm.
 pub(crate) struct Prelude<'js> {
@@ -69,8 +71,16 @@ impl<'js> Prelude<'js> {
             caller.request(ctx, &arguments)
         })?;
         let extends_date = sources.iter().any(|text| may_extend_date(text));
-        let made: Object<'js> =
-            prelude.call((random, log, is_dev, request, scratch.0.clone(), extends_date))?;
+        let is_loading = Function::new(ctx.clone(), is_library_loading)?;
+        let made: Object<'js> = prelude.call((
+            random,
+            log,
+            is_dev,
+            request,
+            scratch.0.clone(),
+            extends_date,
+            is_loading,
+        ))?;
         let plain = ctx.globals().get::<_, Object<'js>>("Object")?.get("prototype")?;
         Ok(Prelude {
             renew: made.get("renew")?,
@@ -81,6 +91,17 @@ impl<'js> Prelude<'js> {
             plain,
         })
     }
+}
+
+/// Whether the clock is read by the top level of an `.mjs` file, which then gets a fixed time. Any
+/// other file could store that time, so it gets an error, even if it reads through a library.
+fn is_library_loading(ctx: Ctx<'_>) -> bool {
+    let mut files = (0..FRAMES_MAX).filter_map(|level| ctx.script_or_module_name(level));
+    // The innermost frames are the prelude's `Date`. Its next one, if any, imports the file.
+    let Some(prelude) = files.next() else { return false };
+    let callers = files.skip_while(|file| *file == prelude).take_while(|file| *file != prelude);
+    let is_library = |file: Atom<'_>| file.to_string().is_ok_and(|name| name.ends_with(".mjs"));
+    callers.map(is_library).reduce(|all, one| all && one).unwrap_or(false)
 }
 
 /// Only then are all methods of `Date` made overridable, which costs memory in each realm.

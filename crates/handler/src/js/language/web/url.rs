@@ -67,7 +67,14 @@ fn bounded(text: Text<'_>) -> Result<Option<String>, Error> {
 }
 
 fn read(text: Text<'_>, base: Option<&Url>) -> Result<Option<Url>, Error> {
-    Ok(bounded(text)?.and_then(|text| Url::options().base_url(base).parse(&text).ok()))
+    let Some(text) = bounded(text)? else { return Ok(None) };
+    let parse = |text: &str| Url::options().base_url(base).parse(text).ok();
+    // The standard ignores further slashes before a host, but the crate does so only after a scheme.
+    let with_scheme = || {
+        let scheme = base.filter(|base| base.is_special())?.scheme();
+        text.starts_with(['/', '\\']).then(|| Url::parse(&format!("{scheme}:{text}")).ok())?
+    };
+    Ok(parse(&text).or_else(with_scheme))
 }
 
 fn components(ctx: Ctx<'_>, url: Option<Url>) -> Result<Option<Object<'_>>, Error> {
