@@ -35,10 +35,28 @@ def notify(intent: Json) -> None:
         headers = {"Content-Type": "application/json"}
         headers["Stripe-Signature"] = f"t={now},v1={signature}"
         opener.open(urllib.request.Request(endpoint["url"], body.encode(), headers), timeout=30)
-    print("reported", intent["metadata"]["payment"], flush=True)
+    print("reported", intent["metadata"].get("payment"), flush=True)
+
+
+def violated_rule(form: dict[str, str]) -> str:
+    """Why Stripe would refuse to create and confirm this payment intent, or an empty string."""
+    for name in ("amount", "currency", "payment_method", "confirm"):
+        if name not in form:
+            return f"{name} is required"
+    if not (form["amount"].isdigit() and 50 <= int(form["amount"]) <= 99_999_999):
+        return "amount must be an integer from 50 to 99999999"
+    never_redirects = form.get("automatic_payment_methods[allow_redirects]") == "never"
+    if not (form.get("off_session") == "true" or "return_url" in form or never_redirects):
+        return "confirm requires return_url or off_session"
+    if not (form["payment_method"].startswith("pm_card_") or "customer" in form):
+        return "a saved card requires its customer"
+    return ""
 
 
 def charge(form: dict[str, str]) -> tuple[int, Json]:
+    if message := violated_rule(form):
+        print("refused:", message, flush=True)
+        return 400, {"error": {"type": "invalid_request_error", "message": message}}
     if form["payment_method"] == "pm_card_declined":
         print("declined", form["amount"], flush=True)
         return 402, {"error": {"type": "card_error", "code": "card_declined"}}
@@ -48,7 +66,7 @@ def charge(form: dict[str, str]) -> tuple[int, Json]:
         "status": "succeeded",
         "amount_received": int(form["amount"]),
         "currency": form["currency"],
-        "metadata": {"payment": form["metadata[payment]"]},
+        "metadata": {name[9:-1]: it for name, it in form.items() if name.startswith("metadata[")},
     }
 
 
@@ -73,7 +91,7 @@ class Handler(BaseHTTPRequestHandler):
             if key not in responses:
                 responses[key] = charge(form)
         status, body = responses[key]
-        early = form["payment_method"] == "pm_card_early"
+        early = status == 200 and form["payment_method"] == "pm_card_early"
         if early:
             notify(body)
         self.respond(status, body)

@@ -71,11 +71,11 @@ curl -sSf -o /dev/null "$QUOKKA_CALLS__STRIPE__URL/webhook_endpoints" \
   -H 'Authorization: Bearer sk_test_fake' -d "url=$BASE/v1/hooks/stripe"
 year=$(($(date -u +%Y) + 2)) # The clock only moves forward
 clock now "$year-01-15T12:00:00Z"
-send ann open '{"zone":"Pacific/Auckland","card":"pm_card_visa","credit_limit":0}'
+send ann open '{"zone":"Pacific/Auckland","card":"pm_1","stripe_customer":"cus_1","credit_limit":0}'
 send bob open '{"zone":"America/Los_Angeles","card":"pm_card_declined","credit_limit":1000}'
 
 echo "# Ann tops up twice. Each payment is reported three times, the second one before the response"
-top_up ann 1500 pm_card_visa
+top_up ann 1500 pm_1
 top_up ann 500 pm_card_early
 is customer/ann '"balance":2000,'
 await has "payment/$payment/events" '"command":"record_response"'
@@ -88,6 +88,13 @@ await has "payment/$payment" '"status":"declined"'
 post 401 /v1/hooks/stripe '{"id":"evt_1"}' -H "Stripe-Signature: t=$(date +%s),v1=00" >/dev/null
 send bob credit '{"amount":500}' 404
 is customer/bob '"balance":0,'
+
+echo "# The provider refuses a saved card without its customer, and a charge that could redirect"
+for rest in 'payment_method=pm_1&off_session=true' payment_method=pm_card_visa; do
+  curl -sS "$QUOKKA_CALLS__STRIPE__URL/payment_intents" -H 'Authorization: Bearer sk_test_fake' \
+    -d "amount=500&currency=usd&confirm=true&$rest" | grep -q invalid_request_error ||
+    fail "the provider accepts $rest"
+done
 
 echo "# Usage arrives in bulk. One line is a duplicate, and one exceeds Bob's credit limit"
 lines=$(usage ann u1 400 && usage ann u1 400 && usage bob u1 300 && usage bob u2 201)

@@ -11,6 +11,7 @@ const DUNNING_STEPS = 3;
 
 const amount = { ...cents, minimum: CHARGE_MIN, maximum: 1_000_000 };
 const settings = { zone: text, card: text, credit_limit: { ...amount, minimum: 0 } };
+const optional = { stripe_customer: { ...text, description: "the owner of the card at Stripe" } };
 
 export const state = object({
   ...settings,
@@ -19,7 +20,7 @@ export const state = object({
   usage: byDay,
   month: { ...text, description: "the first month without an invoice, such as 2027-01" },
   invoices: { type: "object", additionalProperties: { type: "integer" }, description: "by month" },
-});
+}, optional);
 
 /** @type {(usage: Record<string, bigint>) => bigint} */
 const sum = (usage) => Object.values(usage).reduce((a, b) => a + b, 0n);
@@ -28,10 +29,11 @@ const sum = (usage) => Object.values(usage).reduce((a, b) => a + b, 0n);
 const monthOf = (time, zone) => local(time, zone).date.slice(0, 7);
 
 /** @type {(state: Customer.State, amount: bigint, context: Context<Customer.State>) => string} */
-function charge({ card }, amount, context) {
+function charge({ card, stripe_customer }, amount, context) {
   // The UUID is derived from the command id, so it is the same if a lost command is sent again.
   const payment = crypto.randomUUID();
-  context.run("payment", payment, "start", { customer: context.entityId, amount, card });
+  const owner = stripe_customer ? { stripe_customer } : {};
+  context.run("payment", payment, "start", { customer: context.entityId, amount, card, ...owner });
   return payment;
 }
 
@@ -39,7 +41,7 @@ function charge({ card }, amount, context) {
 export const commands = {
   open: {
     creates: true,
-    request: object(settings),
+    request: object(settings, optional),
     rejects: { unknown_zone: true },
     handle(state, request, context) {
       try {

@@ -4,7 +4,7 @@
 import { cents, object, text } from "./lib/schemas.js";
 
 const CURRENCY = "usd";
-const status = { enum: ["pending", "succeeded", "declined", "unknown"] };
+const status = { enum: ["pending", "succeeded", "declined", "refused", "unknown"] };
 
 export const id = { maxLength: 36 };
 export const state = object({ customer: text, amount: cents, status });
@@ -14,15 +14,23 @@ export const commands = {
   start: {
     internal: true,
     creates: true,
-    request: object({ customer: text, amount: cents, card: text }),
-    handle(state, { customer, amount, card }, context) {
+    request: object({ customer: text, amount: cents, card: text }, { stripe_customer: text }),
+    handle(state, { customer, amount, card, stripe_customer }, context) {
       Object.assign(state, { customer, amount, status: "pending" });
       const metadata = { payment: context.entityId }; // The webhook returns it
       context.call({
         to: "stripe",
         path: "/payment_intents",
         headers: { "idempotency-key": context.entityId },
-        form: { amount, currency: CURRENCY, payment_method: card, confirm: true, metadata },
+        form: {
+          amount,
+          currency: CURRENCY,
+          customer: stripe_customer ?? null,
+          payment_method: card,
+          confirm: true,
+          off_session: true, // Nobody is there to follow a redirect
+          metadata,
+        },
         then: "record_response",
       });
     },
@@ -36,8 +44,8 @@ export const commands = {
       if (state.status !== "pending") return; // The webhook was faster
       if (failed === undefined && status < 300) return;
       // Any error but 402 says nothing about an earlier attempt, which may have charged the card.
-      const declined = failed === undefined && (status === 402 || attempts === 1);
-      state.status = declined ? "declined" : "unknown";
+      if (failed !== undefined || (status !== 402 && attempts > 1)) state.status = "unknown";
+      else state.status = status === 402 ? "declined" : "refused";
     },
   },
 

@@ -141,6 +141,13 @@ test("a declined card, a wrong amount and a foreign payment credit nothing", () 
   ann.is({ balance: 0n });
 });
 
+test("an invalid request is not blamed on the card", () => {
+  provider(400);
+  const { payment } = open("ann").top_up({ amount: 500n });
+  advance(0);
+  entity("payment", payment).is({ status: "refused" });
+});
+
 test("three declined charges suspend a customer, and full payment reinstates them", () => {
   const charges = provider(402);
   const bob = debtor();
