@@ -403,3 +403,27 @@ async fn permission_for_one_command_is_enough() {
         .await;
     fixture.send("in.csv", &format!("{DEPOSIT} --token {token}"), 0, "1 new").await;
 }
+
+#[tokio::test]
+async fn refused_lines_keep_the_types_of_their_file() {
+    let module =
+        "import { documents } from 'quokka:documents'; export const commands = documents();";
+    let fixture = Fixture::with(|setup, directory| {
+        std::fs::write(directory.join("place.js"), module).unwrap();
+        setup.entities(directory)
+    });
+    let plain = "entity_id,zip,n\na,01067,1\n?,10115,2\n";
+    let exported =
+        "\"entity_id\",\"version\",\"committed_at\",\"zip\",\"n\"\n\"?\",1,t,\"10115\",2";
+    for (id, text, output) in
+        [("b", plain, "as zip:string, n:number"), ("c", exported, "1 refused")]
+    {
+        let (flags, refused) = ("--command place.put --batch b", format!("{id}.refused"));
+        fixture.write(id, text);
+        fixture.send(id, flags, 1, output).await;
+        fixture.edit(&refused, "?", id);
+        fixture.send(&refused, flags, 0, "1 new").await;
+        let stored = fixture.get(&format!("place/{id}")).await;
+        assert_eq!(stored["state"], json!({"zip": "10115", "n": 2}));
+    }
+}

@@ -5,6 +5,7 @@
 
 pub mod calendar;
 pub mod caller;
+pub mod csv;
 pub mod difference;
 pub mod event;
 pub mod event_json;

@@ -1,72 +1,62 @@
-//! Maps a CSV column to a field of the request. The field's type comes from the command's schema,
-//! and is never inferred from the cells.
+//! Maps a CSV column to a field of the request, and converts its cells to the field's type.
 
 use super::described::Described;
 use anyhow::{bail, ensure};
-use quokka_core::Json;
+use quokka_core::csv;
 use quokka_core::json::DEPTH_MAX;
 use serde_json::{Map, Number, Value};
 use std::collections::BTreeSet;
 
-/// The advice if the request schema has no fields at all.
-const NEEDS_SCHEMA: &str = "the command's request schema declares no fields, so the types of the \
-    columns are unknown. In a collection, pass a schema to `documents` and send the file to `put`; \
-    give any other command a `request` schema. Or send JSON Lines, which needs no schema";
-const NEEDS_TYPE: &str = "Declare its type in the schema, or ignore the column with --skip";
-
+#[derive(Default)]
 pub(super) struct Column {
     /// The path of the field in the request.
-    path: Vec<String>,
+    pub path: Vec<String>,
     /// The allowed JSON Schema types.
-    types: BTreeSet<String>,
-    is_required: bool,
+    pub types: BTreeSet<String>,
+    /// Whether the types come from the cells, because neither the schema nor the header has any.
+    pub is_inferred: bool,
+    /// Whether an empty cell is `null`, because the field is required and nullable.
+    pub needs_null: bool,
     /// Whether its `format` is `date` or `date-time`, which the server does not check.
     pub is_date: bool,
 }
 
 impl Column {
-    /// Looks up a column by name. Dots in the name select nested fields.
-    pub(super) fn of(described: &Described, request: &Value, name: &str) -> anyhow::Result<Column> {
+    /// Looks up a column by name. Dots in the name select nested fields. A name that is not among
+    /// the declared ones is taken as a mistake, unless it `is_certain`.
+    pub(super) fn of(
+        described: &Described,
+        request: &Value,
+        name: &str,
+        is_certain: bool,
+    ) -> anyhow::Result<Column> {
         let mut parts = described.parts(request);
         let is_nested = parts.iter().any(|part| part["properties"].get(name).is_some());
         let path: Vec<&str> = if is_nested { vec![name] } else { name.split('.').collect() };
         ensure!(path.len() <= DEPTH_MAX, "the field is nested deeper than {DEPTH_MAX} levels");
         let mut is_required = true;
-        for (depth, step) in path.iter().enumerate() {
+        for step in &path {
             let lists = parts.iter().filter_map(|part| part["required"].as_array());
             is_required &= lists.flatten().any(|required| required == step);
-            let fields = parts.iter().filter_map(|part| {
-                let other = part.get("additionalProperties").filter(|other| other.is_object());
-                part["properties"].get(step).or(other)
-            });
-            let fields: Vec<&Value> = fields.flat_map(|field| described.parts(field)).collect();
-            if fields.is_empty() {
-                let known = parts.iter().filter_map(|part| part["properties"].as_object());
-                let known: Vec<&str> = known.flat_map(Map::keys).map(String::as_str).collect();
-                ensure!(!known.is_empty() || depth > 0, NEEDS_SCHEMA);
-                ensure!(
-                    !known.is_empty(),
-                    "the request schema declares no fields at this path. {NEEDS_TYPE}"
-                );
-                bail!(
-                    "the request has no field {step:?}; its fields are: {}. Rename the column, or \
-                     ignore it with --skip",
-                    known.join(", ")
-                );
-            }
+            let fields = described.field(&parts, step);
+            let known = parts.iter().filter_map(|part| part["properties"].as_object());
+            let known: Vec<&str> = known.flat_map(Map::keys).map(String::as_str).collect();
+            ensure!(
+                is_certain || known.is_empty() || !fields.is_empty(),
+                "the request has no field {step:?}; its fields are: {}. Rename the column, or \
+                 ignore it with --skip",
+                known.join(", ")
+            );
             parts = fields;
         }
         let mut formats = parts.iter().filter_map(|part| part["format"].as_str());
         let is_date = formats.any(|format| matches!(format, "date" | "date-time"));
         let types: BTreeSet<String> = parts.into_iter().flat_map(types).collect();
-        ensure!(
-            !types.is_empty(),
-            "the request schema declares no type for this field. {NEEDS_TYPE}"
-        );
         Ok(Column {
             path: path.into_iter().map(str::to_owned).collect(),
+            is_inferred: types.is_empty(),
+            needs_null: is_required && types.contains("null"),
             types,
-            is_required,
             is_date,
         })
     }
@@ -81,48 +71,67 @@ impl Column {
         self.types.contains(name)
     }
 
-    /// Sets the field. A cell of the wrong type is sent as a string, so the server reports the
-    /// error.
-    pub(super) fn put(&self, cell: &str, request: &mut Value) {
+    /// Whether the schema allows the type of this value.
+    pub(super) fn fits(&self, value: &Value) -> bool {
+        let is_numeric = self.takes("number") || self.takes("integer");
+        self.is_inferred || self.takes(type_of(value)) || value.is_number() && is_numeric
+    }
+
+    /// The value of a cell, if it has one. A cell of the wrong type is sent as a string, so the
+    /// server reports the error.
+    pub(super) fn read(&self, cell: &str) -> Option<Value> {
         let value = match cell.trim() {
             "" if cell.is_empty() || !self.takes("string") => {
-                if !(self.is_required && self.takes("null")) {
-                    return;
-                }
-                Some(Value::Null)
+                return self.needs_null.then_some(Value::Null);
             }
             _ if self.takes("string") => None,
-            text => self.types.iter().find_map(|name| match name.as_str() {
-                "boolean" => boolean(text).map(Value::Bool),
-                "integer" => integer(text).map(Value::Number),
-                "number" => number(text).map(Value::Number),
-                "array" | "object" => Json::canonical(text.as_bytes())
-                    .ok()?
-                    .parse()
-                    .ok()
-                    .filter(|value: &Value| value.is_array() || value.is_object()),
-                _ => None,
-            }),
+            text => self.types.iter().find_map(|name| read_as(name, text)),
         };
-        let target = self.path.iter().fold(request, |target, step| &mut target[step]);
-        *target = value.unwrap_or_else(|| cell.into());
+        Some(value.unwrap_or_else(|| cell.into()))
+    }
+
+    /// Sets the field.
+    pub(super) fn put(&self, value: Value, request: &mut Value) -> anyhow::Result<()> {
+        let target = self.path.iter().try_fold(request, |target, step| {
+            (target.is_object() || target.is_null()).then(|| &mut target[step])
+        });
+        match target {
+            Some(target @ Value::Null) => *target = value,
+            _ => bail!("{:?} and another cell set the same field", self.path.join(".")),
+        }
+        Ok(())
     }
 }
 
-fn types(schema: &Value) -> Vec<String> {
+/// Reads a text as a JSON Schema type other than `string`.
+pub(super) fn read_as(name: &str, text: &str) -> Option<Value> {
+    match name {
+        "boolean" => boolean(text).map(Value::Bool),
+        "integer" => integer(text).map(Value::Number),
+        "number" => number(text).map(Value::Number),
+        "array" | "object" => csv::structure(text)?.parse().ok(),
+        _ => None,
+    }
+}
+
+fn type_of(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "null",
+        Value::Bool(_) => "boolean",
+        Value::Number(number) if number.is_f64() => "number",
+        Value::Number(_) => "integer",
+        Value::String(_) => "string",
+        Value::Array(_) => "array",
+        Value::Object(_) => "object",
+    }
+}
+
+/// The types that a schema names.
+pub(super) fn types(schema: &Value) -> Vec<String> {
     let mut found: Vec<&str> = schema["type"].as_str().into_iter().collect();
     found.extend(schema["type"].as_array().into_iter().flatten().filter_map(Value::as_str));
-    for value in schema["enum"].as_array().into_iter().flatten().chain(schema.get("const")) {
-        found.push(match value {
-            Value::Null => "null",
-            Value::Bool(_) => "boolean",
-            Value::Number(number) if number.is_f64() => "number",
-            Value::Number(_) => "integer",
-            Value::String(_) => "string",
-            Value::Array(_) => "array",
-            Value::Object(_) => "object",
-        });
-    }
+    let values = schema["enum"].as_array().into_iter().flatten().chain(schema.get("const"));
+    found.extend(values.map(type_of));
     found.into_iter().map(str::to_owned).collect()
 }
 

@@ -51,6 +51,15 @@ impl Described {
         !schemas.is_empty()
     }
 
+    /// The parts of the schemas of a field, given those of its object.
+    pub(super) fn field<'d>(&'d self, object: &[&'d Value], name: &str) -> Vec<&'d Value> {
+        let fields = object.iter().filter_map(|part| {
+            let other = part.get("additionalProperties").filter(|other| other.is_object());
+            part["properties"].get(name).or(other)
+        });
+        fields.flat_map(|field| self.parts(field)).collect()
+    }
+
     /// Returns a schema and all schemas that it references or combines.
     pub(super) fn parts<'d>(&'d self, schema: &'d Value) -> Vec<&'d Value> {
         let (mut parts, mut open) = (Vec::<&Value>::new(), vec![schema]);

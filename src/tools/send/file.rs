@@ -7,7 +7,18 @@ use super::text::Text;
 use anyhow::{Context, bail};
 use quokka_core::Json;
 use serde_json::{Map, Value};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+/// The file and how to read it. Each field is the argument of `quokka send` with the same name.
+pub(crate) struct Input {
+    pub file: PathBuf,
+    pub encoding: Option<String>,
+    pub command: Option<String>,
+    pub id_from: Option<String>,
+    pub command_id_from: Option<String>,
+    pub batch: Option<String>,
+    pub skip: Vec<String>,
+}
 
 pub(super) enum Record {
     /// One cell for each column.

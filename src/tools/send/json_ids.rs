@@ -1,5 +1,6 @@
 //! Finds the ids in a line of JSON, and converts them to strings.
 
+use super::extended_json::unwrapped;
 use super::screen::check_id;
 use anyhow::bail;
 use serde_json::value::RawValue;
@@ -66,14 +67,10 @@ fn as_written<'t>(mut text: &'t str, path: &[&str]) -> anyhow::Result<&'t str> {
 
 /// The id that a value stands for. It is empty for `null`.
 pub(super) fn as_id(value: &Value) -> anyhow::Result<String> {
-    match value {
+    match unwrapped(value).as_ref().unwrap_or(value) {
         Value::String(text) => Ok(text.trim().to_owned()),
         Value::Number(number) if !number.is_f64() => Ok(number.to_string()),
         Value::Null => Ok(String::new()),
-        // An ObjectId, as MongoDB exports it.
-        Value::Object(fields) if fields.len() == 1 && value["$oid"].is_string() => {
-            as_id(&value["$oid"])
-        }
         Value::Object(_) => bail!(
             "{value} cannot be an id; select a field inside it with a path, as in --id-from \
              customer.no"

@@ -3,9 +3,9 @@
 //! It never overwrites an existing file, which may contain corrections that have not been sent yet.
 
 use super::file::{Record, parse_object};
-use super::lines::{KEPT_ID, REASON};
 use super::table::{Cell, Header, write_header, write_row};
 use anyhow::Context;
+use quokka_core::csv::{KEPT_ID, REASON};
 use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::io::{self, BufWriter, Seek, Write};
@@ -28,7 +28,7 @@ impl Refused {
         let mut writer = BufWriter::new(file);
         if let Some(header) = &header {
             let names = header.names.iter().map(|name| Cell::unquoted(name)).collect();
-            write_header(&mut writer, header.delimiter, row(header, names, [KEPT_ID, REASON]))?;
+            write_header(&mut writer, header, row(header, names, [KEPT_ID, REASON]))?;
         }
         Ok(Refused { writer, header })
     }

@@ -2,7 +2,8 @@
 
 use super::deliver::{Courier, Outcome};
 use super::described::Described;
-use super::lines::{Input, Line, Lines};
+use super::file::Input;
+use super::lines::{Line, Lines};
 use super::link::Link;
 use super::printable::printable;
 use super::refused::Refused;
@@ -44,8 +45,12 @@ pub(crate) async fn send_file(
     let all = Lines::open(input, &described).and_then(|lines| lines.check(|| bar.inc(1)));
     let all = all.map_err(for_terminal).with_context(|| format!("no lines of {file} were sent"))?;
     drop(bar);
-    let bar = progress_bar(Some(all), "{pos} of {len} lines, {eta} left {wide_msg}");
     let lines = Lines::open(input, &described).map_err(for_terminal)?;
+    let inferred = printable(&lines.inferred().join(", "));
+    if !inferred.is_empty() {
+        say(format!("{file}: columns without a schema are read as {inferred}"));
+    }
+    let bar = progress_bar(Some(all), "{pos} of {len} lines, {eta} left {wide_msg}");
     let mut refused = Refused::new(lines.header(), input.encoding.as_deref())?;
     let mut courier = Courier { link, deadline, bar };
     let mut tally = Tally { all, ..Tally::default() };

@@ -5,6 +5,7 @@
 
 use super::text::{RECORD_BYTES_MAX, Text};
 use anyhow::{Context, bail, ensure};
+use quokka_core::csv::{KEPT_ID, METADATA, REASON};
 use std::io::{self, Write};
 
 /// The column limit of Excel.
@@ -25,6 +26,40 @@ pub(super) struct Header {
     pub delimiter: char,
     /// Whether the program that wrote the file quotes text even if that is not necessary.
     pub is_quoted: bool,
+    /// The positions of [`METADATA`], if the file is a server's export of documents.
+    pub metadata: Option<[usize; 3]>,
+}
+
+impl Header {
+    pub(super) fn position(&self, wanted: &str) -> Option<usize> {
+        self.names.iter().position(|name| name == wanted)
+    }
+
+    /// Whether the header is that of an export, as the server wrote it.
+    pub(super) fn is_verbatim(&self) -> bool {
+        self.metadata.is_some() && self.is_quoted
+    }
+
+    /// Whether the server has guarded the cells against formulas, also in the rows of a view.
+    pub(super) fn is_guarded(&self) -> bool {
+        self.metadata.is_some() || self.is_quoted && self.position("key") == Some(0)
+    }
+
+    /// Whether a row of an export is still quoted as the server wrote it, which shows its types.
+    pub(super) fn is_exact(&self, cells: &[Cell]) -> bool {
+        let Some([id, version, time]) = self.metadata else { return false };
+        let is_typed = |(name, Cell { text, is_quoted }): (&String, &Cell)| {
+            *is_quoted
+                || ["", "true", "false"].contains(&text.as_str())
+                || !text.contains('E') && text.parse::<serde_json::Number>().is_ok()
+                || [METADATA[2], KEPT_ID, REASON].contains(&name.as_str())
+        };
+        cells[id].is_quoted
+            && !cells[version].is_quoted
+            && !cells[time].is_blank()
+            && self.delimiter == ','
+            && self.names.iter().zip(cells).all(is_typed)
+    }
 }
 
 pub(super) struct Table {
@@ -54,11 +89,25 @@ impl Table {
         let count = |delimiter: &char| unquoted.trim().matches(*delimiter).count();
         let delimiter = named.or(DELIMITERS.into_iter().max_by_key(count)).unwrap_or(',');
         let is_spaced = unquoted.split(delimiter).skip(1).all(|name| name.starts_with(' '));
-        let header = Header { line: text.line, names: Vec::new(), delimiter, is_quoted: false };
+        let header = Header {
+            line: text.line,
+            names: Vec::new(),
+            delimiter,
+            is_quoted: false,
+            metadata: None,
+        };
         let mut table = Table { header, text, is_spaced };
         let names = table.record(line)?;
         table.header.is_quoted = names.iter().all(|name| name.is_quoted || name.text.is_empty());
         table.header.names = names.iter().map(|name| name.text.trim().to_owned()).collect();
+        if let [Some(id), Some(version), Some(time)] = METADATA.map(|it| table.header.position(it))
+        {
+            table.header.metadata = Some([id, version, time]);
+        }
+        if table.header.is_verbatim() {
+            table.header.names = names.into_iter().map(|name| name.text).collect();
+        }
+        table.text.allows_nul = table.header.is_guarded();
         Ok(table)
     }
 
@@ -84,7 +133,9 @@ impl Table {
         let bare = cells.iter().map(|cell| cell.text.trim_start_matches('\u{feff}').trim());
         ensure!(!bare.eq(names), "the row repeats the header");
         ensure!(
-            cells.iter().all(|cell| cell.is_quoted) || !self.has_swallowed_rows(cells),
+            cells.iter().all(|cell| cell.is_quoted)
+                || !self.has_swallowed_rows(cells)
+                || self.header.is_exact(cells),
             "a quote there is closed on line {}, but these lines look like separate rows; remove \
              the two quotes, or if this is one row, put each of its cells in quotes",
             self.text.line
@@ -197,14 +248,14 @@ fn without_ending(line: &str) -> &str {
 /// Writes the names of the columns so that a reader finds the same delimiter.
 pub(super) fn write_header(
     out: &mut impl Write,
-    delimiter: char,
+    &Header { delimiter, is_quoted, .. }: &Header,
     mut names: Vec<Cell>,
 ) -> io::Result<()> {
     if !DELIMITERS.contains(&delimiter) {
         writeln!(out, "sep={delimiter}")?;
     }
     for name in &mut names {
-        name.is_quoted = name.text.contains(DELIMITERS);
+        name.is_quoted = is_quoted || name.text.contains(DELIMITERS);
     }
     write_row(out, delimiter, &names)
 }

@@ -1,5 +1,7 @@
 //! Tests how `send` parses and validates files, without a server.
 
+mod documents;
+
 use super::described::Described;
 use super::file::{Record, Records};
 use super::lines::Lines;
@@ -29,13 +31,14 @@ fn read(bytes: impl AsRef<[u8]>, flags: &str) -> Result<Vec<Value>, String> {
     read_with(&schema, bytes, &format!("--id-from id {flags}"))
 }
 
-/// As [`read`], for a command with this request schema.
+/// As [`read`], for a command with this request schema. It is `put`, or the schema's `title`.
 fn read_with(schema: &Value, bytes: impl AsRef<[u8]>, flags: &str) -> Result<Vec<Value>, String> {
     let operation = json!({"requestBody": {"content": {"application/json": {"schema": schema}}}});
-    let described =
-        Described(json!({"paths": {"/v1/entities/item/{id}/put": {"post": operation}}}));
+    let command = schema["title"].as_str().unwrap_or("put");
+    let path = format!("/v1/entities/item/{{id}}/{command}");
+    let described = Described(json!({"paths": {path: {"post": operation}}}));
     let file = saved(bytes);
-    let flags = format!("--command item.put --batch b {flags}");
+    let flags = format!("--command item.{command} --batch b {flags}");
     let words = ["quokka", "send", file.path().to_str().unwrap()];
     let cli = Cli::parse_from(words.into_iter().chain(flags.split_whitespace()));
     let Command::Send(args) = cli.command else { unreachable!() };
@@ -191,12 +194,11 @@ fn an_id_field_that_cannot_be_used_stops_the_run() {
 
 #[test]
 fn the_advice_for_a_column_without_a_type_depends_on_the_schema() {
-    let fields = json!({"properties": {"home": {"type": "object"}, "any": {}}});
+    let fields = json!({"title": "pay", "properties": {"home": {"type": "object"}, "any": {}}});
     for (schema, name, advice) in [
-        (&json!({"type": "object"}), "name", "pass a schema to `documents`"),
-        (&Value::Null, "home.zip", "a `request` schema"),
-        (&fields, "home.zip", "Declare its type"),
-        (&fields, "any", "Declare its type"),
+        (&json!({"title": "pay"}), "name", "name:string"),
+        (&fields, "home.zip", "Declare it"),
+        (&fields, "any", "Declare it"),
         (&fields, "name", "Rename the column"),
     ] {
         let error = read_with(schema, format!("id,{name}\na,b\n"), "--id-from id").unwrap_err();
@@ -286,7 +288,7 @@ fn total_rows_stop_the_run_and_coincidences_do_not() {
 
 #[test]
 fn placeholders_are_text_only_in_quotes() {
-    for text in ["\\N", "NULL", "#N/A", "4.00012E+15"] {
+    for text in ["\\N", "NULL", "#N/A", "4.00012E+15", "'+47 555 0100"] {
         stops(format!("id,name\na1,{text}\n"), "", 2, "put it in quotes");
         assert_eq!(column(format!("id,name\na1,\"{text}\"\n"), "", "name"), json!([text]));
     }

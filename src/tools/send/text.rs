@@ -21,6 +21,8 @@ const BINARY_FORMATS: [&[u8]; 4] =
 pub(super) struct Text {
     /// The number of the line that was read last.
     pub line: u64,
+    /// Otherwise a NUL is taken as a sign of a wrong encoding.
+    pub allows_nul: bool,
     /// UTF-16 is already converted to UTF-8 here, so that a line ending is a single byte.
     reader: BufReader<Box<dyn Read>>,
     encoding: &'static Encoding,
@@ -64,6 +66,7 @@ impl Text {
         let has_mac_endings = from_ending.find(|byte| **byte != b'\r').is_some_and(|b| *b != b'\n');
         Ok(Text {
             line: 0,
+            allows_nul: false,
             reader: BufReader::new(Box::new(Cursor::new(head).chain(bytes))),
             encoding,
             has_mac_endings,
@@ -112,7 +115,7 @@ impl Text {
 
     fn decode(&mut self, bytes: Vec<u8>) -> anyhow::Result<String> {
         ensure!(
-            !bytes.contains(&0),
+            self.allows_nul || !bytes.contains(&0),
             "it has a NUL byte; remove it, or if the file is in UTF-16, add --encoding utf-16le"
         );
         if self.encoding != UTF_8 && !is_utf_16(self.encoding) {

@@ -17,8 +17,8 @@ async fn cells_survive_a_parser_and_none_is_a_formula() {
     code.write("views/texts.js", view);
     let server = code.on(&db).start();
     let node = Api::at(&server.base);
-    let formulas = ["=1+1", "+1", "-1", "@SUM(A1)", "\t=1", "\r=1", "  =1", "＝1"];
-    let texts = ["a,b", "say \"hi\"", "two\r\nlines", "ä;=1", "1-1", ""];
+    let formulas = ["=1+1", "+1", "-1", "@SUM(A1)", "\t1", "\0=1+1", "  =1", "＝1"];
+    let texts = ["a,b", "say \"hi\"", "two\r\nlines", "ä;1", "1-1", ""];
     let item = |(n, text): (usize, &&str)| (format!("i{n:02}"), json!({"text": text, "n": -1}));
     node.put_items(formulas.iter().chain(&texts).enumerate().map(item)).await;
     let expected =
@@ -39,11 +39,17 @@ async fn cells_survive_a_parser_and_none_is_a_formula() {
     );
 
     let state = json!({"=a": [1], "version": {}, "b": {"c": 1}, "b.c": 2, "n": 1});
-    node.put_items([("-x".into(), state)]).await;
+    node.put_items([("-x".into(), state.clone())]).await;
     let found = records(&node.csv("entities/item?n=1").await);
     assert_eq!(found[0][3..], ["'=a", "b.c", "n", "$.version", "other_fields"]);
-    assert_eq!(found[1][3..], ["[1]", "1", "1", "{}", r#"{"b.c":2}"#]);
+    assert_eq!(found[1][3..], ["[1]", "1", "1", "{}", &state.to_string()]);
     assert_eq!(found[1][0], "'-x");
+
+    let state = json!({"a": "x\n=3+3;", "b": "x;=2+2;", "c": ["x;=2"], "d": "\t=1\r=1", "n": 2});
+    node.put_items([("y".into(), state)]).await;
+    let found = records(&node.csv("entities/item?n=2").await);
+    assert_eq!(found[1][3..7], ["x\n'=3+3;", "x;'=2+2;", r#"["x\u003b=2"]"#, "'\t'=1\r'=1"]);
+    assert_eq!(records(&node.csv("entities/item?by=d").await)[..2], [["d"], [""]]);
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ mod access;
 mod commands;
 mod costs;
 mod csv;
+mod csv_round_trip;
 mod filters;
 mod find;
 mod lifecycle;

@@ -11,4 +11,6 @@ mod rows;
 mod totals;
 
 pub(super) use identifiers::check_id;
+pub(super) use numbers::GROUPED;
+pub(super) use pattern::pattern;
 pub(super) use rows::Screen;

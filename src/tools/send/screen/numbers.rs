@@ -6,7 +6,7 @@ use regex::Regex;
 use std::sync::LazyLock;
 
 /// `1,234`, `1.234,5`, `1 234`, `1'234.50`, and `1,23,456` as written in India.
-static GROUPED: LazyLock<Regex> = LazyLock::new(|| {
+pub(crate) static GROUPED: LazyLock<Regex> = LazyLock::new(|| {
     let mark = r"[.,'’ \u{a0}\u{202f}]";
     pattern(&format!(r"^[+-]?[1-9][0-9]{{0,2}}({mark}[0-9]{{2,3}})*{mark}[0-9]{{3}}([.,][0-9]+)?$"))
 });

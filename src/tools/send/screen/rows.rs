@@ -22,6 +22,7 @@ pub(crate) struct Screen {
     /// The columns that are sent, with their positions and names.
     columns: Vec<(usize, String, Kind)>,
     numbers: Numbers,
+    header: Header,
     /// None for a file of refused lines, which is a selection from a file that has passed.
     totals: Option<Totals>,
 }
@@ -56,10 +57,19 @@ impl Screen {
             kinds.push((at, name.clone(), kind));
         }
         let totals = (!is_selection).then(|| Totals::new(header, ids));
-        Screen { columns: kinds, numbers: Numbers::new(header.delimiter), totals }
+        Screen {
+            columns: kinds,
+            numbers: Numbers::new(header.delimiter),
+            header: header.clone(),
+            totals,
+        }
     }
 
     pub(crate) fn add(&mut self, line: u64, cells: &[Cell]) -> anyhow::Result<()> {
+        if self.header.is_exact(cells) {
+            return Ok(());
+        }
+        let is_guarded = self.header.is_guarded();
         if let Some(totals) = &mut self.totals {
             totals.add(line, cells)?;
         }
@@ -72,6 +82,10 @@ impl Screen {
                 Kind::Text if is_unquoted && ROUNDED.is_match(text) => bail!(
                     "{text:?} looks like a long number that a spreadsheet has rounded; export the \
                      column as text, or if this is the value, put it in quotes"
+                ),
+                Kind::Text if is_unquoted && !is_guarded && has_guard(text) => bail!(
+                    "{text} has an apostrophe that an export adds to prevent a formula; remove it, \
+                     or if this is the value, put it in quotes"
                 ),
                 Kind::Date if is_unquoted && !ISO_DATE.is_match(text) => bail!(
                     "the schema expects a date such as 2027-01-31, not {text:?}; change the format \
@@ -93,6 +107,10 @@ impl Screen {
             _ => Ok(()),
         })
     }
+}
+
+fn has_guard(text: &str) -> bool {
+    text.starts_with('\'') && quokka_core::csv::unguard(text) != text
 }
 
 /// Fails on a placeholder that an export wrote instead of a value.

@@ -10,9 +10,10 @@ use crate::http::state::{App, Shared};
 use crate::http::transport::Outgoing;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
+use quokka_core::csv::{self, METADATA, OTHER};
 use quokka_core::json_text;
 use quokka_platform::access::Access;
-use quokka_views::collection::documents::{self, IN_STATE};
+use quokka_views::collection::documents;
 use quokka_views::collection::paths::key_at;
 use quokka_views::definition::KEY;
 use quokka_views::definition::value::Value;
@@ -32,12 +33,6 @@ const PAGE: usize = 5000;
 /// The most fields of documents that get their own column, and the longest path of one in bytes.
 const FIELDS_MAX: usize = 200;
 const PATH_MAX: usize = 200;
-/// The first columns for documents.
-const METADATA: [&str; 3] = ["entity_id", "version", "committed_at"];
-/// The last column for documents: an object with the fields that have no column.
-const OTHER: &str = "other_fields";
-/// A spreadsheet may evaluate a cell that starts with one of these, also after white space.
-const FORMULA: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
 /// A query with `Accept: text/csv`.
 pub(super) async fn export(
@@ -220,8 +215,8 @@ fn aggregates(query: &GroupQuery) -> Vec<(&'static str, usize)> {
 /// Visits the fields of a state in one pass.
 struct Walk<'j, F> {
     json: &'j str,
-    /// Gets the path and value of each field that has no fields itself, and returns whether it
-    /// takes that field.
+    /// Gets the path and value of each field that has no fields itself, and whether a key in
+    /// that path has a dot. Returns whether it takes the field.
     take: F,
     /// The path of the current field.
     path: String,
@@ -230,34 +225,35 @@ struct Walk<'j, F> {
 }
 
 /// Offers each field of a state to `take`, and returns what remains of the state.
-fn take_fields(json: &str, take: impl FnMut(&str, &str) -> bool) -> Option<String> {
+fn take_fields(json: &str, take: impl FnMut(&str, &str, bool) -> bool) -> Option<String> {
     // The state of a Rust type need not be an object.
     if !json.starts_with('{') {
         return Some(json.to_owned());
     }
     let mut walk = Walk { json, take, path: String::new(), rest: String::new() };
-    walk.object(0)?;
+    walk.object(0, false)?;
     Some(walk.rest).filter(|rest| !rest.is_empty())
 }
 
-impl<F: FnMut(&str, &str) -> bool> Walk<'_, F> {
+impl<F: FnMut(&str, &str, bool) -> bool> Walk<'_, F> {
     /// Visits the object that starts at `at`, and returns its end, or `None` if it has no fields.
-    fn object(&mut self, mut at: usize) -> Option<usize> {
+    fn object(&mut self, mut at: usize, has_dot: bool) -> Option<usize> {
         let (json, prefix_length, rest_start) = (self.json, self.path.len(), self.rest.len());
         while *json.as_bytes().get(at)? != b'}' {
             let (key, start) = key_at(json, at + 1)?;
             self.path.truncate(prefix_length);
             self.path.push_str(&key);
+            let has_dot = has_dot || key.contains('.');
             let field_start = self.rest.len();
             self.rest.push(if field_start == rest_start { '{' } else { ',' });
             self.rest.push_str(&json[at + 1..start]);
             let (value_start, is_short) = (self.rest.len(), self.path.len() <= PATH_MAX);
             if is_short && json[start..].starts_with("{\"") {
                 self.path.push('.');
-                at = self.object(start)?;
+                at = self.object(start, has_dot)?;
             } else {
                 at = json_text::value_end(json, start)?;
-                if !(is_short && (self.take)(&self.path, &json[start..at])) {
+                if !(is_short && (self.take)(&self.path, &json[start..at], has_dot)) {
                     self.rest.push_str(&json[start..at]);
                 }
             }
@@ -277,8 +273,9 @@ impl StateColumns {
     fn of(states: &[&str], has_more: bool) -> StateColumns {
         let mut paths = BTreeSet::new();
         for state in states {
-            take_fields(state, |path, _| {
-                if paths.len() < FIELDS_MAX && !paths.contains(path) {
+            take_fields(state, |path, _, _| {
+                let is_name = !path.is_empty() && !path.contains(['\0', '\r', '\n']);
+                if is_name && paths.len() < FIELDS_MAX && !paths.contains(path) {
                     paths.insert(path.to_owned());
                 }
                 true
@@ -291,42 +288,50 @@ impl StateColumns {
     }
 
     fn names(&self) -> impl Iterator<Item = String> {
-        let name = |path: &String| match METADATA.contains(&path.as_str()) || path == OTHER {
-            true => format!("{IN_STATE}{path}"),
-            false => path.clone(),
-        };
-        self.paths.iter().map(name).chain(self.has_other.then(|| OTHER.into()))
+        let names = self.paths.iter().map(|path| csv::column_of(path));
+        names.chain(self.has_other.then(|| OTHER.into()))
     }
 
+    /// A field whose cell would be read back as something else is also in the last cell.
     fn cells(&self, state: &str) -> Vec<Value> {
-        let mut cells = vec![Value::Null; self.paths.len()];
-        let other = take_fields(state, |path, json| {
+        let (mut cells, mut is_shared) = (vec![None; self.paths.len()], false);
+        let rest = take_fields(state, |path, json, has_dot| {
+            let Ok(at) = self.paths.binary_search_by(|known| known.as_str().cmp(path)) else {
+                return false;
+            };
             // A key with a dot can have the same path as a nested field.
-            let column = self.paths.binary_search_by(|known| known.as_str().cmp(path)).ok();
-            let free = column.filter(|at| cells[*at] == Value::Null);
-            free.inspect(|at| cells[*at] = documents::untyped(json)).is_some()
+            is_shared |= cells[at].is_some();
+            let value = || match json.starts_with(['"', 'n']) {
+                true => documents::untyped(json),
+                false => Value::Json(json.to_owned()),
+            };
+            match cells[at].get_or_insert_with(value) {
+                Value::Null => false,
+                Value::Text(text) if csv::structure(text).is_some() => false,
+                _ => !has_dot,
+            }
         });
-        cells.extend(self.has_other.then(|| other.map_or(Value::Null, Value::Json)));
-        cells
+        let other = if is_shared { Some(state.to_owned()) } else { rest };
+        cells.extend(self.has_other.then(|| other.map(Value::Json)));
+        cells.into_iter().map(|cell| cell.unwrap_or(Value::Null)).collect()
     }
 }
 
-/// Strings are always quoted, so that an empty one differs from null, and so that a spreadsheet
-/// that expects another delimiter does not start a cell inside one.
+/// Strings are always quoted, so that they differ from numbers, booleans and null.
 fn write_line<'v>(out: &mut String, cells: impl Iterator<Item = &'v Value>) {
+    let start = out.len();
+    let quote =
+        |out: &mut String, text: String| out.extend(["\"", &text.replace('"', "\"\""), "\""]);
     for (number, cell) in cells.enumerate() {
         out.push_str(if number > 0 { "," } else { "" });
         match cell {
             Value::Null => {}
-            Value::Json(text) if !text.starts_with(['"', '[', '{']) => out.push_str(text),
-            Value::Text(text) | Value::Json(text) => {
-                let is_formula =
-                    text.starts_with(['\t', '\r', '\n']) || text.trim_start().starts_with(FORMULA);
-                let guard = if is_formula { "'" } else { "" };
-                out.extend(["\"", guard, &text.replace('"', "\"\""), "\""]);
-            }
+            Value::Json(json) if !json.starts_with(['"', '[', '{']) => out.push_str(json),
+            Value::Json(json) => quote(out, csv::guard_json(json)),
+            Value::Text(text) => quote(out, csv::guard(text)),
             _ => out.push_str(&cell.text().unwrap_or_default()),
         }
     }
-    out.push_str("\r\n");
+    // Readers skip a blank line.
+    out.push_str(if out.len() == start { "\"\"\r\n" } else { "\r\n" });
 }

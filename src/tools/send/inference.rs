@@ -1,0 +1,104 @@
+//! Finds the types of columns that have none in the schema. A column gets a type other than `string`
+//! only if all its cells have it, and none would lose a digit.
+
+use super::columns::{Column, read_as};
+use super::file::{Record, Records};
+use super::screen::{GROUPED, pattern};
+use super::table::{Cell, Header};
+use anyhow::bail;
+use regex::Regex;
+use serde_json::Value;
+use std::sync::LazyLock;
+
+/// The types that a header can give, as in `zip:string`.
+pub(super) const TYPES: [&str; 6] = ["string", "number", "integer", "boolean", "array", "object"];
+
+/// No plus sign or leading zero, as phone numbers and codes have, and not `12e34`, which may be
+/// hexadecimal. A large `E+` is left to `screen`, which recognizes a rounded id.
+static NUMBER: LazyLock<Regex> = LazyLock::new(|| {
+    pattern(r"^-?(0|[1-9][0-9]*)([.,][0-9]+(e[0-9]+)?)?(e[+-][0-9]+|E-[0-9]+|E\+0?[0-9])?$")
+});
+
+fn type_of(text: &str) -> &'static str {
+    let name = match text.as_bytes().first() {
+        Some(b't' | b'T' | b'f' | b'F') => "boolean",
+        Some(b'[') => "array",
+        Some(b'{') => "object",
+        _ if NUMBER.is_match(text) => "number",
+        _ => "string",
+    };
+    match read_as(name, text) {
+        Some(Value::Number(number)) if digits(&number.to_string()) != digits(text) => "string",
+        Some(_) => name,
+        None => "string",
+    }
+}
+
+/// The significant digits of a number.
+fn digits(text: &str) -> String {
+    let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
+    mantissa.replace(['-', '.', ','], "").trim_matches('0').to_owned()
+}
+
+/// The value that a cell would have if its column had no other.
+pub(super) fn read_alone(cell: &str) -> Option<Value> {
+    let text = cell.trim();
+    (!cell.is_empty()).then(|| read_as(type_of(text), text).unwrap_or_else(|| cell.into()))
+}
+
+/// What the cells of a column have in common.
+#[derive(Clone, Default)]
+struct Evidence {
+    common: Option<&'static str>,
+    /// The first cell such as `1,5` or `1 234` that may be text, and its line.
+    doubtful: Option<(u64, String)>,
+}
+
+impl Evidence {
+    fn add(&mut self, line: u64, cell: &Cell, delimiter: char, has_unquoted: bool) {
+        let text = cell.text.trim();
+        let is_marked = cell.is_quoted && has_unquoted && !text.contains(delimiter);
+        let (own, is_doubtful) = match type_of(text) {
+            own @ ("array" | "object") => (own, false),
+            _ if is_marked => ("string", false),
+            "string" if GROUPED.is_match(text) => ("number", true),
+            own => (own, own == "number" && text.contains(delimiter)),
+        };
+        if is_doubtful {
+            self.doubtful.get_or_insert_with(|| (line, text.to_owned()));
+        }
+        self.common = Some(if self.common.is_none_or(|it| it == own) { own } else { "string" });
+    }
+}
+
+/// Reads the whole file, and sets the type of each inferred column that has a value.
+pub(super) fn infer(
+    mut records: Records,
+    header: &Header,
+    columns: &mut [Option<Column>],
+) -> anyhow::Result<()> {
+    let mut all = vec![Evidence::default(); columns.len()];
+    while let Some((line, Record::Cells(cells))) = records.next()? {
+        if header.is_exact(&cells) {
+            continue;
+        }
+        // Quotes mark a string only if the program does not quote everything.
+        let has_unquoted = cells.iter().any(|cell| !cell.is_quoted && !cell.is_blank());
+        for (evidence, cell) in all.iter_mut().zip(&cells) {
+            if evidence.common != Some("string") && !cell.is_blank() {
+                evidence.add(line, cell, header.delimiter, has_unquoted);
+            }
+        }
+    }
+    for ((column, name), evidence) in columns.iter_mut().zip(&header.names).zip(all) {
+        let Some(column) = column.as_mut().filter(|column| column.is_inferred) else { continue };
+        if let (Some("number"), Some((line, text))) = (evidence.common, evidence.doubtful) {
+            bail!(
+                "line {line}: column {name:?}: {text:?} may be a number or text; rename the column \
+                 to {name}:number or {name}:string"
+            );
+        }
+        column.types.extend(evidence.common.map(str::to_owned));
+    }
+    Ok(())
+}

@@ -1,0 +1,265 @@
+//! What each column of a CSV file means, and how a row becomes a command.
+//!
+//! A server's export of documents is recognized by its header, and read back without loss.
+
+use super::columns::{Column, read_as};
+use super::extended_json::without_object_id;
+use super::file::{Input, Records};
+use super::inference::{self, TYPES};
+use super::requests::{Command, Requests};
+use super::screen::Screen;
+use super::table::{Cell, Header};
+use anyhow::{Context, ensure};
+use quokka_core::Json;
+use quokka_core::csv::{self, KEPT_ID, METADATA, OTHER, REASON};
+use serde_json::{Map, Value, json};
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+pub(super) struct Layout<'a> {
+    header: Header,
+    skip: &'a [String],
+    /// One entry for each name, `None` if the column is not a field of the request.
+    columns: Vec<Option<Column>>,
+    /// The positions of the entity id and the command id.
+    ids: [Option<usize>; 2],
+    /// In an export, the position of [`OTHER`], and those of the columns by their paths.
+    other: Option<usize>,
+    by_path: HashMap<String, usize>,
+    is_guarded: bool,
+    /// Whether `mongoexport` may have written the file.
+    has_object_ids: bool,
+}
+
+impl<'a> Layout<'a> {
+    pub(super) fn new(
+        input: &'a Input,
+        requests: &Requests<'_>,
+        header: &Header,
+    ) -> anyhow::Result<Layout<'a>> {
+        let (mut header, skip, is_export) =
+            (header.clone(), &input.skip, header.metadata.is_some());
+        if !(header.is_verbatim() && requests.are_documents()) {
+            let names = header.names.iter_mut().filter(|name| !skip.contains(name));
+            names.for_each(|name| match_case(name, requests));
+        }
+        let mut ids = requests.sources.each_ref().map(|source| header.position(source.column));
+        // A document can have a field `command_id`.
+        if is_export && requests.are_documents() && input.batch.is_some() {
+            ids[1].take_if(|_| !requests.sources[1].is_named);
+        }
+        let mut layout = Layout {
+            other: header
+                .position(OTHER)
+                .filter(|at| is_export && !skip.contains(&header.names[*at])),
+            is_guarded: header.is_guarded(),
+            has_object_ids: !is_export && header.position("_id").is_some(),
+            columns: Vec::new(),
+            by_path: HashMap::new(),
+            header,
+            skip,
+            ids,
+        };
+        layout.add_columns(requests).with_context(|| format!("line {}", layout.header.line))?;
+        if layout.has_inferred() {
+            let records = Records::open(&input.file, input.encoding.as_deref())?;
+            inference::infer(records, &layout.header, &mut layout.columns)?;
+        }
+        Ok(layout)
+    }
+
+    fn add_columns(&mut self, requests: &Requests<'_>) -> anyhow::Result<()> {
+        let (names, is_export) = (&self.header.names, self.header.metadata.is_some());
+        for (source, at) in requests.sources.iter().zip(self.ids) {
+            let (is_there, column) = (at.is_some() || !source.is_named, source.column);
+            ensure!(is_there, "there is no column {column:?}; the header has {names:?}");
+        }
+        for (at, name) in names.iter().enumerate() {
+            let mut sources = requests.sources.iter().zip(self.ids);
+            let source = sources.find(|(source, at)| at.is_some() && source.column == name);
+            let is_ignored = ["", REASON].contains(&name.as_str()) || self.skip.contains(name);
+            let is_read = !is_ignored || source.is_some();
+            ensure!(!is_read || !names[..at].contains(name), "there are two columns {name:?}");
+            let is_metadata = is_export
+                && METADATA.contains(&name.as_str())
+                && (requests.are_documents()
+                    || !requests.described.declares(requests.schema, [&**name].into_iter()));
+            let is_only_id = name == KEPT_ID || source.is_some_and(|it| !it.0.is_in_request);
+            if is_ignored || is_only_id || is_metadata || self.other == Some(at) {
+                self.columns.push(None);
+                continue;
+            }
+            let mut column =
+                self.column(name, requests).with_context(|| format!("column {name:?}"))?;
+            // In an export, a field can be an object in only some documents, and nulls are listed.
+            let overlaps = self.columns.iter().flatten().any(|other| other.overlaps(&column));
+            ensure!(
+                is_export || !overlaps,
+                "column {name:?} and an earlier column set the same field"
+            );
+            column.needs_null &= self.other.is_none() && !overlaps;
+            self.by_path.insert(column.path.join("."), at);
+            self.columns.push(Some(column));
+        }
+        Ok(())
+    }
+
+    fn column(&self, name: &str, requests: &Requests<'_>) -> anyhow::Result<Column> {
+        let (Requests { described, schema, .. }, name) = (requests, self.unguarded(name));
+        let is_export = self.header.metadata.is_some();
+        let find = |name, is_certain| {
+            let path = if is_export { csv::path_of(name) } else { name };
+            Column::of(described, schema, path, is_certain)
+        };
+        let column = find(&name, is_export && requests.are_documents());
+        if column.as_ref().is_ok_and(|column| !column.is_inferred) || self.header.is_verbatim() {
+            return column;
+        }
+        if let Some((name, given)) = name.rsplit_once(':').filter(|it| TYPES.contains(&it.1)) {
+            return Ok(Column {
+                types: [given.into()].into(),
+                is_inferred: false,
+                ..find(name, true)?
+            });
+        }
+        // A handler that gets "10" instead of 10 may compute a wrong amount.
+        ensure!(
+            column.is_err() || requests.are_documents(),
+            "the request schema declares no type for this field. Declare it there, rename the \
+             column to {name}:string or {name}:number, or ignore it with --skip"
+        );
+        column
+    }
+
+    fn has_inferred(&self) -> bool {
+        self.columns.iter().flatten().any(|column| column.is_inferred)
+    }
+
+    /// The position of each column whose type was inferred, and its name with that type.
+    pub(super) fn inferred(&self) -> impl Iterator<Item = (usize, String)> {
+        self.columns.iter().enumerate().filter_map(|(at, column)| {
+            let inferred = column.as_ref().filter(|it| it.is_inferred)?.types.first()?;
+            Some((at, format!("{}:{inferred}", self.header.names[at])))
+        })
+    }
+
+    /// A header with which a selection of the rows gets the same types.
+    pub(super) fn typed_header(&self) -> Header {
+        let mut header = self.header.clone();
+        for (at, name) in self.inferred() {
+            header.names[at] = name;
+            // The names of a verbatim header have no types.
+            header.is_quoted &= header.metadata.is_none();
+        }
+        header
+    }
+
+    pub(super) fn screen(&self) -> Screen {
+        Screen::new(&self.header, &self.columns, self.ids, self.header.position(KEPT_ID).is_some())
+    }
+
+    fn unguarded<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        if self.is_guarded { csv::unguard(text).into() } else { text.into() }
+    }
+
+    /// Returns the command, and the id from its [`KEPT_ID`] column.
+    pub(super) fn command(
+        &self,
+        requests: &Requests<'_>,
+        cells: &[Cell],
+    ) -> anyhow::Result<(Command, Option<String>)> {
+        for (cell @ Cell { text, .. }, name) in cells.iter().zip(&self.header.names) {
+            let is_lost = name.is_empty() && !cell.is_blank() && !self.skip.contains(name);
+            ensure!(!is_lost, "{text:?} is in a column without a name; ignore it with --skip ''");
+        }
+        let is_exact = self.header.is_exact(cells);
+        let request = self.request(cells, |column, cell| self.value(column, cell, is_exact))?;
+        let is_converted = self.is_guarded || self.has_object_ids || self.has_inferred();
+        let identity = is_converted.then(|| {
+            self.request(cells, |column, cell| match column.is_inferred {
+                true if is_exact => self.value(column, cell, true),
+                true => inference::read_alone(&cell.text),
+                false => column.read(&cell.text),
+            })
+        });
+        let text = |at: Option<usize>| Some(cells[at?].text.trim().to_owned());
+        let [entity_id, command_id] = self.ids.map(text);
+        let entity_id = entity_id.map(|id| self.unguarded(without_object_id(&id)).into_owned());
+        let body = requests.command([entity_id, command_id], request)?;
+        Ok((Command { body, identity: identity.transpose()? }, text(self.header.position(KEPT_ID))))
+    }
+
+    fn value(&self, column: &Column, cell: &Cell, is_exact: bool) -> Option<Value> {
+        let text = if self.has_object_ids { without_object_id(&cell.text) } else { &cell.text };
+        let text = self.unguarded(text);
+        let exact = is_exact.then(|| match cell.is_quoted {
+            true => read_as("array", &text).or_else(|| Some(text.as_ref().into())),
+            false => Json::canonical(text.as_bytes()).ok()?.parse().ok(),
+        });
+        exact.flatten().filter(|value| column.fits(value)).or_else(|| column.read(&text))
+    }
+
+    fn request(
+        &self,
+        cells: &[Cell],
+        read: impl Fn(&Column, &Cell) -> Option<Value>,
+    ) -> anyhow::Result<Value> {
+        let columns = self.columns.iter().zip(cells);
+        let mut unplaced = Vec::from_iter(columns.map(|(it, cell)| Some((it.as_ref()?, cell))));
+        let mut request = json!({});
+        if let Some(other) = self.other.map(|at| &cells[at]).filter(|cell| !cell.is_blank()) {
+            let json = Json::canonical(other.text.as_bytes());
+            request = json.with_context(|| format!("column {OTHER:?} is not JSON"))?.parse()?;
+        }
+        // A field that also has a cell shows the cell's exact path and type. The cell may be edited.
+        let mut reconcile = |path: &str, field: &mut Value| {
+            let Some((column, cell)) = self.by_path.get(path).and_then(|at| unplaced[*at].take())
+            else {
+                return !self.skip.contains(&csv::column_of(path));
+            };
+            let written = if field.is_null() { Some("") } else { field.as_str() };
+            written == Some(&self.unguarded(&cell.text))
+                || read(column, cell).map(|value| *field = value).is_some()
+        };
+        if let Value::Object(fields) = &mut request {
+            retain_leaves(fields, &mut String::new(), &mut reconcile);
+        }
+        for (column, cell) in unplaced.into_iter().flatten() {
+            read(column, cell).map_or(Ok(()), |value| column.put(value, &mut request))?;
+        }
+        Ok(request)
+    }
+}
+
+/// Passes each field that has no fields to `keep`, with its path.
+fn retain_leaves(
+    fields: &mut Map<String, Value>,
+    path: &mut String,
+    keep: &mut impl FnMut(&str, &mut Value) -> bool,
+) {
+    let prefix_length = path.len();
+    fields.retain(|name, field| {
+        path.truncate(prefix_length);
+        path.push_str(name);
+        let Some(inner) = field.as_object_mut().filter(|inner| !inner.is_empty()) else {
+            return keep(path, field);
+        };
+        path.push('.');
+        retain_leaves(inner, path, keep);
+        !inner.is_empty()
+    });
+}
+
+/// Replaces an unknown name with the one known name that differs from it only in case.
+fn match_case(name: &mut String, Requests { sources, described, schema, .. }: &Requests<'_>) {
+    let parts = described.parts(schema).into_iter();
+    let fields = parts.filter_map(|part| part["properties"].as_object()).flat_map(Map::keys);
+    let known = fields.map(String::as_str).chain(sources.iter().map(|source| source.column));
+    let mut alike = known.filter(|known| known.eq_ignore_ascii_case(name));
+    if let Some(first) = alike.next()
+        && alike.all(|other| other == first)
+        && !Column::of(described, schema, name, false).is_ok_and(|column| !column.is_inferred)
+    {
+        first.clone_into(name);
+    }
+}

@@ -1,0 +1,114 @@
+//! Files for a collection without a schema: plain CSV, edited exports, and those of `mongoexport`.
+
+use super::*;
+
+const EXPORT: &str = r#""entity_id","version","committed_at""#;
+const OID: &str = "64b0f1c2a9d3e45f67890abc";
+
+fn commands(text: &str, flags: &str) -> Result<Vec<Value>, String> {
+    read_with(&json!({"type": "object"}), text, flags)
+}
+
+#[track_caller]
+fn requests(text: &str, flags: &str) -> Value {
+    commands(text, flags).unwrap().iter().map(|it| it["request"].clone()).collect()
+}
+
+fn with_cells(name: &str, cells: &str) -> String {
+    let rows = cells.split('|').map(|cell| format!("a1,{cell}\n"));
+    format!("entity_id,{name}\n{}", String::from_iter(rows))
+}
+
+#[test]
+fn a_column_has_a_type_only_if_all_its_cells_keep_their_values() {
+    for (name, cells, expected) in [
+        ("x", "1|-2.50||1e-3", json!([1, -2.5, null, 0.001])),
+        ("x", "TRUE|false", json!([true, false])),
+        ("x", "[1]|\"[1,2]\"", json!([[1], [1, 2]])),
+        ("x", "10115|01067", json!(["10115", "01067"])),
+        ("x", "1|\"2\"", json!(["1", "2"])),
+        ("x:string", "1.10", json!(["1.10"])),
+        ("x:number", "007|\"1,5\"", json!([7, 1.5])),
+    ] {
+        let found = commands(&with_cells(name, cells), "").unwrap();
+        assert_eq!(Value::from_iter(found.iter().map(|it| it["request"]["x"].clone())), expected);
+    }
+    for text in ["+4722", "NO", "12e34", "1.000000000000000001", "18446744073709551616", "[a]"] {
+        assert_eq!(requests(&with_cells("x", text), ""), json!([{"x": text}]));
+    }
+    for (cells, cause) in [
+        ("\"1,5\"", "x:number or x:string"),
+        ("7|1 234", "x:number or x:string"),
+        ("1|NULL", "missing value"),
+        ("4.00012E+15", "rounded"),
+    ] {
+        assert!(commands(&with_cells("x", cells), "").unwrap_err().contains(cause), "{cells}");
+    }
+    for text in ["entity_id;a.b\na1;1,5", "\"entity_id\",\"a.b\"\n\"a1\",\"1.5\""] {
+        assert_eq!(requests(text, ""), json!([{"a": {"b": 1.5}}]));
+    }
+}
+
+#[test]
+fn an_id_depends_neither_on_other_lines_nor_on_conversions() {
+    let id = |found: Result<Vec<Value>, String>| found.unwrap()[0]["command_id"].clone();
+    let [alone, mixed] = ["7", "7|seven"].map(|cells| id(commands(&with_cells("x", cells), "")));
+    assert_eq!(alone, mixed);
+    // The second of each pair is how version 0.23.0 read the first.
+    let exported = read(format!("{EXPORT},\"id\",\"name\"\n\"a\",1,t,\"a\",\"'+47\""), "");
+    assert_eq!(exported.as_ref().unwrap()[0]["request"], json!({"name": "+47"}));
+    assert_eq!(id(exported), id(read(r#"{"id":"a","name":"'+47"}"#, "")));
+    let [converted, unchanged] = ["_id", "no"].map(|name| {
+        let line = json!({name: "a", "at": {"$date": 0}}).to_string();
+        id(commands(&line, &format!("--id-from {name}")))
+    });
+    assert_eq!(converted, unchanged);
+}
+
+#[test]
+fn an_edited_cell_overrides_other_fields() {
+    let other = r#""{""a"":null,""b.c"":1,""d"":""[]"",""late"":1,""version"":9}""#;
+    let text =
+        |cells| format!("{EXPORT},\"a\",\"b.c\",\"d\",\"other_fields\"\n\"x\",1,t,{cells},{other}");
+    let unchanged = json!([{"a": null, "b.c": 1, "d": "[]", "late": 1, "version": 9}]);
+    assert_eq!(requests(&text(",1,\"[]\""), ""), unchanged);
+    let edited = requests(&text("5,2,"), "--skip version,committed_at,late");
+    assert_eq!(edited, json!([{"a": 5, "b.c": 2, "version": 9}]));
+    let both = commands(&format!("{EXPORT},\"a\",\"a.b\"\n\"x\",1,t,1,2"), "");
+    assert!(both.unwrap_err().contains("set the same field"));
+    let resaved = "entity_id;version;committed_at;phone;n\nx;1;t;'+47 22;1,5";
+    assert_eq!(requests(resaved, ""), json!([{"phone": "+47 22", "n": 1.5}]));
+    let of_view = "\"key\",\"phone\"\n\"x\",\"'+47 22\"";
+    assert_eq!(requests(of_view, "--id-from key"), json!([{"phone": "+47 22"}]));
+}
+
+#[test]
+fn the_values_of_mongoexport_become_plain_unless_a_handler_may_expect_them() {
+    let uuid = json!({"$binary": {"base64": "a6e4EJ2tEdGAtADAT9QwyA==", "subType": "04"}});
+    for (wrapped, plain) in [
+        (json!({"$oid": OID}), json!(OID)),
+        (json!({"$date": "2027-01-01T00:00:00.5Z"}), json!("2027-01-01T00:00:00.5Z")),
+        (json!({"$date": {"$numberLong": "-500"}}), json!("1969-12-31T23:59:59.5Z")),
+        (json!({"$date": 0}), json!("1970-01-01T00:00:00Z")),
+        (json!({"$numberLong": "9007199254740993"}), json!(9_007_199_254_740_993_u64)),
+        (json!({"$numberDouble": "1.5"}), json!(1.5)),
+        (json!({"$numberDouble": "NaN"}), json!({"$numberDouble": "NaN"})),
+        (json!({"$numberDecimal": "19.90"}), json!("19.90")),
+        (uuid, json!("6ba7b810-9dad-11d1-80b4-00c04fd430c8")),
+    ] {
+        let line = json!({"_id": {"$numberInt": "7"}, "x": [wrapped]}).to_string();
+        let of = |name| json!({"x": {"items": {"type": name}}});
+        for (schema, value) in [
+            (json!({}), &plain),
+            (json!({"title": "pay", "properties": of("string")}), &plain),
+            (json!({"title": "pay"}), &wrapped),
+            (json!({"properties": of("object")}), &wrapped),
+        ] {
+            let sent = read_with(&schema, &line, "--id-from _id").unwrap().remove(0);
+            assert_eq!((&sent["entity_id"], &sent["request"]["x"][0]), (&json!("7"), value));
+        }
+    }
+    let sent = commands(&format!("_id,by\nObjectId({OID}),ObjectId({OID})"), "--id-from _id");
+    let sent = &sent.unwrap()[0];
+    assert_eq!([&sent["entity_id"], &sent["request"]["by"]], [OID; 2]);
+}
