@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { createHmac } from "node:crypto";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -13,8 +14,10 @@ writeFileSync(libraries, `
   export { Webhook as Standard } from "standardwebhooks";
   export { Webhook as Svix } from "svix";
   export { sign as signAsGitHub } from "@octokit/webhooks-methods";
+  export { default as bolt } from "@slack/bolt";
+  export { Paddle } from "@paddle/paddle-node-sdk";
   export { default as qs } from "qs";`);
-const { Stripe, Standard, Svix, signAsGitHub, qs } = await import(libraries);
+const { Stripe, Standard, Svix, signAsGitHub, bolt, Paddle, qs } = await import(libraries);
 
 const SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 const PHRASE = "a phrase, with spaces and ünïcode";
@@ -35,6 +38,8 @@ writeFileSync(`${project}/quokka.toml`, `
   calls.shop = { url = "http://127.0.0.1:${receiver.address().port}", secret = "${SECRET}" }
   hooks.stripe = { verify = "stripe", secret = "${SECRET}", run = "notice.receive" }
   hooks.standard = { verify = "standard", secret = "${SECRET}", run = "notice.receive" }
+  hooks.slack = { verify = "slack", secret = "${PHRASE}", run = "notice.receive" }
+  hooks.paddle = { verify = "paddle", secret = "${PHRASE}", run = "notice.receive" }
   [hooks.github]
   verify = "hmac"
   header = "X-Hub-Signature-256"
@@ -52,7 +57,23 @@ const standardHeaders = (Library, prefix) => (body, id, time) => ({
   [`${prefix}-timestamp`]: String(time),
   [`${prefix}-signature`]: new Library(SECRET).sign(id, new Date(time * 1000), body),
 });
+// The libraries of Slack and Paddle only verify, so they confirm these signatures.
+const mac = (text) => createHmac("sha256", PHRASE).update(text).digest("hex");
+function slackHeaders(body, id, time) {
+  const signature = `v0=${mac(`v0:${time}:${body}`)}`;
+  const headers = { "x-slack-request-timestamp": time, "x-slack-signature": signature };
+  bolt.verifySlackRequest({ signingSecret: PHRASE, body, headers, nowMilliseconds: time * 1000 });
+  return headers;
+}
+async function paddleHeaders(body, id, time) {
+  const sign = (at) => `ts=${at};h1=${mac("of an earlier secret")};h1=${mac(`${at}:${body}`)}`;
+  // It refuses a signature that is five seconds old.
+  assert.ok(await new Paddle("key").webhooks.isSignatureValid(body, PHRASE, sign(time + 86400)));
+  return { "Paddle-Signature": sign(time) };
+}
 const SENDERS = {
+  Slack: ["slack", slackHeaders],
+  Paddle: ["paddle", paddleHeaders],
   Stripe: ["stripe", (payload, id, timestamp) => ({
     "Stripe-Signature":
       Stripe.webhooks.generateTestHeaderString({ payload, secret: SECRET, timestamp }),
@@ -64,7 +85,7 @@ const SENDERS = {
 
 for (const [sender, [hook, sign]] of Object.entries(SENDERS)) {
   test(`a signature by the library of ${sender} verifies`, async () => {
-    const event = { id: `evt_${sender}`, name: "Zoë \u2028 🦘" };
+    const event = { id: `evt_${sender}`, event_id: `evt_${sender}`, name: "Zoë \u2028 🦘" };
     // Parsing and printing this would change its bytes.
     const body = `${JSON.stringify(event, null, "\t").replaceAll("\n", "\r\n")}\n`;
     const now = Math.floor(Date.now() / 1000);
@@ -80,6 +101,16 @@ for (const [sender, [hook, sign]] of Object.entries(SENDERS)) {
     assert.deepEqual(bodies.filter((it) => it?.id === event.id), [event]);
   });
 }
+
+test("a signed challenge of Slack is answered, and not recorded", async () => {
+  const body = JSON.stringify({ type: "url_verification", challenge: "3eZbrw1a" });
+  const deliver = (signed) => fetch(`${server.base}/v1/hooks/slack`,
+    { method: "POST", body, headers: slackHeaders(signed, "", Math.floor(Date.now() / 1000)) });
+  assert.equal((await deliver("{}")).status, 401);
+  const response = await deliver(body);
+  assert.deepEqual([response.headers.get("content-type"), await response.text()], ["text/plain", "3eZbrw1a"]);
+  assert.doesNotMatch(await server.ask("/v1/feed"), /3eZbrw1a/);
+});
 
 /** What a form can express: strings, in objects and arrays. */
 const asStrings = (value) =>

@@ -22,6 +22,7 @@ each("parse", [
   ["", "http://a/b?c#d"], ["?", "http://a/b?c#d"], ["http://a", undefined],
   ["/path"], [""], ["http://"], ["http://a b/"], ["http://a:65536"], ["http://1.2.3.4.5"],
   ["http://a", "nonsense"], ["http://a", null], ["x", "mailto:a@b"], [],
+  ["///example.org/path", "http://example.org/"], ["/\\//a/b", "https://c/"], ["///", "http://a/"],
 ], (input) => parts(new URL(...input)));
 
 each("assign", [
