@@ -8,8 +8,7 @@ from urllib.parse import quote, urlencode
 T = TypeVar("T")
 
 # Reserved parameter names. A column with such a name needs `[eq]`.
-AGGREGATES = {"by", "zone", "count", "sum", "avg", "min", "max"}
-PARAMETERS = {"limit", "cursor", "wait", "q", "order", *AGGREGATES}
+PARAMETERS = "limit cursor wait q order by zone count sum avg min max".split()
 
 encode = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
 

@@ -108,11 +108,7 @@ impl Client {
         parts: &[&str],
         parameters: &[(String, String)],
     ) -> Result<T, Error> {
-        let request = Request { path: path(parts, parameters)?, ..Request::default() };
-        self.transport
-            .attempts()
-            .settle(&request, &[], |json| serde_json::from_value(json).ok())
-            .await
+        self.transport.read(&Request { path: path(parts, parameters)?, ..Request::default() }).await
     }
 }
 

@@ -5,6 +5,7 @@ use super::error::{Doubt, Error, Failure};
 use super::options::{Options, TokenSource};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER};
 use reqwest::{Body, Method, Response, Url};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::ControlFlow;
@@ -120,6 +121,11 @@ impl Transport {
             wait_max: WAIT_FIRST,
             retry_after: Duration::ZERO,
         }
+    }
+
+    /// Sends a request that changes nothing, with retries.
+    pub(super) async fn read<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
+        self.attempts().settle(request, &[], |json| serde_json::from_value(json).ok()).await
     }
 
     /// Makes one attempt. `reply` holds whatever was received, even if the future is cancelled.

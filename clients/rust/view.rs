@@ -434,8 +434,7 @@ impl<Document, Item> ViewQuery<Document, Item> {
                 Request { path: "/v1/find".to_owned(), body, ..Request::default() }
             }
         };
-        let read = |json| serde_json::from_value(json).ok();
-        client.transport.attempts().settle(&request, &[], read).await
+        client.transport.read(&request).await
     }
 
     /// The path, or the body of `POST /v1/find`.
