@@ -37,22 +37,35 @@ class Page(Generic[T]):
     next: str | None
 
 
+def with_lists(where: Mapping[str, object]) -> dict[str, object]:
+    """Copies a filter with its iterable operands as lists, which can be read more than once."""
+
+    def operand(value: object) -> object:
+        if isinstance(value, Iterable) and not isinstance(value, (str, bytes, Mapping)):
+            return list(value)
+        return value
+
+    return {
+        column: {test: operand(value) for test, value in wanted.items()}
+        if isinstance(wanted, Mapping)
+        else wanted
+        for column, wanted in where.items()
+    }
+
+
 def as_json(where: Mapping[str, object]) -> dict[str, object]:
     """Converts a filter to the syntax of MongoDB."""
 
     def operator(column: str, test: str, value: object) -> tuple[str, object]:
         if test not in OPERATORS:
             raise ValueError(f"{column}: find, matching and select cannot use {test!r}")
-        is_list = isinstance(value, Iterable) and not isinstance(value, (str, bytes, Mapping))
-        if isinstance(value, Iterable) and is_list:
-            return OPERATORS[test], list(value)
-        return OPERATORS[test], [value] if test == "ne" else value
+        return OPERATORS[test], [value] if test == "ne" and not isinstance(value, list) else value
 
     return {
         column: dict(operator(column, *one) for one in wanted.items())
         if isinstance(wanted, Mapping)
         else wanted
-        for column, wanted in where.items()
+        for column, wanted in with_lists(where).items()
     }
 
 

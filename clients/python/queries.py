@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, cast
 
-from .find import Page, as_json, log_warnings
+from .find import Page, as_json, log_warnings, with_lists
 from .live import NOTHING, Subscription, Watch
 from .paths import comparisons, encode, query_of
 from .tries import Object, Question
@@ -196,7 +196,7 @@ class BaseQueries(BaseSource, Generic[T, Filter, Row]):
                 group.setdefault(field, group[column])
         return ViewGroup(count=count, **parts)
 
-    def _body(self, where: Filter | None, parameters: Object) -> Object:
+    def _body(self, where: Mapping[str, object] | None, parameters: Object) -> Object:
         """Returns the body of `POST /v1/find`."""
         target = {"type" if self._LIST == "entities" else "view": self._path.rpartition("/")[2]}
         filters = [*self._filters, as_json(where or {})]
@@ -204,10 +204,11 @@ class BaseQueries(BaseSource, Generic[T, Filter, Row]):
 
     def _query(self, list_name: str, where: Filter | None, parameters: Object) -> Query | None:
         """Returns None if no row can match."""
-        spelled = {self._spell(name): wanted for name, wanted in (where or {}).items()}
+        filters = with_lists(where or {})
+        spelled = {self._spell(name): wanted for name, wanted in filters.items()}
         tests = dict(comparisons(spelled))
         is_narrowed = self._filters or self._fields is not None
-        body = self._body(where, {}) if is_narrowed else None
+        body = self._body(filters, {}) if is_narrowed else None
         if list_name == "entities" and not (tests or body) and parameters["q"] is None:
             # Without a filter or an order, the server would list the ids of a type instead.
             parameters["order"] = parameters["order"] or "entity_id"
@@ -267,7 +268,7 @@ class BaseQueries(BaseSource, Generic[T, Filter, Row]):
 
 
 def columns_of(**given: str | Sequence[str]) -> dict[str, Sequence[str]]:
-    return {name: it.split(",") if isinstance(it, str) else it for name, it in given.items()}
+    return {name: it.split(",") if isinstance(it, str) else list(it) for name, it in given.items()}
 
 
 def is_list_of_objects(value: object) -> bool:

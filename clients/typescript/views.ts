@@ -278,6 +278,7 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
     }
     const min = minOf?.map((name) => this.#spell(String(name)));
     for (const [name, columns] of Object.entries({ by, sum, avg, min, max: maxOf })) {
+      if (columns && columns.length === undefined) throw new TypeError(`${name} requires an array`);
       if (columns?.length) aggregates.push([name, String(columns)]);
     }
     return aggregates;

@@ -1,7 +1,9 @@
-"""Invalid arguments that were not type-checked raise an error before anything is sent."""
+"""Arguments that were not type-checked are sent intact, or raise an error before any request."""
 
+import json
 from datetime import date
 from decimal import Decimal
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from math import inf, nan
 from threading import Thread
 from typing import Any
@@ -55,3 +57,24 @@ reader = Thread(target=lambda: list(watch), daemon=True)
 reader.start()
 reader.join(60)
 assert not reader.is_alive()
+
+
+class Echo(BaseHTTPRequestHandler):
+    """Responds to `POST /v1/find` with its filter as a row, and a group whose values are keys."""
+
+    def do_POST(self) -> None:
+        query = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        group = {key: key for key in query.get("by", "").replace("$.", "").split(",")}
+        body = encode({"documents": query["where"]["$and"][-1:], "groups": [{"count": 1, **group}]})
+        head = f"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n"
+        self.wfile.write((head + body).encode())
+
+
+server = HTTPServer(("127.0.0.1", 0), Echo)
+Thread(target=server.serve_forever, daemon=True).start()
+echo: Any = connect(f"http://127.0.0.1:{server.server_port}", deadline=600).views.event.matching()
+
+# An iterator is read only once.
+for test, operator in (("one_of", "$in"), ("ne", "$nin")):
+    assert next(echo.query({"type": {test: iter(["a"])}})) == {"type": {operator: ["a"]}}
+assert next(echo.groups(by=iter(["$.type"]))).by == {"$.type": "type"}

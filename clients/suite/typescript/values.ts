@@ -60,6 +60,9 @@ for (const extra of [
 const filters = new Map([["type", "a"]]) as never;
 await assert.rejects(unsent.views.event.query({ where: filters }).next(), TypeError);
 await assert.rejects(unsent.views.event.groups({ zone: "UTC" }).next(), /requires a period/);
+for (const by of [new Set(["type"]), ["type"].values()] as never[]) {
+  await assert.rejects(unsent.views.event.groups({ by }).next(), /by requires an array/);
+}
 assert.throws(() => unsent.views.event.matching({ type: NaN as never }).watch(), TypeError);
 
 // Each value comes back with its declared type.
