@@ -179,7 +179,7 @@ func (q Query[Item]) Page(ctx context.Context, cursor string) (found resultPage[
 	}
 	found.Items = make([]Item, len(items))
 	for index, text := range items {
-		if err := decode(text, &found.Items[index]); err != nil {
+		if err := decode(renamePeriods(text, q.parameters), &found.Items[index]); err != nil {
 			return found, fmt.Errorf("quokka: the response does not match the generated types: %w", err)
 		}
 	}

@@ -2,8 +2,8 @@ package quokka
 
 import (
 	"encoding/json"
+	"fmt"
 	"reflect"
-	"regexp"
 	"strings"
 )
 
@@ -31,11 +31,6 @@ func (g *ViewGroup[Document]) UnmarshalJSON(text []byte) error {
 			delete(common, "$."+name)
 		}
 	}
-	for name, start := range common {
-		if column := periodName.ReplaceAllString(name, ""); common[column] == nil {
-			common[column] = start
-		}
-	}
 	aggregates["by"] = common
 	for _, name := range []string{"by", "sum", "min", "max"} {
 		if columns, isThere := aggregates[name].(map[string]any); !isThere {
@@ -51,7 +46,48 @@ func (g *ViewGroup[Document]) UnmarshalJSON(text []byte) error {
 	return decode(text, (*plainGroup[Document])(g))
 }
 
-var periodName = regexp.MustCompile(`:(hour|day|week|month|year)$`)
+// groupKey returns the key under which the server returns a grouping column or a period.
+func groupKey(name string) string {
+	switch path := strings.TrimPrefix(name, "$."); path {
+	case "count", "sum", "avg", "min", "max":
+		return "$." + path
+	case "key", "entity_id", "entity_version", "entity_state", "entity_shape", "committed_at":
+		return name
+	default:
+		return path
+	}
+}
+
+// checkGroupings fails if two groupings would have their values in the same field of By.
+func checkGroupings(parameters []Parameter) error {
+	keys := map[string]string{}
+	for _, one := range parameters {
+		if one.grouped == "" {
+			continue
+		}
+		key := groupKey(one.value)
+		if other, isThere := keys[one.grouped]; isThere && other != key {
+			return fmt.Errorf("quokka: a group cannot hold both %s and %s: remove one", other, key)
+		}
+		keys[one.grouped] = key
+	}
+	return nil
+}
+
+// renamePeriods moves the start of each requested period in a group to the key of its column.
+func renamePeriods(group json.RawMessage, parameters []Parameter) json.RawMessage {
+	for _, one := range parameters {
+		if key := groupKey(one.value); one.grouped != "" && one.grouped != key {
+			var values map[string]json.RawMessage
+			if json.Unmarshal(group, &values) == nil && values[key] != nil {
+				values[one.grouped] = values[key]
+				delete(values, key)
+				group, _ = json.Marshal(values)
+			}
+		}
+	}
+	return group
+}
 
 type plainGroup[Document any] ViewGroup[Document]
 
@@ -93,13 +129,16 @@ func OrderGroups(aggregates ...string) Parameter {
 }
 
 // By groups rows by the column's value.
-func (c Column[Value]) By() Parameter { return forGroups("by", c.name) }
+func (c Column[Value]) By() Parameter {
+	return Parameter{name: "by", value: c.name, isForGroups: true, grouped: groupKey(c.name)}
+}
 
 // ByPeriod groups a time by "hour", "day", "week", "month" or "year", in a time zone such as "UTC".
-// A group has the start of its period as the column's value.
+// A group has the start of its period as the column's value, so a query that also groups the
+// column in another way fails.
 func (c Column[Value]) ByPeriod(period, zone string) Parameter {
-	parameter := forGroups("by", c.name+":"+period)
-	parameter.zone = zone
+	parameter := c.By()
+	parameter.value, parameter.zone = c.name+":"+period, zone
 	return parameter
 }
 

@@ -67,6 +67,8 @@ type Parameter struct {
 	where string
 	// Only POST /v1/find can express it.
 	needsBody bool
+	// The key of the column that it groups by.
+	grouped string
 	// The time zone of a period.
 	zone string
 }
@@ -224,6 +226,9 @@ func (v view[Document]) Query(parameters ...Parameter) Query[Document] {
 
 // check reports whether the parameters are valid and any row can match them.
 func (q Query[Item]) check() (canMatch bool, err error) {
+	if err := checkGroupings(q.parameters); err != nil {
+		return false, err
+	}
 	for _, parameter := range q.parameters {
 		if parameter.isForGroups && q.list != "groups" {
 			name, value := parameter.name, parameter.value

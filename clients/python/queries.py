@@ -1,6 +1,7 @@
 """Queries, groups and watches of a view or a queryable type."""
 
 import copy
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, cast
@@ -20,6 +21,7 @@ Row = TypeVar("Row")
 Filter = TypeVar("Filter", bound=Mapping[str, object])
 
 JSON_CONTENT = "Content-Type: application/json\r\n"
+PERIOD = re.compile(":(hour|day|week|month|year)$")
 
 #: Returns the path or the body of a page, given a token and a cursor.
 Query = Callable[[str | None, str | None], str | Object]
@@ -130,9 +132,9 @@ class BaseQueries(BaseSource, Generic[T, Filter, Row]):
     ) -> Iterator[ViewGroup[Row]]:
         """Yields groups of the items that `query` would return.
 
-        Without `by`, all items form one group. `created:day` groups a time by the days of `zone`,
-        and a group then has the start of its day in `created`. `order` also accepts an aggregate,
-        such as `-sum.price`.
+        Without `by`, all items form one group. `created:day` groups a time by the days of `zone`.
+        A group has the start of its day in `created:day`, and also in `created` if that field is
+        grouped only once. `order` also accepts an aggregate, such as `-sum.price`.
         """
         requested = columns_of(by=by, sum=sum, avg=avg, min=min_of, max=max_of)
         parameters: Object = {"q": q, "order": order, "limit": limit}
@@ -190,10 +192,10 @@ class BaseQueries(BaseSource, Generic[T, Filter, Row]):
                 for key in (self._spell(column), column.removeprefix("$.")):
                     if column not in part and key in part:
                         part[column] = part.pop(key)
-        for column in requested["by"]:
-            field, _, period = column.rpartition(":")
-            if period in ("hour", "day", "week", "month", "year"):
-                group.setdefault(field, group[column])
+        fields = {column: PERIOD.sub("", column) for column in requested["by"]}
+        for column, field in fields.items():
+            if field != column and list(fields.values()).count(field) == 1:
+                group[field] = group[column]
         return ViewGroup(count=count, **parts)
 
     def _body(self, where: Mapping[str, object] | None, parameters: Object) -> Object:

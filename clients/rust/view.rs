@@ -4,7 +4,7 @@ use super::client::Client;
 use super::entities::Scalar;
 use super::error::{Error, typed};
 use super::find::{self, FacetValue, Period, Warning};
-use super::transport::{Request, path};
+use super::transport::{Request, invalid, path};
 use super::watch::{Subject, Watch};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -245,15 +245,22 @@ where
         for (name, value) in typed::<Map<String, Value>>(&columns)? {
             // A field of an entity type has the prefix if it has the name of an aggregate.
             let plain = name.strip_prefix("$.").filter(|plain| PARAMETERS.contains(plain));
-            let name = plain.unwrap_or(&name);
-            let time = Period::SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix));
-            let time = time.filter(|_| !all.contains_key(name));
-            all.insert(time.unwrap_or(name).to_owned(), value);
+            all.insert(plain.unwrap_or(&name).to_owned(), value);
         }
         typed(&all.into())
     };
     let (by, sum, min, max) = (part(common.into())?, part(sum)?, part(min)?, part(max)?);
     Ok(ViewGroup { by, count: typed(&count)?, sum, avg: typed(&avg)?, min, max })
+}
+
+/// The key under which the server returns a grouping column or a period.
+fn group_key(name: &str) -> String {
+    match name.strip_prefix("$.").unwrap_or(name) {
+        path @ ("count" | "sum" | "avg" | "min" | "max") => format!("$.{path}"),
+        "key" | "entity_id" | "entity_version" | "entity_state" | "entity_shape"
+        | "committed_at" => name.to_owned(),
+        path => path.to_owned(),
+    }
 }
 
 /// A query for rows, entities or groups. Pages are fetched as needed.
@@ -264,6 +271,8 @@ pub struct ViewQuery<Document, Item = Document> {
     tokens: usize,
     filters: Vec<ViewFilter<Document>>,
     order: Vec<String>,
+    /// The key of each grouping in a response, and that of its column. They differ for a period.
+    groupings: Vec<(String, String)>,
     /// Whether a filter excludes every row.
     is_empty: bool,
     /// The rest of the current page.
@@ -274,19 +283,26 @@ pub struct ViewQuery<Document, Item = Document> {
 impl<Document> ViewQuery<Document, ViewGroup<Document>> {
     /// Groups rows by this column.
     pub fn by<T>(self, column: Column<Document, T, impl AsRef<str>>) -> Self {
-        self.with("by", column.0.as_ref())
+        self.grouped(column.0.as_ref(), "")
     }
 
-    /// Groups a time by period. A group has the start of its period as the column's value.
+    fn grouped(mut self, column: &str, suffix: &str) -> Self {
+        let name = format!("{column}{suffix}");
+        self.groupings.push((group_key(&name), group_key(column)));
+        self.with("by", name)
+    }
+
+    /// Groups a time by period. A group has the start of its period as the column's value, so a
+    /// query that also groups the column in another way fails with [`Error::Invalid`].
     pub fn by_period<T>(
         self,
         column: Column<Document, T, impl AsRef<str>>,
         period: Period,
         zone: &str,
     ) -> Self {
-        let name = format!("{}{}", column.0.as_ref(), Period::SUFFIXES[period as usize]);
+        let suffix = Period::SUFFIXES[period as usize];
         let has_zone = self.view.parameters.contains(&("zone".to_owned(), zone.to_owned()));
-        if has_zone { self } else { self.with("zone", zone) }.with("by", name)
+        if has_zone { self } else { self.with("zone", zone) }.grouped(column.0.as_ref(), suffix)
     }
 
     /// Requests the column's sum.
@@ -318,8 +334,8 @@ impl<Document> ViewQuery<Document, ViewGroup<Document>> {
 impl<Document, Item> ViewQuery<Document, Item> {
     fn new(view: ViewReader<Document>, read: fn(&Value) -> Result<Item, Error>) -> Self {
         let tokens = view.parameters.len();
-        let (filters, order) = Default::default();
-        ViewQuery { view, tokens, filters, order, is_empty: false, page: None, read }
+        let (filters, order, groupings) = Default::default();
+        ViewQuery { view, tokens, filters, order, groupings, is_empty: false, page: None, read }
     }
 
     fn needs_body(&self) -> bool {
@@ -370,9 +386,9 @@ impl<Document, Item> ViewQuery<Document, Item> {
         self,
         column: Column<Document, T, impl AsRef<str>>,
     ) -> ViewQuery<Document, Value> {
-        let ViewQuery { view, tokens, filters, order, is_empty, page, .. } =
+        let ViewQuery { view, tokens, filters, order, groupings, is_empty, page, .. } =
             self.with("fields", column.0.as_ref());
-        ViewQuery { view, tokens, filters, order, is_empty, page, read: typed }
+        ViewQuery { view, tokens, filters, order, groupings, is_empty, page, read: typed }
     }
 
     /// Sorts the best matches of [`ViewQuery::search`] first.
@@ -434,11 +450,26 @@ impl<Document, Item> ViewQuery<Document, Item> {
                 Request { path: "/v1/find".to_owned(), body, ..Request::default() }
             }
         };
-        client.transport.read(&request).await
+        let mut page: Page = client.transport.read(&request).await?;
+        for (key, column) in self.groupings.iter().filter(|(key, column)| key != column) {
+            for group in page.documents.iter_mut().filter_map(Value::as_object_mut) {
+                if let Some(start) = group.remove(key) {
+                    group.insert(column.clone(), start);
+                }
+            }
+        }
+        Ok(page)
     }
 
     /// The path, or the body of `POST /v1/find`.
     fn encode(&self, parameters: &[(String, String)]) -> Result<Value, Error> {
+        let mut keys = BTreeMap::new();
+        for (key, column) in &self.groupings {
+            if let Some(other) = keys.insert(column, key).filter(|other| *other != key) {
+                let message = format!("a group cannot hold both {other} and {key}: remove one");
+                return Err(invalid(message));
+            }
+        }
         match self.needs_body() {
             true => find::body(self.view.path, parameters, &self.filters),
             false => path(&self.view.path, parameters).map(Value::from),

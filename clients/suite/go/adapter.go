@@ -30,7 +30,7 @@ type step struct {
 	Commands                                   []quokka.Command
 	Owner, City                                *string
 	Erased                                     bool
-	Of, Name, Words                            string
+	Of, Name, Words, Zone                      string
 	Value                                      any
 
 	OwnerNotIn    []string       `json:"owner_not_in"`
@@ -144,6 +144,8 @@ func do(s step) (any, error) {
 		return query(ctx, s)
 	case "products", "product_groups":
 		return products(ctx, s)
+	case "periods":
+		return periods(ctx, s)
 	case "lookup":
 		return client.ProductEntities().Lookup(ctx, s.Name, s.Value)
 	case "watch":
@@ -352,6 +354,20 @@ func products(ctx context.Context, s step) (any, error) {
 		lines = append(lines, object{
 			"city": group.By.MakerCity, "of_count": group.By.Count, "count": group.Count,
 			"price": group.Sum.Price, "stock": group.Sum.Others["stock.oslo"],
+		})
+	}
+	return lines, err
+}
+
+func periods(ctx context.Context, s step) (any, error) {
+	all, lines := client.ProductEntities(), []object{}
+	day := all.CommittedAt.ByPeriod("day", s.Zone)
+	month := all.Field("stock.since").ByPeriod("month", s.Zone)
+	groups, err := all.Groups(day, month, all.Field("stock.views:day").Sum()).All(ctx)
+	for _, group := range groups {
+		lines = append(lines, object{
+			"day": group.By.CommittedAt, "month": group.By.Others["stock.since"],
+			"views": group.Sum.Others["stock.views:day"],
 		})
 	}
 	return lines, err

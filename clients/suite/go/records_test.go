@@ -144,3 +144,21 @@ func TestASumBeyond64BitsIsAnError(t *testing.T) {
 		t.Errorf("it became %v", group.Sum.Balance)
 	}
 }
+
+func TestTwoGroupingsOfOneFieldAreRefused(t *testing.T) {
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	client, err := quokka.Connect([]string{server.URL}, quokka.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := client.ProductEntities()
+	for _, other := range []quokka.Parameter{
+		all.Name.ByPeriod("month", "UTC"), all.Name.By(), all.Field("name").By(),
+	} {
+		_, err := all.Groups(all.Name.ByPeriod("day", "UTC"), other).All(context.Background())
+		if err == nil || !strings.Contains(err.Error(), "cannot hold both name:day and name") {
+			t.Errorf("%v: %v", other, err)
+		}
+	}
+}

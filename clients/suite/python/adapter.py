@@ -130,6 +130,14 @@ def products(quokka: Client, step: Object) -> object:
     return list(reader.query(where, **options))
 
 
+def periods(quokka: Client, step: Object) -> object:
+    by, views = ["committed_at:day", "$.stock.since:month"], "$.stock.views:day"
+    return [
+        {"day": one.by["committed_at"], "month": one.by["$.stock.since"], "views": one.sum[views]}
+        for one in quokka.entities.product.untyped.groups(by=by, zone=step["zone"], sum=views)
+    ]
+
+
 def follow(quokka: Client, step: Object) -> object:
     events = []
     for page in quokka.follow(
@@ -204,7 +212,7 @@ def do(quokka: Client, step: Object) -> object:
             quokka.erase_caller(step["name"])
             return None
         case other:
-            steps = {"follow": follow, "many": many, "measure": measure}
+            steps = {"follow": follow, "many": many, "measure": measure, "periods": periods}
             return steps[other](quokka, step)
 
 

@@ -78,3 +78,8 @@ echo: Any = connect(f"http://127.0.0.1:{server.server_port}", deadline=600).view
 for test, operator in (("one_of", "$in"), ("ne", "$nin")):
     assert next(echo.query({"type": {test: iter(["a"])}})) == {"type": {operator: ["a"]}}
 assert next(echo.groups(by=iter(["$.type"]))).by == {"$.type": "type"}
+
+# A period also has the name of its field, unless that would be ambiguous.
+assert next(echo.groups(by="from:day")).by == {"from:day": "from:day", "from": "from:day"}
+for by in (["from:month", "from:day"], ["from:day", "from"], ["day"]):
+    assert next(echo.groups(by=by)).by == {key: key for key in by}

@@ -2,6 +2,7 @@
 
 mod quokka;
 
+use quokka::find::Period;
 use quokka::watch::Watch;
 use quokka::{
     Account, AccountByOwnerDocument as Document, AccountChargeRejection, AccountDeposit,
@@ -163,6 +164,18 @@ async fn perform(client: &Client, step: &Value) -> Outcome {
                 seen.push(json!({"city": one.by.maker_city, "of_count": one.by.count,
                     "count": one.count, "price": one.sum.price,
                     "stock": one.sum.others["stock.oslo"]}));
+            }
+            json!(seen)
+        }
+        "periods" => {
+            let zone = text("zone")?;
+            let query = products.groups().by_period(Product::COMMITTED_AT, Period::Day, zone);
+            let query = query.by_period(Product::field("stock.since"), Period::Month, zone);
+            let mut seen = Vec::new();
+            for one in query.sum(Product::field("stock.views:day")).all().await? {
+                seen.push(json!({"day": one.by.committed_at,
+                    "month": one.by.others["stock.since"],
+                    "views": one.sum.others.get("stock.views:day")}));
             }
             json!(seen)
         }

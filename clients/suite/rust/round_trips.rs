@@ -46,6 +46,18 @@ pub fn check() {
     assert_eq!(named_alike.get25187(Default::default()).command().command, "get");
     assert_eq!(named_alike.clone2(Default::default()).command().command, "clone");
     numbers_are_sent_unchanged_or_not_at_all(&client);
+    two_groupings_of_one_field_are_refused();
+}
+
+#[tokio::main]
+async fn two_groupings_of_one_field_are_refused() {
+    use crate::suite::{Error, ProductFields as Product, connect, find::Period};
+    let client = connect("http://127.0.0.1:1").expect("valid address");
+    let days = || client.entities().product().groups().by_period(Product::NAME, Period::Day, "UTC");
+    let months = days().by_period(Product::NAME, Period::Month, "UTC");
+    for query in [months, days().by(Product::NAME), days().by(Product::field("name"))] {
+        assert!(matches!(query.all().await, Err(Error::Invalid(_))));
+    }
 }
 
 #[tokio::main]

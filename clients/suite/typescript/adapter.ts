@@ -211,6 +211,19 @@ const steps: { [name: string]: (step: Given) => Promise<unknown> } = {
     return found;
   },
 
+  async periods({ zone }) {
+    const found = [];
+    const groups = quokka.entities.product.groups({
+      by: ["committed_at:day", "$.stock.since:month"],
+      zone,
+      sum: ["$.stock.views:day"],
+    });
+    for await (const { "committed_at:day": day, "$.stock.since:month": month, sum } of groups) {
+      found.push({ day, month, views: sum["$.stock.views:day"] });
+    }
+    return found;
+  },
+
   lookup: async ({ name, value }) => product(await quokka.entities.product.lookup(name, value)),
 
   watch: (step) => (watching = watchOf(step)).next(),
