@@ -34,6 +34,7 @@ type step struct {
 	Value                                      any
 
 	OwnerNotIn    []string       `json:"owner_not_in"`
+	EitherOwner   []string       `json:"either_owner"`
 	HasOwner      bool           `json:"has_owner"`
 	StatusNotIn   []string       `json:"status_not_in"`
 	HasSku        bool           `json:"has_sku"`
@@ -248,6 +249,9 @@ func query(ctx context.Context, s step) (any, error) {
 	}
 	for _, owner := range s.OwnerNotIn {
 		parameters = append(parameters, accounts.Owner.NotEqual(owner))
+	}
+	if owners, is := s.EitherOwner, accounts.Owner.Equal; owners != nil {
+		parameters = append(parameters, is(owners[0]).Or(is(owners[1])))
 	}
 	if s.HasOwner {
 		parameters = append(parameters, accounts.Owner.NotNull())

@@ -86,15 +86,17 @@ def query(quokka: Client, step: Object) -> object:
 
 def watch_of(quokka: Client, step: Object) -> Watch[object]:
     view, (where, options) = quokka.views.account_by_owner, query_of(step)
+    either: list[AccountByOwnerFilter] = [{"owner": one} for one in step.get("either_owner", ())]
+    rows = view.matching(any_of=either) if either else view
     match step["of"]:
         case "get":
             return quokka.account(step["entity_id"]).watch()
         case "document":
             return view.watch_document(step["key"], min=step.get("min"))
         case "query":
-            return view.watch(where, **options)
+            return rows.watch(where, **options)
         case "groups":
-            return view.watch_groups(where, **options)
+            return rows.watch_groups(where, **options)
         case _:
             return quokka.entities.product.watch(min=step.get("min"))
 

@@ -24,10 +24,13 @@ class Program:
     process: Process
     log: IO[bytes]
 
-    def output(self) -> str:
-        """The tail of the process's output."""
-        size = os.fstat(self.log.fileno()).st_size
-        return os.pread(self.log.fileno(), 8000, max(0, size - 8000)).decode(errors="replace")
+    def output_bytes(self) -> int:
+        return os.fstat(self.log.fileno()).st_size
+
+    def output(self, start: int = 0) -> str:
+        """The tail of the process's output, without its first `start` bytes."""
+        start = max(start, self.output_bytes() - 8000)
+        return os.pread(self.log.fileno(), 8000, start).decode(errors="replace")
 
 
 @asynccontextmanager

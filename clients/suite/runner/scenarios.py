@@ -16,7 +16,7 @@ from .stage import Certificates, Stage
 
 ADAPTERS = 10
 # The fields of a step that are for the runner, not the adapter.
-SCRIPT = {"asks", "server", "then", "sees", "not_before_ms", "may_be_unsupported", "push"}
+SCRIPT = {"asks", "server", "then", "sees", "logs", "not_before_ms", "may_be_unsupported", "push"}
 # The factors by which a scenario's time limits grow each time the machine stalls.
 STRETCHES = [1, 4, 16]
 
@@ -128,6 +128,7 @@ async def wait_until(stage: Stage, is_reached: Callable[[], bool], what: str) ->
 
 async def play_step(adapter: Adapter, stage: Stage, step: dict[str, Any]) -> None:
     stage.begin(step)
+    log_start = adapter.program.output_bytes()
     if "push" in step:
         stage.push(step["push"])
     if step["do"] == "idle":
@@ -150,6 +151,9 @@ async def play_step(adapter: Adapter, stage: Stage, step: dict[str, Any]) -> Non
         raise Failure(f"expected {wanted} requests, got {stage.tries}, then {shown(seen)}")
     # Without `"error": None`, an error would pass when no return value is expected.
     stage.matcher.expect("what the caller got", {"error": None, **step["sees"]}, seen)
+    if "logs" in step:
+        lines = adapter.program.output(log_start).splitlines()
+        stage.matcher.expect("what the client logged", step["logs"], lines)
     if step["do"] == "close":
         await wait_until(stage, lambda: not stage.streams, "the client disconnects")
     took_ms = (time.monotonic() - stage.began) * 1000

@@ -53,6 +53,14 @@ def target(text: str) -> dict[str, Any]:
     }
 
 
+def watched(entry: str | dict[str, Any]) -> dict[str, Any]:
+    """Describes a path, or a body of `POST /v1/find`, whose lists are joined as in a query."""
+    if isinstance(entry, str):
+        return target(entry)
+    lists = {name: value for name, value in entry.items() if isinstance(value, list)}
+    return {"body": entry | {name: "&".join(sorted(it)) or None for name, it in lists.items()}}
+
+
 def described(request: Message, at: int) -> dict[str, Any]:
     """Describes a request for the `asks` patterns."""
     seen = {"at": at, "method": request.words[0], **target(request.words[1])}
@@ -61,7 +69,7 @@ def described(request: Message, at: int) -> dict[str, Any]:
         seen["headers"]["content-type"] = media.partition(";")[0]
     try:
         if path == "/v1/watch":
-            seen["paths"] = [target(one) for one in json.loads(request.body)["paths"]]
+            seen["paths"] = [watched(one) for one in json.loads(request.body)["paths"]]
         elif path == "/v1/feed" and request.body:
             seen["form"] = target(f"?{request.body.decode()}")["query"]
         elif path == "/v1/commands":

@@ -248,6 +248,9 @@ fn narrowed<T>(mut query: ViewQuery<Document, T>, step: &Value) -> Outcome<ViewQ
     for owner in member::<Option<Vec<String>>>(step, "owner_not_in")?.unwrap_or_default() {
         query = query.filter(Document::OWNER.is_not(owner));
     }
+    if let Some([one, other]) = member::<Option<[String; 2]>>(step, "either_owner")? {
+        query = query.filter(Document::OWNER.is(one).or(Document::OWNER.is(other)));
+    }
     if step["has_owner"] == true {
         query = query.filter(Document::OWNER.is_not_null());
     }

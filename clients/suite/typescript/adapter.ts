@@ -82,11 +82,13 @@ function shown<Value>(watch: $Watch<Value>, show: (value: Value) => unknown): ty
 }
 
 function watchOf(step: Given): typeof watching {
-  const { of, entity_id, key, min } = step;
+  const { of, entity_id, key, min, either_owner } = step;
   const view = quokka.views.account_by_owner;
+  const $or = either_owner?.map((owner: string) => ({ owner }));
+  const rows = $or ? view.matching({ $or }) : view;
   if (of === "document") return shown(view.watchDocument(key, { min }), withBig);
-  if (of === "query") return shown(view.watch(queryOf(step)), (all) => all.map(withBig));
-  if (of === "groups") return shown(view.watchGroups(groupsOf(step)), (all) => all.map(group));
+  if (of === "query") return shown(rows.watch(queryOf(step)), (all) => all.map(withBig));
+  if (of === "groups") return shown(rows.watchGroups(groupsOf(step)), (all) => all.map(group));
   if (of === "products") {
     return shown(quokka.entities.product.watch(productsOf(step)), (all) => all.map(product));
   }
