@@ -252,6 +252,11 @@ async fn what_cannot_be_evaluated_is_reported() {
     }
     let page = node.find(json!({"type": "item", "where": {"price": {"lt": 30}}})).await;
     assert_eq!(warnings(&page), "type-mismatch price");
+    has(
+        &node.get("entities/item?by=committed_at:day,$.committed_at:day").await,
+        400,
+        "two periods",
+    );
     let csv = node.accepting("text/csv", "entities/item?größe[gt]=0").send().await.unwrap();
     let header: Value =
         serde_json::from_str(csv.headers()["quokka-warnings"].to_str().unwrap()).unwrap();

@@ -167,6 +167,10 @@ impl Fields {
             return Err(format!("{of} is not a time").into());
         }
         let name = documents::canonical(name);
+        let is_other = |source: &Source| matches!(source, Source::Period(of, ..) if *of != field);
+        if self.paths.iter().any(|known| known.name == name && is_other(&known.source)) {
+            return Err(format!("two periods would have the key {name}: remove one").into());
+        }
         Ok(self.add(name, Kind::Time, Source::Period(field, period, zone.clone()))?.0)
     }
 
