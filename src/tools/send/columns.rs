@@ -114,7 +114,7 @@ pub(super) fn read_as(name: &str, text: &str) -> Option<Value> {
     }
 }
 
-fn type_of(value: &Value) -> &'static str {
+fn type_of(value: &Value) -> &str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",

@@ -4,7 +4,6 @@ use super::timed::{Bells, Code, now, pending};
 use crate::develop::project::Project;
 use crate::support::python;
 use crate::support::quokka::client;
-use crate::support::test_db::TestDb;
 use crate::support::test_db::{TestDb, on_each_engine};
 use quokka_core::tasks::Wanted;
 use quokka_core::{CommandName, EntityId, EntityKey, EntityType};
