@@ -257,7 +257,7 @@ async fn heads_beyond_the_limits_are_refused() {
     let long = "x".repeat(10_000);
     for request in [
         format!("GET / HTTP/1.1\r\nhost: x\r\n{fields}\r\n"),
-        format!("GET / HTTP/1.1\r\nhost: x\r\nlong: {long}\r\n\r\n"),
+        format!("GET / HTTP/1.1\r\nhost: x\r\nlong: {long}\r\nconnection: close\r\n\r\n"),
     ] {
         let mut stream = server.connect().await;
         send(&mut stream, &request).await;
