@@ -426,4 +426,8 @@ async fn refused_lines_keep_the_types_of_their_file() {
         let stored = fixture.get(&format!("place/{id}")).await;
         assert_eq!(stored["state"], json!({"zip": "10115", "n": 2}));
     }
+    fixture.write("d", "id,n\nd,1");
+    fixture
+        .send("d", "--command place.put --batch b", 0, "the server generates the entity ids")
+        .await;
 }

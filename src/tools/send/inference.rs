@@ -1,5 +1,5 @@
-//! Finds the types of columns that have none in the schema. A column gets a type other than `string`
-//! only if all its cells have it, and none would lose a digit.
+//! Finds the types of columns that have none in the schema. A column gets a type other than
+//! `string` only if all its cells have it, and none would lose a digit.
 
 use super::columns::{Column, read_as};
 use super::file::{Record, Records};
@@ -17,6 +17,15 @@ pub(super) const TYPES: [&str; 6] = ["string", "number", "integer", "boolean", "
 /// hexadecimal. A large `E+` is left to `screen`, which recognizes a rounded id.
 static NUMBER: LazyLock<Regex> = LazyLock::new(|| {
     pattern(r"^-?(0|[1-9][0-9]*)([.,][0-9]+(e[0-9]+)?)?(e[+-][0-9]+|E-[0-9]+|E\+0?[0-9])?$")
+});
+
+/// How spreadsheets display a number or its absence: `$1,200`, `(3)`, `3-`, `−3`, `5%`, `n/a`.
+static FORMATTED: LazyLock<Regex> = LazyLock::new(|| {
+    let (n, unit) = (r"\d[\d.,\s]*", r"[\p{Sc}%]\s?");
+    let amount = format!("({unit})?-?{n}({unit})?");
+    let signed = format!(r"\({amount}\)|{amount}-|−{amount}");
+    let absent = "(?i:n/?a|nan|none|-?inf(inity)?|-)";
+    pattern(&format!("^(-?{unit}-?{n}|-?{n}{unit}|{signed}|[-－]?[０-９．，]+|{absent})$"))
 });
 
 fn type_of(text: &str) -> &'static str {
@@ -61,7 +70,7 @@ impl Evidence {
         let (own, is_doubtful) = match type_of(text) {
             own @ ("array" | "object") => (own, false),
             _ if is_marked => ("string", false),
-            "string" if GROUPED.is_match(text) => ("number", true),
+            "string" if GROUPED.is_match(text) || FORMATTED.is_match(text) => ("number", true),
             own => (own, own == "number" && text.contains(delimiter)),
         };
         if is_doubtful {
@@ -94,8 +103,8 @@ pub(super) fn infer(
         let Some(column) = column.as_mut().filter(|column| column.is_inferred) else { continue };
         if let (Some("number"), Some((line, text))) = (evidence.common, evidence.doubtful) {
             bail!(
-                "line {line}: column {name:?}: {text:?} may be a number or text; rename the column \
-                 to {name}:number or {name}:string"
+                "line {line}: column {name:?}: {text:?} may be a number or text; write plain \
+                 numbers, or rename the column to {name}:number or {name}:string"
             );
         }
         column.types.extend(evidence.common.map(str::to_owned));

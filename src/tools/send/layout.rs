@@ -8,10 +8,10 @@ use super::file::{Input, Records};
 use super::inference::{self, TYPES};
 use super::requests::{Command, Requests};
 use super::screen::Screen;
-use super::table::{Cell, Header};
+use super::table::{Cell, Header, is_alike};
 use anyhow::{Context, ensure};
 use quokka_core::Json;
-use quokka_core::csv::{self, KEPT_ID, METADATA, OTHER, REASON};
+use quokka_core::csv::{self, KEPT_ID, OTHER, REASON};
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -80,8 +80,7 @@ impl<'a> Layout<'a> {
             let is_ignored = ["", REASON].contains(&name.as_str()) || self.skip.contains(name);
             let is_read = !is_ignored || source.is_some();
             ensure!(!is_read || !names[..at].contains(name), "there are two columns {name:?}");
-            let is_metadata = is_export
-                && METADATA.contains(&name.as_str())
+            let is_metadata = self.header.metadata.is_some_and(|all| all.contains(&at))
                 && (requests.are_documents()
                     || !requests.described.declares(requests.schema, [&**name].into_iter()));
             let is_only_id = name == KEPT_ID || source.is_some_and(|it| !it.0.is_in_request);
@@ -211,7 +210,7 @@ impl<'a> Layout<'a> {
             let json = Json::canonical(other.text.as_bytes());
             request = json.with_context(|| format!("column {OTHER:?} is not JSON"))?.parse()?;
         }
-        // A field that also has a cell shows the cell's exact path and type. The cell may be edited.
+        // A field that also has a cell shows its exact path and type. The cell may be edited.
         let mut reconcile = |path: &str, field: &mut Value| {
             let Some((column, cell)) = self.by_path.get(path).and_then(|at| unplaced[*at].take())
             else {
@@ -250,12 +249,12 @@ fn retain_leaves(
     });
 }
 
-/// Replaces an unknown name with the one known name that differs from it only in case.
+/// Replaces an unknown name with the one known name that [`is_alike`].
 fn match_case(name: &mut String, Requests { sources, described, schema, .. }: &Requests<'_>) {
     let parts = described.parts(schema).into_iter();
     let fields = parts.filter_map(|part| part["properties"].as_object()).flat_map(Map::keys);
     let known = fields.map(String::as_str).chain(sources.iter().map(|source| source.column));
-    let mut alike = known.filter(|known| known.eq_ignore_ascii_case(name));
+    let mut alike = known.filter(|known| is_alike(known, name));
     if let Some(first) = alike.next()
         && alike.all(|other| other == first)
         && !Column::of(described, schema, name, false).is_ok_and(|column| !column.is_inferred)

@@ -3,7 +3,7 @@
 use super::deliver::{Courier, Outcome};
 use super::described::Described;
 use super::file::Input;
-use super::lines::{Line, Lines};
+use super::lines::{Line, Lines, Target};
 use super::link::Link;
 use super::printable::printable;
 use super::refused::Refused;
@@ -29,6 +29,8 @@ struct Tally {
     there: u64,
     refused: u64,
     unknown: u64,
+    /// Whether a line has no entity id.
+    lacks_ids: bool,
 }
 
 /// Sends a file and prints a summary. Gives up if no line gets an outcome within `deadline`.
@@ -46,9 +48,10 @@ pub(crate) async fn send_file(
     let all = all.map_err(for_terminal).with_context(|| format!("no lines of {file} were sent"))?;
     drop(bar);
     let lines = Lines::open(input, &described).map_err(for_terminal)?;
+    let note = |text: &str| _ = writeln!(std::io::stderr(), "{file}: {text}");
     let inferred = printable(&lines.inferred().join(", "));
     if !inferred.is_empty() {
-        say(format!("{file}: columns without a schema are read as {inferred}"));
+        note(&format!("columns without a schema are read as {inferred}"));
     }
     let bar = progress_bar(Some(all), "{pos} of {len} lines, {eta} left {wide_msg}");
     let mut refused = Refused::new(lines.header(), input.encoding.as_deref())?;
@@ -56,6 +59,9 @@ pub(crate) async fn send_file(
     let mut tally = Tally { all, ..Tally::default() };
     let sent = send_all(lines, &mut courier, &mut refused, &mut tally).await;
     drop(courier);
+    if tally.lacks_ids && input.command.is_some() {
+        note("the server generates the entity ids, because there is no entity_id or --id-from");
+    }
     say(format!("{file}: {tally}"));
     if let Err(error) = sent.map_err(for_terminal) {
         bail!("{error:#}\nRun the same command again to resume; no line will take effect twice");
@@ -88,6 +94,7 @@ async fn send_all(
         {
             bytes += line.text.len();
             record_bytes += line.record.bytes();
+            tally.lacks_ids |= matches!(line.to, Target::New);
             part.push(line);
         }
         if part.is_empty() {
@@ -116,7 +123,7 @@ async fn send_all(
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Tally { all, new, there, refused, unknown } = *self;
+        let Tally { all, new, there, refused, unknown, .. } = *self;
         write!(f, "{new} new, {there} already recorded, {refused} refused")?;
         let not_sent = all.saturating_sub(new + there + refused + unknown);
         for (count, words) in [(unknown, "unknown"), (not_sent, "not sent")] {

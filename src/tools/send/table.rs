@@ -100,8 +100,8 @@ impl Table {
         let names = table.record(line)?;
         table.header.is_quoted = names.iter().all(|name| name.is_quoted || name.text.is_empty());
         table.header.names = names.iter().map(|name| name.text.trim().to_owned()).collect();
-        if let [Some(id), Some(version), Some(time)] = METADATA.map(|it| table.header.position(it))
-        {
+        let find = |wanted| table.header.names.iter().position(|name| is_alike(name, wanted));
+        if let [Some(id), Some(version), Some(time)] = METADATA.map(find) {
             table.header.metadata = Some([id, version, time]);
         }
         if table.header.is_verbatim() {
@@ -239,6 +239,11 @@ impl Cell {
     pub(super) fn is_blank(&self) -> bool {
         self.text.trim().is_empty()
     }
+}
+
+/// Whether two names differ only as `Entity Id` and `entity_id` do.
+pub(super) fn is_alike(one: &str, other: &str) -> bool {
+    one.replace(' ', "_").eq_ignore_ascii_case(&other.replace(' ', "_"))
 }
 
 fn without_ending(line: &str) -> &str {

@@ -44,7 +44,11 @@ fn a_column_has_a_type_only_if_all_its_cells_keep_their_values() {
     ] {
         assert!(commands(&with_cells("x", cells), "").unwrap_err().contains(cause), "{cells}");
     }
-    for text in ["entity_id;a.b\na1;1,5", "\"entity_id\",\"a.b\"\n\"a1\",\"1.5\""] {
+    for text in ["$12.5", "12 €", "5%", "(3)", "3-", "−3", "１２．５", "n/a", "NaN"] {
+        let error = commands(&with_cells("x", &format!("1|{text}")), "").unwrap_err();
+        assert!(error.starts_with("line 3") && error.contains("x:string"), "{error}");
+    }
+    for text in ["Entity Id;a.b\na1;1,5", "\"entity_id\",\"a.b\"\n\"a1\",\"1.5\""] {
         assert_eq!(requests(text, ""), json!([{"a": {"b": 1.5}}]));
     }
 }
@@ -76,7 +80,7 @@ fn an_edited_cell_overrides_other_fields() {
     assert_eq!(edited, json!([{"a": 5, "b.c": 2, "version": 9}]));
     let both = commands(&format!("{EXPORT},\"a\",\"a.b\"\n\"x\",1,t,1,2"), "");
     assert!(both.unwrap_err().contains("set the same field"));
-    let resaved = "entity_id;version;committed_at;phone;n\nx;1;t;'+47 22;1,5";
+    let resaved = "Entity Id;VERSION;Committed At;phone;n\nx;1;t;'+47 22;1,5";
     assert_eq!(requests(resaved, ""), json!([{"phone": "+47 22", "n": 1.5}]));
     let of_view = "\"key\",\"phone\"\n\"x\",\"'+47 22\"";
     assert_eq!(requests(of_view, "--id-from key"), json!([{"phone": "+47 22"}]));
