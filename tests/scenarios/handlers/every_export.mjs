@@ -9,16 +9,16 @@ const ARGUMENTS = [
   () => ["Déjà vu", 2],
   () => ["6ba7b810-9dad-11d1-80b4-00c04fd430c8", "6ba7b810-9dad-11d1-80b4-00c04fd430c8"],
   () => [7, 2],
+  () => ["+05:30", 1],
   () => [(a, b) => [a, b], 1],
 ];
 
 function describe(value, isVarying) {
-  if (value instanceof Promise) return typeof value.catch(() => {});
   if (typeof value?.safeParse === "function") {
     return ["a@example.org", 1, null, {}].map((it) => value.safeParse(it).success).join();
   }
   if (typeof value === "function") value = value(2);
-  return isVarying || value instanceof Promise ? typeof value?.catch?.(() => {}) : JSON.stringify(value);
+  return isVarying ? value !== undefined : JSON.stringify(value);
 }
 
 export function results(library, { varying, unsupported }) {
@@ -28,7 +28,9 @@ export function results(library, { varying, unsupported }) {
     if (typeof it !== "function") return [name, typeof it];
     return [name, ARGUMENTS.map((given) => {
       try {
-        const value = /^[A-Z]/.test(name) ? new it(...given()) : it(...given());
+        // These spread their argument, which the manual lists as a difference for strings.
+        const values = /^(loose|strict)?object$/i.test(name) ? given().map(Object) : given();
+        const value = /^[A-Z]/.test(name) ? new it(...values) : it(...values);
         return describe(value, varying.includes(name)) ?? "undefined";
       } catch {
         return "throws";

@@ -116,12 +116,13 @@ async fn bundled_packages_run_without_a_new_realm_for_each_command() {
 async fn every_export_of_the_documented_libraries_behaves_as_in_node() {
     let Some(packages) = installed() else { return };
     let lodash = ("now random sample sampleSize shuffle", "debounce defer delay template throttle");
+    let zod = ("", "file ZodFile ZodMiniFile");
     // Each has the exports that depend on time or chance, and those that the manual excludes.
     for (exported, (varying, unsupported)) in [
         ("* as library from 'lodash-es'", lodash),
         ("{ default as library } from 'lodash'", lodash),
-        ("* as library from 'zod'", ("", "")),
-        ("* as library from 'zod/mini'", ("", "")),
+        ("* as library from 'zod'", zod),
+        ("* as library from 'zod/mini'", zod),
         ("* as library from 'uuid'", ("v1 v4 v6 v7", "")),
         ("* as library from '@date-fns/tz'", ("TZDate TZDateMini", "tzName")),
     ] {
@@ -139,9 +140,11 @@ async fn every_export_of_the_documented_libraries_behaves_as_in_node() {
             ("entities/lib/all.mjs", include_str!("every_export.mjs")),
             ("entities/thing.js", &module),
         ]);
-        let script = format!("{imports} console.log(JSON.stringify(run()));");
+        let script =
+            format!("{imports} delete globalThis.Intl; console.log(JSON.stringify(run()));");
         let mut node = Command::new("node");
-        node.args(["--input-type=module", "--eval", &script]).env("TZ", "UTC");
+        node.args(["--unhandled-rejections=none", "--input-type=module", "--eval", &script])
+            .env("TZ", "UTC");
         let output = node.current_dir(project.path().join("entities")).output().unwrap();
         assert!(output.status.success(), "{exported}: {}", printed(&output));
         let expected: Map<String, Value> = serde_json::from_slice(&output.stdout).unwrap();

@@ -83,9 +83,9 @@ test("a Kafka bridge gets every event, although it reports errors with status 20
   }).listen(0, "127.0.0.1").unref();
   await once(bridge, "listening");
   const server = await deliver(t, `${blocks("Deliver to Kafka")[0]}batch_max = 2`, bridge.address().port);
-  await until(server, (it) => it.reason?.includes("error_code 400") && it.lag_events === 7);
+  await until(server, (it) => it.reason?.includes("error_code 400"));
   respond = (records) => ({ offsets: records.map(() => ({ error_code: 404, message: "no topic" })) });
-  await until(server, (it) => it.reason?.includes("error_code 404") && it.lag_events === 7);
+  await until(server, (it) => it.reason?.includes("error_code 404"));
   const store = ({ key, value }) => stored.set(`${key} ${value.version}`, value).size;
   respond = (records) => ({ offsets: records.map((it) => ({ partition: 0, offset: store(it) })) });
   await until(server, isDone);

@@ -107,6 +107,7 @@ fn uneven_step(at: usize, item: &str) -> Option<String> {
              interval, use every instead of cron"
         ))
     } else {
+        let first = if is_wildcard(range) { &first.to_string() } else { range };
         is_open.then(|| {
             format!(
                 "has uneven intervals, because {item} starts again after the last {name}: use \

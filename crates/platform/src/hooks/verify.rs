@@ -82,7 +82,7 @@ impl Scheme {
         Some(id).filter(|id| !id.is_empty())
     }
 
-    /// The text to return if a verified request is not a delivery, but the sender's test of the URL.
+    /// The text to return if a verified request is not a delivery, but a test of the URL.
     pub fn challenge(&self, body: &[u8]) -> Option<String> {
         #[derive(Deserialize)]
         struct Handshake {

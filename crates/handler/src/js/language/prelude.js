@@ -401,10 +401,11 @@
     return context;
   };
 
-  // Date libraries assign their own getters and setters to the prototype of a subclass.
+  // Date libraries assign their own getters and setters to the prototype of a subclass, and lodash
+  // assigns `bind` to a function.
   function namesToOverride(prototype) {
     const isExtended = extendsDate && prototype === EngineDate.prototype;
-    return isExtended ? ownKeys(prototype) : ["constructor", "toString"];
+    return isExtended ? ownKeys(prototype) : ["constructor", "toString", "bind"];
   }
 
   return { renew, invoke, reshape, unique, unbox };

@@ -69,7 +69,7 @@ fn bounded(text: Text<'_>) -> Result<Option<String>, Error> {
 fn read(text: Text<'_>, base: Option<&Url>) -> Result<Option<Url>, Error> {
     let Some(text) = bounded(text)? else { return Ok(None) };
     let parse = |text: &str| Url::options().base_url(base).parse(text).ok();
-    // The standard ignores further slashes before a host, but the crate does so only after a scheme.
+    // The standard ignores further slashes before a host, but the crate only after a scheme.
     let with_scheme = || {
         let scheme = base.filter(|base| base.is_special())?.scheme();
         text.starts_with(['/', '\\']).then(|| Url::parse(&format!("{scheme}:{text}")).ok())?
