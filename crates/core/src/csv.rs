@@ -34,6 +34,17 @@ pub fn path_of(column: &str) -> &str {
     column.strip_prefix(IN_STATE).filter(|path| is_reserved(path)).unwrap_or(column)
 }
 
+/// Splits a column such as `zip:string` into its name and its JSON Schema type.
+pub fn split_type(column: &str) -> Option<(&str, &str)> {
+    let types = ["string", "number", "integer", "boolean", "array", "object"];
+    column.rsplit_once(':').filter(|(_, name)| types.contains(name))
+}
+
+/// Whether a field's path would be read back from a header.
+pub fn can_have_column(path: &str) -> bool {
+    !path.is_empty() && !path.contains(['\0', '\r', '\n']) && split_type(path).is_none()
+}
+
 /// The array or object that the text of a cell is read as, if it is one.
 pub fn structure(text: &str) -> Option<Json> {
     text.starts_with(['[', '{']).then(|| Json::canonical(text.as_bytes()).ok())?

@@ -7,16 +7,24 @@ use quokka_core::json::DEPTH_MAX;
 use serde_json::{Map, Number, Value};
 use std::collections::BTreeSet;
 
-#[derive(Default)]
+/// Where the types of a column come from.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum TypeSource {
+    Schema,
+    Header,
+    Cells,
+}
+
 pub(super) struct Column {
     /// The path of the field in the request.
     pub path: Vec<String>,
     /// The allowed JSON Schema types.
     pub types: BTreeSet<String>,
-    /// Whether the types come from the cells, because neither the schema nor the header has any.
-    pub is_inferred: bool,
+    pub source: TypeSource,
     /// Whether an empty cell is `null`, because the field is required and nullable.
     pub needs_null: bool,
+    /// Whether the schema may say this only of some documents.
+    pub is_conditional: bool,
     /// Whether its `format` is `date` or `date-time`, which the server does not check.
     pub is_date: bool,
 }
@@ -34,8 +42,10 @@ impl Column {
         let is_nested = parts.iter().any(|part| part["properties"].get(name).is_some());
         let path: Vec<&str> = if is_nested { vec![name] } else { name.split('.').collect() };
         ensure!(path.len() <= DEPTH_MAX, "the field is nested deeper than {DEPTH_MAX} levels");
-        let mut is_required = true;
+        let (mut is_required, mut is_conditional) = (true, false);
         for step in &path {
+            let has = |keyword| parts.iter().any(|part| part.get(keyword).is_some());
+            is_conditional |= ["anyOf", "oneOf", "if", "patternProperties"].into_iter().any(has);
             let lists = parts.iter().filter_map(|part| part["required"].as_array());
             is_required &= lists.flatten().any(|required| required == step);
             let fields = described.field(&parts, step);
@@ -43,8 +53,8 @@ impl Column {
             let known: Vec<&str> = known.flat_map(Map::keys).map(String::as_str).collect();
             ensure!(
                 is_certain || known.is_empty() || !fields.is_empty(),
-                "the request has no field {step:?}; its fields are: {}. Rename the column, or \
-                 ignore it with --skip",
+                "the request has no field {step:?}; its fields are: {}. Rename the column, give \
+                 it a type as in {name}:string, or ignore it with --skip",
                 known.join(", ")
             );
             parts = fields;
@@ -54,11 +64,16 @@ impl Column {
         let types: BTreeSet<String> = parts.into_iter().flat_map(types).collect();
         Ok(Column {
             path: path.into_iter().map(str::to_owned).collect(),
-            is_inferred: types.is_empty(),
+            source: if types.is_empty() { TypeSource::Cells } else { TypeSource::Schema },
             needs_null: is_required && types.contains("null"),
             types,
+            is_conditional,
             is_date,
         })
+    }
+
+    pub(super) fn is_inferred(&self) -> bool {
+        self.source == TypeSource::Cells
     }
 
     /// Whether one of the two fields contains the other.
@@ -71,14 +86,15 @@ impl Column {
         self.types.contains(name)
     }
 
-    /// Whether the schema allows the type of this value.
+    /// Whether this value has one of its types.
     pub(super) fn fits(&self, value: &Value) -> bool {
-        let is_numeric = self.takes("number") || self.takes("integer");
-        self.is_inferred || self.takes(type_of(value)) || value.is_number() && is_numeric
+        let is_whole = |number: f64| number.fract() == 0.0;
+        let is_numeric =
+            self.takes("number") || self.takes("integer") && value.as_f64().is_some_and(is_whole);
+        self.takes(type_of(value)) || value.is_number() && is_numeric
     }
 
-    /// The value of a cell, if it has one. A cell of the wrong type is sent as a string, so the
-    /// server reports the error.
+    /// The value of a cell, if it has one. A cell of the wrong type is a string.
     pub(super) fn read(&self, cell: &str) -> Option<Value> {
         let value = match cell.trim() {
             "" if cell.is_empty() || !self.takes("string") => {

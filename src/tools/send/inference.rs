@@ -7,16 +7,17 @@ use super::screen::{GROUPED, pattern};
 use super::table::{Cell, Header};
 use anyhow::bail;
 use regex::Regex;
-use serde_json::Value;
+use serde_json::{Number, Value};
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
-
-/// The types that a header can give, as in `zip:string`.
-pub(super) const TYPES: [&str; 6] = ["string", "number", "integer", "boolean", "array", "object"];
 
 /// No plus sign or leading zero, as phone numbers and codes have, and not `12e34`, which may be
 /// hexadecimal. A large `E+` is left to `screen`, which recognizes a rounded id.
 static NUMBER: LazyLock<Regex> = LazyLock::new(|| {
-    pattern(r"^-?(0|[1-9][0-9]*)([.,][0-9]+(e[0-9]+)?)?(e[+-][0-9]+|E-[0-9]+|E\+0?[0-9])?$")
+    let (whole, exponent) = ("(0|[1-9][0-9]*)", r"(e[+-][0-9]+|E-[0-9]+|E\+0?[0-9])");
+    pattern(&format!(
+        r"^-?(({whole}|({whole},|{whole}?\.)[0-9]+){exponent}?|[1-9]([.,][0-9]+)?e[0-9]+)$"
+    ))
 });
 
 /// How spreadsheets display a number or its absence: `$1,200`, `(3)`, `3-`, `−3`, `5%`, `n/a`.
@@ -37,10 +38,16 @@ fn type_of(text: &str) -> &'static str {
         _ => "string",
     };
     match read_as(name, text) {
-        Some(Value::Number(number)) if digits(&number.to_string()) != digits(text) => "string",
+        Some(Value::Number(number)) if is_rounded(&number, text) => "string",
         Some(_) => name,
         None => "string",
     }
+}
+
+/// Many programs print a float with 17 digits instead of the fewest that identify it.
+fn is_rounded(number: &Number, text: &str) -> bool {
+    let long = || format!("{:.16e}", number.as_f64().unwrap_or_default());
+    digits(&number.to_string()) != digits(text) && digits(&long()) != digits(text)
 }
 
 /// The significant digits of a number.
@@ -59,6 +66,8 @@ pub(super) fn read_alone(cell: &str) -> Option<Value> {
 #[derive(Clone, Default)]
 struct Evidence {
     common: Option<&'static str>,
+    /// The types in the unedited rows of an export.
+    exported: BTreeSet<&'static str>,
     /// The first cell such as `1,5` or `1 234` that may be text, and its line.
     doubtful: Option<(u64, String)>,
 }
@@ -89,6 +98,10 @@ pub(super) fn infer(
     let mut all = vec![Evidence::default(); columns.len()];
     while let Some((line, Record::Cells(cells))) = records.next()? {
         if header.is_exact(&cells) {
+            for (evidence, cell) in all.iter_mut().zip(&cells).filter(|it| !it.1.is_blank()) {
+                let is_text = cell.is_quoted && !cell.text.starts_with(['[', '{']);
+                evidence.exported.insert(if is_text { "string" } else { type_of(&cell.text) });
+            }
             continue;
         }
         // Quotes mark a string only if the program does not quote everything.
@@ -100,7 +113,11 @@ pub(super) fn infer(
         }
     }
     for ((column, name), evidence) in columns.iter_mut().zip(&header.names).zip(all) {
-        let Some(column) = column.as_mut().filter(|column| column.is_inferred) else { continue };
+        let Some(column) = column.as_mut().filter(|column| column.is_inferred()) else { continue };
+        if evidence.common.is_some() && evidence.exported.len() == 1 {
+            column.types.extend(evidence.exported.into_iter().map(str::to_owned));
+            continue;
+        }
         if let (Some("number"), Some((line, text))) = (evidence.common, evidence.doubtful) {
             bail!(
                 "line {line}: column {name:?}: {text:?} may be a number or text; write plain \

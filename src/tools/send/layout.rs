@@ -2,10 +2,10 @@
 //!
 //! A server's export of documents is recognized by its header, and read back without loss.
 
-use super::columns::{Column, read_as};
+use super::columns::{Column, TypeSource, read_as};
 use super::extended_json::without_object_id;
 use super::file::{Input, Records};
-use super::inference::{self, TYPES};
+use super::inference;
 use super::requests::{Command, Requests};
 use super::screen::Screen;
 use super::table::{Cell, Header, is_alike};
@@ -96,6 +96,7 @@ impl<'a> Layout<'a> {
                 is_export || !overlaps,
                 "column {name:?} and an earlier column set the same field"
             );
+            column.is_conditional &= requests.are_documents();
             column.needs_null &= self.other.is_none() && !overlaps;
             self.by_path.insert(column.path.join("."), at);
             self.columns.push(Some(column));
@@ -106,38 +107,47 @@ impl<'a> Layout<'a> {
     fn column(&self, name: &str, requests: &Requests<'_>) -> anyhow::Result<Column> {
         let (Requests { described, schema, .. }, name) = (requests, self.unguarded(name));
         let is_export = self.header.metadata.is_some();
-        let find = |name, is_certain| {
+        let find = |name: &str, is_certain| {
             let path = if is_export { csv::path_of(name) } else { name };
-            Column::of(described, schema, path, is_certain)
+            let mut column = Column::of(described, schema, path, is_certain)?;
+            // The dots of `No.` and `Wt. (kg)` select no fields.
+            let is_prose = column.path.iter().any(|step| step.is_empty() || step.starts_with(' '));
+            if is_prose && !is_export && column.is_inferred() {
+                column.path = vec![path.to_owned()];
+            }
+            anyhow::Ok(column)
         };
         let column = find(&name, is_export && requests.are_documents());
-        if column.as_ref().is_ok_and(|column| !column.is_inferred) || self.header.is_verbatim() {
+        if column.as_ref().is_ok_and(|column| !column.is_inferred()) {
             return column;
         }
-        if let Some((name, given)) = name.rsplit_once(':').filter(|it| TYPES.contains(&it.1)) {
-            return Ok(Column {
-                types: [given.into()].into(),
-                is_inferred: false,
-                ..find(name, true)?
-            });
+        if let Some((name, given)) = csv::split_type(&name) {
+            let (types, source) = ([given.into()].into(), TypeSource::Header);
+            return Ok(Column { types, source, is_conditional: false, ..find(name, true)? });
         }
+        let column = column?;
         // A handler that gets "10" instead of 10 may compute a wrong amount.
         ensure!(
-            column.is_err() || requests.are_documents(),
+            requests.are_documents(),
             "the request schema declares no type for this field. Declare it there, rename the \
              column to {name}:string or {name}:number, or ignore it with --skip"
         );
-        column
+        ensure!(
+            is_export || !column.path[1..].iter().any(|step| step == "0"),
+            "a column cannot be an element of an array. Write the array as JSON in one column, or \
+             if 0 is the name of a field, add its type, as in {name}:string"
+        );
+        Ok(column)
     }
 
     fn has_inferred(&self) -> bool {
-        self.columns.iter().flatten().any(|column| column.is_inferred)
+        self.columns.iter().flatten().any(|column| column.is_inferred())
     }
 
     /// The position of each column whose type was inferred, and its name with that type.
     pub(super) fn inferred(&self) -> impl Iterator<Item = (usize, String)> {
         self.columns.iter().enumerate().filter_map(|(at, column)| {
-            let inferred = column.as_ref().filter(|it| it.is_inferred)?.types.first()?;
+            let inferred = column.as_ref().filter(|it| it.is_inferred())?.types.first()?;
             Some((at, format!("{}:{inferred}", self.header.names[at])))
         })
     }
@@ -147,8 +157,6 @@ impl<'a> Layout<'a> {
         let mut header = self.header.clone();
         for (at, name) in self.inferred() {
             header.names[at] = name;
-            // The names of a verbatim header have no types.
-            header.is_quoted &= header.metadata.is_none();
         }
         header
     }
@@ -172,10 +180,14 @@ impl<'a> Layout<'a> {
             ensure!(!is_lost, "{text:?} is in a column without a name; ignore it with --skip ''");
         }
         let is_exact = self.header.is_exact(cells);
-        let request = self.request(cells, |column, cell| self.value(column, cell, is_exact))?;
+        self.check_types(cells, is_exact)?;
+        let mut request = self.request(cells, |column, cell| self.value(column, cell, is_exact))?;
+        if self.has_object_ids {
+            requests.unwrap_extended_json(&mut request);
+        }
         let is_converted = self.is_guarded || self.has_object_ids || self.has_inferred();
         let identity = is_converted.then(|| {
-            self.request(cells, |column, cell| match column.is_inferred {
+            self.request(cells, |column, cell| match column.is_inferred() {
                 true if is_exact => self.value(column, cell, true),
                 true => inference::read_alone(&cell.text),
                 false => column.read(&cell.text),
@@ -188,6 +200,24 @@ impl<'a> Layout<'a> {
         Ok((Command { body, identity: identity.transpose()? }, text(self.header.position(KEPT_ID))))
     }
 
+    /// The server checks only the types of the schema.
+    fn check_types(&self, cells: &[Cell], is_exact: bool) -> anyhow::Result<()> {
+        for ((column, cell), name) in self.columns.iter().zip(cells).zip(&self.header.names) {
+            if let Some(column) = column.as_ref().filter(|it| it.source != TypeSource::Schema)
+                && !(is_exact && column.is_inferred())
+                && let Some(expected) = column.types.first()
+                && let Some(value) = self.value(column, cell, is_exact)
+            {
+                ensure!(
+                    value.is_null() || column.fits(&value),
+                    "column {name:?}: {:?} is not of type {expected}; correct or empty the cell",
+                    cell.text
+                );
+            }
+        }
+        Ok(())
+    }
+
     fn value(&self, column: &Column, cell: &Cell, is_exact: bool) -> Option<Value> {
         let text = if self.has_object_ids { without_object_id(&cell.text) } else { &cell.text };
         let text = self.unguarded(text);
@@ -195,7 +225,11 @@ impl<'a> Layout<'a> {
             true => read_as("array", &text).or_else(|| Some(text.as_ref().into())),
             false => Json::canonical(text.as_bytes()).ok()?.parse().ok(),
         });
-        exact.flatten().filter(|value| column.fits(value)).or_else(|| column.read(&text))
+        match exact {
+            Some(value) if column.is_inferred() || column.is_conditional => value,
+            Some(Some(value)) if column.fits(&value) => Some(value),
+            _ => column.read(&text),
+        }
     }
 
     fn request(
@@ -257,7 +291,7 @@ fn match_case(name: &mut String, Requests { sources, described, schema, .. }: &R
     let mut alike = known.filter(|known| is_alike(known, name));
     if let Some(first) = alike.next()
         && alike.all(|other| other == first)
-        && !Column::of(described, schema, name, false).is_ok_and(|column| !column.is_inferred)
+        && !Column::of(described, schema, name, false).is_ok_and(|column| !column.is_inferred())
     {
         first.clone_into(name);
     }

@@ -65,6 +65,11 @@ impl<'a> Requests<'a> {
         ["put", "patch"].contains(&self.command)
     }
 
+    pub(super) fn unwrap_extended_json(&self, request: &mut Value) {
+        let schemas = self.described.parts(self.schema);
+        unwrap_all(self.described, &schemas, self.are_documents(), request);
+    }
+
     pub(super) fn of_object(&self, mut request: Map<String, Value>) -> anyhow::Result<Command> {
         let is_from_mongodb = request.contains_key("_id");
         let id = |source: &IdSource| {
@@ -83,8 +88,7 @@ impl<'a> Requests<'a> {
         let mut request = Value::Object(request);
         let identity = is_from_mongodb.then(|| request.clone());
         if is_from_mongodb {
-            let schemas = self.described.parts(self.schema);
-            unwrap_all(self.described, &schemas, self.are_documents(), &mut request);
+            self.unwrap_extended_json(&mut request);
         }
         Ok(Command { body: self.command(ids, request)?, identity })
     }

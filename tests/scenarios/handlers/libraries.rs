@@ -128,7 +128,8 @@ async fn every_export_of_the_documented_libraries_behaves_as_in_node() {
     ] {
         let [varying, unsupported] = [varying, unsupported].map(|it| Vec::from_iter(it.split(' ')));
         let imports = format!(
-            "import {{ library }} from './lib/library.mjs'; import {{ results }} from './lib/all.mjs';
+            "import {{ library }} from './lib/library.mjs';
+            import {{ results }} from './lib/all.mjs';
             const run = () => results(library, {});",
             serde_json::json!({"varying": varying, "unsupported": unsupported})
         );

@@ -5,8 +5,8 @@ use rand::prelude::*;
 
 const KEYS: &str = "a|b|a.b|A| a||$|version|entity_id|command_id|other_fields|quokka_id|_id|=x|'=x|\
     a;-b|a,\"b|x\ny|n:string|__proto__|é";
-const TEXTS: &str = "|+47 22|-|@|=1|'|\"|,|;|\t|\r|\n|\0| |007|1|1.5|1,5|true|null|NULL|\\N|#N/A|[1]|{}|\
-    [|4.00012E+15|Total|\u{feff}|🦘|ObjectId(64b0f1c2a9d3e45f67890abc)|,,,\n,,,";
+const TEXTS: &str = "|+47 22|-|@|=1|'|\"|,|;|\t|\r|\n|\0| |007|1|1.5|1,5|true|null|NULL|\
+    \\N|#N/A|[1]|{}|[|4.00012E+15|Total|\u{feff}|🦘|ObjectId(64b0f1c2a9d3e45f67890abc)|,,,\n,,,";
 const NUMBERS: &str =
     "0|-1|1.234|1e-7|1e21|9007199254740992.0|18446744073709551615|0.30000000000000004";
 

@@ -30,6 +30,8 @@ impl<'t> Pattern<'t> {
             "@weekly" => "0 0 * * 0",
             "@daily" | "@midnight" => "0 0 * * *",
             "@hourly" => "0 * * * *",
+            _ if text.contains("@every") => return Err("cron has no @every: use every".into()),
+            _ if text.contains("TZ=") => return Err("cron has no TZ=: use zone".into()),
             _ => text,
         };
         let fields = Vec::from_iter(text.split_whitespace()).try_into().ok();
@@ -44,7 +46,8 @@ impl<'t> Pattern<'t> {
                 return format!("cron must be {FORM}");
             };
             let (name, allowed, ..) = FIELDS[at];
-            format!("cron: {:?} is not valid as the {name} ({allowed})", self.0[at])
+            let hint = if self.0[at].contains('-') { "; a range must ascend" } else { "" };
+            format!("cron: {:?} is not valid as the {name} ({allowed}){hint}", self.0[at])
         })
     }
 
@@ -55,6 +58,9 @@ impl<'t> Pattern<'t> {
 
     /// How a valid pattern differs from what it seems to say, or from what Vixie cron does.
     pub(super) fn surprise(&self) -> Option<String> {
+        if self.0[0] == "*" && self.0[1].starts_with("*/") && !is_wildcard(self.0[1]) {
+            return Some("runs in every minute of its hours: write 0 or 0-59 as the minute".into());
+        }
         let of_field = |at: usize| self.0[at].split(',').find_map(|item| uneven_step(at, item));
         self.surprising_days().map(str::to_owned).or_else(|| (0..5).find_map(of_field))
     }
@@ -166,6 +172,7 @@ mod tests {
             ("0 */36 * * *|0 0 */45 * *|0 0 1 */18 *|0 0 * * */14", "use every"),
             ("*/45 * * * *|5/7 * * * *|0 */5 * * *|0 0 */2 * *|0 0 1 */5 *|0 0 * * */2", "uneven"),
             ("0 0 */2 * MON|0 0 1 * */2", "Vixie cron requires both"),
+            ("* */6 * * *", "every minute"),
             ("0 0 5,* * MON", "Vixie cron runs it every day"),
             ("0 0 1-31 * MON|0 0 1 * 0-6|0 0 1 * MON-SUN", "runs every day"),
             ("0 0 1-7 * MON|0 0 8-14 * 2", "MON#1"),

@@ -279,6 +279,9 @@ fn invalid_cron_patterns_and_request_options_are_explained() {
     };
     for (options, expected) in [
         (cron("0 0 0 1 * *", "UTC"), "five fields"),
+        (cron("@every 1h", "UTC"), "use every"),
+        (cron("CRON_TZ=UTC 0 1 * * *", "UTC"), "use zone"),
+        (cron("0 22-2 * * *", "UTC"), "must ascend"),
         (cron("@reboot", "UTC"), "five fields"),
         (cron("60 0 * * *", "UTC"), "\"60\" is not valid as the minute"),
         (cron("0 */0 * * *", "UTC"), "is not valid as the hour"),

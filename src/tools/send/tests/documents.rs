@@ -23,6 +23,7 @@ fn with_cells(name: &str, cells: &str) -> String {
 fn a_column_has_a_type_only_if_all_its_cells_keep_their_values() {
     for (name, cells, expected) in [
         ("x", "1|-2.50||1e-3", json!([1, -2.5, null, 0.001])),
+        ("x", ".5|1e21|0.10000000000000001", json!([0.5, 1e21, 0.1])),
         ("x", "TRUE|false", json!([true, false])),
         ("x", "[1]|\"[1,2]\"", json!([[1], [1, 2]])),
         ("x", "10115|01067", json!(["10115", "01067"])),
@@ -115,4 +116,36 @@ fn the_values_of_mongoexport_become_plain_unless_a_handler_may_expect_them() {
     let sent = commands(&format!("_id,by\nObjectId({OID}),ObjectId({OID})"), "--id-from _id");
     let sent = &sent.unwrap()[0];
     assert_eq!([&sent["entity_id"], &sent["request"]["by"]], [OID; 2]);
+    let nested = requests("_id,x\na,[{\"$date\":0}]", "--id-from _id");
+    assert_eq!(nested, json!([{"x": ["1970-01-01T00:00:00Z"]}]));
+}
+
+#[test]
+fn a_type_from_the_header_or_from_exported_rows_is_enforced() {
+    for (name, cell) in [("number", "n/a"), ("integer", "3.0"), ("boolean", "Y"), ("array", "{}")] {
+        let error = commands(&with_cells(&format!("x:{name}"), cell), "").unwrap_err();
+        assert!(error.starts_with("line 2") && error.contains("is not of type"), "{error}");
+    }
+    let edited =
+        |name, row| format!("{EXPORT},\"zip\",\"{name}\"\n\"a\",1,t,\"10115\",1.5\nb,,,{row}");
+    assert_eq!(requests(&edited("n", "30159,2"), "")[1], json!({"zip": "30159", "n": 2}));
+    assert_eq!(requests(&edited("n:string", "1,2"), "")[0], json!({"zip": "10115", "n": "1.5"}));
+    for text in [edited("n", "30159,2.5O"), edited("n:integer", "1,2")] {
+        assert!(commands(&text, "").unwrap_err().contains("is not of type"), "{text}");
+    }
+}
+
+#[test]
+fn only_dots_between_names_select_fields() {
+    let found = requests(&with_cells("No.,Wt. (kg),a.b", "3,4,5"), "");
+    assert_eq!(found, json!([{"No.": 3, "Wt. (kg)": 4, "a": {"b": 5}}]));
+    assert!(commands(&with_cells("tags.0", "a"), "").unwrap_err().contains("as JSON"));
+}
+
+#[test]
+fn one_variant_of_a_schema_changes_no_exported_document_of_another() {
+    let variant = json!({"required": ["n"], "properties": {"n": {"type": ["integer", "null"]}}});
+    let text = format!("{EXPORT},\"n\"\n\"a\",1,t,\"5\"\n\"b\",1,t,");
+    let sent = read_with(&json!({"anyOf": [variant, {}]}), text, "").unwrap();
+    assert_eq!([&sent[0]["request"], &sent[1]["request"]], [&json!({"n": "5"}), &json!({})]);
 }

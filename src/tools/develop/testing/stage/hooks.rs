@@ -45,7 +45,10 @@ impl World {
             let id = id.unwrap_or_else(|| self.next_id());
             headers.entry("webhook-id").or_insert(id.try_into().context("the id is not valid")?);
         } else {
-            ensure!(id.is_none(), "the id of a delivery to {name} comes from its body");
+            ensure!(
+                id.is_none(),
+                "the id of a delivery to {name} comes from its body and any id_headers"
+            );
         }
         // A string is the raw body.
         let body = serde_json::from_str(body.get()).unwrap_or_else(|_| body.get().to_owned());
@@ -54,6 +57,11 @@ impl World {
             let message = format!("the body is larger than {most} (limits.body_max)");
             return Ok(refusal("request-too-large", message, Value::Null));
         }
+        let is_challenge = hook.scheme().challenge(body.as_bytes()).is_some();
+        ensure!(
+            !is_challenge,
+            "the server answers a challenge to {name} itself, and runs no command"
+        );
         let Delivery { entity_id, command_id, request } = (hook
             .delivery(&headers, body.as_bytes()))
         .with_context(|| format!("a delivery to {name} needs an id in its body"))?;

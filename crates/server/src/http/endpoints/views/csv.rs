@@ -274,8 +274,7 @@ impl StateColumns {
         let mut paths = BTreeSet::new();
         for state in states {
             take_fields(state, |path, _, _| {
-                let is_name = !path.is_empty() && !path.contains(['\0', '\r', '\n']);
-                if is_name && paths.len() < FIELDS_MAX && !paths.contains(path) {
+                if csv::can_have_column(path) && paths.len() < FIELDS_MAX && !paths.contains(path) {
                     paths.insert(path.to_owned());
                 }
                 true
