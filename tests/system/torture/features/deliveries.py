@@ -16,25 +16,38 @@ from plants import plants
 LISTS = ["received", "resets"]
 STATEMENTS = ["UPDATE quokka_deliveries"]
 PATH = "/v1/admin/deliveries"
+# For each format: the events of a body, an acknowledgement, and an error inside a 200.
+FORMATS = {
+    "json": (lambda body: json.loads(body)["events"], "", '{"error_code":400}'),
+    "jsonl": (lambda body: map(json.loads, body.splitlines()), "", "DB::Exception"),
+    "kafka": (
+        lambda body: [record["value"] for record in json.loads(body)["records"]],
+        '{"offsets":[{"offset":0}]}',
+        '{"offsets":[{"error_code":404}]}',
+    ),
+}
 
 
 async def configure(cluster: Cluster) -> dict[str, str]:
     chance = random.Random(0)
+    name = list(FORMATS)[cluster.seed % len(FORMATS)]
+    events_of, acknowledgement, error = FORMATS[name]
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             _, headers = client.parse_head(await reader.readuntil(b"\r\n\r\n"))
-            body = json.loads(await reader.readexactly(int(headers["content-length"])))
+            body = await reader.readexactly(int(headers["content-length"]))
             fault = chance.choice([None] * 9 + ["refuses", "breaks", "hangs"])
             fault = None if cluster.is_stopping else fault
             if fault in (None, "breaks"):
-                cluster.history.received.extend(map(summary, body["events"]))
+                cluster.history.received.extend(map(summary, events_of(body)))
             if fault == "hangs":
                 await reader.read()  # until the node gives up
             elif fault != "breaks":
-                status = 503 if fault else 204
-                head = f"HTTP/1.1 {status} \r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
-                writer.write(head.encode())
+                status = chance.choice([200, 503]) if fault else 200
+                text = error if fault else acknowledgement
+                head = f"HTTP/1.1 {status} \r\nConnection: close\r\nContent-Length: {len(text)}"
+                writer.write(f"{head}\r\n\r\n{text}".encode())
         except (OSError, EOFError):
             pass
         finally:
@@ -45,7 +58,7 @@ async def configure(cluster: Cluster) -> dict[str, str]:
     return {
         "CALLS__COPY__URL": f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}",
         "CALLS__COPY__TIMEOUT": "2s",
-        "DELIVERIES__COPY": f"{{to='copy',types={json.dumps(list(model.TYPES))}}}",
+        "DELIVERIES__COPY": f"{{to='copy',format='{name}',types={json.dumps(list(model.TYPES))}}}",
     }
 
 
