@@ -121,6 +121,16 @@ async fn a_field_that_no_patch_can_set_to_null_causes_a_warning() {
     let rejected = node.command("item/a/patch", "", json!({"due": null})).await;
     let details = json!([{"message": "\"due\" is a required property", "pointer": ""}]);
     assert_eq!(rejected.json()["rejection"]["details"], details);
+    has(&rejected, 422, "null in a patch removes a field");
+
+    // A patch of version 0.23.0 had a shorter message, and is still replayed with that.
+    let earlier = "delete commands.patch[Symbol.for('quokka.merge')];";
+    code.write("entities/item.js", &format!("{}{earlier}", collection(state)));
+    has(&node.reload().await, 200, "");
+    has(&node.command("item/a/patch", "", json!({"due": null})).await, 422, "its schema\"");
+    code.write("entities/item.js", &collection(state));
+    let (is_same, output) = code.on(&db).run(&["replay"]);
+    assert!(is_same, "{output}");
 }
 
 #[tokio::test]
@@ -218,9 +228,9 @@ async fn a_path_in_a_patch_is_rejected_and_earlier_ones_still_replay() {
             has(&node.command("item/a/patch", "", patch).await, 422, pointer);
         }
     }
-    let names = json!({"address.city": null, "padding": null, "v1.2": 2, "example.org": 3});
+    let names = json!({"address.city": null, "padding": null, "v1.2": 2, "__proto__.x": 3});
     node.ok("item/a/patch", names).await;
-    (document["v1.2"], document["example.org"]) = (2.into(), 3.into());
+    (document["v1.2"], document["__proto__.x"]) = (2.into(), 3.into());
     assert_eq!(node.get("entities/item/a").await.json()["state"], document);
     let (is_same, output) = setup.run(&["replay"]);
     assert!(is_same && !output.contains("not checked"), "{output}");

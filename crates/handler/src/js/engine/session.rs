@@ -276,7 +276,9 @@ impl<'a, 'js> Session<'a, 'js> {
         if let Some(state) = &state {
             match check(self.module.state_schema(), state, Failure::StateInvalid) {
                 Err(Failure::StateInvalid(errors)) if command.stores_request => {
-                    return Ok(Decision::Reject { rejection: invalid_document(&errors) });
+                    let has_null =
+                        command.explains_null && call.request.as_str().contains("\":null");
+                    return Ok(Decision::Reject { rejection: invalid_document(&errors, has_null) });
                 }
                 checked => checked?,
             }
@@ -579,12 +581,16 @@ impl<'a, 'js> Session<'a, 'js> {
 
 /// The rejection for a document that does not match the state schema. It is recorded, so its text
 /// must not change.
-fn invalid_document(errors: &[SchemaError]) -> Json {
+fn invalid_document(errors: &[SchemaError], has_null: bool) -> Json {
+    let message = match has_null && errors.iter().any(|it| it.message.contains("required")) {
+        true => r#""the document would not match its schema: null in a patch removes a field""#,
+        false => r#""the document would not match its schema""#,
+    };
     let details = Json::from_serialize(&errors).unwrap_or_else(|_| Json::null());
     Json::object([
         ("code", r#""invalid-document""#),
         ("details", details.as_str()),
-        ("message", r#""the document would not match its schema""#),
+        ("message", message),
     ])
 }
 

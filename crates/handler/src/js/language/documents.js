@@ -2,6 +2,9 @@
 //
 // This file is hashed into the version of every module that imports it.
 
+// Replay also loads this file with `false`, to reproduce the results of version 0.23.0.
+const IS_CURRENT = true;
+
 const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
 
 // A merge patch would store these as fields, and overwrite what they were meant to change.
@@ -13,8 +16,8 @@ const isOperator = (name) => name[0] === "$" && OPERATORS.split(" ").includes(na
 // Whether a key such as "address.city" is meant as a path. A field of that name can be removed.
 function isPath(target, name, value) {
   if (!name.includes(".") || (value === null && Object.hasOwn(target, name))) return false;
-  const first = name.split(".", 1)[0];
-  return Object.hasOwn(target, first) && typeof target[first] === "object" && target[first] !== null;
+  const parent = target[name.split(".", 1)[0]];
+  return typeof parent === "object" && parent !== null;
 }
 
 const below = (pointer, name) => `${pointer}/${name.replaceAll("~", "~0").replaceAll("/", "~1")}`;
@@ -23,8 +26,8 @@ const below = (pointer, name) => `${pointer}/${name.replaceAll("~", "~0").replac
 function merge(target, patch, pointer) {
   for (const name of Object.keys(patch)) {
     const value = patch[name];
-    if (isPath(target, name, value)) {
-      const message = `a patch has no paths such as ${name}: nest the objects, or send the whole array`;
+    if (IS_CURRENT && isPath(target, name, value)) {
+      const message = `a patch has no paths such as ${name}: nest objects, and send whole arrays`;
       throw reject("invalid-document", message, [{ message, pointer: below(pointer, name) }]);
     } else if (value === null) {
       delete target[name];
@@ -48,6 +51,8 @@ export function documents(schema) {
   // Marks a command whose invalid state is its sender's fault. The value is the state schema of a
   // module that exports none.
   const mark = Symbol.for("quokka.document");
+  // Marks a command whose rejection explains that `null` removes a field.
+  const merges = Symbol.for("quokka.merge");
   const text = { type: "string" };
   const properties = { message: text, pointer: text };
   const error = { type: "object", properties, required: ["message", "pointer"] };
@@ -55,7 +60,7 @@ export function documents(schema) {
   const object = { type: "object" };
   return {
     put: { creates: "if-missing", request: schema ?? object, rejects, handle: put, [mark]: schema },
-    patch: { request: object, rejects, handle: patch, [mark]: schema },
+    patch: { request: object, rejects, handle: patch, [mark]: schema, [merges]: IS_CURRENT },
     delete: { rejects: {}, handle: remove },
   };
 }

@@ -21,6 +21,8 @@ use std::rc::Rc;
 const SCHEMA_MAX: usize = 1 << 20;
 /// The key of the symbol that marks the commands of `quokka:documents`.
 const DOCUMENT_MARK: &str = "quokka.document";
+/// The key of the symbol that marks its `patch`.
+const MERGE_MARK: &str = "quokka.merge";
 const NO_FUNCTION: &str = "must be a function of the state, and not async or a generator";
 
 /// A command of a module.
@@ -33,6 +35,8 @@ pub(crate) struct Command {
     pub is_internal: bool,
     /// Whether it stores its request, so that an invalid state is a rejection, not a failure.
     pub stores_request: bool,
+    /// Whether that rejection explains what `null` does in a merge patch.
+    pub explains_null: bool,
     /// What it may run and read.
     pub uses: Uses,
     /// The command's definition object, which is `this` in the handler.
@@ -274,7 +278,8 @@ impl<'js> Reader<'_, 'js> {
             self.problem(&path, "is missing `handle(state, request, context)`");
             return None;
         };
-        let mark = self.document_mark(object);
+        let mark = self.mark(object, DOCUMENT_MARK);
+        let explains_null = self.mark(object, MERGE_MARK).and_then(|it| it.as_bool()) == Some(true);
         let stores_request = mark.is_some();
         self.document_schema = mark.or(self.document_schema.take());
         let object = Persistent::save(self.ctx, object.clone());
@@ -284,6 +289,7 @@ impl<'js> Reader<'_, 'js> {
             reads,
             is_internal,
             stores_request,
+            explains_null,
             uses,
             object,
             handle,
@@ -294,9 +300,9 @@ impl<'js> Reader<'_, 'js> {
         })
     }
 
-    fn document_mark(&self, command: &Object<'js>) -> Option<Value<'js>> {
+    fn mark(&self, command: &Object<'js>, key: &str) -> Option<Value<'js>> {
         let read = || {
-            let mark = Symbol::new_global(self.ctx.clone(), DOCUMENT_MARK)?.as_atom();
+            let mark = Symbol::new_global(self.ctx.clone(), key)?.as_atom();
             command.contains_key(mark.clone())?.then(|| command.get(mark)).transpose()
         };
         read().inspect_err(|_| drop(self.ctx.catch())).ok().flatten()

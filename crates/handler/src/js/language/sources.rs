@@ -127,13 +127,13 @@ impl Sources {
         if problems.is_empty() { Ok(sources) } else { Err(problems) }
     }
 
-    /// These sources with the built-in module of version 0.23.0, whose patches took a key with a
-    /// dot as a name. Returns `None` if they do not use it.
+    /// These sources with the built-in module of version 0.23.0, which gave some patches other
+    /// results. Returns `None` if they do not use it.
     #[doc(hidden)]
     pub fn with_earlier_built_in(self) -> Option<Sources> {
         let mut sources = self.with_built_in();
         let source = sources.files.get_mut(DOCUMENTS.0)?;
-        *source = source.replace("if (isPath(target, name, value))", "if (false)");
+        *source = source.replace("IS_CURRENT = true", "IS_CURRENT = false");
         Some(sources)
     }
 
