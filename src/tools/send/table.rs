@@ -37,7 +37,7 @@ impl Header {
 
     /// Whether the header is that of an export, as the server wrote it.
     pub(super) fn is_verbatim(&self) -> bool {
-        self.metadata.is_some() && self.is_quoted
+        self.is_quoted && self.metadata.is_some_and(|[id, ..]| self.names[id] == METADATA[0])
     }
 
     /// Whether the server has guarded the cells against formulas, also in the rows of a view.

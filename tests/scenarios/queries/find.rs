@@ -99,6 +99,14 @@ async fn indexes(db: TestDb) {
         select(&db, "SELECT tags FROM quokka_documents_item ORDER BY `key`").await,
         r#"["eco"] []"#
     );
+    if let [server] = &db.servers().await[..]
+        && (8..10).contains(&server.server_version().0)
+    {
+        // As the manual advises for MySQL.
+        let tags = "SELECT tag FROM quokka_documents_item, JSON_TABLE(CAST(entity_state AS JSON),
+            '$.tags[*]' COLUMNS (tag TEXT PATH '$')) AS tags WHERE `key` = 'b'";
+        assert_eq!(select(&db, tags).await, "eco eco");
+    }
     assert!(code.on(&db).run(&["verify", "--views"]).0);
     for damage in ["_hash = 'x'", "_key = 'gone'"] {
         assert!(execute(&db, &format!("UPDATE quokka_x0_1__item SET {damage}")).await);

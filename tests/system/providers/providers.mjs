@@ -31,6 +31,7 @@ writeFileSync(`${project}/entities/notice.js`, `
   export const commands = {
     receive: { creates: true, internal: true, handle: (state, { body }) => void (state.body = body) },
     call: { creates: true, handle: (state, options, { call }) => call({ to: "shop", ...options }) },
+    date: { creates: true, handle: (state, _, { call }) => call({ to: "shop", form: { at: new Date(0) } }) },
   };`);
 writeFileSync(`${project}/quokka.toml`, `
   entities.path = "entities"
@@ -138,4 +139,12 @@ test("another parser decodes forms and queries to the same values", async () => 
       new Date(request.headers["webhook-timestamp"] * 1000), body);
     assert.equal(request.headers["webhook-signature"], signed);
   }
+});
+
+test("a Date in a form is text, as the manual says", async () => {
+  const arrived = once(receiver, "request");
+  await server.send("notice/date/date", {});
+  const [request, response] = await arrived;
+  assert.deepEqual(qs.parse(await text(request)), { at: "1970-01-01T00:00:00.000Z" });
+  response.end();
 });
