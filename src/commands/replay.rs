@@ -52,6 +52,8 @@ pub(crate) async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
     let all = project::handlers(&config, &again::with_more_time(options.clone())).await?;
     let earlier =
         project::earlier_handlers(&config, &again::with_more_time(options.clone())).await?;
+    let earlier_with_usual_time =
+        project::earlier_handlers(&config, &again::options(options.clone())).await?;
     let tables = store.tables().await?;
     for name in &args.types {
         ensure!(handlers.contains_key(name.as_str()), "no module found for entity type {name}");
@@ -77,6 +79,7 @@ pub(crate) async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
             large,
             all: &all,
             earlier: earlier.as_ref(),
+            earlier_with_usual_time: earlier_with_usual_time.as_ref(),
             tables: &tables,
             last,
             show,

@@ -343,3 +343,20 @@ async fn equal_bodies_run_once_for_each_value_of_the_id_headers() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_signature_header_of_another_scheme_causes_a_warning() {
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let senders = [("Slack", "x-slack"), ("Paddle", "paddle"), ("Twilio", "x-twilio")];
+    let mut setup = code.on(&db);
+    for (name, header) in senders {
+        let section = format!(
+            "{{verify='hmac',header='{header}-signature',secret='{SECRET}',run='notice.receive'}}"
+        );
+        setup = setup.set(&format!("hooks.{}", name.to_lowercase()), &section);
+    }
+    let server = setup.start();
+    for (name, _) in senders {
+        server.has_logged(&format!("cannot verify {name}'s signatures")).await;
+    }
+}

@@ -12,7 +12,7 @@ pub const KEPT_ID: &str = "quokka_id";
 /// The column with the error of a refused line.
 pub const REASON: &str = "quokka_refused";
 /// Distinguishes a field of the state from one of the columns above.
-const IN_STATE: &str = "$.";
+pub const IN_STATE: &str = "$.";
 
 /// A spreadsheet may evaluate a cell that starts with one of these.
 const FORMULA: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];

@@ -59,15 +59,16 @@ pub(crate) fn work(
 /// Returns the commands whose results differ, each with a description of the differences.
 pub(crate) async fn run<'h>(
     handlers: &dyn Handlers,
-    all: &'h [Happened],
+    all: impl IntoIterator<Item = &'h Happened>,
     row_bytes_max: usize,
 ) -> Result<Vec<(&'h Happened, String)>, HandlersUnavailable> {
+    let all = Vec::from_iter(all);
     if all.is_empty() {
         return Ok(Vec::new());
     }
     let commands = all.iter().map(|one| (one.before.clone(), one.task.clone()));
     let ran = handlers.run(work(handlers, commands, row_bytes_max)).await?;
-    let compared = all.iter().zip(ran.outcomes).zip(ran.states);
+    let compared = all.into_iter().zip(ran.outcomes).zip(ran.states);
     let compared = compared.map(|((then, outcome), state)| (then, compare(then, &outcome, state)));
     Ok(compared.filter(|(_, lines)| !lines.is_empty()).collect())
 }

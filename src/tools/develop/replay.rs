@@ -83,6 +83,7 @@ pub(crate) struct Replay<'r> {
     /// The same with the earlier built-in module. A command that either reproduces does not differ,
     /// because its handler has not changed.
     pub earlier: Option<&'r HandlerSet>,
+    pub earlier_with_usual_time: Option<&'r HandlerSet>,
     /// Replays only this many of the newest events.
     pub last: Option<u64>,
     /// How many differences are printed.
@@ -121,9 +122,9 @@ impl Replay<'_> {
                     .into_iter()
                     .map(|(one, _)| one)
                     .partition(|one| one.before.state.as_ref().map_or(0, State::len) < self.large);
-                let mut differing = again::run(self.handlers, &small, ROW_BYTES_MAX).await?;
-                differing.extend(again::run(self.with_more_time, &large, ROW_BYTES_MAX).await?);
-                self.remove_earlier(&mut differing).await?;
+                let mut differing =
+                    run_both(self.handlers, self.earlier_with_usual_time, &small).await?;
+                differing.extend(run_both(self.with_more_time, self.earlier, &large).await?);
                 for (one, entry) in &transactions {
                     match self.transaction(one, &entry.stored).await? {
                         Some(lines) if lines.is_empty() => {}
@@ -142,19 +143,6 @@ impl Replay<'_> {
             }
         }
         Ok(found)
-    }
-
-    /// Removes the commands that the earlier built-in module reproduces.
-    async fn remove_earlier(&self, differing: &mut Vec<(&Happened, String)>) -> anyhow::Result<()> {
-        let Some(code) = self.earlier.and_then(|all| all.get(self.handlers.entity_type())) else {
-            return Ok(());
-        };
-        for (one, lines) in std::mem::take(differing) {
-            if !again::run(&**code, std::slice::from_ref(one), ROW_BYTES_MAX).await?.is_empty() {
-                differing.push((one, lines));
-            }
-        }
-        Ok(())
     }
 
     fn heading(&self, Happened { before, task, .. }: &Happened) -> String {
@@ -258,6 +246,21 @@ impl Replay<'_> {
         }
         Ok(commands)
     }
+}
+
+/// Returns the commands that neither `handlers` nor the earlier built-in module reproduces.
+async fn run_both<'h>(
+    handlers: &dyn Handlers,
+    earlier: Option<&HandlerSet>,
+    all: &'h [Happened],
+) -> anyhow::Result<Vec<(&'h Happened, String)>> {
+    let mut differing = again::run(handlers, all, ROW_BYTES_MAX).await?;
+    if let Some(code) = earlier.and_then(|earlier| earlier.get(handlers.entity_type())) {
+        let commands = Vec::from_iter(differing.iter().map(|(one, _)| *one));
+        let still = again::run(&**code, commands, ROW_BYTES_MAX).await?;
+        differing.retain(|(one, _)| still.iter().any(|(other, _)| std::ptr::eq(*one, *other)));
+    }
+    Ok(differing)
 }
 
 /// An entity after this event, or before its first.

@@ -5,7 +5,7 @@ use super::columns::{Column, read_as};
 use super::file::{Record, Records};
 use super::screen::{GROUPED, pattern};
 use super::table::{Cell, Header};
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use regex::Regex;
 use serde_json::{Number, Value};
 use std::collections::BTreeSet;
@@ -66,6 +66,7 @@ pub(super) fn read_alone(cell: &str) -> Option<Value> {
 #[derive(Clone, Default)]
 struct Evidence {
     common: Option<&'static str>,
+    first_line: Option<u64>,
     /// The types in the unedited rows of an export.
     exported: BTreeSet<&'static str>,
     /// The first cell such as `1,5` or `1 234` that may be text, and its line.
@@ -82,6 +83,7 @@ impl Evidence {
             "string" if GROUPED.is_match(text) || FORMATTED.is_match(text) => ("number", true),
             own => (own, own == "number" && text.contains(delimiter)),
         };
+        self.first_line.get_or_insert(line);
         if is_doubtful {
             self.doubtful.get_or_insert_with(|| (line, text.to_owned()));
         }
@@ -114,7 +116,12 @@ pub(super) fn infer(
     }
     for ((column, name), evidence) in columns.iter_mut().zip(&header.names).zip(all) {
         let Some(column) = column.as_mut().filter(|column| column.is_inferred()) else { continue };
-        if evidence.common.is_some() && evidence.exported.len() == 1 {
+        if let Some(line) = evidence.first_line.filter(|_| !evidence.exported.is_empty()) {
+            ensure!(
+                evidence.exported.len() == 1,
+                "line {line}: column {name:?} has several types, so that of this edited row is \
+                 unknown; write and quote the row like the exported ones, or send it separately"
+            );
             column.types.extend(evidence.exported.into_iter().map(str::to_owned));
             continue;
         }

@@ -21,6 +21,8 @@ pub(super) struct Layout<'a> {
     skip: &'a [String],
     /// One entry for each name, `None` if the column is not a field of the request.
     columns: Vec<Option<Column>>,
+    /// For an export, the result of [`as_plain_file`].
+    plain_columns: Option<Vec<Option<Column>>>,
     /// The positions of the entity id and the command id.
     ids: [Option<usize>; 2],
     /// In an export, the position of [`OTHER`], and those of the columns by their paths.
@@ -39,13 +41,18 @@ impl<'a> Layout<'a> {
     ) -> anyhow::Result<Layout<'a>> {
         let (mut header, skip, is_export) =
             (header.clone(), &input.skip, header.metadata.is_some());
+        let mut matched = header.clone();
+        let names = matched.names.iter_mut().filter(|name| !skip.contains(name));
+        names.for_each(|name| match_case(name, requests));
+        let plain_columns = as_plain_file(&matched.names, skip, requests).filter(|_| is_export);
         if !(header.is_verbatim() && requests.are_documents()) {
-            let names = header.names.iter_mut().filter(|name| !skip.contains(name));
-            names.for_each(|name| match_case(name, requests));
+            header.clone_from(&matched);
         }
         let mut ids = requests.sources.each_ref().map(|source| header.position(source.column));
-        // A document can have a field `command_id`.
-        if is_export && requests.are_documents() && input.batch.is_some() {
+        if plain_columns.is_some() {
+            ids[1] = matched.position(requests.sources[1].column);
+        } else if is_export && requests.are_documents() && input.batch.is_some() {
+            // A document can have a field `command_id`.
             ids[1].take_if(|_| !requests.sources[1].is_named);
         }
         let mut layout = Layout {
@@ -55,6 +62,7 @@ impl<'a> Layout<'a> {
             is_guarded: header.is_guarded(),
             has_object_ids: !is_export && header.position("_id").is_some(),
             columns: Vec::new(),
+            plain_columns,
             by_path: HashMap::new(),
             header,
             skip,
@@ -81,7 +89,8 @@ impl<'a> Layout<'a> {
             let is_read = !is_ignored || source.is_some();
             ensure!(!is_read || !names[..at].contains(name), "there are two columns {name:?}");
             let is_metadata = self.header.metadata.is_some_and(|all| all.contains(&at))
-                && (requests.are_documents()
+                && (requests.are_documents() && self.header.is_verbatim()
+                    || names.contains(&format!("{}{name}", csv::IN_STATE))
                     || !requests.described.declares(requests.schema, [&**name].into_iter()));
             let is_only_id = name == KEPT_ID || source.is_some_and(|it| !it.0.is_in_request);
             if is_ignored || is_only_id || is_metadata || self.other == Some(at) {
@@ -152,6 +161,14 @@ impl<'a> Layout<'a> {
         })
     }
 
+    /// The columns that are taken for metadata, although a server may not have written the file.
+    pub(super) fn presumed_metadata(&self) -> impl Iterator<Item = &str> {
+        let all = self.header.metadata.filter(|_| !self.header.is_verbatim()).into_iter().flatten();
+        let unused = all.filter(|at| self.columns[*at].is_none() && !self.ids.contains(&Some(*at)));
+        let names = unused.map(|at| &self.header.names[at]);
+        names.filter(|name| !self.skip.contains(name)).map(String::as_str)
+    }
+
     /// A header with which a selection of the rows gets the same types.
     pub(super) fn typed_header(&self) -> Header {
         let mut header = self.header.clone();
@@ -186,18 +203,29 @@ impl<'a> Layout<'a> {
             requests.unwrap_extended_json(&mut request);
         }
         let is_converted = self.is_guarded || self.has_object_ids || self.has_inferred();
-        let identity = is_converted.then(|| {
-            self.request(cells, |column, cell| match column.is_inferred() {
-                true if is_exact => self.value(column, cell, true),
-                true => inference::read_alone(&cell.text),
-                false => column.read(&cell.text),
-            })
-        });
+        let identity = is_converted.then(|| self.identity(cells, is_exact));
         let text = |at: Option<usize>| Some(cells[at?].text.trim().to_owned());
         let [entity_id, command_id] = self.ids.map(text);
         let entity_id = entity_id.map(|id| self.unguarded(without_object_id(&id)).into_owned());
         let body = requests.command([entity_id, command_id], request)?;
         Ok((Command { body, identity: identity.transpose()? }, text(self.header.position(KEPT_ID))))
+    }
+
+    /// The request from which a command id is derived. It does not depend on other rows.
+    fn identity(&self, cells: &[Cell], is_exact: bool) -> anyhow::Result<Value> {
+        let Some(columns) = &self.plain_columns else {
+            return self.request(cells, |column, cell| match column.is_inferred() {
+                true if is_exact => self.value(column, cell, true),
+                true => inference::read_alone(&cell.text),
+                false => column.read(&cell.text),
+            });
+        };
+        let mut request = json!({});
+        for (column, cell) in columns.iter().zip(cells) {
+            let Some(column) = column else { continue };
+            column.read(&cell.text).map_or(Ok(()), |value| column.put(value, &mut request))?;
+        }
+        Ok(request)
     }
 
     /// The server checks only the types of the schema.
@@ -262,6 +290,29 @@ impl<'a> Layout<'a> {
         }
         Ok(request)
     }
+}
+
+/// The columns if no name has a special meaning, provided that the schema has a type for each.
+/// Versions before 0.24.0 read an export in this way, so its command ids must follow from them.
+fn as_plain_file(
+    names: &[String],
+    skip: &[String],
+    Requests { sources, described, schema, .. }: &Requests<'_>,
+) -> Option<Vec<Option<Column>>> {
+    let mut columns: Vec<Option<Column>> = Vec::new();
+    for name in names {
+        let is_only_id = sources.iter().any(|it| it.column == name && !it.is_in_request);
+        if is_only_id || ["", KEPT_ID, REASON].contains(&name.as_str()) || skip.contains(name) {
+            columns.push(None);
+            continue;
+        }
+        let column = Column::of(described, schema, name, false).ok()?;
+        if column.is_inferred() || columns.iter().flatten().any(|other| other.overlaps(&column)) {
+            return None;
+        }
+        columns.push(Some(column));
+    }
+    Some(columns)
 }
 
 /// Passes each field that has no fields to `keep`, with its path.

@@ -97,13 +97,21 @@ impl<'a> Lines<'a> {
         self.layout.as_ref().map(Layout::typed_header)
     }
 
-    /// The columns whose types were inferred, as in `zip:string`.
-    pub(super) fn inferred(&self) -> Vec<String> {
-        self.layout.iter().flat_map(Layout::inferred).map(|(_, name)| name).collect()
+    /// What was assumed about the columns.
+    pub(super) fn notices(&self) -> Vec<String> {
+        let Some(layout) = &self.layout else { return Vec::new() };
+        let inferred = Vec::from_iter(layout.inferred().map(|(_, name)| name)).join(", ");
+        let ignored = Vec::from_iter(layout.presumed_metadata()).join(", ");
+        let all = [
+            ("columns without a schema are read as", inferred),
+            ("these columns are not sent, because they are the metadata of an export:", ignored),
+        ];
+        let given = all.into_iter().filter(|(_, names)| !names.is_empty());
+        given.map(|(text, names)| format!("{text} {names}")).collect()
     }
 
-    /// Validates and counts all lines.
-    pub(super) fn check(mut self, on_line: impl Fn()) -> anyhow::Result<u64> {
+    /// Validates and counts all lines, and returns to the first.
+    pub(super) fn check(mut self, on_line: impl Fn()) -> anyhow::Result<(u64, Lines<'a>)> {
         let mut count = 0;
         while self.read()?.is_some() {
             count += 1;
@@ -113,7 +121,10 @@ impl<'a> Lines<'a> {
         if let Some(name) = self.missing_id_field {
             bail!("no line has the field {name:?}; correct --id-from");
         }
-        Ok(count)
+        let records = Records::open(&self.input.file, self.input.encoding.as_deref())?;
+        ensure!(records.header() == self.records.header(), "the file has changed");
+        let screen = self.layout.as_ref().map(Layout::screen);
+        Ok((count, Lines { records, screen, has_kept_ids: false, ..self }))
     }
 
     pub(super) fn next(&mut self) -> anyhow::Result<Option<Line>> {

@@ -44,15 +44,12 @@ pub(crate) async fn send_file(
     let described =
         Described(described.with_context(|| format!("request to {} failed", link.client))?);
     let bar = progress_bar(None, "{pos} lines read");
-    let all = Lines::open(input, &described).and_then(|lines| lines.check(|| bar.inc(1)));
-    let all = all.map_err(for_terminal).with_context(|| format!("no lines of {file} were sent"))?;
+    let checked = Lines::open(input, &described).and_then(|lines| lines.check(|| bar.inc(1)));
+    let (all, lines) =
+        checked.map_err(for_terminal).with_context(|| format!("no lines of {file} were sent"))?;
     drop(bar);
-    let lines = Lines::open(input, &described).map_err(for_terminal)?;
     let note = |text: &str| _ = writeln!(std::io::stderr(), "{file}: {text}");
-    let inferred = printable(&lines.inferred().join(", "));
-    if !inferred.is_empty() {
-        note(&format!("columns without a schema are read as {inferred}"));
-    }
+    lines.notices().iter().for_each(|notice| note(&printable(notice)));
     let bar = progress_bar(Some(all), "{pos} of {len} lines, {eta} left {wide_msg}");
     let mut refused = Refused::new(lines.header(), input.encoding.as_deref())?;
     let mut courier = Courier { link, deadline, bar };

@@ -19,7 +19,7 @@ pub(super) struct Cell {
     pub is_quoted: bool,
 }
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub(super) struct Header {
     pub line: u64,
     pub names: Vec<String>,

@@ -44,8 +44,7 @@ fn read_with(schema: &Value, bytes: impl AsRef<[u8]>, flags: &str) -> Result<Vec
     let Command::Send(args) = cli.command else { unreachable!() };
     let input = args.input();
     let checked = Lines::open(&input, &described).and_then(|lines| lines.check(|| ()));
-    checked.map_err(|error| format!("{error:#}"))?;
-    let mut lines = Lines::open(&input, &described).unwrap();
+    let (_, mut lines) = checked.map_err(|error| format!("{error:#}"))?;
     let lines = std::iter::from_fn(|| lines.next().unwrap());
     Ok(lines.map(|line| serde_json::from_str(&line.text).unwrap()).collect())
 }

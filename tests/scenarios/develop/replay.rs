@@ -77,3 +77,17 @@ fn a_missing_database_is_not_created() {
     project.run(&["replay", "--storage", "sqlite:none.sqlite"], 1);
     assert!(!project.path().join("none.sqlite").exists());
 }
+
+#[tokio::test]
+async fn the_earlier_built_in_module_gets_no_more_time() {
+    let module = "import { documents } from 'quokka:documents';
+        export const commands = { ...documents(), spin: { creates: true, handle() {} } };";
+    let (project, db) = (Project::with(&[(FILE, module)]), TestDb::sqlite().unwrap());
+    let server = db.setup().entities(&project.path().join("entities")).start();
+    assert_eq!(post(&client(), &server.base, "thing/a/spin", "c", "").await.unwrap().status, 200);
+    project.replace(FILE, "handle() {}", "handle() { for (let n = 0; n < 5e7; n++); }");
+    let mut replay = std::process::Command::new(env!("CARGO_BIN_EXE_quokka"));
+    replay.args(["replay", "--storage", &db.url()]).current_dir(project.path());
+    let output = replay.env("QUOKKA_HANDLERS__TIME_LIMIT", "50ms").output().unwrap();
+    has(&crate::support::quokka::printed(&output), &["now handler-failed"]);
+}

@@ -20,6 +20,7 @@ methods = ['GET', 'POST']
 types = ['clock']
 to = 'hasty'
 [hooks]
+chat = { verify = 'slack', secret = '0123456789abcdef0123456789abcdef', run = 'notice.receive' }
 pay = { verify = 'stripe', secret = 'whsec_example', run = 'notice.receive' }
 short = { verify = 'hmac', header = 'x', secret = 'an example', run = 'clock.note' }
 [hooks.mail]
@@ -66,6 +67,7 @@ const FAILING: &[(&str, &str)] = &[
     ("answer('m', () => advance(1)); a.call(['x', { to: 'm' }]); advance(0)", "inside the mock"),
     ("together(() => advance(1))", "the clock cannot move inside a bundle"),
     ("hook('none', {})", "the configuration has no [hooks.none]"),
+    ("hook('chat', { type: 'url_verification', challenge: 'a' })", "answers a challenge"),
     ("hook('pay', {})", "needs an id in its body"),
     ("hook('pay', { id: 'a' }, { id: 'b' })", "comes from its body"),
     ("hook('short', {})", "needs id = { maxLength: 64 } in its type"),

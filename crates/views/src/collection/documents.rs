@@ -31,8 +31,7 @@ pub const METADATA: [(&str, Kind); 4] = [
 pub const UNFIT: &str = "~quokka_unfit.";
 /// Marks an array in an index.
 pub const ELEMENTS: &str = "[]";
-/// Marks a name as a path in the state, even if it is also the name of metadata or a parameter.
-pub const IN_STATE: &str = "$.";
+pub use quokka_core::csv::IN_STATE;
 
 /// The longest path of a field.
 const PATH_BYTES_MAX: usize = 16 << 10;

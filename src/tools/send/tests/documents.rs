@@ -59,10 +59,6 @@ fn an_id_depends_neither_on_other_lines_nor_on_conversions() {
     let id = |found: Result<Vec<Value>, String>| found.unwrap()[0]["command_id"].clone();
     let [alone, mixed] = ["7", "7|seven"].map(|cells| id(commands(&with_cells("x", cells), "")));
     assert_eq!(alone, mixed);
-    // The second of each pair is how version 0.23.0 read the first.
-    let exported = read(format!("{EXPORT},\"id\",\"name\"\n\"a\",1,t,\"a\",\"'+47\""), "");
-    assert_eq!(exported.as_ref().unwrap()[0]["request"], json!({"name": "+47"}));
-    assert_eq!(id(exported), id(read(r#"{"id":"a","name":"'+47"}"#, "")));
     let [converted, unchanged] = ["_id", "no"].map(|name| {
         let line = json!({name: "a", "at": {"$date": 0}}).to_string();
         id(commands(&line, &format!("--id-from {name}")))
@@ -148,4 +144,36 @@ fn one_variant_of_a_schema_changes_no_exported_document_of_another() {
     let text = format!("{EXPORT},\"n\"\n\"a\",1,t,\"5\"\n\"b\",1,t,");
     let sent = read_with(&json!({"anyOf": [variant, {}]}), text, "").unwrap();
     assert_eq!([&sent[0]["request"], &sent[1]["request"]], [&json!({"n": "5"}), &json!({})]);
+}
+
+#[test]
+fn an_export_keeps_the_ids_that_version_0_23_stored() {
+    let (integer, text) = (json!({"type": "integer"}), json!({"type": "string"}));
+    let schema = json!({"properties": {"version": integer, "n": integer, "name": text}});
+    for (name, cell, skip, id) in [
+        ("", "", "committed_at", "b:tkld8f9ikejbd13otk50juv2:1"),
+        ("", "", "version,committed_at", "b:lr7ohsrs9uk4q9ruqt06ou0l:1"),
+        (",\"command_id\"", ",\"c1\"", "version,committed_at", "c1"),
+    ] {
+        let file = format!("{EXPORT},\"n\",\"name\"{name}\n\"a\",3,t,1,\"'+47\"{cell}");
+        let sent = read_with(&schema, file, &format!("--skip {skip}")).unwrap().remove(0);
+        assert_eq!(sent["command_id"], id);
+        assert_eq!(sent["request"], json!({"n": 1, "name": "+47"}));
+    }
+}
+
+#[test]
+fn a_file_that_only_resembles_an_export_keeps_its_declared_fields() {
+    let schema = json!({"properties": {"version": {"type": "integer"}}});
+    for (name, cell, version) in [("", "", 3), (",$.version", ",9", 9)] {
+        let file = format!("Entity Id,Version,Committed At{name}\na,3,t{cell}");
+        let sent = read_with(&schema, file, "").unwrap();
+        assert_eq!(sent[0]["request"], json!({"version": version}));
+    }
+}
+
+#[test]
+fn no_type_is_guessed_for_a_row_that_is_added_to_a_column_of_several_types() {
+    let file = format!("{EXPORT},\"x\"\n\"a\",1,t,5\n\"b\",1,t,\"a\"\nc,,,7");
+    assert!(commands(&file, "").unwrap_err().starts_with("line 4: column \"x\" has several"));
 }

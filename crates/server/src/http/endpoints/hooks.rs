@@ -18,7 +18,7 @@ use quokka_engine::cluster::RequestSender;
 use quokka_engine::hooks;
 use quokka_engine::partition::{Command, CommandError, WhenFull};
 use quokka_platform::access::Access;
-use quokka_platform::hooks::{Delivery, Hook, Unverified};
+use quokka_platform::hooks::{Delivery, Hook, Scheme, Unverified};
 use quokka_platform::metrics::HookOutcome;
 use quokka_views::offload::offload;
 use std::time::SystemTime;
@@ -223,12 +223,15 @@ async fn differing_duplicate(
         offload(request.len(), || hook.differing_header(&parts.headers, request)).await
     {
         let entity = format!("{}/{entity_id}", hook.entity_type);
+        let advice = match hook.scheme() {
+            Scheme::Hmac { .. } => ": if the header distinguishes deliveries, add it to id_headers",
+            _ => "",
+        };
         tracing::warn!(
             hook = hook.name,
             entity,
             header,
-            "a webhook was dropped as a duplicate, although a header differs: if the header \
-             distinguishes deliveries, add it to id_headers"
+            "a webhook was dropped as a duplicate, although a header differs{advice}"
         );
     }
     HookOutcome::Duplicate
