@@ -8,13 +8,15 @@ import { statusBadges } from "./views.js";
 
 /** Poll interval in milliseconds. */
 const PAUSE = 3000;
+/** The same for the sizes of tables, which are costly to measure. */
+const SIZES_PAUSE = 300_000;
 const SAMPLE = /^(\w+)(?:\{(.*)\})? (\S+)$/gm;
 const OUTCOMES = ["accepted", "rejected", "replayed", "refused"];
 
 /** @param {Place} place */
 export async function health({ offer, signal }) {
   const [errorBox, ready] = [h("div"), h("div")];
-  /** @type {[string, string, string, (response: any) => any][]} */
+  /** @type {[string, string, string, (response: any) => any, { sizes: string }?][]} */
   const parts = [
     ["/v1/cluster", "see the nodes", "admin:cluster", nodes],
     ["/v1/admin/releases", "see releases", "admin:releases", releases],
@@ -23,13 +25,14 @@ export async function health({ offer, signal }) {
     ["/v1/admin/deliveries", "see deliveries", "admin:tasks", deliveries(signal)],
     ["/v1/admin/reshape", "see migration progress", "admin:handlers", migrations],
     ["/v1/admin/archive", "see the archive", "admin:archive", archive],
+    ["/v1/admin/archive", "see table sizes", "admin:archive", sizes, { sizes: "true" }],
   ];
   const places = parts.map(() => h("div"));
   // Each part loads separately: if the database is down, the parts that still work matter most.
-  parts.forEach(([path, what, rule, draw], at) => {
+  parts.forEach(([path, what, rule, draw, query], at) => {
     if (!offer.has(path)) return renew(places[at], offer.refusal(what, rule));
-    repeat(PAUSE, signal, h("div"), async () => {
-      renew(places[at], await request(path, {}, signal).then(draw, failure));
+    repeat(query ? SIZES_PAUSE : PAUSE, signal, h("div"), async () => {
+      renew(places[at], await request(path, query ?? {}, signal).then(draw, failure));
     });
   });
   repeat(PAUSE, signal, errorBox, async () => {
@@ -192,3 +195,10 @@ function archive({ entity_types, job }) {
     faults.filter(Boolean).map((fault) => notice("bad", fault)),
     rows.length ? table(["type", "events", "files", "size"], rows) : empty("No archived events."));
 }
+
+/** @param {{ tables: Record<string, any> }} response */
+const sizes = ({ tables }) => card("Event tables", null,
+  table(["type", "rows", "size", "dropped events"], Object.entries(tables).map(([name, it]) => [
+    name, h("td.number", `${it.rows_estimated ? "about " : ""}${count(it.rows)}`),
+    h("td.number", size(it.bytes)), countCell(it.dropped_events),
+  ])));

@@ -5,7 +5,7 @@ use crate::tools::client::{Client, Trust};
 use crate::tools::terminal::{PROGRESS_EVERY, print_response, progress_bar};
 use anyhow::ensure;
 use clap::{Args, Subcommand};
-use quokka_maintenance::archive::status::{ArchiveStatus, Files, Job};
+use quokka_maintenance::archive::status::{ArchiveStatus, Files, Job, Sizes};
 
 const PATH: &str = "/v1/admin/archive";
 
@@ -43,11 +43,11 @@ pub(crate) struct ArchiveArgs {
 /// The actions of `quokka archive`.
 #[derive(Debug, Clone, Copy, Subcommand)]
 pub(crate) enum ArchiveAction {
-    /// Archive all events that are old enough
+    /// Archive all events that are old enough, and drop those past their retention period
     Run,
     /// Read all archive files and verify their contents
     Verify,
-    /// Show how much is archived
+    /// Show the size of each type in the archive and in the database
     List {
         /// List each file
         #[arg(long)]
@@ -61,7 +61,11 @@ pub(super) async fn run(args: &ArchiveArgs) -> anyhow::Result<()> {
     let client = args.trust.client(&args.url)?;
     let (action, success) = match args.action {
         ArchiveAction::List { files: false } => {
-            let status: ArchiveStatus = client.get(PATH).await?;
+            let status: Sizes = match client.get(&format!("{PATH}?sizes=true")).await {
+                Ok(sizes) => sizes,
+                // Servers before 0.25.0 reject the parameter.
+                Err(_) => client.get(PATH).await?,
+            };
             return print_response(args.json, &status, &status);
         }
         ArchiveAction::List { files: true } => {

@@ -28,7 +28,7 @@ pub(crate) enum DeliveryAction {
     Reset {
         /// Name of the delivery
         name: String,
-        /// The new position: beginning, now, stored, or a feed token
+        /// The new position: beginning, oldest, now, stored, or a feed token
         #[arg(long, value_name = "POSITION")]
         since: String,
         #[command(flatten)]

@@ -19,6 +19,7 @@ mod erasure;
 mod feed;
 mod handlers;
 mod http;
+mod lifetime;
 mod limits;
 mod on_vitess;
 mod operations;

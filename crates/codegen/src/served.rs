@@ -30,7 +30,10 @@ impl Declared {
     ) -> Declared {
         let mut declared = Declared::default();
         for (name, handlers) in handlers.iter().filter(|(_, handlers)| !handlers.is_retired()) {
-            declared.entities.insert(name.to_string(), entity(handlers.description()));
+            declared.entities.insert(
+                name.to_string(),
+                entity(handlers.description(), handlers.lifetime().expires),
+            );
         }
         let own = declared.clone();
         for (name, code) in handlers {
@@ -84,7 +87,7 @@ fn with_callees(
     Some(rejects)
 }
 
-fn entity(description: &Description) -> DeclaredEntity {
+fn entity(description: &Description, expires: bool) -> DeclaredEntity {
     let Description { schemas, functions, .. } = description;
     let mut commands = BTreeMap::new();
     for (name, creates) in &description.commands {
@@ -97,6 +100,9 @@ fn entity(description: &Description) -> DeclaredEntity {
             let properties = json!({"name": {"type": "string"}});
             let details = json!({"type": "object", "properties": properties, "required": ["name"]});
             rejects.entry("not-unique".into()).or_insert(details);
+        }
+        if let Some(rejects) = rejects.as_mut().filter(|_| !reads && expires) {
+            rejects.entry(quokka_core::expiry::INVALID_CODE.into()).or_insert(true.into());
         }
         let command = DeclaredCommand {
             is_for_new: *creates != Creates::Never,

@@ -194,7 +194,7 @@ pub struct Unchanged {
     pub entity: EntityKey,
     /// Its version, or 0 if it has no event.
     pub version: Version,
-    /// When that version was committed.
+    /// When that version was committed, or `None` if the entity has no row.
     pub committed_at: Option<i64>,
 }
 
@@ -289,6 +289,9 @@ pub struct StateRows {
 }
 
 impl StateRows {
+    /// The rows of a deleted entity whose events are only in the archive.
+    pub const ARCHIVED: StateRows = StateRows { whole: 0, changes: usize::MAX / 2 };
+
     /// Advances to the next version, whose row has either a whole state or a patch.
     pub fn follow(&mut self, version: Version, patch: Option<&StatePatch>) {
         match patch {
@@ -350,7 +353,7 @@ pub struct LoadedEntity {
     /// As [`Event::shape`].
     pub shape: u32,
     /// The commit time of its newest event, if that was read from the database and could still be
-    /// lost in a crash. `None` if this node committed it.
+    /// lost in a crash. `None` if this node committed it, or if it has no row.
     pub seen: Option<i64>,
     /// Whether it was erased. An erased entity accepts no commands.
     pub is_erased: bool,
@@ -384,7 +387,7 @@ impl LoadedEntity {
             version: event.version,
             state: event.state.map(State::Whole),
             shape: event.shape,
-            seen: Some(committed_at),
+            seen: Some(committed_at).filter(|_| rows != StateRows::ARCHIVED),
             is_erased,
             rows,
         }

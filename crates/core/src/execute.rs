@@ -6,12 +6,11 @@
 //! JavaScript handlers. A failed command changes nothing, so it does not affect the rest of the
 //! batch.
 
+mod decide;
+
 use super::event::{EventOutcome, LoadedEntity, ROW_OVERHEAD, State};
 use super::ids::{CommandId, CommandName, EntityId, Version};
 use super::json::Json;
-use super::origin::Origin;
-use super::system_command::SystemCommand;
-use super::tasks::{CANCELLED, cancellation};
 use super::unique::{UniqueChange, UniqueValue, ValueHash};
 use serde::{Deserialize, Serialize};
 
@@ -388,29 +387,19 @@ pub trait Execute {
     fn unique(&mut self, _state: &Json) -> Result<Vec<UniqueValue>, Failure> {
         Ok(Vec::new())
     }
+
+    /// Whether documents can expire.
+    fn has_expiry(&self) -> bool {
+        false
+    }
+
+    /// The result of `expires` for a state.
+    fn expires(&mut self, _state: &Json) -> Result<Json, Failure> {
+        Ok(Json::null())
+    }
 }
 
 impl Work {
-    /// Runs the next command. Returns `None` once all have run.
-    pub fn run_next(&mut self, handlers: &mut (impl Execute + ?Sized)) -> Option<Outcome> {
-        let task = self.tasks.get(self.done)?;
-        if self.bytes_left == 0 || self.ended == Some(task.bundle) {
-            self.done += 1;
-            return Some(Outcome::NoRoom);
-        }
-        let entity = &self.entities[task.entity];
-        let origin = task.command_id.origin();
-        let outcome = match origin.system_command(&task.command) {
-            // Outdated code must not report that there is nothing to migrate.
-            Some((_, shape)) if shape > self.shape => Err(Failure::UnknownCommand),
-            Some((system_command, _)) => {
-                run_system_command(entity, system_command, self.shape, handlers)
-            }
-            None => decide(entity, task, &origin, self.shape, handlers),
-        };
-        Some(self.record(outcome.unwrap_or_else(Outcome::Failed)))
-    }
-
     /// Records the outcome of the next command, as [`Work::run_next`] does. The server uses this to
     /// track a batch that runs in a handler process.
     ///
@@ -482,126 +471,6 @@ impl Work {
         }
         outcome
     }
-}
-
-fn decide(
-    entity: &LoadedEntity,
-    task: &Invocation,
-    origin: &Origin,
-    shape: u32,
-    handlers: &mut (impl Execute + ?Sized),
-) -> Result<Outcome, Failure> {
-    if entity.is_erased {
-        return Err(Failure::Erased);
-    }
-    // A caller can send this name, but not the command id of a task.
-    if origin.is_task() && task.command.as_str() == CANCELLED {
-        return Ok(Outcome::Rejected { rejection: cancellation() });
-    }
-    let creates = handlers.creates(&task.command).ok_or(Failure::UnknownCommand)?;
-    match (&entity.state, creates) {
-        (Some(_), Creates::Always) => {
-            return Err(Failure::EntityExists { version: entity.version });
-        }
-        (None, Creates::Never) => return Err(Failure::EntityNotFound),
-        (Some(_), Creates::Never | Creates::IfMissing)
-        | (None, Creates::Always | Creates::IfMissing) => {}
-    }
-    let is_met = match task.precondition {
-        None => true,
-        Some(Precondition::Exists) => entity.state.is_some(),
-        Some(Precondition::Version(version)) => entity.version == version,
-    };
-    if !is_met {
-        return Err(Failure::VersionMismatch { version: entity.version });
-    }
-    let empty = State::Whole(Json::empty_object());
-    let migrated = migrate(entity, shape, handlers)?.map(State::Whole);
-    let decision = handlers.execute(Call {
-        entity_id: &entity.id,
-        version: entity.version,
-        command_id: &task.command_id,
-        command: &task.command,
-        request: &task.request,
-        caller: task.caller.as_ref(),
-        state: migrated.as_ref().or(entity.state.as_ref()).unwrap_or(&empty),
-        exists: entity.state.is_some(),
-        needs_whole: migrated.is_some() || !task.taken.is_empty(),
-        now: task.now,
-    })?;
-    let read = |outcome, response| Outcome::Read { outcome, response, version: entity.version };
-    Ok(match decision {
-        Decision::Read(response) => read(EventOutcome::Accepted, response),
-        Decision::Reject { rejection } if handlers.reads(&task.command) => {
-            read(EventOutcome::Rejected, rejection)
-        }
-        Decision::Reject { rejection } => Outcome::Rejected { rejection },
-        Decision::Accept { response, state, unique, tasks } => {
-            let is_taken = |value: &&UniqueValue| task.taken.contains(&value.hash);
-            match unique.as_ref().and_then(|change| change.wanted().find(is_taken)) {
-                Some(value) => Outcome::Rejected { rejection: value.rejection() },
-                None => Outcome::Accepted { response, state, unique, tasks },
-            }
-        }
-    })
-}
-
-/// Migrates the state of an entity to this schema version. Returns `None` if it is up to date or
-/// does not exist. Each migration receives the state as it would have been stored, so the result
-/// does not depend on how many run at once.
-fn migrate(
-    entity: &LoadedEntity,
-    shape: u32,
-    handlers: &mut (impl Execute + ?Sized),
-) -> Result<Option<Json>, Failure> {
-    let Some(state) = entity.state.as_ref().filter(|_| entity.shape != shape) else {
-        return Ok(None);
-    };
-    let Some(mut text) = state.text().filter(|_| entity.shape < shape).cloned() else {
-        let message =
-            format!("the state has schema version {}, but the code has {shape}", entity.shape);
-        return Err(Failure::HandlerFailed(HandlerFault::new(
-            HandlerFaultKind::Exception,
-            message,
-        )));
-    };
-    for from in entity.shape..shape {
-        text = handlers.reshape(&entity.id, &text, from)?;
-    }
-    Ok(Some(text))
-}
-
-fn run_system_command(
-    entity: &LoadedEntity,
-    system_command: SystemCommand,
-    shape: u32,
-    handlers: &mut (impl Execute + ?Sized),
-) -> Result<Outcome, Failure> {
-    let stored = entity
-        .state
-        .as_ref()
-        .and_then(State::text)
-        .filter(|_| system_command != SystemCommand::Reshape);
-    let response = Json::null();
-    let Some(state) = migrate(entity, shape, handlers)?.or_else(|| stored.cloned()) else {
-        let outcome =
-            if entity.state.is_some() { EventOutcome::Accepted } else { EventOutcome::Rejected };
-        return Ok(Outcome::Read { outcome, response, version: entity.version });
-    };
-    // Validate first: fixing a faulty migration later could yield other values than the index has.
-    if system_command == SystemCommand::Check
-        || (system_command != SystemCommand::Show && entity.shape < shape)
-    {
-        handlers.check(&state)?;
-    }
-    let unique = match system_command {
-        // The index has the values of the newest schema version from the moment it is activated.
-        SystemCommand::Reshape | SystemCommand::Show => None,
-        SystemCommand::Index | SystemCommand::Check => {
-            Some(Box::new(UniqueChange { before: None, after: handlers.unique(&state)? }))
-        }
-    };
-    Ok(Outcome::Accepted { response, state: state.into(), unique, tasks: None })
 }
 
 #[cfg(test)]

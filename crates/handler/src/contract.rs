@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use quokka_core::execute::Execute;
+use quokka_core::lifetime::Lifetime;
 use quokka_core::transaction::Uses;
 use quokka_core::{
     CommandName, Creates, EntityId, EntityType, HandlerVersion, Json, Outcome, State, Work,
@@ -26,7 +27,8 @@ pub struct Description {
     pub reads: BTreeSet<CommandName>,
     /// The schema version: the number of migration functions in `reshape`.
     pub shape: u32,
-    /// A hash of the `unique` functions, or `None` if there are none.
+    /// A hash of `unique`, `expires` and `retention`, on which all writers must agree, or `None`
+    /// if the type has none of them.
     pub unique: Option<String>,
     /// Identifies the individual `reshape` and `unique` functions.
     pub functions: Functions,
@@ -98,6 +100,11 @@ pub trait Handlers: Any + Send + Sync {
     /// The `query` export, which the views crate validates. `None` unless the type is queryable.
     fn query(&self) -> Option<&Json> {
         None
+    }
+
+    /// Whether documents expire, and how long events are kept.
+    fn lifetime(&self) -> Lifetime {
+        Lifetime::default()
     }
 
     /// The maximum length of an entity id.
@@ -211,8 +218,13 @@ pub type HandlerSet = BTreeMap<EntityType, Arc<dyn Handlers>>;
 /// line endings do not affect the hash.
 pub(super) fn name_unique<'f>(
     functions: impl Iterator<Item = (&'f str, &'f str)>,
+    expires: Option<&str>,
+    lifetime: Lifetime,
 ) -> Option<String> {
-    let functions: BTreeMap<&str, &str> = functions.collect();
+    let history = lifetime.history.map(|period| period.as_millis().to_string());
+    let mut functions: BTreeMap<&str, &str> = BTreeMap::<&'f str, &'f str>::from_iter(functions);
+    functions.extend(expires.map(|text| ("\0expires", text)));
+    functions.extend(history.as_deref().map(|text| ("\0retention", text)));
     let mut hash = Sha256::new();
     for (name, text) in &functions {
         hash.update(format!("{name}\0{}\0", text.split_whitespace().collect::<Vec<_>>().join(" ")));

@@ -27,6 +27,7 @@ use super::schema::Schema;
 use super::{Description, Handlers};
 use code::{Command, Migration, Run, Unique, call, read, write};
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
+use quokka_core::lifetime::Lifetime;
 use quokka_core::transaction::Uses;
 use quokka_core::{CommandName, Creates, EntityType, Failure, HandlerVersion, Json};
 use serde::Serialize;
@@ -34,6 +35,7 @@ use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A function that can handle a command.
 ///
@@ -127,6 +129,8 @@ pub struct Entity {
     reshape: Vec<Migration>,
     unique: BTreeMap<String, Unique>,
     query: Option<Json>,
+    expires: Option<Unique>,
+    lifetime: Lifetime,
     errors: Vec<String>,
 }
 
@@ -153,6 +157,8 @@ impl Entity {
             reshape: Vec::new(),
             unique: BTreeMap::new(),
             query: None,
+            expires: None,
+            lifetime: Lifetime::default(),
             errors: Vec::new(),
         }
     }
@@ -264,6 +270,33 @@ impl Entity {
         if self.unique.insert(name.to_owned(), Box::new(of_text)).is_some() {
             self.errors.push(format!("the unique constraint {name} is defined twice"));
         }
+        self
+    }
+
+    /// Deletes a document at the `time` that its state gives: milliseconds since 1970, a value that
+    /// serializes as an RFC 3339 string, or `None` for never.
+    ///
+    /// Change [`Entity::version`] whenever you change the function. Otherwise stored documents do
+    /// not expire before their former times.
+    #[must_use]
+    pub fn expires<S: DeserializeOwned, T: Serialize>(
+        mut self,
+        time: impl Fn(S) -> T + Send + Sync + 'static,
+    ) -> Entity {
+        self.lifetime.expires = true;
+        self.expires = Some(Box::new(move |state| {
+            write(&time(read(state, Failure::StateInvalid)?), Failure::StateInvalid)
+        }));
+        self
+    }
+
+    /// Permanently drops events that are older than `history`, except those that hold a current
+    /// state. A command id is then idempotent only within that period.
+    ///
+    /// The setting `entities.allow_retention` must allow it.
+    #[must_use]
+    pub fn retention(mut self, history: Duration) -> Entity {
+        self.lifetime.history = Some(history);
         self
     }
 
@@ -381,6 +414,8 @@ impl Entity {
             reshape,
             unique,
             query,
+            expires,
+            lifetime,
             mut errors,
         } = self;
         if commands.is_empty() && errors.is_empty() {
@@ -391,7 +426,11 @@ impl Entity {
             return Err(EntityError { entity_type: name, errors });
         };
         let shape = reshape.len() as u32;
-        let unique_by = name_unique(unique.keys().map(|name| (name.as_str(), "")));
+        let unique_by = name_unique(
+            unique.keys().map(|name| (name.as_str(), "")),
+            expires.as_ref().map(|_| ""),
+            lifetime,
+        );
         let version = version.unwrap_or_else(|| {
             let (shape, unique) = (shape.to_string(), unique_by.as_deref().unwrap_or_default());
             let names = commands.keys().map(CommandName::as_str);
@@ -416,8 +455,9 @@ impl Entity {
             schemas,
             functions: Functions { reshape: Vec::new(), unique: unique.keys().cloned().collect() },
         };
-        let code = Arc::new(Code { entity_type, commands, state, reshape, unique, random });
-        Ok(Arc::new(NativeHandlers { description, query, code }))
+        let code =
+            Arc::new(Code { entity_type, commands, state, reshape, unique, expires, random });
+        Ok(Arc::new(NativeHandlers { description, query, lifetime, code }))
     }
 }
 

@@ -2,10 +2,11 @@
 
 use super::contract::{Handlers, HandlersUnavailable};
 use quokka_core::execute::SchemaError;
+use quokka_core::expiry::EXPIRED;
 use quokka_core::unique::UniqueValue;
 use quokka_core::{
-    AfterRefusal, Change, Event, Failure, Invocation, Json, LoadedEntity, Outcome, State,
-    SystemCommand, Work,
+    AfterRefusal, Change, CommandName, Event, Failure, Invocation, Json, LoadedEntity, Outcome,
+    State, SystemCommand, Work,
 };
 
 /// The maximum number of states per batch. Commands may be waiting for the same process.
@@ -30,13 +31,35 @@ pub async fn run(
     shape: u32,
     events: &[&Event],
 ) -> Result<Vec<Result<Made, String>>, HandlersUnavailable> {
+    let outcomes = outcomes(handlers, system_command.name(), shape, events).await?;
+    Ok(outcomes.into_iter().map(read).collect())
+}
+
+/// Returns when the state of each event expires, or an error message.
+pub async fn expiry_times(
+    handlers: &dyn Handlers,
+    events: &[&Event],
+) -> Result<Vec<Result<Option<i64>, String>>, HandlersUnavailable> {
+    let (name, shape) = (CommandName::trusted(EXPIRED), handlers.description().shape);
+    let time = |outcome| match outcome {
+        Outcome::Read { response, .. } => Ok(response.parse().ok()),
+        failed => read(failed).map(|_| None),
+    };
+    Ok(outcomes(handlers, name, shape, events).await?.into_iter().map(time).collect())
+}
+
+async fn outcomes(
+    handlers: &dyn Handlers,
+    name: CommandName,
+    shape: u32,
+    events: &[&Event],
+) -> Result<Vec<Outcome>, HandlersUnavailable> {
     let entity = |event: &&Event| LoadedEntity {
         state: event.state.clone().map(State::Whole),
         shape: event.shape,
         ..LoadedEntity::new(event.entity_id.clone())
     };
-    let system_command =
-        Invocation::new(SystemCommand::command_id(shape), system_command.name(), Json::null());
+    let system_command = Invocation::new(SystemCommand::command_id(shape), name, Json::null());
     let task = |entity| Invocation { entity, bundle: entity, ..system_command.clone() };
     let mut made = Vec::with_capacity(events.len());
     for events in events.chunks(STATES_MAX) {
@@ -51,7 +74,7 @@ pub async fn run(
             ended: None,
             shape,
         };
-        made.extend(handlers.run(work).await?.outcomes.into_iter().map(read));
+        made.extend(handlers.run(work).await?.outcomes);
     }
     Ok(made)
 }

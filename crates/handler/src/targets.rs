@@ -7,7 +7,7 @@ use super::schema::Schema;
 use parking_lot::Mutex;
 use quokka_core::execute::HandlerFaultKind;
 use quokka_core::tasks::{OutsideCall, Timer, Wanted, changes};
-use quokka_core::{CommandName, EntityType, Failure, HandlerFault, Json, Outcome};
+use quokka_core::{CommandName, EntityType, Failure, HandlerFault, Json, Outcome, expiry};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
@@ -64,6 +64,7 @@ impl Targets {
         match task {
             Wanted::Call(OutsideCall { then: None, .. }) => Ok(()),
             Wanted::Call(OutsideCall { then: Some(then), .. }) => self.find(owner, then).map(drop),
+            Wanted::Timer(Timer { run, .. }) if expiry::is_command(run) => Ok(()),
             Wanted::Timer(Timer { run, request, on, times, .. }) => {
                 let entity_type = on.as_ref().map_or(owner, |on| &on.entity_type);
                 let target = self.find(entity_type, run)?;

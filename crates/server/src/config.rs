@@ -162,6 +162,8 @@ pub struct Storage {
 pub struct Entities {
     /// The directory of entity modules. If unset, the built-in examples are served.
     pub path: Option<PathBuf>,
+    /// The shortest `retention` that the node's own code may give each type, as `TYPE:PERIOD`.
+    pub allow_retention: Vec<String>,
 }
 
 /// `[views]`: projections of events.
@@ -189,6 +191,13 @@ pub struct Archive {
     /// The interval between archive runs.
     #[serde(with = "humantime_serde")]
     pub every: Duration,
+    /// Whether to remove the last rows of deleted entities, and to merge small files.
+    pub compact: bool,
+    /// The most memory for the filters of archive files.
+    pub filters_max: Size,
+    /// How long a file is kept after retention has dropped its events.
+    #[serde(with = "humantime_serde")]
+    pub keep_dropped: Duration,
 }
 
 /// `[sinks.NAME]`: an external store for the rows of views.
@@ -491,7 +500,7 @@ impl Default for Settings {
                 statement_timeout: Duration::from_secs(8),
                 retry_for: Duration::from_secs(2),
             },
-            entities: Entities { path: None },
+            entities: Entities { path: None, allow_retention: Vec::new() },
             views: Views {
                 scan_max: ROWS_DEFAULT_MAX,
                 path: None,
@@ -501,6 +510,9 @@ impl Default for Settings {
                 url: None,
                 after: Duration::from_secs(90 * 86_400),
                 every: Duration::from_secs(600),
+                compact: true,
+                filters_max: Size::gibibytes(2),
+                keep_dropped: Duration::from_secs(7 * 86_400),
             },
             commands: Commands {
                 timeout: Duration::from_secs(10),

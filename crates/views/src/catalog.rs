@@ -429,6 +429,27 @@ impl Catalog {
         Ok(letters.into_iter().map(|letter| (letter.entity, letter.version)).collect())
     }
 
+    /// Forgets the skipped events of these entities up to their versions, in all views. Returns
+    /// whether there were any.
+    pub(crate) async fn delete_skipped(
+        &self,
+        entities: &[(EntityKey, Version)],
+    ) -> Result<bool, StoreError> {
+        let (mut select, is_skipped) = (Query::select(), Expr::col("reason").eq(SKIPPED));
+        select.distinct().from(DEAD_LETTERS).columns(["entity_type", "entity_id"]);
+        let read =
+            |[entity_type, id]: [Option<String>; 2]| Some(format!("{}/{}", entity_type?, id?));
+        let skipped: HashSet<String> =
+            self.select(select.and_where(is_skipped.clone()), read).await?.into_iter().collect();
+        let found =
+            Vec::from_iter(entities.iter().filter(|it| skipped.contains(&it.0.to_string())));
+        for (entity, version) in &found {
+            let is_earlier = is_skipped.clone().and(Expr::col("version").lte(*version));
+            self.delete(DEAD_LETTERS, is_about(entity).and(is_earlier)).await?;
+        }
+        Ok(!found.is_empty())
+    }
+
     /// Deletes all dead letters of an entity, in all views: their reasons may quote it.
     pub async fn delete_entity(&self, entity: &EntityKey) -> Result<(), StoreError> {
         self.delete(DEAD_LETTERS, is_about(entity)).await

@@ -77,6 +77,10 @@ pub struct Definition {
     /// the code, like `retain`.
     #[serde(default, skip_serializing)]
     pub replace: bool,
+    /// Whether the view may be built without the events that retention has dropped. It is part of
+    /// the code too.
+    #[serde(default, skip_serializing)]
+    pub partial: bool,
     /// The weights of search columns in a ranking. The default is 1.
     #[serde(skip)]
     pub weights: BTreeMap<String, u32>,
@@ -98,9 +102,9 @@ pub struct Total {
 }
 
 /// The fields of a definition.
-pub const FIELDS: [&str; 12] = [
+pub const FIELDS: [&str; 13] = [
     "from", "sink", "columns", "indexes", "search", "loose", "ttl", "sync", "scans", "totals",
-    "retain", "replace",
+    "retain", "replace", "partial",
 ];
 /// The stored sink of a view with totals. Versions that would change its rows without its totals
 /// do not know this sink, and so neither update the view nor erase from it.
@@ -191,6 +195,9 @@ impl Definition {
             let options = (self.replace, &self.weights, &self.elements);
             text += &serde_json::to_string(&options).unwrap_or_default();
         }
+        if self.partial {
+            text += "partial";
+        }
         if self.totals.is_empty() && !self.retain {
             return text;
         }
@@ -204,6 +211,7 @@ impl Definition {
             totals: Vec::new(),
             retain: false,
             replace: false,
+            partial: false,
             ..it.clone()
         };
         rows(self) == rows(other)
@@ -382,7 +390,8 @@ mod tests {
         assert!(read.loose && read.ttl == Some(5));
         let written: serde_json::Value = serde_json::to_value(&read).unwrap();
         let members = written.as_object().unwrap().keys().map(String::as_str);
-        let members = BTreeSet::from_iter(members.chain(["totals", "retain", "replace"]));
+        let members =
+            BTreeSet::from_iter(members.chain(["totals", "retain", "replace", "partial"]));
         assert_eq!(members, BTreeSet::from(FIELDS), "every field is kept");
         assert!(serde_json::from_str::<Definition>(text).is_err(), "invalid in a module");
     }

@@ -106,7 +106,8 @@ impl Views {
         let offsets = offsets.iter().take(PARTITIONS_MAX);
         let reads = offsets.map(|(partition, from)| tail.read(partition, (*from, from + 1), 1, 1));
         let mut times = Vec::new();
-        for entries in join_all(reads).await {
+        let reads = join_all(reads).await.into_iter();
+        for entries in reads.filter(|read| !read.as_ref().is_err_and(StoreError::is_dropped)) {
             times.extend(entries?.first().map(|entry| entry.stored.committed_at));
         }
         let now = now_micros();

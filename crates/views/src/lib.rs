@@ -43,5 +43,6 @@ pub use query::slots::{QuerySlot, Reads};
 pub use rows::journal::{Changes, ChangesRequest};
 pub use updating::erase::Generations;
 pub use updating::error::Stopped;
+pub use updating::removed::Absent;
 pub use views::{LiveView, Parts, Sinks, Views};
 pub use waiting::Behind;

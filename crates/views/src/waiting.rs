@@ -298,7 +298,10 @@ impl Views {
         if let Some(entry) = cached.unwrap_or_default().first() {
             return Ok(is_alone(entry.event()));
         }
-        let stored = tail.log().rows_seen(partition, after, 1, 1).await?;
+        let stored = match tail.log().rows_seen(partition, after, 1, 1).await {
+            Err(error) if error.is_dropped() => return Ok(false),
+            stored => stored?,
+        };
         Ok(stored.first().is_some_and(|stored| is_alone(&stored.event)))
     }
 

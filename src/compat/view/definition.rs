@@ -44,7 +44,8 @@ convert! {
     Definition => internal::Definition {
         from, sink, columns, indexes, search, loose, ttl, sync, scans;
         totals: |_| Vec::new(), retain: |_| false, omits_states: |_| false,
-        replace: |_| false, weights: |_| BTreeMap::new(), elements: |_| BTreeMap::new()
+        replace: |_| false, partial: |_| false,
+        weights: |_| BTreeMap::new(), elements: |_| BTreeMap::new()
     }
 }
 

@@ -124,6 +124,7 @@ impl From<Module> for internal::Module {
         };
         definition.totals = loaded.definition.totals.clone();
         definition.retain = loaded.definition.retain;
+        definition.partial = loaded.definition.partial;
         definition.replace = loaded.definition.replace;
         definition.weights = loaded.definition.weights.clone();
         let definition = Arc::new(definition);

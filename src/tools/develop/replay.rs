@@ -7,6 +7,7 @@ use super::show::short;
 use crate::tools::terminal::{counted, progress_bar, say};
 use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use quokka_core::expiry::EXPIRED;
 use quokka_core::origin::Via;
 use quokka_core::tasks::{CANCELLED, Firing};
 use quokka_core::{
@@ -61,7 +62,10 @@ impl std::fmt::Display for ReplayReport {
         }
         match self.skipped {
             0 => Ok(()),
-            count => write!(f, "\n  skipped (migrations, erased or lost): {count}"),
+            count => write!(
+                f,
+                "\n  skipped (migrations, erased, lost or after a dropped event): {count}"
+            ),
         }
     }
 }
@@ -90,10 +94,11 @@ pub(crate) struct Replay<'r> {
     pub show: u64,
 }
 
-/// System events have names that are not valid command names. So does an operator's cancellation of
-/// a task, but it runs like a command.
+/// System events have names that are not valid command names. So do an expiry and an operator's
+/// cancellation of a task, but they run like commands.
 fn is_command(event: &Event) -> bool {
-    CommandName::new(event.command.as_str()).is_ok() || event.command.as_str() == CANCELLED
+    CommandName::new(event.command.as_str()).is_ok()
+        || [CANCELLED, EXPIRED].contains(&event.command.as_str())
 }
 
 impl Replay<'_> {
@@ -163,7 +168,8 @@ impl Replay<'_> {
             let partition = Partition { entity_type: self.handlers.entity_type().clone(), shard };
             let head =
                 self.log.head_seen(&partition).await?.max(self.log.catalog().end(&partition));
-            parts.push((partition, self.last.map_or(0, |_| head)..head));
+            let dropped = self.log.catalog().dropped(&partition);
+            parts.push((partition, self.last.map_or(dropped, |_| head)..head));
         }
         // Extend the ranges backwards, always by the newest event that is not yet included.
         let last = self.last.unwrap_or(0);
@@ -171,7 +177,7 @@ impl Replay<'_> {
         let mut times = vec![VecDeque::new(); parts.len()];
         for _ in 0..last {
             for ((partition, part), times) in parts.iter().zip(&mut times) {
-                if times.is_empty() && part.start > 0 {
+                if times.is_empty() && part.start > self.log.catalog().dropped(partition) {
                     let sequence = Sequence::Partition(partition);
                     let page = self.log.entries_down_from(&sequence, part.start, limit, BYTES_MAX);
                     times.extend(page.await?.iter().map(|entry| entry.stored.committed_at));
@@ -186,7 +192,7 @@ impl Replay<'_> {
         Ok(parts)
     }
 
-    /// Returns the event of the previous version, or `None` for version 1.
+    /// Returns the event of the previous version, or `None` if there is none or it was dropped.
     async fn before(
         &self,
         entity_type: &EntityType,
@@ -200,7 +206,10 @@ impl Replay<'_> {
         let entity =
             EntityKey { entity_type: entity_type.clone(), entity_id: event.entity_id.clone() };
         let sequence = Sequence::Entity(&entity, Content::Whole);
-        Ok(self.log.entries_down_from(&sequence, version, 1, BYTES_MAX).await?.pop())
+        match self.log.entries_down_from(&sequence, version, 1, BYTES_MAX).await {
+            Err(error) if error.is_dropped() => Ok(None),
+            found => Ok(found?.pop()),
+        }
     }
 
     /// Returns the commands among these events whose previous states are known.
@@ -224,7 +233,7 @@ impl Replay<'_> {
             let (event, before) = (entry.event(), before.as_deref().map(Entry::event));
             let is_complete =
                 |event: &Event| is_command(event) || event.command == SystemCommand::Reshape.name();
-            if !is_command(event) || !before.is_none_or(is_complete) {
+            if !is_command(event) || !before.map_or(event.version == 1, is_complete) {
                 continue;
             }
             if event.shape < shape

@@ -3,7 +3,10 @@
 //! Events never move within their partitions, so the heads at one moment define a snapshot, however
 //! long it takes to read.
 
-use super::format::{ActiveRules, FORMAT, FORMAT_WITHOUT_TASKS, Header, Holds, Tally, TypeLine};
+use super::format::{
+    ActiveRules, Dropped, FORMAT, FORMAT_WITH_ALL_EVENTS, FORMAT_WITHOUT_TASKS, Header, Holds,
+    Tally, TypeLine, last_dropped,
+};
 use super::output::{Output, Packing};
 use super::pending::Pending;
 use crate::tools::database;
@@ -27,6 +30,8 @@ const EVENTS_MAX: usize = 2000;
 const BYTES_MAX: usize = 4 << 20;
 /// The maximum number of attempts to read a consistent set of heads from several servers.
 const SNAPSHOT_ATTEMPTS_MAX: usize = 10;
+const OVERTAKEN: &str =
+    "retention or the archive was removing rows during the export: export again";
 const PROGRESS: &str = "{human_pos} of {human_len} events exported, {eta} left";
 
 struct Source {
@@ -100,14 +105,23 @@ impl Source {
             shards: self.store.shards().get(),
             source: HEXLOWER.encode(&source[..16]),
             erased: self.then.erased,
+            dropped: Dropped::new(),
             holds,
         }
     }
 
     async fn write_log(&self, holds: Holds, output: &mut Output) -> anyhow::Result<()> {
         let pending = Pending::read(&*self.store, &self.types(&holds).await?).await?;
-        let quokka_export = if pending.is_empty() { FORMAT_WITHOUT_TASKS } else { FORMAT };
-        let header = Header { quokka_export, ..self.header(holds) };
+        let dropped = self.dropped(&self.types(&holds).await?).await?;
+        let mut header = self.header(holds);
+        if !dropped.is_empty() {
+            // An import cannot resume with an export whose history begins elsewhere.
+            let parts = [header.source.as_bytes(), &serde_json::to_vec(&dropped)?];
+            let source = HEXLOWER.encode(&self.store.identity().derive("export", &parts)[..16]);
+            header = Header { quokka_export: FORMAT, source, dropped, ..header };
+        } else if !pending.is_empty() {
+            header.quokka_export = FORMAT_WITH_ALL_EVENTS;
+        }
         match output.left(&header)? {
             Some(left) if left.0.events > 0 && self.still_has(&left.0).await => {
                 eprintln!("resuming after {}", counted(left.0.events, "event"));
@@ -117,13 +131,26 @@ impl Source {
         }
         // Take the snapshot only now, so that a resumed export includes the latest events.
         let (types, heads) = self.snapshot(&header.holds).await?;
-        let bar = progress_bar(Some(heads.values().sum()), PROGRESS);
+        let bar = progress_bar(
+            Some(
+                heads.values().sum::<u64>().saturating_sub(header.dropped.values().flatten().sum()),
+            ),
+            PROGRESS,
+        );
         bar.set_position(output.tally.events);
         bar.reset_eta();
+        output.tally.dropped.clone_from(&header.dropped);
         for (partition, head) in &heads {
-            while let left @ 1.. = head.saturating_sub(output.tally.end_of(partition)) {
+            let dropped = last_dropped(&header.dropped, partition);
+            self.write_kept(partition, (dropped, *head), output).await?;
+            while let left @ 1.. = head.saturating_sub(output.tally.end_of(partition).max(dropped))
+            {
                 let limit = left.min(EVENTS_MAX as u64) as usize;
-                let rows = self.log.rows_seen(partition, head - left, limit, BYTES_MAX).await?;
+                let rows = match self.log.rows_seen(partition, head - left, limit, BYTES_MAX).await
+                {
+                    Err(error) if error.is_dropped() => bail!(OVERTAKEN),
+                    rows => rows?,
+                };
                 ensure!(
                     !rows.is_empty(),
                     "{partition} lost events during the export: export again"
@@ -139,6 +166,51 @@ impl Source {
         output.end_piece()?;
         self.write_types(types, output).await?;
         pending.write(&self.log, &heads, output).await
+    }
+
+    /// Where the histories of these types begin.
+    async fn dropped(&self, types: &[EntityType]) -> anyhow::Result<Dropped> {
+        self.log.refresh_catalog().await?;
+        let (known, mut dropped) = (self.log.catalog(), Dropped::new());
+        for partition in known.partitions().filter(|it| types.contains(&it.entity_type)) {
+            ensure!(
+                known.dropping(partition).is_none(),
+                "retention is dropping events of {partition}: export again when a server has finished"
+            );
+            if let last @ 1.. = known.dropped(partition) {
+                let shards = dropped.entry(partition.entity_type.clone());
+                shards.or_insert_with(|| vec![0; self.store.shards().get().into()])
+                    [usize::from(partition.shard.0)] = last;
+            }
+        }
+        Ok(dropped)
+    }
+
+    /// Writes the rows that retention has left up to the event `dropped`.
+    async fn write_kept(
+        &self,
+        partition: &Partition,
+        (dropped, head): (u64, u64),
+        output: &mut Output,
+    ) -> anyhow::Result<()> {
+        while output.tally.end_of(partition) < dropped {
+            let after = output.tally.end_of(partition);
+            let mut rows = self.store.read(partition, after, EVENTS_MAX, BYTES_MAX).await?;
+            rows.retain(|stored| stored.event.event_id <= dropped);
+            // Such a row is deleted once the next event of its entity is archived or dropped.
+            self.log.refresh_catalog().await?;
+            let known = self.log.catalog();
+            ensure!(known.dropped(partition) == dropped && known.end(partition) <= head, OVERTAKEN);
+            if rows.is_empty() {
+                break;
+            }
+            for stored in &rows {
+                output.tally.count(partition, &stored.event)?;
+                write_line(&mut output.lines, partition, stored);
+            }
+            output.end_full_piece()?;
+        }
+        Ok(())
     }
 
     async fn types(&self, holds: &Holds) -> Result<Vec<EntityType>, StoreError> {
@@ -207,9 +279,9 @@ impl Source {
         let mut versions = Vec::new();
         for entity in entities {
             let id = std::slice::from_ref(&entity.entity_id);
-            let newest = self.log.entities_seen(&entity.entity_type, id, BYTES_MAX).await?;
+            let newest = self.log.newest_seen(&entity.entity_type, id, BYTES_MAX).await?;
             let newest = newest.into_iter().flatten().next();
-            let event = newest.with_context(|| format!("{entity} has no events"))?.event;
+            let event = newest.with_context(|| format!("{entity} has no events"))?.0.event;
             ensure!(!event.is_erased(), "{entity} was erased");
             versions.push((entity, event.version));
         }
@@ -228,7 +300,13 @@ impl Source {
         let total = newest.iter().map(|(_, version)| version).sum();
         let bar = progress_bar(Some(total), PROGRESS);
         for (entity, last) in newest {
-            let (sequence, mut after) = (Sequence::Entity(entity, Content::Whole), 0);
+            let sequence = Sequence::Entity(entity, Content::Whole);
+            let mut after = self.log.last_dropped(entity).await?;
+            if after > 0 {
+                bar.suspend(|| {
+                    eprintln!("{entity}: retention has dropped the versions up to {after}")
+                });
+            }
             while after < *last {
                 let reading =
                     self.log.entries_after(&sequence, after, *last, EVENTS_MAX, BYTES_MAX);

@@ -22,8 +22,10 @@ use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
-/// The latest format, and the format that is written if no task is pending.
-pub(super) const FORMAT: u32 = 2;
+/// The latest format, and those that are written if no event was dropped, and if no task is pending
+/// either.
+pub(super) const FORMAT: u32 = 3;
+pub(super) const FORMAT_WITH_ALL_EVENTS: u32 = 2;
 pub(super) const FORMAT_WITHOUT_TASKS: u32 = 1;
 
 /// The first line.
@@ -39,8 +41,19 @@ pub(super) struct Header {
     pub source: String,
     /// The number of erased entities when the export began.
     pub erased: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub dropped: Dropped,
     #[serde(flatten)]
     pub holds: Holds,
+}
+
+/// For each type that has lost events to retention, the last such event in each shard. Up to there,
+/// the export has only the rows that entities still need.
+pub(super) type Dropped = BTreeMap<EntityType, Vec<u64>>;
+
+pub(super) fn last_dropped(all: &Dropped, partition: &Partition) -> u64 {
+    let shards = all.get(&partition.entity_type);
+    shards.and_then(|it| it.get(usize::from(partition.shard.0))).copied().unwrap_or(0)
 }
 
 /// The scope of an export.
@@ -164,6 +177,8 @@ pub(super) struct Tally {
     pub events: u64,
     /// The last event of each partition.
     pub ends: BTreeMap<Partition, Head>,
+    /// As in the header.
+    pub dropped: Dropped,
 }
 
 impl Tally {
@@ -178,7 +193,11 @@ impl Tally {
     /// Counts an event, which must be the next one in its partition.
     pub(super) fn count(&mut self, partition: &Partition, event: &Event) -> anyhow::Result<()> {
         let (next, found) = (self.end_of(partition) + 1, event.event_id);
-        ensure!(found == next, "{partition} has event {found} instead of {next}");
+        let latest = next.max(last_dropped(&self.dropped, partition) + 1);
+        ensure!(
+            (next..=latest).contains(&found),
+            "{partition} has event {found} instead of {next}"
+        );
         self.ends.insert(partition.clone(), Head::from(event));
         self.events += 1;
         Ok(())

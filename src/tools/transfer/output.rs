@@ -86,6 +86,7 @@ impl Output {
         let (mut pieces, mut tally) = (BufReader::new(&self.file), Tally::default());
         let is_same = |line: &String| serde_json::from_str(line).ok().as_ref() == Some(header);
         let Some(first) = piece(&mut pieces).filter(is_same) else { return Ok(None) };
+        tally.dropped.clone_from(&header.dropped);
         tally.hash(first.as_bytes());
         loop {
             let end = pieces.stream_position()?;

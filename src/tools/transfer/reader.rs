@@ -70,6 +70,14 @@ fn header(line: &[u8]) -> anyhow::Result<Header> {
         "the export was written by quokka {made_by}, and requires that version or a later one"
     );
     let header: Header = serde_json::from_slice(line).context("its first line is damaged")?;
+    for (name, shards) in &header.dropped {
+        let is_named = !matches!(&header.holds, Holds::Types { types } if !types.contains(name));
+        ensure!(
+            is_named && shards.len() == usize::from(header.shards),
+            "its first line is damaged"
+        );
+        EntityType::new(name.as_str())?;
+    }
     match &header.holds {
         Holds::Everything { .. } => {}
         Holds::Types { types } => {
@@ -97,6 +105,7 @@ impl Reader {
         read_line(&mut lines, &mut line)?;
         let (header, mut tally) = (header(&line)?, Tally::default());
         tally.hash(&line);
+        tally.dropped.clone_from(&header.dropped);
         let shards = ShardCount::new(header.shards).context("its first line is damaged")?;
         let (lines, types) = (Box::new(lines), Vec::new());
         Ok(Reader { lines, line, number: 1, header, shards, tally, types })

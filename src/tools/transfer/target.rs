@@ -4,13 +4,14 @@
 //! to before the import has finished ([`imports`]). Each partition is written in order by atomic
 //! statements, so its head shows where an interrupted run resumes.
 
-use super::format::{ActiveRules, Header, Holds, Tally, TypeLine};
+use super::format::{ActiveRules, Dropped, Header, Holds, Tally, TypeLine, last_dropped};
 use anyhow::{Context, bail, ensure};
 use quokka_core::{
     EntityId, EntityKey, EntityType, Event, HandlerVersion, LogIdentity, Partition, StoredEvent,
     Version, caller,
 };
 use quokka_storage::log::archive::Archive;
+use quokka_storage::log::archive::list::{File, List, Stage};
 use quokka_storage::store::prune::{self, Versions};
 use quokka_storage::store::rules::{self, Rules};
 use quokka_storage::store::tasks::{self, Row};
@@ -31,6 +32,7 @@ pub(super) struct Target {
     store: Arc<dyn Store>,
     /// The names under which [`imports`] tracks this import.
     names: Vec<String>,
+    dropped: Dropped,
     /// The types whose tables have been created, each with its erased entities.
     types: HashMap<EntityType, HashMap<EntityId, Erased>>,
     /// The number of events that were skipped because they were already in the database.
@@ -51,7 +53,13 @@ impl Target {
             Holds::Types { types } => types.iter().map(ToString::to_string).collect(),
             Holds::Everything { .. } | Holds::Entities { .. } => vec![imports::ENTIRE_LOG.into()],
         };
-        let target = Target { store, names, types: HashMap::new(), passed_over: 0 };
+        let target = Target {
+            store,
+            names,
+            dropped: header.dropped.clone(),
+            types: HashMap::new(),
+            passed_over: 0,
+        };
         let store = &*target.store;
         if !target.has_begun(header).await? {
             target.refuse_used().await?;
@@ -99,7 +107,7 @@ impl Target {
         let mut used: BTreeSet<EntityType> = self.store.tables().await?.into_iter().collect();
         used.extend(rules::read(&*self.store).await?.into_keys());
         let files = Archive::new(self.store.clone(), None).refresh_all().await?;
-        used.extend(files.all().map(|file| file.partition.entity_type.clone()));
+        used.extend(files.partitions().map(|partition| partition.entity_type.clone()));
         let used: Vec<&str> =
             used.iter().map(EntityType::as_str).filter(|name| self.takes(name)).collect();
         ensure!(
@@ -175,7 +183,9 @@ impl Target {
             ensure!(is_all, "the database has different events at these positions: {START_OVER}");
         }
         if let Some(first) = rest.first() {
-            ensure!(first.event.event_id == head + 1, "the database has lost the preceding events");
+            let follows =
+                first.event.event_id <= head.max(last_dropped(&self.dropped, partition)) + 1;
+            ensure!(follows, "the database has lost the preceding events");
             restore::append(&*self.store, partition, rest).await?;
         }
         Ok(there.len())
@@ -209,7 +219,20 @@ impl Target {
         for (partition, end) in &tally.ends {
             self.count(partition, end.event_id).await?;
         }
+        self.list_dropped(tally).await?;
         Ok(imports::end(&*self.store, &self.names()).await?)
+    }
+
+    /// Records where the histories begin.
+    async fn list_dropped(&self, tally: &Tally) -> Result<(), StoreError> {
+        let list = List::new(self.store.clone());
+        for partition in tally.ends.keys() {
+            if let last @ 1.. = last_dropped(&self.dropped, partition) {
+                list.enter_range(&File::without_contents(partition, (1, last), Stage::Dropped))
+                    .await?;
+            }
+        }
+        if self.dropped.is_empty() { Ok(()) } else { list.raise_format().await }
     }
 
     /// Activates only the schema version. The first server builds the index of unique values.
@@ -231,7 +254,9 @@ impl Target {
     /// Counts the rows, because a failover may have lost some that were acknowledged.
     async fn count(&self, partition: &Partition, end: u64) -> anyhow::Result<()> {
         let dialect = self.store.dialect();
-        for first in (1..=end).step_by(COUNTED_MAX as usize) {
+        for first in
+            (last_dropped(&self.dropped, partition) + 1..=end).step_by(COUNTED_MAX as usize)
+        {
             let last = end.min(first + COUNTED_MAX - 1);
             let count = dialect.query(&restore::count(dialect, partition, first, last));
             let rows = self.store.select_at(Whereabouts::Shard(partition.shard), count, 1).await?;

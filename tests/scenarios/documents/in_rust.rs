@@ -85,3 +85,16 @@ async fn a_newer_binary_migrates_and_an_older_one_can_no_longer_write() {
     assert_eq!(run(&new, "a", "remove", json!(null)).await, "2 null");
     assert_eq!(run(&new, "b", "set", json!({"name": "ann"})).await, "2 null");
 }
+
+#[tokio::test]
+async fn an_expiry_sets_and_cancels_its_timer() {
+    let db = TestDb::sqlite().unwrap();
+    Code::new("").on(&db).start().kill();
+    let node = serve(&db, user().expires(|state: Value| state["until"].as_i64())).await;
+    let timers = async || select(&db, "SELECT name, planned_at FROM quokka_tasks").await;
+    run(&node, "a", "set", json!({"until": 9_000_000_000_000_i64})).await;
+    assert!(run(&node, "a", "set", json!({"until": 5})).await.contains("invalid-expiry"));
+    assert_eq!(timers().await, "quokka-expiry 9000000000000");
+    run(&node, "a", "set", json!({})).await;
+    assert_eq!(timers().await, "");
+}

@@ -1,7 +1,7 @@
 //! Upgrades: a new binary with the tables and nodes of other versions.
 
 use super::{assert_output, deposit, notes, read};
-use crate::archive::execute;
+use crate::archive::{execute, rows, run, with_archive};
 use crate::store::{on_both_servers, until};
 use crate::support::front::Front;
 use crate::support::port;
@@ -44,8 +44,8 @@ async fn the_previous_format_opens_intact_and_keeps_its_hashes() {
     assert_eq!(noted, "5 6 0.1.0 (commit caa1b03, schema 5)");
 
     // A later format that allows a downgrade, and one that does not.
-    execute(&db, "INSERT INTO quokka_formats VALUES (8, 'later', 'this')").await;
-    for (oldest, opens) in [(6, true), (8, false)] {
+    execute(&db, "INSERT INTO quokka_formats VALUES (9, 'later', 'this')").await;
+    for (oldest, opens) in [(6, true), (9, false)] {
         execute(&db, &format!("UPDATE quokka_meta SET schema_version = {oldest}")).await;
         assert_eq!(setup.try_start().is_ok(), opens);
     }
@@ -64,6 +64,27 @@ async fn format_6_accepts_a_release_and_keeps_its_hashes() {
     let added = post(&client(), &server.base, "note/a/add", "new", "5").await.unwrap();
     assert_eq!(added.json()["response"], 5);
     let against = ["verify", "--against", "tests/samples/schema-6.txt"];
+    assert_output(setup.run(&against), true, &["read 7 events", "is a prefix"]);
+}
+
+#[tokio::test]
+async fn format_7_is_compacted_and_keeps_its_hashes() {
+    let (db, files) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let file = rusqlite::Connection::open(&db.url()["sqlite:".len()..]).unwrap();
+    file.execute_batch(include_str!("../../samples/schema-7.sql")).unwrap();
+    let name = "SELECT name FROM quokka_archive_files WHERE entity_type = 'note'";
+    let path = files.path().join(file.query_row(name, [], |row| row.get::<_, String>(0)).unwrap());
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::copy("tests/samples/schema-7.jsonl.zst", path).unwrap();
+    let setup = with_archive(notes(&db), files.path());
+    let server = setup.start();
+    run(&server).await;
+    assert_eq!(rows(&db, "note").await, 1);
+    for (path, id, version) in [("gone", "c1", 1), ("gone", "new", 3), ("a", "new", 4)] {
+        let reply = post(&client(), &server.base, &format!("note/{path}/add"), id, "1").await;
+        assert_eq!(reply.unwrap().json()["version"], version);
+    }
+    let against = ["verify", "--against", "tests/samples/schema-7.txt"];
     assert_output(setup.run(&against), true, &["read 7 events", "is a prefix"]);
 }
 

@@ -558,6 +558,7 @@ signedIn("health shows nodes and commands", {}, async (page, open) => {
   await sees(page, "tr", /^event\.reserve11000/);
   await sees(page, "tr", /category.*running/);
   await sees(page, ".empty", "No archived events");
+  await sees(page, "tr", /^event[0-9]+.*B0$/);
 });
 
 signedIn("a customer sees only her own data, and why", { token: ANN, failures: /403/ },

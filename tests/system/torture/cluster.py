@@ -271,6 +271,8 @@ class Cluster:
         node.write_views()
         for entity_type in model.MIGRATED:
             node.write_module(entity_type, model.migrated_source(entity_type))
+        for entity_type in model.EXPIRING:
+            node.write_module(entity_type, model.expiring_source(entity_type))
 
     async def ready(self, seconds):
         me, end = client.Client(self, "ready"), self.history.now() + seconds

@@ -21,7 +21,6 @@ import tempfile
 import binlog
 import databases
 import ledger
-import model
 import wire
 
 
@@ -83,7 +82,7 @@ class SQLite(Engine):
             self.execute,
             "BEGIN IMMEDIATE",
             f"CREATE TABLE {self.CHANGES} (source, action, {columns})",
-            *(self.trigger(table, "INSERT", event) for table in model.TYPES),
+            *(self.trigger(table, "INSERT", event) for table in ledger.EVENT_TABLES),
             self.trigger("quokka_tasks", "INSERT", new),
             self.trigger("quokka_tasks", "DELETE", old),
             self.trigger("quokka_tasks", "UPDATE", old + new),
@@ -95,7 +94,8 @@ class SQLite(Engine):
         task changes count as part of the append before them."""
         found, time_column = [], ledger.EVENT_COLUMNS.index("committed_at")
         for table, action, *row in self.execute(f"SELECT * FROM {self.CHANGES} ORDER BY rowid"):
-            if table in model.TYPES and (not found or found[-1].micros != row[time_column]):
+            is_event = table in ledger.EVENT_TABLES
+            if is_event and (not found or found[-1].micros != row[time_column]):
                 found.append(binlog.Transaction(row[time_column], []))
             second = row[len(ledger.TASK_COLUMNS) :]
             images = {"INSERT": (None, row), "DELETE": (row, None), "UPDATE": (row, second)}

@@ -8,7 +8,8 @@ import json
 
 import model
 
-TABLES = (*model.TYPES, "quokka_tasks")
+EVENT_TABLES = (*model.TYPES, *model.EXPIRING)
+TABLES = (*EVENT_TABLES, "quokka_tasks")
 EVENT_COLUMNS = """shard event_id entity_id version command_id command_name outcome handler_version
     request response state handled_at committed_at state_base bundle_id bundle_size bundle_index
     caller shape tasks""".split()
@@ -17,14 +18,14 @@ CONDITION_SHARD = 65535  # holds a condition's placeholder row until its transac
 PADDING = ("notes", "pad")  # large fields, which only the state's checksum covers
 
 
-def read(transactions):
+def read(transactions, types=model.TYPES):
     """The events and the changes of `quokka_tasks`, each with the number of its commit."""
     events, task_changes, states = [], [], {}
     for commit, transaction in enumerate(transactions):
         for table, before, after in transaction.changes:
-            if table == "quokka_tasks":
+            if table == "quokka_tasks" and (before or after)[0] in types:
                 task_changes.append({"commit": commit, **task_change(before, after)})
-            elif not before and after[0] != CONDITION_SHARD:
+            elif table in types and not before and after[0] != CONDITION_SHARD:
                 row = dict(zip(EVENT_COLUMNS, after))
                 events.append({"commit": commit, **event(table, row, states)})
     return events, task_changes

@@ -9,6 +9,8 @@ VIEWS = ENTITIES.parent / "views"
 MODELLED = {"account": "bank.js", "journal": "journal.js", "wallet": "bank.js"}
 MIGRATED = ("payer", "member")  # checked by invariants; their `reshape` grows during a run
 TYPES = (*MODELLED, *MIGRATED)
+EXPIRING = ("cart", "visit")  # only `features.lifetime` uses these
+RETENTION = {"cart": 4}  # seconds
 
 POOL = [f"account/x{i}" for i in range(6)] + [f"wallet/y{i}" for i in range(4)]  # for transfers
 PAYERS = [f"payer/p{i}" for i in range(12)]
@@ -50,6 +52,12 @@ def migrated_source(entity_type, level=0, spelling=0, build=0, indexing=0, edit=
         f"  state.level += step;\n  if (state.secret) state.edit = {edit};\n}}\n"
         f"export const reshape = [\n{steps}];\n"
     ) + text.replace("/* SPELLING */", "?? null " * spelling)
+
+
+def expiring_source(entity_type: str) -> str:
+    period = RETENTION.get(entity_type)
+    export = f'export const retention = {{ history: "{period}s" }};' if period else ""
+    return (ENTITIES / "expiring.js").read_text() + export
 
 
 def view_sources(variant: int = 0) -> dict[str, str]:

@@ -301,5 +301,7 @@ export interface View<From> {
   retain?: boolean;
   /** The rows that `map` returns replace all earlier rows of the entity. */
   replace?: boolean;
+  /** The view may be built without the events that `retention` has dropped. */
+  partial?: boolean;
   map: (event: From) => Change | Change[] | null | undefined;
 }

@@ -201,7 +201,7 @@ fn add_for_deliveries(draft: &mut Draft<'_>) {
     });
     draft.add("POST /v1/admin/deliveries/{name}/reset", "reset_delivery", |it, _| {
         let since = json!({"name": "since", "in": "query", "required": true,
-            "description": "`beginning`, `now`, `stored` or a feed token",
+            "description": "`beginning`, `oldest`, `now`, `stored` or a feed token",
             "schema": {"type": "string"}});
         it.about("admin", "Make a delivery continue at another position")
             .parameter(name_in_path())
@@ -235,7 +235,6 @@ fn add_for_operators(draft: &mut Draft<'_>) {
     let plain: [(&str, &str, &str, &str, &[u16]); 10] = [
         ("GET /v1/views", "get_views", "Get the status and lag of views", "ViewsStatus", &[]),
         ("GET /v1/cluster", "get_cluster", "List the nodes and their shards", "ClusterStatus", &[]),
-        ("GET /v1/admin/archive", "get_archive", "Get the archive status", "ArchiveStatus", &[]),
         (
             "GET /v1/admin/archive/files",
             "list_archived_files",
@@ -291,6 +290,14 @@ fn add_for_operators(draft: &mut Draft<'_>) {
             it.about("admin", summary).returns(named(response)).problems(problems)
         });
     }
+    draft.add("GET /v1/admin/archive", "get_archive", |it, _| {
+        let sizes = json!({"name": "sizes", "in": "query", "schema": {"type": "boolean"},
+            "description": "Whether to measure the event tables"});
+        it.about("admin", "Get the archive status")
+            .parameter(sizes)
+            .returns(named("ArchiveStatus"))
+            .problems(&[])
+    });
     // Inline rather than a component, so that other servers' documents never mention the clock.
     let time = json!({"type": "string", "format": "date-time"});
     let clock = json!({"type": "object", "properties": {"now": time}, "required": ["now"]});

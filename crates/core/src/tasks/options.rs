@@ -7,7 +7,7 @@ use super::http::HttpOptions;
 use super::names::task_name;
 use super::schedule::{First, Rule, Times};
 use crate::ids::ENTITY_ID_LIMIT;
-use crate::{CommandName, EntityId, EntityKey, EntityType, Json, calendar};
+use crate::{CommandName, EntityId, EntityKey, EntityType, Json, calendar, expiry};
 use humantime_serde::re::humantime::parse_duration;
 use jiff::Timestamp;
 use serde_json::value::RawValue;
@@ -180,9 +180,17 @@ impl Wanted {
         }
         fields.only(&TIMER_OPTIONS)?;
         let spread = fields.duration("spread")?.unwrap_or(0);
+        let is_expiry = name.as_str() == expiry::TASK
+            && !fields.0.contains_key("on")
+            && fields.get::<String>("run", "a string") == Ok(Some(expiry::EXPIRED.into()));
+        let run = if is_expiry {
+            Some(CommandName::trusted(expiry::EXPIRED))
+        } else {
+            fields.command("run")?
+        };
         Ok(Wanted::Timer(Timer {
             times: Times { rule: fields.rule()?, spread },
-            run: match fields.command("run")? {
+            run: match run {
                 Some(run) => run,
                 None => CommandName::new(name.as_str())
                     .map_err(|_| "its name is not a command name, so it needs the option run")?,

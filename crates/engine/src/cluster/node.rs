@@ -274,6 +274,13 @@ impl Cluster {
     /// Returns the nodes found to run a version before 0.3.0. A 0.1.0 node responds without a
     /// version.
     pub async fn nodes_without_rules(&self) -> Vec<NodeId> {
+        self.nodes_before([0, 3]).await
+    }
+
+    /// The nodes that are known to run an earlier version than this major and minor one.
+    pub async fn nodes_before(&self, wanted: [u32; 2]) -> Vec<NodeId> {
+        let is_earlier =
+            move |version: &str| version.split('.').map(|it| it.parse().unwrap_or(0)).lt(wanted);
         let requests = self.status().nodes.into_iter().map(|mut node| async move {
             if node.program.is_none() {
                 let peer = &self.0.membership.peer;
@@ -283,7 +290,7 @@ impl Cluster {
                     .ok()?
                     .program;
             }
-            node.program.is_none_or(|program| program.version == "0.2.0").then_some(node.id)
+            node.program.is_none_or(|program| is_earlier(&program.version)).then_some(node.id)
         });
         let requests =
             requests.map(|request| tokio::time::timeout(VERSION_QUERY_TIMEOUT * 4, request));

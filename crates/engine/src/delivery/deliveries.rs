@@ -7,6 +7,7 @@ use crate::tasks::Tasks;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quokka_core::EntityType;
+use quokka_core::feed_token::Cut;
 use quokka_storage::store::{ServerPin, Store, StoreError, deliveries};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -66,6 +67,9 @@ impl DeliveryError {
             DeliveryError::Failover => {
                 Some(format!("{self}; see `quokka delivery reset {name} --help`"))
             }
+            DeliveryError::Feed(FeedError::Store(error)) if error.is_dropped() => Some(format!(
+                "{error}; to continue without them, run `quokka delivery reset {name} --since oldest`"
+            )),
             DeliveryError::Feed(FeedError::TooMany | FeedError::Store(_)) => None,
         }
     }
@@ -187,6 +191,26 @@ impl Deliveries {
             let first = self.follow(&existing, &delivery.since).await?.token();
             deliveries::start(&*self.store, name, &first).await?;
         }
+    }
+
+    /// For each delivery of a type, the last acknowledged event in each shard. A position that is
+    /// missing or invalid has none.
+    pub async fn acknowledged(
+        &self,
+        entity_type: &EntityType,
+    ) -> Result<Vec<(String, Vec<u64>)>, StoreError> {
+        let (all, log, mut found) =
+            (self.configured.borrow().clone(), self.feed.tail().log(), Vec::new());
+        for (name, _) in all.into_iter().filter(|(_, it)| it.types.contains(entity_type)) {
+            let token = deliveries::of(&*self.store, &name).await?.map(|it| it.token);
+            let cut = token.map(|it| Cut::read(&it, &log.identity(), log.shards().get().into()));
+            let positions = match cut {
+                Some(Ok(Cut::Types(mut cut))) => cut.positions.remove(entity_type),
+                _ => None,
+            };
+            found.push((name, positions.unwrap_or_default()));
+        }
+        Ok(found)
     }
 
     /// The status of each delivery, whichever node runs it.

@@ -65,6 +65,13 @@ pub enum Since {
     Token(String),
 }
 
+impl Since {
+    /// Before the oldest event that retention has left. [`Since::Start`] fails if it has dropped any.
+    pub fn oldest() -> Since {
+        Since::Token("oldest".into())
+    }
+}
+
 /// Whether the events of rejected commands are delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rejected {

@@ -38,6 +38,7 @@ async fn mark_at(
         Ok(found) => Ok(found.first().and_then(|entry| Mark::of(entry.event().handled_at))),
         // The corrupt event may belong to another entity, whose readers get the error.
         Err(StoreError::Corrupt(_)) => Ok(None),
+        Err(error) if error.is_dropped() => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -86,6 +87,28 @@ impl EntityReader {
             mark: mark_at(tail, &partition, event_id).await?,
         };
         Ok(EntityReader { entity, partition, cut, log })
+    }
+
+    pub(super) async fn skip_dropped(&mut self, tail: &Tail) -> Result<(), StoreError> {
+        self.cut.version = tail.log().last_dropped(&self.entity).await?;
+        Ok(())
+    }
+
+    /// Retention may have forgotten the entity, after which its versions start again. Fails if it
+    /// may also have dropped an event after the cut.
+    async fn follow_retention(&mut self, tail: &Tail) -> Result<(), StoreError> {
+        let (log, passed) = (tail.log(), self.cut.event_id);
+        if passed == 0 || log.catalog().dropped(&self.partition) == 0 {
+            return Ok(());
+        }
+        let version = log.last_version(&self.entity, |it| it.event_id <= passed).await?;
+        if passed < log.catalog().dropped(&self.partition)
+            && (version != self.cut.version || version == log.last_dropped(&self.entity).await?)
+        {
+            return Err(StoreError::dropped(&self.entity));
+        }
+        self.cut.version = version;
+        Ok(())
     }
 
     pub(super) fn token(&self) -> String {
@@ -154,7 +177,7 @@ impl EntityReader {
     fn pass(&mut self, entry: &Entry) -> Result<(), StoreError> {
         let (event, EntityCut { entity_type, entity_id, version, event_id, mark }) =
             (entry.event(), &mut self.cut);
-        if event.version != *version + 1 {
+        if event.version != *version + 1 && event.version != 1 {
             tracing::error!(
                 %entity_type,
                 %entity_id,
@@ -173,14 +196,15 @@ impl EntityReader {
 
     /// Returns the entity's next entries up to the head, and whether that is all of them.
     async fn read(
-        &self,
+        &mut self,
         tail: &Tail,
         head: u64,
         wanted: usize,
         bytes_max: usize,
     ) -> Result<(Vec<Arc<Entry>>, bool), StoreError> {
         let kept = tail.recent().after(&self.partition, self.cut.event_id, usize::MAX);
-        if let Some(kept) = kept {
+        let is_retained = self.cut.event_id >= tail.log().catalog().dropped(&self.partition);
+        if let Some(kept) = kept.filter(|_| is_retained) {
             let own: Vec<_> = kept
                 .into_iter()
                 .filter(|entry| {
@@ -194,6 +218,7 @@ impl EntityReader {
         }
         let last =
             tail.log().last_version(&self.entity, |position| position.event_id <= head).await?;
+        self.follow_retention(tail).await?;
         let entries =
             tail.catch_up(&self.sequence(), (self.cut.version, last), wanted, bytes_max).await?;
         let is_all = entries.last().map_or(self.cut.version, |entry| entry.event().version) >= last;
@@ -224,7 +249,11 @@ impl EntityReader {
                     limit - found.len(),
                     PAGE_BYTES - bytes,
                 )
-                .await?;
+                .await;
+            let entries = match entries {
+                Err(error) if error.is_dropped() && scanned > 0 => break,
+                entries => entries?,
+            };
             scanned += entries.len();
             for entry in entries {
                 (self.cut.version, self.cut.event_id) =

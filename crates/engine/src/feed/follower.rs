@@ -131,7 +131,7 @@ impl Feed {
             cut = read_token(tail.log(), since)?;
         }
         let is_now = *since == Since::Now;
-        let reader = match scope {
+        let mut reader = match scope {
             Scope::Types(entity_types) => {
                 Reader::Types(TypesReader::new(&tail, entity_types, cut, is_now)?)
             }
@@ -139,6 +139,13 @@ impl Feed {
                 Reader::Entity(EntityReader::new(&tail, entity, cut, is_now).await?)
             }
         };
+        if *since == Since::oldest() {
+            tail.log().refresh_catalog().await?;
+            match &mut reader {
+                Reader::Types(reader) => reader.skip_dropped(&tail),
+                Reader::Entity(reader) => reader.skip_dropped(&tail).await?,
+            }
+        }
         let filter = Filter { selection, erased: None };
         let follower =
             Follower { tail, reader, interest, filter, metrics, _counted: None, read_start };
@@ -278,6 +285,7 @@ impl Follower {
 fn read_token(log: &Log, since: &Since) -> Result<Option<Cut>, FeedError> {
     match since {
         Since::Start | Since::Now => Ok(None),
+        _ if *since == Since::oldest() => Ok(None),
         Since::Token(token) => {
             match Cut::read(token, &log.identity(), usize::from(log.shards().get())) {
                 Ok(cut) => Ok(Some(cut)),

@@ -60,6 +60,14 @@ impl TypesReader {
         Ok(TypesReader { requested, shards, cut, log })
     }
 
+    pub(super) fn skip_dropped(&mut self, tail: &Tail) {
+        let catalog = tail.log().catalog();
+        for index in 0..self.requested.len() * self.shards {
+            let dropped = catalog.dropped(&self.partition(index));
+            Self::set_position(&mut self.cut, &self.requested, index, dropped);
+        }
+    }
+
     pub(super) fn token(&self) -> String {
         self.cut.token(&self.log)
     }
@@ -133,6 +141,7 @@ impl TypesReader {
             })),
             // Reading the partition reports the error.
             Err(StoreError::Corrupt(_)) => Ok(true),
+            Err(error) if error.is_dropped() => Ok(true),
             Err(error) => Err(error),
         }
     }
@@ -282,16 +291,22 @@ impl TypesReader {
         filter: &mut Filter,
         limit: usize,
     ) -> Result<Vec<Arc<Entry>>, StoreError> {
+        let catalog = tail.log().catalog();
         let mut ends: Vec<End> = (0..self.requested.len() * self.shards)
             .filter(|index| self.position(*index) > 0)
             .map(|index| End {
                 index,
                 next: self.position(index),
+                dropped: catalog.dropped(&self.partition(index)),
                 oldest: i64::MAX,
                 newest: None,
                 read: VecDeque::new(),
             })
             .collect();
+        // The page with the oldest events that are left does not pass for the last one.
+        if let Some(end) = ends.first().filter(|_| !ends.iter().any(End::is_unknown)) {
+            return Err(StoreError::dropped(self.partition(end.index).entity_type));
+        }
         let share = (limit * 2).div_ceil(ends.len().max(1)).min(limit);
         let (mut found, mut bytes, mut scanned) = (Vec::new(), 0, 0);
         while found.len() < limit && bytes < PAGE_BYTES && scanned < SCAN_MAX {
@@ -349,7 +364,7 @@ impl TypesReader {
         let bytes_left = PAGE_BYTES.saturating_sub(ends.iter().map(End::bytes).sum());
         let range = |end: &End| EventRange {
             partition: self.partition(end.index),
-            after: end.next.saturating_sub(share as u64),
+            after: end.next.saturating_sub(share as u64).max(end.dropped),
             until: end.next,
         };
         let ranges = ends.iter().filter(|end| end.is_unknown()).map(range).collect();
@@ -372,6 +387,8 @@ struct End {
     index: usize,
     /// The event to be read next.
     next: u64,
+    /// The last event that retention has dropped.
+    dropped: u64,
     /// The time of the last event taken. Earlier events never sort as newer.
     oldest: i64,
     /// The time of the next event, if known.
@@ -382,7 +399,7 @@ struct End {
 
 impl End {
     fn is_unknown(&self) -> bool {
-        self.newest.is_none() && self.next > 0
+        self.newest.is_none() && self.next > self.dropped
     }
 
     fn bytes(&self) -> usize {

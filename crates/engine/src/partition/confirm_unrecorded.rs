@@ -93,7 +93,12 @@ async fn positions(
         event_id,
         committed_at,
     };
-    if let Some(newest) = log.newest_since(entity_type, &versions).await? {
+    // The archive may have the version of a deleted entity.
+    let lacks_row =
+        |(newest, (_, version)): (&Option<_>, &(_, u64))| newest.is_none() && *version > 0;
+    if let Some(newest) = log.newest_since(entity_type, &versions).await?
+        && !newest.iter().zip(&versions).any(lacks_row)
+    {
         return Ok(newest.into_iter().map(|newest| newest.map(position)).collect());
     }
     let ids: Vec<EntityId> = versions.into_iter().map(|(id, _)| id).collect();

@@ -119,12 +119,16 @@ impl PartitionContext {
         };
         let mut have_moved = false;
         for (base, stored) in run.bases.iter().zip(newest) {
-            if base.before.is_still(stored.as_ref().map(|(stored, _)| stored.place())) {
+            // The next run reports an error.
+            let (is_read, stored) = (stored.is_ok(), stored.ok().flatten());
+            let is_still = base.before.is_still(stored.as_ref().map(|(stored, _)| stored.place()));
+            let LoadedEntity { id, version, state, shape, seen, rows, .. } =
+                LoadedEntity::read(base.before.id.clone(), stored);
+            let has_lost_row = base.before.seen.is_some() && seen.is_none();
+            if is_read && is_still && !has_lost_row {
                 continue;
             }
             have_moved = true;
-            let LoadedEntity { id, version, state, shape, seen, rows, .. } =
-                LoadedEntity::read(base.before.id.clone(), stored);
             if let Some(State::Whole(state)) = state {
                 let state = Some(state);
                 let cached = CachedState {

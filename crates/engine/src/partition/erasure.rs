@@ -30,13 +30,14 @@ impl Partitions {
                 index.map(|index| Claims::release(index, std::slice::from_ref(&entity.entity_id)));
             let guards =
                 Guards { claims: claims.into_iter().collect(), ..Guards::default() }.into_needed();
-            let newest = store
-                .newest(&entity.entity_type, std::slice::from_ref(&entity.entity_id), usize::MAX)
-                .await?
-                .pop()
-                .flatten();
-            let Some(newest) = newest else { return Ok(None) };
-            if newest.event.is_erased() {
+            let Some((newest, has_row)) = Box::pin(log.last_stored_seen(entity)).await? else {
+                log.refresh_catalog().await?;
+                if log.catalog().fence == fence {
+                    return Ok(None);
+                }
+                continue;
+            };
+            if newest.event.is_erased() && has_row {
                 return Ok(Some(newest.place()));
             }
             let read_start = log.read_start();
@@ -44,7 +45,7 @@ impl Partitions {
             let event_id = Head::id_of(head.as_ref()) + 1;
             let needs = Needs {
                 event_before: head,
-                version_before: Some(newest.committed_at),
+                version_before: has_row.then_some(newest.committed_at),
                 archive: fence,
                 guards,
             };

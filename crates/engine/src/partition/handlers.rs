@@ -1,5 +1,6 @@
 //! The active handlers of an entity type, and statistics of their calls.
 
+use quokka_core::expiry::EXPIRED;
 use quokka_core::{CommandName, Failure, Invocation, Json, Origin, Outcome, SystemCommand, Work};
 use quokka_handler::{Handlers, Ran, Targets};
 use quokka_platform::metrics::CommandCounters;
@@ -43,9 +44,10 @@ impl ActiveHandlers {
     ) -> ActiveHandlers {
         let reshape_command =
             (handlers.description().shape > 0).then(|| SystemCommand::Reshape.name());
+        let expiry_command = handlers.lifetime().expires.then(|| CommandName::trusted(EXPIRED));
         let counters = CommandCounters::new(
             handlers.entity_type(),
-            handlers.commands().keys().chain(&reshape_command),
+            handlers.commands().keys().chain(&reshape_command).chain(&expiry_command),
         );
         ActiveHandlers {
             handlers: handlers.clone(),
@@ -165,7 +167,7 @@ fn make_unknown(invocation: &mut Invocation) {
     invocation.command = CommandName::trusted("");
 }
 
-/// Returns whether the handlers have the schema version and unique constraints of `rules`.
+/// Returns whether the handlers have the schema version and the other exports that `rules` name.
 pub fn keeps(handlers: &dyn Handlers, rules: &Rules) -> bool {
     let description = handlers.description();
     description.shape == rules.shape && description.unique == rules.unique

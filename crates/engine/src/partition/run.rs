@@ -11,7 +11,7 @@
 //! whole state is stored again once the patches since the last whole state are as large as the
 //! state itself, or number 500 ([`StateRows`]).
 
-use super::batch::Batch;
+use super::batch::{Batch, Verdict};
 use super::command::{Command, CommandError};
 use super::handlers::ActiveHandlers;
 use super::queue::Envelope;
@@ -25,11 +25,15 @@ use quokka_core::{
     Work,
 };
 use quokka_handler::Ran;
+use quokka_storage::store::StoreError;
 use std::collections::HashMap;
 use std::sync::Arc;
 
 /// How many times a batch reruns to resolve conflicts on unique values before it is halved.
 const RUNS_MAX: u32 = 4;
+
+/// Deleted entities whose last version cannot be read now, with the reasons.
+type Unreadable = HashMap<EntityId, StoreError>;
 
 /// The outcomes of the handlers for commands of a batch. Nothing of them is committed yet.
 pub(super) struct Run {
@@ -42,6 +46,7 @@ pub(super) struct Run {
     pub outcomes: Vec<Outcome>,
     /// The unique values that they claim and release, once that is settled.
     pub guards: Option<Arc<Guards>>,
+    unreadable: Unreadable,
     /// Whether the last chunk was cut: see [`FinishedChunk`].
     is_cut: bool,
     /// Held until the run's states are written.
@@ -61,11 +66,13 @@ pub(super) struct PendingChunk {
     tasks: Vec<Invocation>,
     bytes_left: usize,
     traces: Vec<Arc<Trace>>,
+    unreadable: Unreadable,
 }
 
 /// A chunk that has run. It is cut short if the states of all its commands need too much memory.
 pub(super) struct FinishedChunk {
     is_cut: bool,
+    unreadable: Unreadable,
     share: LargeShare,
     indices: Vec<usize>,
     entities: Vec<usize>,
@@ -98,7 +105,15 @@ impl PendingChunk {
             });
         }
         let traces = batch.traces(&indices).cloned().collect();
-        PendingChunk { indices, entities, wanted, tasks, bytes_left, traces }
+        PendingChunk {
+            indices,
+            entities,
+            wanted,
+            tasks,
+            bytes_left,
+            traces,
+            unreadable: Unreadable::new(),
+        }
     }
 
     /// Reads the unknown entities and runs the handlers. If the node's budget for large states is
@@ -122,6 +137,7 @@ impl PendingChunk {
             return Ok(FinishedChunk {
                 is_cut: true,
                 share: None,
+                unreadable: self.unreadable,
                 indices,
                 entities,
                 bases,
@@ -154,6 +170,7 @@ impl PendingChunk {
         Ok(FinishedChunk {
             is_cut,
             share,
+            unreadable: self.unreadable,
             indices: self.indices,
             entities: self.entities,
             bases,
@@ -188,7 +205,13 @@ impl PendingChunk {
         let mut read = read.into_iter();
         let found = std::mem::take(&mut self.wanted).into_iter().map(|(id, known)| match known {
             Some(before) => (before, false),
-            None => (LoadedEntity::read(id, read.next().flatten()), true),
+            None => {
+                let newest = read.next().transpose().unwrap_or_else(|error| {
+                    self.unreadable.insert(id.clone(), error);
+                    None
+                });
+                (LoadedEntity::read(id, newest.flatten()), true)
+            }
         });
         Ok((found.collect(), is_cut))
     }
@@ -214,6 +237,7 @@ impl Run {
             bases,
             outcomes,
             guards: None,
+            unreadable: Unreadable::new(),
             is_cut: false,
             shares,
             numbers: HashMap::new(),
@@ -229,6 +253,7 @@ impl Run {
     /// Adds a chunk that ran on this run's resulting states.
     pub(super) fn take(&mut self, executed: FinishedChunk) {
         self.is_cut = executed.is_cut;
+        self.unreadable.extend(executed.unreadable);
         self.shares.push(executed.share);
         let mut numbers = Vec::with_capacity(executed.bases.len());
         for base in executed.bases {
@@ -270,6 +295,21 @@ impl Run {
             .position(|outcome| matches!(outcome, Outcome::NoRoom))
             .map(|at| self.indices[at]);
         no_room.or_else(|| self.indices.last().filter(|_| self.is_cut).map(|last| last + 1))
+    }
+
+    /// Fails the commands whose entities could not be read, and returns whether there were any. The
+    /// others must then run again.
+    pub(super) fn fail_unreadable(&self, batch: &mut Batch) -> bool {
+        for index in self.indices.iter().take_while(|_| !self.unreadable.is_empty()) {
+            let command = &batch.first_attempts[*index].command;
+            let Some(error) = self.unreadable.get(&command.entity_id) else { continue };
+            tracing::warn!(entity_id = %command.entity_id, %error, "cannot read a deleted entity");
+            // An earlier attempt may be in the same file.
+            let is_new = command.is_fresh_id && batch.in_doubt.is_empty();
+            let error = if is_new { error.clone().into() } else { CommandError::OutcomeUnknown };
+            batch.decide(*index, Verdict::Failed(error));
+        }
+        !self.unreadable.is_empty()
     }
 
     /// Settles which unique values the outcomes claim. Returns `false` if the batch must run again.

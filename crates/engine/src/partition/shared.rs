@@ -136,8 +136,9 @@ impl Shared {
             known.version > entity.version
                 || (known.version, known.seen) == (entity.version, entity.seen)
         };
+        // The row of a deleted entity may be removed, which would fail every append that names it.
         if entity.seen.is_some()
-            && !entity.is_erased
+            && entity.state.is_some()
             && !self.cached(partition, &entity.id, snapshot).is_some_and(is_known)
         {
             let read = CachedState::read(partition, entity, snapshot);
@@ -168,11 +169,11 @@ impl PartitionContext {
     pub(super) async fn read_newest(
         &self,
         ids: &[EntityId],
-    ) -> Result<Option<Vec<Option<Newest>>>, CommandError> {
+    ) -> Result<Option<Vec<Result<Option<Newest>, StoreError>>>, CommandError> {
         let read = async || match self
             .shared
             .log
-            .newest_seen(&self.partition.entity_type, ids, STATES_BYTES_MAX)
+            .each_newest_seen(&self.partition.entity_type, ids, STATES_BYTES_MAX)
             .await
         {
             Err(StoreError::TooLarge) => Ok(None),

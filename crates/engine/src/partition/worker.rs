@@ -203,7 +203,10 @@ impl Worker {
             Some(run) => run,
             None => context.run_all(batch, &handlers).await?,
         };
-        if run.snapshot.check(log, Accept::AnyCatalog).is_err() || !run.claim(batch) {
+        if run.snapshot.check(log, Accept::AnyCatalog).is_err()
+            || run.fail_unreadable(batch)
+            || !run.claim(batch)
+        {
             return Ok(());
         }
         let (indices, events) = loop {

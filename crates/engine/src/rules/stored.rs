@@ -60,7 +60,7 @@ impl Stored<'_> {
         &self,
         heads: &mut HashMap<Partition, u64>,
     ) -> Result<BTreeSet<EntityId>, StoreError> {
-        let mut ids = BTreeSet::new();
+        let (mut ids, before) = (BTreeSet::new(), heads.clone());
         for (partition, head) in self.heads().await? {
             let after = heads.entry(partition.clone()).or_default();
             while *after < head {
@@ -68,6 +68,17 @@ impl Stored<'_> {
                 let changed = scan::changed(self.store, &partition, *after + 1..=last).await?;
                 ids.extend(changed.into_iter().map(|(_, id)| id));
                 *after = last;
+            }
+        }
+        // An entity that was deleted since may have no row left.
+        self.log.refresh_catalog().await?;
+        let catalog = self.log.catalog();
+        for partition in heads.keys() {
+            let mut after = before.get(partition).copied().unwrap_or(0);
+            while after < catalog.end(partition) {
+                let rows = self.log.rows_seen(partition, after, PAGE, BYTES_MAX).await?;
+                after += rows.len().max(1) as u64;
+                ids.extend(rows.into_iter().map(|stored| stored.event.entity_id));
             }
         }
         Ok(ids)

@@ -41,7 +41,7 @@ pub(super) async fn release(
 pub(super) async fn prepare(switches: &mut [Switch<'_>]) -> Result<(), RulesError> {
     for Switch { stored, handlers, rules, building } in &mut *switches {
         rules::prepare(stored.store, stored.entity_type).await?;
-        if handlers.description().unique.is_some() {
+        if !handlers.description().functions.unique.is_empty() {
             let building =
                 building.insert(Building::begin(*stored, *handlers, rules.revision).await?);
             building.fill().await?;
@@ -124,7 +124,7 @@ pub(super) async fn commit(
         return Err(RulesError::Overtaken);
     }
     for (switch, (entity_type, expected, next)) in switches.iter_mut().zip(all.changes) {
-        if expected.unique.is_some() && next.unique.is_none() {
+        if expected.index.is_some() && next.index.is_none() {
             tracing::warn!(%entity_type, "the new code drops all unique constraints");
         }
         tracing::info!(

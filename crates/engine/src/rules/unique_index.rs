@@ -139,7 +139,14 @@ impl<'b> Building<'b> {
 
     /// Reindexes the documents that changed or could not be indexed. Returns their number.
     async fn round(&mut self) -> Result<usize, RulesError> {
-        let mut ids = self.stored.changed_since(&mut self.heads).await?;
+        let mut ids = match self.stored.changed_since(&mut self.heads).await {
+            // The build began before the retention period, so it starts again.
+            Err(error) if error.is_dropped() => {
+                self.abandon(false).await?;
+                return Err(RulesError::Overtaken);
+            }
+            ids => ids?,
+        };
         ids.extend(std::mem::take(&mut self.doubtful).into_keys());
         let ids: Vec<EntityId> = ids.into_iter().collect();
         for ids in ids.chunks(PAGE) {

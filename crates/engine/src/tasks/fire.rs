@@ -7,7 +7,7 @@ use quokka_core::execute::HandlerFaultKind;
 use quokka_core::tasks::{Firing, OutsideCall, Timer, Wanted};
 use quokka_core::transaction::Limit;
 use quokka_core::{
-    CommandName, CommandResponse, EntityKey, Event, EventOutcome, Failure, Json, Replay,
+    CommandName, CommandResponse, EntityKey, Event, EventOutcome, Failure, Json, Replay, expiry,
 };
 use quokka_platform::metrics::{TaskOutcome, count_failed_task_command};
 use quokka_storage::log::Order;
@@ -106,7 +106,7 @@ impl Tasks {
         let Some(code) = self.partitions().handlers().get(entity_type).cloned() else {
             return Err(format!("unknown entity type {entity_type}").into());
         };
-        if !code.commands().contains_key(&name) {
+        if !code.commands().contains_key(&name) && !expiry::is_command(&name) {
             return Err(format!("unknown-command: {entity_type} has no command {name}").into());
         }
         let most = code.entity_id_max();
@@ -152,6 +152,10 @@ impl Tasks {
                     EventOutcome::Rejected => TaskOutcome::Rejected.count(),
                 }
                 return Ok(());
+            }
+            // The document expires later, or never.
+            Ok((answer, _)) if !answer.is_recorded() && expiry::is_command(&answer.command) => {
+                return self.end(row, answer.response.parse().ok()).await;
             }
             Ok((answer, _)) if !answer.is_recorded() => ("the command only reads".into(), true),
             Err(Unrecorded::Erased) => return self.end(row, None).await,

@@ -9,6 +9,7 @@ use super::process::protocol::Problem;
 use super::process::protocol::{self, End, Load, Manifest, Message, Report};
 use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, Texts, uses_graph};
 use async_trait::async_trait;
+use quokka_core::lifetime::Lifetime;
 use quokka_core::transaction::Uses;
 use quokka_core::{CommandName, EntityId, EntityType, HandlerVersion, Json, Work};
 use std::collections::{BTreeMap, BTreeSet};
@@ -215,6 +216,7 @@ fn describe(
                 uses: manifest.uses,
                 query: manifest.query,
                 reshape_names: manifest.reshape_names,
+                lifetime: manifest.lifetime,
                 warnings,
                 index,
                 pool: pool.clone(),
@@ -252,6 +254,7 @@ pub(crate) struct JsHandlers {
     uses: BTreeMap<CommandName, Uses>,
     query: Option<Json>,
     reshape_names: Vec<String>,
+    lifetime: Lifetime,
     warnings: Vec<String>,
     pub index: usize,
     pub pool: Arc<Pool>,
@@ -261,6 +264,10 @@ pub(crate) struct JsHandlers {
 impl Handlers for JsHandlers {
     fn description(&self) -> &Description {
         &self.description
+    }
+
+    fn lifetime(&self) -> Lifetime {
+        self.lifetime
     }
 
     fn is_internal(&self, command: &CommandName) -> bool {

@@ -10,6 +10,7 @@ use crate::{Description, Handlers, HandlersUnavailable, Ran};
 use async_trait::async_trait;
 use quokka_core::execute;
 use quokka_core::execute::{Decision, Execute, SchemaError};
+use quokka_core::lifetime::Lifetime;
 use quokka_core::transaction::{Transaction, Uses};
 use quokka_core::unique::{UniqueChange, UniqueValue};
 use quokka_core::{
@@ -112,6 +113,7 @@ pub(crate) struct Code {
     pub(super) state: Option<Schema>,
     pub(super) reshape: Vec<Migration>,
     pub(super) unique: BTreeMap<String, Unique>,
+    pub(super) expires: Option<Unique>,
     pub(super) random: RandomKey,
 }
 
@@ -232,6 +234,14 @@ impl Execute for Session<'_> {
         self.code.check_state(state)
     }
 
+    fn has_expiry(&self) -> bool {
+        self.code.expires.is_some()
+    }
+
+    fn expires(&mut self, state: &Json) -> Result<Json, Failure> {
+        self.code.expires.as_ref().map_or(Ok(Json::null()), |time| without_panic(|| time(state))?)
+    }
+
     fn unique(&mut self, state: &Json) -> Result<Vec<UniqueValue>, Failure> {
         self.code.values(state)
     }
@@ -240,6 +250,7 @@ impl Execute for Session<'_> {
 pub(crate) struct NativeHandlers {
     pub description: Description,
     pub query: Option<Json>,
+    pub lifetime: Lifetime,
     pub code: Arc<Code>,
 }
 
@@ -251,6 +262,10 @@ impl Handlers for NativeHandlers {
 
     fn query(&self) -> Option<&Json> {
         self.query.as_ref()
+    }
+
+    fn lifetime(&self) -> Lifetime {
+        self.lifetime
     }
 
     fn is_internal(&self, command: &CommandName) -> bool {

@@ -1,6 +1,7 @@
 //! Schedules archive jobs. They run one at a time, and are throttled so that they do not slow down
 //! commands.
 
+use super::removal::Removal;
 use super::status::{Job, Task};
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -8,6 +9,7 @@ use quokka_core::{EntityType, Member, Partition};
 use quokka_storage::log::Log;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::directory::DirectoryError;
+use quokka_storage::log::archive::list::{Changes, TableRows};
 use quokka_storage::store::{ServerPin, Store, StoreError};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -104,6 +106,8 @@ pub struct Archiver {
     pub(super) store: Arc<dyn Store>,
     pub(super) options: Options,
     pub(super) policy: Arc<dyn ArchivePolicy>,
+    /// Without it, every entity keeps its rows.
+    pub(super) removal: Option<Arc<dyn Removal>>,
     /// Held while a job runs.
     running: tokio::sync::Mutex<()>,
     /// Held while a file is rewritten for an erasure.
@@ -156,12 +160,31 @@ impl Archiver {
             store,
             options,
             policy,
+            removal: None,
             running: tokio::sync::Mutex::default(),
             rewriting: tokio::sync::Mutex::default(),
             was_interrupted: AtomicBool::new(false),
             job: Mutex::default(),
             gave_up_at: Mutex::default(),
         }
+    }
+
+    /// Adds retention, compaction and merging to each run.
+    #[must_use]
+    pub fn with_removal(self, removal: Arc<dyn Removal>) -> Archiver {
+        Archiver { removal: Some(removal), ..self }
+    }
+
+    /// Whether a run has anything to do, although there may be no archive.
+    pub fn is_needed(&self) -> bool {
+        let known = self.archive.known();
+        self.archive.folder.is_some()
+            || self.removal.as_ref().is_some_and(|removal| !removal.periods().is_empty())
+            || known.partitions().any(|partition| known.dropping(partition).is_some())
+    }
+
+    pub(super) fn covers(&self, scope: Scope, partition: &Partition) -> bool {
+        scope == Scope::All || self.policy.is_owner(partition)
     }
 
     /// Archives events periodically until `stop` is cancelled.
@@ -173,7 +196,7 @@ impl Archiver {
         let mut is_failing = false;
         while !stop.is_cancelled() {
             let ended = tokio::select! {
-                ended = self.run(Scope::Due) => ended,
+                ended = self.run_if_needed() => ended,
                 () = stop.cancelled() => return,
             };
             match ended {
@@ -192,6 +215,9 @@ impl Archiver {
 
     /// Logs problems that would otherwise appear only when events are archived or read.
     async fn check_at_start(&self) {
+        if self.archive.folder.is_none() {
+            return;
+        }
         // Earlier versions archived without this fence.
         let files: Vec<_> = self.archive.known().all().cloned().collect();
         for (entity_type, error) in self.fence_old_writers(&files).await {
@@ -221,11 +247,40 @@ impl Archiver {
 
     async fn run(&self, scope: Scope) -> Result<Job, Stopped> {
         let running = async {
-            self.run_partitions(scope)
+            Box::pin(self.run_steps(scope))
                 .await
                 .inspect_err(|_| self.archive.metrics.failures.increment(1))
         };
         self.as_job(Task::Run, running).await
+    }
+
+    async fn run_if_needed(&self) -> Result<(), Stopped> {
+        if self.is_needed() { self.run(Scope::Due).await.map(drop) } else { Ok(()) }
+    }
+
+    /// A step runs even if an earlier one has failed, which may concern only one type.
+    async fn run_steps(&self, scope: Scope) -> Result<(), Stopped> {
+        // Some changes of entries come without a new fence.
+        let known = self.archive.known();
+        let mut changes =
+            Changes::of(known.all().filter(|it| it.table_rows != TableRows::NewestOnly));
+        for file in self.archive.list.unfinished().await? {
+            changes.add(&file.partition, file.first);
+        }
+        self.archive.reload(changes).await?;
+        let mut ended = Box::pin(self.apply_retention(scope)).await;
+        if self.archive.folder.is_some() {
+            if !self.archive.preload_filters(|it| self.policy.is_owner(it)).await? {
+                tracing::warn!(
+                    "the filters of the archive exceed archive.filters_max; commands are slower"
+                );
+            }
+            ended = ended.and(Box::pin(self.run_partitions(scope)).await);
+            ended = ended.and(Box::pin(self.compact(scope)).await);
+            ended = ended.and(Box::pin(self.merge(scope)).await);
+            ended = ended.and(Box::pin(self.empty_trash(scope)).await);
+        }
+        ended
     }
 
     /// Waits for the running job, if any, then runs `work` and records its status.

@@ -7,14 +7,13 @@
 
 use super::archiver::{Archiver, Stopped};
 use super::clear;
-use super::files::directory_of;
 use super::prune::ENTITIES_MAX;
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version, caller};
 use quokka_storage::log::archive::directory::DirectoryError;
 use quokka_storage::log::archive::file::Key;
-use quokka_storage::log::archive::list::File;
+use quokka_storage::log::archive::list::{Changes, File, directory_of};
 use quokka_storage::store::erased_callers::Callers;
 use quokka_storage::store::erasures::{self, Step};
 use quokka_storage::store::{StoreError, prune};
@@ -57,14 +56,14 @@ impl Archiver {
         id: Option<&EntityId>,
     ) -> Result<bool, Stopped> {
         let (mut has_changed, ids) = (false, HashSet::from_iter(id.cloned()));
-        let known = self.archive.refresh_all().await?;
-        let mut names = HashSet::new();
-        for file in known.files(partition) {
-            names.insert(file.name.as_str());
-            let filter = self.archive.filter(file).await?;
-            if id.is_none_or(|id| filter.may_hold(Key::of_entity(id))) {
-                has_changed |= self.erase_in_file(file, &ids).await?;
-            }
+        let known = self.archive.reload(Changes::all_of(partition)).await?;
+        let names: HashSet<&str> = known.files(partition).iter().map(|it| &*it.name).collect();
+        let files = match id {
+            Some(id) => self.archive.files_with(&known, partition, Key::of_entity(id)).await?,
+            None => known.files(partition).to_vec(),
+        };
+        for file in files {
+            has_changed |= self.erase_in_file(&file, &ids).await?;
         }
         self.directory()?.remove_unfinished(&directory_of(partition)).await?;
         // Include files that are not in the catalog. They are left by an interrupted run, or by

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use quokka_core::{Partition, StoredEvent};
 use quokka_storage::log::archive::directory::Directory;
 use quokka_storage::log::archive::file::{self, Encoded, Filter};
+use quokka_storage::log::archive::list::directory_of;
 
-/// The directory of a partition's files, in the Hive-style layout that data tools read as columns.
-pub(crate) fn directory_of(partition: &Partition) -> String {
-    format!("entity_type={}/shard={}", partition.entity_type, partition.shard)
+/// A new name for a file of these events.
+pub(super) fn new_name(partition: &Partition, (first, last): (u64, u64)) -> String {
+    format!("{}/{first:012}-{last:012}-{}.jsonl.zst", directory_of(partition), xid::new())
 }
 
 impl Archiver {

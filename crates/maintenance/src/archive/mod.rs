@@ -6,17 +6,27 @@
 //! The next run resumes an interrupted one: it rewrites a file that is not in the catalog, and
 //! deletes the rows of a file that is. Concurrent runs are safe, because only one of two files with
 //! the same first event can be added.
+//!
+//! A run first applies `retention`. After archiving, it removes the rows that `prune` has to leave
+//! (`compact`), and replaces small files (`merge`).
 
 mod archiver;
 pub mod clear;
+mod compact;
 mod erase;
 mod files;
+mod merge;
 mod prune;
+mod removal;
 mod restore;
+mod retention;
 mod same_directory;
+#[cfg(test)]
+mod simulation;
 pub mod status;
+mod trash;
 mod verify;
 mod write;
 
 pub use archiver::{ArchivePolicy, Archiver, Options, Probe, Stopped};
-pub(crate) use files::directory_of;
+pub use removal::{Followers, Removal};

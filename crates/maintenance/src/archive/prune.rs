@@ -3,7 +3,7 @@
 use super::archiver::{Archiver, Stopped, Throttle};
 use super::clear::{self, Versions};
 use quokka_core::{EntityId, EntityType, Version};
-use quokka_storage::log::archive::list::{File, TableRows};
+use quokka_storage::log::archive::list::{Changes, File, TableRows};
 use quokka_storage::store::StoreError;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -44,8 +44,7 @@ impl Archiver {
             return Ok(());
         }
         // After this, a writer that does not know these files cannot append.
-        self.archive.list.renew().await?;
-        let listed = self.archive.refresh().await?;
+        let listed = self.archive.publish(Changes::of(files)).await?;
         // A database crash may have lost an entry that was read earlier.
         let is_listed = |file: &&Arc<File>| {
             listed.files(&file.partition).iter().any(|listed| listed.name == file.name)
@@ -104,7 +103,7 @@ impl Archiver {
             self.delete(file, pieces).await?;
             self.archive.list.set(file, TableRows::NewestOnly).await?;
         }
-        self.archive.refresh_all().await?;
+        self.archive.reload(Changes::of(files)).await?;
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use super::prune::DELETE_MAX;
 use super::status::{Job, Task};
 use quokka_core::{EntityType, StoredEvent};
 use quokka_platform::clock::micros;
-use quokka_storage::log::archive::list::{File, TableRows};
+use quokka_storage::log::archive::list::{Changes, File, Stage, TableRows};
 use quokka_storage::store::erasures::Step;
 use quokka_storage::store::{erased_callers, restore};
 use std::cmp::Reverse;
@@ -33,7 +33,11 @@ impl Archiver {
     async fn restore_files(&self) -> Result<(), Stopped> {
         let known = self.archive.refresh_all().await?;
         let mut files: Vec<&Arc<File>> = known.all().collect();
-        for file in files.iter().filter(|file| file.first == 1) {
+        for file in Vec::from_iter(known.partitions().filter_map(|it| known.files(it).first())) {
+            if file.stage >= Stage::Dropping {
+                let reason = "retention is dropping a file; run `quokka archive run` first";
+                return Err(Stopped::Folder(reason.into()));
+            }
             if self.is_due(file).await? {
                 return Err(Stopped::ArchivedAgain);
             }
@@ -42,6 +46,7 @@ impl Archiver {
         files.sort_by_key(|file| (&file.partition, Reverse(file.first)));
         for file in files {
             self.archive.list.set(file, TableRows::Restoring).await?;
+            self.archive.list.delete_replaced(file).await?;
             self.restore_events(file).await?;
             if !self.archive.list.remove(file).await? {
                 return Err(Stopped::Folder(format!(
@@ -50,22 +55,27 @@ impl Archiver {
                 )));
             }
             // Other nodes may keep reading the file until they refresh the catalog.
-            self.archive.list.renew().await?;
+            self.archive.publish(Changes::of([file])).await?;
         }
-        self.archive.refresh_all().await?;
+        let known = self.archive.refresh_all().await?;
+        if known.is_compact && known.partitions().next().is_none() {
+            self.archive.list.lower_format(known.release.id.is_some()).await?;
+            self.archive.refresh().await?;
+        }
         Ok(())
     }
 
     /// Restores the events of a file, decoding one block at a time.
     async fn restore_events(&self, file: &File) -> Result<(), Stopped> {
         let compressed = self.archive.download(file).await?;
+        let condition = self.archive.list.may_be_restored(file);
         // Newest first: readers assume that the table holds an entity's newest versions without
         // gaps.
         for block in (0..compressed.index().blocks.len()).rev() {
             let events = self.archive.decode_block(file, compressed.clone(), block).await?;
             for events in events.rchunks(DELETE_MAX) {
                 let throttle = Throttle::start(&self.log);
-                restore::insert(&*self.store, &file.partition, events).await?;
+                restore::insert_if(&*self.store, &file.partition, events, Some(&condition)).await?;
                 self.erase_restored(&file.partition.entity_type, events).await?;
                 erased_callers::erase_in_restored(&*self.store, &file.partition, events).await?;
                 self.update_job(|job| job.events += events.len() as u64);

@@ -22,7 +22,14 @@ impl Archiver {
                  changed, is the same on all nodes, and is mounted"
             ))
         };
-        self.directory()?.read_end(&file.name, 1).await.map_err(missing).map(|_| ())
+        let Err(error) = self.directory()?.read_end(&file.name, 1).await else { return Ok(()) };
+        // It may have been merged into another file.
+        let is_missing = matches!(error, DirectoryError::Missing(_));
+        if is_missing && self.archive.download(file).await.is_ok() {
+            Ok(())
+        } else {
+            Err(missing(error))
+        }
     }
 
     /// Fails if another node reports that it cannot see a file written by this one. Nodes that are
@@ -49,7 +56,8 @@ impl Archiver {
 
     /// Whether this node sees another node's probe file. `None` if the archive is unavailable.
     pub async fn sees(&self, probe: Probe) -> Option<bool> {
-        match self.directory().ok()?.read_end(&probe.name(), 1).await {
+        let Ok(directory) = self.directory() else { return Some(false) };
+        match directory.read_end(&probe.name(), 1).await {
             Ok(_) => Some(true),
             Err(DirectoryError::Missing(_)) => Some(false),
             Err(DirectoryError::Unavailable(_)) => None,

@@ -2,6 +2,8 @@
 
 use quokka_core::EntityType;
 use quokka_storage::log::Catalog;
+use quokka_storage::store::sizes::{self, TableSize};
+use quokka_storage::store::{Store, StoreError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,6 +15,43 @@ pub struct ArchiveStatus {
     pub entity_types: Vec<TypeStatus>,
     /// The current or most recent job on this node.
     pub job: Job,
+}
+
+/// `GET /v1/admin/archive?sizes=true`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Sizes {
+    /// The archive.
+    #[serde(flatten)]
+    pub status: ArchiveStatus,
+    /// The database, by entity type.
+    #[serde(default)]
+    pub tables: BTreeMap<String, TableStatus>,
+}
+
+/// The events of an entity type outside of the archive.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct TableStatus {
+    /// The size of its event table.
+    #[serde(flatten)]
+    pub size: TableSize,
+    /// The number of events that retention has dropped.
+    pub dropped_events: u64,
+}
+
+impl Sizes {
+    /// Measures all event tables.
+    pub async fn read(store: &dyn Store, known: &Catalog, job: Job) -> Result<Sizes, StoreError> {
+        let mut tables = BTreeMap::new();
+        for name in store.tables().await? {
+            let partitions = known.partitions().filter(|it| it.entity_type == name);
+            let dropped_events = partitions.map(|it| known.dropped(it)).sum();
+            tables.insert(
+                name.to_string(),
+                TableStatus { size: sizes::of(store, &name).await?, dropped_events },
+            );
+        }
+        Ok(Sizes { status: ArchiveStatus::new(known, job), tables })
+    }
 }
 
 /// The archived events of an entity type.
@@ -156,6 +195,26 @@ impl fmt::Display for ArchiveStatus {
         )?;
         for TypeStatus { entity_type, events, files, bytes } in &self.entity_types {
             writeln!(f, "{entity_type:widest$}  {events:>12}  {files:>7}  {bytes:>12}")?;
+        }
+        Ok(())
+    }
+}
+
+/// A table for the archive, and one for the database.
+impl fmt::Display for Sizes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.status.fmt(f)?;
+        let Some(widest) = self.tables.keys().map(|name| name.len().max(11)).max() else {
+            return Ok(());
+        };
+        writeln!(
+            f,
+            "\n{:widest$}  {:>12}  {:>14}  {:>14}",
+            "IN DATABASE", "ROWS", "BYTES", "DROPPED EVENTS"
+        )?;
+        for (name, TableStatus { size, dropped_events }) in &self.tables {
+            let rows = format!("{}{}", if size.rows_estimated { "~" } else { "" }, size.rows);
+            writeln!(f, "{name:widest$}  {rows:>12}  {:>14}  {dropped_events:>14}", size.bytes)?;
         }
         Ok(())
     }

@@ -22,6 +22,7 @@ impl Archiver {
         for file in files {
             let damage = match self.archive.whole(file).await {
                 Ok(events) => self.half_erased(file, &events).await?,
+                Err(error) if error.is_dropped() => None,
                 Err(error) => Some(error.to_string()),
             };
             self.update_job(|job| {

@@ -1,12 +1,12 @@
 //! Writes old events to files, and adds the files to the catalog.
 
 use super::archiver::{Archiver, Scope, Stopped, Throttle};
-use super::files::directory_of;
+use super::files::new_name;
 use parking_lot::MutexGuard;
 use quokka_core::{EntityId, Partition, StoredEvent, Version};
 use quokka_platform::clock::micros;
 use quokka_storage::log::Catalog;
-use quokka_storage::log::archive::list::{File, TableRows};
+use quokka_storage::log::archive::list::{Changes, File, TableRows};
 use quokka_storage::store::StoreError;
 use quokka_storage::store::erased_callers::Callers;
 use std::collections::{HashMap, HashSet};
@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 /// The maximum number of events per file, and their approximate maximum size.
-const EVENTS_MAX: usize = 1 << 16;
-const BYTES_MAX: usize = 32 << 20;
+pub(super) const EVENTS_MAX: usize = 1 << 16;
+pub(super) const BYTES_MAX: usize = 32 << 20;
 /// The maximum number and size of events per read.
 const READ_MAX: usize = 4096;
 const READ_BYTES_MAX: usize = 8 << 20;
@@ -25,7 +25,7 @@ const EVENTS_WORTH_IT: u64 = 10_000;
 const LATER_PART: u32 = 4;
 /// How many files are added before their rows are deleted. Each round makes all writers refresh the
 /// catalog.
-const FILES_MAX: usize = 16;
+pub(super) const FILES_MAX: usize = 16;
 /// The number of failed partitions after which a run aborts, because the database or the archive
 /// may be down. The next run starts with the partitions after them.
 const FAILURES_MAX: usize = 3;
@@ -69,8 +69,7 @@ impl Archiver {
             is_shared: false,
         };
         let mut errors = Vec::new();
-        // Includes files that an interrupted run added but did not activate.
-        let known = self.archive.refresh_all().await?;
+        let known = self.archive.known();
         let unpruned = self.unpruned_files(scope, &known).await?;
         let pruned = self.prune(&unpruned).await;
         let mut partitions = self.partitions(scope, &mut errors).await?;
@@ -109,12 +108,7 @@ impl Archiver {
         known: &Catalog,
     ) -> Result<Vec<Arc<File>>, Stopped> {
         let mut unpruned = Vec::new();
-        for file in
-            known.all().filter(|file| scope == Scope::All || self.policy.is_owner(&file.partition))
-        {
-            // Preload the filters for command id lookups, so that the first command after startup
-            // does not wait for them.
-            self.archive.list.filter(file).await?;
+        for file in known.all().filter(|file| self.covers(scope, &file.partition)) {
             let is_unpruned = match file.table_rows {
                 TableRows::All => true,
                 TableRows::NewestOnly => false,
@@ -144,7 +138,7 @@ impl Archiver {
             };
             for (partition, head) in self.log.heads_seen(std::slice::from_ref(&entity_type)).await?
             {
-                if scope == Scope::All || self.policy.is_owner(&partition) {
+                if self.covers(scope, &partition) {
                     let until = consumed.as_ref().map_or(head, |consumed| {
                         consumed.get(&partition).copied().unwrap_or(0).min(head)
                     });
@@ -309,13 +303,13 @@ impl Archiver {
         events: Vec<StoredEvent>,
     ) -> Result<Option<Arc<File>>, Stopped> {
         self.find_earlier_files(Some(partition)).await?;
-        let name =
-            format!("{}/{first:012}-{last:012}-{}.jsonl.zst", directory_of(partition), xid::new());
+        let name = new_name(partition, (first, last));
         let callers = Callers::of(&events);
         let (bytes, filter) = self.write_events(partition, &name, events).await?;
         let file = File::new(partition, (first, last), name, bytes);
         if !self.archive.list.enter(&file, &filter).await? {
             self.directory()?.remove(&file.name).await?;
+            self.archive.reload(Changes::all_of(partition)).await?;
             return Ok(None);
         }
         // The rows may have been read before a caller was erased in them.

@@ -79,13 +79,28 @@ impl Eraser {
     async fn attempt(&self, entity: &EntityKey) -> Result<Option<Version>, EraseError> {
         if erasures::of(&*self.store, entity).await?.is_none() {
             self.check_possible(entity).await?;
-            if self.last(entity).await?.is_none() {
+            if self.last(entity).await?.is_none() && !self.erase_forgotten(entity).await? {
                 return Ok(None);
             }
             self.begin(entity).await?;
         }
         self.run(entity).await?;
         Ok(self.last(entity).await?.map(|last| last.version))
+    }
+
+    /// Removes what may outlive the events of an entity that retention has forgotten. Returns
+    /// whether the entity was created meanwhile, in which case that is erased too.
+    async fn erase_forgotten(&self, entity: &EntityKey) -> Result<bool, EraseError> {
+        if self.log().catalog().dropped(&self.log().partition_of(entity)) == 0 {
+            return Ok(false);
+        }
+        tasks::erase(&*self.store, entity).await?;
+        self.views
+            .take_out_again(entity, &Generations::new())
+            .await
+            .map_err(EraseError::blocked)?;
+        self.empty_files(entity).await?;
+        Ok(self.last(entity).await?.is_some())
     }
 
     /// Checks everything that could prevent the erasure from finishing, because it cannot be
@@ -112,8 +127,9 @@ impl Eraser {
         let has_content =
             |version| prune::has_content(&*self.store, entity_type, entity_id, version);
         // Events are emptied from the newest down, and only after the entity has left all views.
-        let has_left_views =
-            !has_content(last).await? && !has_content(last.saturating_sub(1)).await?;
+        let row = self.log().last_stored_seen(entity).await?.filter(|(_, has_row)| *has_row);
+        let has_left_views = row.is_some_and(|(stored, _)| stored.event.is_erased())
+            && !has_content(last.saturating_sub(1)).await?;
         let step = if has_left_views { Step::Events } else { Step::Close };
         Ok(erasures::begin(&*self.store, entity, step).await?)
     }
@@ -192,8 +208,7 @@ impl Eraser {
     }
 
     async fn last(&self, entity: &EntityKey) -> Result<Option<EventPosition>, StoreError> {
-        let ids = std::slice::from_ref(&entity.entity_id);
-        Ok(self.log().newest_places_seen(&entity.entity_type, ids).await?.pop().flatten())
+        self.log().newest_place_seen(entity).await
     }
 
     /// Whether archived events below a version are empty. Before the `Files` step, this indicates
@@ -209,7 +224,7 @@ impl Eraser {
 
     /// None if the partition has no archived files and this node has no archive.
     async fn archiver_for(&self, partition: &Partition) -> Result<Option<&Archiver>, EraseError> {
-        if self.archiver.is_none() && self.archive.refresh().await?.end(partition) > 0 {
+        if self.archiver.is_none() && !self.archive.refresh().await?.files(partition).is_empty() {
             return Err(EraseError::blocked("archive.url is not set on this node"));
         }
         Ok(self.archiver.as_deref())

@@ -59,6 +59,7 @@ struct EntityProgress {
     state: State,
     shape: u32,
     is_in_table: bool,
+    is_deleted: bool,
     /// The event id and version of the first event without a row that follows one with a row.
     left_table: Option<(u64, Version)>,
     is_erased: bool,
@@ -71,6 +72,11 @@ pub(super) struct Walk {
     shards: ShardCount,
     /// The last event id checked.
     pub at: u64,
+    /// The event after which the history begins, and whether rows up to it are still being dropped.
+    pub dropped: u64,
+    pub is_dropping: bool,
+    /// If events were dropped, a commit time that is no earlier than theirs.
+    pub dropped_until: Option<i64>,
     /// The number of events read.
     pub events: u64,
     /// The faults, each with its event id.
@@ -111,6 +117,9 @@ impl Walk {
             partition,
             shards,
             at: 0,
+            dropped: 0,
+            is_dropping: false,
+            dropped_until: None,
             events: 0,
             faults,
             doubts,
@@ -171,13 +180,31 @@ impl Walk {
         self.fault(ids, why);
     }
 
+    /// Checks the next row that retention has left before the history.
+    pub(super) fn pass_kept(&mut self, StoredEvent { event, committed_at }: &StoredEvent) {
+        self.events += 1;
+        self.dropped_until = Some(*committed_at);
+        self.check_alone(event);
+        let mut progress = self.entities.remove(&event.entity_id).unwrap_or_default();
+        if self.is_dropping {
+            progress.state = State::Unknown;
+        }
+        self.follow_state(event, &mut progress);
+        (progress.version, progress.event_id) = (event.version, event.event_id);
+        (progress.shape, progress.is_erased) = (event.shape, event.is_erased());
+        self.entities.insert(event.entity_id.clone(), progress);
+    }
+
     /// Checks the next existing event.
     pub(super) fn pass(&mut self, stored: &StoredEvent, found: Scanned<'_>) {
         let event = &stored.event;
         self.go_to(event.event_id, stored.committed_at);
         self.events += 1;
         self.lost += u64::from(event.command.as_str() == LOST);
-        self.bundles.meet(&self.partition, event);
+        if self.dropped > 0 && event.event_id == self.dropped + 1 {
+            self.dropped_until = Some(stored.committed_at);
+        }
+        self.bundles.meet(&self.partition, stored);
         if let Some(ledger) = &mut self.ledger {
             ledger.add(&self.partition, event);
         }
@@ -206,6 +233,7 @@ impl Walk {
             }
             (progress.version, progress.event_id) = (event.version, event.event_id);
             progress.shape = event.shape;
+            progress.is_deleted = event.state_column().is_none() && !event.is_erased();
             progress.is_in_table = !matches!(found, Scanned::InFile(None));
         }
         if let Some(blocks) = &mut self.blocks {
@@ -259,7 +287,11 @@ impl Walk {
             return false;
         }
         let missing = progress.version + 1..event.version;
-        if !missing.is_empty() && progress.event_id < self.unread {
+        // A patch always needs the version before it.
+        let are_dropped = self.dropped > 0
+            && progress.event_id <= self.dropped
+            && (self.is_dropping || (progress.version == 0 && event.patch.is_none()));
+        if !missing.is_empty() && (are_dropped || progress.event_id < self.unread) {
             (progress.state, progress.gap) = (State::Unknown, None);
         } else if !missing.is_empty() {
             self.begin_gap(event, missing, progress);
@@ -341,17 +373,18 @@ impl Walk {
     }
 
     /// Reports the versions that are still missing. Returns the last event of each entity whose
-    /// newest version was found only in a file.
-    pub(super) fn finish(&mut self) -> Vec<(u64, EntityId, Version)> {
+    /// newest version was found only in a file, and whether it leaves the entity deleted.
+    pub(super) fn finish(&mut self) -> Vec<(u64, EntityId, Version, bool)> {
         let mut filed = Vec::new();
         for (id, progress) in std::mem::take(&mut self.entities) {
             if let Some(gap) = progress.gap {
                 self.gaps[gap].is_newest_guessed = true;
             }
-            filed.extend((!progress.is_in_table).then_some((
+            filed.extend((!progress.is_in_table && progress.event_id > self.dropped).then_some((
                 progress.event_id,
                 id,
                 progress.version,
+                progress.is_deleted,
             )));
         }
         let mut gaps = std::mem::take(&mut self.gaps);

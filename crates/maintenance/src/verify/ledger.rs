@@ -6,7 +6,7 @@
 use quokka_core::tasks::{
     Effects, Firing, IfIdentical, NewTask, TaskKey, Timer, Wanted, remove_from,
 };
-use quokka_core::{EntityKey, Event, Partition, ShardCount, Version};
+use quokka_core::{EntityKey, Event, Partition, ShardCount, Version, expiry};
 use quokka_storage::store::tasks::Row;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -89,6 +89,8 @@ impl Verdict {
 pub(super) struct Ledger {
     /// The last event that was read of each partition.
     pub ends: HashMap<Partition, u64>,
+    /// The partitions of which retention has dropped events.
+    pub shortened: HashSet<Partition>,
     set: BTreeMap<TaskKey, Expected>,
     /// The latest run of each task that fires on another entity, whose partition may be read first.
     remote_runs: HashMap<TaskKey, Run>,
@@ -169,8 +171,12 @@ impl Ledger {
             expected = expected.and_then(|expected| expected.after(*run));
         }
         let may_have_ended = |expected| self.may_have_ended(task, expected, shards);
+        let is_shortened = self.shortened.contains(&partition_of(&task.entity, shards));
         match (row, expected) {
             (None, None) => Verdict::Consistent,
+            // It is set, moved and ended without events when the code changes.
+            (Some(_), _) if task.name.as_str() == expiry::TASK => Verdict::Consistent,
+            (None, _) if task.name.as_str() == expiry::TASK => Verdict::Undecidable,
             (None, Some(expected)) if may_have_ended(expected.clone()) => Verdict::Undecidable,
             (None, Some(expected)) => Verdict::Missing(expected),
             (Some(row), Some(expected)) if expected.covers(row.version) => {
@@ -186,6 +192,12 @@ impl Ledger {
             {
                 Verdict::Undecidable
             }
+            // The event that set it may have been dropped.
+            (Some(_), expected)
+                if is_shortened && expected.as_ref().is_none_or(|it| it.repeated.is_some()) =>
+            {
+                Verdict::Undecidable
+            }
             // An older row shows that the newer task was never written, so it has not run.
             (Some(row), Some(expected))
                 if row.version < expected.version || !may_have_ended(expected.clone()) =>
@@ -198,10 +210,7 @@ impl Ledger {
 
     /// Whether the task may have ended without an event, or by an event that this log lacks.
     fn may_have_ended(&self, task: &TaskKey, expected: Expected, shards: ShardCount) -> bool {
-        let last_lost = |EntityKey { entity_type, entity_id }: &EntityKey| {
-            let (entity_type, shard) = (entity_type.clone(), shards.shard_of(entity_id));
-            self.last_lost.get(&Partition { entity_type, shard }).copied()
-        };
+        let last_lost = |entity| self.last_lost.get(&partition_of(entity, shards)).copied();
         last_lost(&task.entity).is_some_and(|event_id| event_id > expected.event_id)
             || match &expected.kind {
                 Kind::Own => false,
@@ -209,7 +218,10 @@ impl Ledger {
                 Kind::TimerOn(target) => {
                     // An import of some types brings the timer without the event that fired it.
                     let has_type = self.ends.keys().any(|it| it.entity_type == target.entity_type);
-                    !has_type || self.gone.contains(&hash(target)) || last_lost(target).is_some()
+                    !has_type
+                        || self.gone.contains(&hash(target))
+                        || last_lost(target).is_some()
+                        || self.shortened.contains(&partition_of(target, shards))
                 }
             }
     }
@@ -218,6 +230,10 @@ impl Ledger {
         let latest = self.remote_runs.entry(task).or_insert(run);
         *latest = run.max(*latest);
     }
+}
+
+fn partition_of(entity: &EntityKey, shards: ShardCount) -> Partition {
+    Partition { entity_type: entity.entity_type.clone(), shard: shards.shard_of(&entity.entity_id) }
 }
 
 fn hash(value: &impl Hash) -> u64 {

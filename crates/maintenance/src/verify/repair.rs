@@ -38,10 +38,7 @@ async fn write(source: &Source, agreed: &Plan) -> Result<(), VerifyError> {
         return Err(VerifyError::Changed(partition.clone()));
     }
     restore::insert(store, partition, events).await?;
-    for (event_id, state) in states {
-        restore::store_full_state(store, partition, *event_id, state).await?;
-    }
-    Ok(())
+    Ok(restore::store_full_states(store, partition, states).await?)
 }
 
 /// Announces a rollback of the log, because servers and consumers may have seen the lost events.

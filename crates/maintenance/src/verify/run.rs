@@ -54,7 +54,7 @@ pub struct Report {
     pub faults: Vec<String>,
     /// The ranges in which this log differs from the saved one.
     pub differences: Vec<String>,
-    /// The ranges that cannot be compared, because events have been erased since.
+    /// The ranges that cannot be compared, because events have been erased or dropped since.
     pub not_comparable: Vec<String>,
     /// Incomplete bundles that are explained by repaired holes.
     pub notes: Vec<String>,
@@ -121,12 +121,14 @@ pub(super) async fn read(
     let mut walks = stream::iter(partitions).map(begin).buffered(AT_ONCE);
     let (mut bundles, mut lost, mut is_all_read) =
         (Bundles::default(), 0, options.sample.is_none());
-    let (mut ledger, mut is_sound) = (Ledger::default(), true);
+    let (mut ledger, mut is_sound, mut dropped_until) = (Ledger::default(), true, None);
     while let Some(walk) = walks.next().await {
         let mut walk = walk??;
         report.add(&mut walk);
         bundles.join(std::mem::take(&mut walk.bundles));
         lost += walk.lost;
+        dropped_until = walk.dropped_until.max(dropped_until);
+        ledger.shortened.extend((walk.dropped > 0).then(|| walk.partition.clone()));
         is_all_read &= walk.unread == 0;
         let has_holes = !(walk.holes.is_empty() && walk.gaps.is_empty());
         is_sound &= !has_holes && !walk.has_other_damage;
@@ -136,6 +138,7 @@ pub(super) async fn read(
             report.plans.push(plan(source, walk).await?);
         }
     }
+    dropped_until.into_iter().for_each(|time| bundles.forget_until(time));
     match bundles.unfinished(&heads) {
         _ if !is_all_read => {}
         (missing, lines) if missing <= lost => report.notes.extend(lines),
@@ -182,8 +185,7 @@ async fn partitions(
 ) -> Result<Vec<(Partition, Table)>, StoreError> {
     let (store, files) = (&*source.store, source.files().await?);
     let (types, mut found) = (store.tables().await?, Vec::new());
-    let known: BTreeSet<&Partition> =
-        files.all().map(|file| &file.partition).chain(earlier.blocks.keys()).collect();
+    let known: BTreeSet<&Partition> = files.partitions().chain(earlier.blocks.keys()).collect();
     let known_types: BTreeSet<&EntityType> = known.iter().map(|known| &known.entity_type).collect();
     for gone in known_types.into_iter().filter(|known| !types.contains(known)) {
         let was_saved = earlier.blocks.keys().any(|saved| saved.entity_type == *gone);
@@ -237,7 +239,10 @@ impl Report {
         for (earlier, now) in &blocks.changed {
             let location = format!("{partition} {}", numbered("event", &earlier.ids()));
             let counts = |block: &Block| (block.erased, block.anonymous);
-            if earlier.positions == now.positions && counts(earlier) < counts(now) {
+            if earlier.ids().start <= walk.dropped {
+                self.not_comparable
+                    .push(format!("{location}: not comparable, dropped by retention"));
+            } else if earlier.positions == now.positions && counts(earlier) < counts(now) {
                 let count = match now.erased - earlier.erased {
                     0 => format!("the callers of {}", now.anonymous - earlier.anonymous),
                     count => count.to_string(),
@@ -249,7 +254,8 @@ impl Report {
                 self.differences.push(format!("{location}: does not match the saved hash"));
             }
         }
-        if let Some(Block { last, .. }) = blocks.earlier.back() {
+        if let Some(Block { last, .. }) = blocks.earlier.back().filter(|it| it.last > walk.dropped)
+        {
             let end = blocks.made.last().map_or(0, |block| block.last);
             self.differences
                 .push(format!("{partition}: ends at event {end}, but was saved up to {last}"));

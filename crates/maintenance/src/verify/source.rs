@@ -3,11 +3,10 @@
 use super::events::{Scanned, Walk};
 use super::hashes::Blocks;
 use super::ledger::Ledger;
-use crate::archive::directory_of;
-use quokka_core::{EntityId, Partition};
+use quokka_core::{EntityId, Partition, StoredEvent};
 use quokka_storage::log::Catalog;
 use quokka_storage::log::archive::Archive;
-use quokka_storage::log::archive::list::File;
+use quokka_storage::log::archive::list::{File, directory_of};
 use quokka_storage::store::scan::Table;
 use quokka_storage::store::{Store, StoreError};
 use std::collections::HashMap;
@@ -18,6 +17,8 @@ use std::time::Duration;
 /// The initial number of rows per read, while their size is unknown, and the maximum.
 const ROWS_FIRST: usize = 32;
 const ROWS_MAX: usize = 4096;
+/// How often a partition is read while retention changes it.
+const ATTEMPTS_MAX: usize = 5;
 /// How long to wait for an erasure in progress.
 const SETTLED_WITHIN: Duration = Duration::from_secs(3);
 
@@ -57,12 +58,11 @@ impl Source {
             walk.ledger = self.tracks_tasks.then(Ledger::default);
             walk
         };
-        let mut walk = begin();
-        self.read(table, &mut walk).await?;
+        let mut walk = self.read_stable(table, &begin).await?;
         if !walk.doubts.is_empty() {
-            let before = std::mem::replace(&mut walk, begin()).doubts;
+            let before = walk.doubts;
             tokio::time::sleep(SETTLED_WITHIN).await;
-            self.read(table, &mut walk).await?;
+            walk = self.read_stable(table, &begin).await?;
             let doubts = std::mem::take(&mut walk.doubts).into_iter();
             for ((id, what), (event_id, version)) in
                 doubts.filter(|(doubt, _)| before.contains_key(doubt))
@@ -73,6 +73,50 @@ impl Source {
         Ok(walk)
     }
 
+    /// Reads a partition again if retention has changed it meanwhile, and that may have mattered.
+    async fn read_stable(
+        &self,
+        table: &Table,
+        begin: &(impl Fn() -> Walk + Sync),
+    ) -> Result<Walk, StoreError> {
+        for _ in 0..ATTEMPTS_MAX {
+            let (mut walk, known) = (begin(), self.files().await?);
+            walk.dropped = known.dropped(&walk.partition);
+            walk.is_dropping = known.dropping(&walk.partition).is_some();
+            if walk.is_dropping && walk.blocks.is_some() {
+                // Hashes need every state.
+                tokio::time::sleep(SETTLED_WITHIN).await;
+                continue;
+            }
+            self.read_kept(table, &mut walk).await?;
+            self.read(table, &mut walk).await?;
+            if walk.faults.is_empty()
+                || self.files().await?.dropped(&walk.partition) == walk.dropped
+            {
+                return Ok(walk);
+            }
+        }
+        Err(StoreError::Unavailable("retention is dropping events; run verify again later".into()))
+    }
+
+    /// Feeds the rows before the history to the walk.
+    async fn read_kept(&self, table: &Table, walk: &mut Walk) -> Result<(), StoreError> {
+        let mut limit = ROWS_FIRST;
+        while walk.at < walk.dropped {
+            let ids = walk.at + 1..=walk.dropped;
+            let rows = table.rows(&*self.store, walk.partition.shard, ids, limit).await?;
+            walk.at = rows.last().map_or(walk.dropped, |(last, _)| *last);
+            limit = next_limit(limit, rows.len());
+            for (event_id, row) in rows {
+                match row {
+                    Ok(stored) => walk.pass_kept(&stored),
+                    Err(error) => walk.fault(event_id..event_id + 1, reason(error)),
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Feeds all current events of the partition to the walk.
     async fn read(&self, table: &Table, walk: &mut Walk) -> Result<(), StoreError> {
         let partition = walk.partition.clone();
@@ -80,7 +124,11 @@ impl Source {
         let mut files = self.files().await?;
         let end = head.max(files.end(&partition));
         while walk.at < end {
-            let before = walk.events;
+            let (before, dropped) = (walk.events, files.dropped(&partition));
+            if walk.at < dropped {
+                walk.skip(walk.at + 1..dropped + 1, "dropped while the log was being read");
+                return Ok(());
+            }
             let file = files.files(&partition).iter().find(|file| file.last > walk.at);
             if let Some((archive, file)) = self.archive.as_ref().zip(file) {
                 self.read_file(archive, file, table, walk).await?;
@@ -147,13 +195,23 @@ impl Source {
         Ok(())
     }
 
-    /// Checks that each entity's newest row is in the table. Otherwise commands see the wrong
+    /// Checks that each live entity's newest row is in the table. Otherwise commands see the wrong
     /// state.
     async fn finish(&self, walk: &mut Walk) -> Result<(), StoreError> {
         let filed = walk.finish();
-        let ids: Vec<EntityId> = filed.iter().map(|(_, id, _)| id.clone()).collect();
+        let ids: Vec<EntityId> = filed.iter().map(|(_, id, ..)| id.clone()).collect();
         let newest = self.store.newest_places(&walk.partition.entity_type, &ids).await?;
-        for ((event_id, id, version), newest) in filed.iter().zip(newest) {
+        let known = self.files().await?;
+        for ((event_id, id, version, is_deleted), newest) in filed.iter().zip(newest) {
+            if let (Some(archive), None, true) = (&self.archive, newest, known.is_compact) {
+                // It may have been deleted and archived since it was read.
+                let last = archive.last_event(&known, &walk.partition, id);
+                let has_ended =
+                    |it: StoredEvent| it.event.state_column().is_none() && !it.event.is_erased();
+                if *is_deleted || last.await.ok().flatten().is_some_and(has_ended) {
+                    continue;
+                }
+            }
             if newest.is_none_or(|newest| newest.version < *version) {
                 let what = "its newest row is missing; run `quokka archive restore` to restore it";
                 walk.fault_of((*event_id, id, *version), what);

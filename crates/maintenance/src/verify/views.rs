@@ -51,7 +51,15 @@ pub(super) async fn check(
         };
         let (store, log, generation) = (&*context.store, &context.log, current.number);
         let audit = Audit { store, log, module: &module, generation, sink: &*sink, migrators };
-        let outcome = audit.run().await;
+        let has_dropped = || {
+            let known = log.catalog();
+            current.definition.from.iter().any(|it| known.has_dropped(&EntityType::trusted(it)))
+        };
+        let outcome = if has_dropped() { Ok(Outcome::default()) } else { audit.run().await };
+        if has_dropped() {
+            findings.notes.push(skipped("retention has dropped some of its events"));
+            continue;
+        }
         if catalog.status(&view, generation).await? != Some(GenerationStatus::Current)
             || shapes(context, current).await? != shapes_before
         {

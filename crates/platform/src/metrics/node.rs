@@ -34,6 +34,12 @@ pub const CONNECTIONS_MAX: NodeGauge =
 /// `feed.followers_max`
 pub const FOLLOWERS_MAX: NodeGauge =
     NodeGauge("quokka_feed_followers_max", "Limit on concurrent feed requests.");
+/// How close the archive's filters are to their limit.
+pub const ARCHIVE_FILTERS: NodeGauge =
+    NodeGauge("quokka_archive_filters_bytes", "Memory used by the filters of archive files.");
+/// `archive.filters_max`
+pub const ARCHIVE_FILTERS_MAX: NodeGauge =
+    NodeGauge("quokka_archive_filters_max_bytes", "Limit on the memory for those filters.");
 
 impl NodeGauge {
     /// Sets the gauge.
@@ -52,6 +58,8 @@ pub(super) fn describe() {
         QUEUE_MAX,
         CONNECTIONS_MAX,
         FOLLOWERS_MAX,
+        ARCHIVE_FILTERS,
+        ARCHIVE_FILTERS_MAX,
     ] {
         describe_gauge!(gauge.0, gauge.1);
         gauge.set(0.0);

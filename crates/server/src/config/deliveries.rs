@@ -36,11 +36,13 @@ impl Default for Delivery {
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Start {
-    /// At the oldest event.
+    /// At the first event.
     #[default]
     Beginning,
     /// After the newest event.
     Now,
+    /// At the oldest event that retention has left.
+    Oldest,
 }
 
 impl Delivery {
@@ -63,7 +65,11 @@ impl Delivery {
             return Err(("batch_max", "must be at least 1".into()));
         }
         let (format, batch_max) = (self.format, self.batch_max);
-        let since = if self.since == Start::Now { Since::Now } else { Since::Start };
+        let since = match self.since {
+            Start::Beginning => Since::Start,
+            Start::Oldest => Since::oldest(),
+            Start::Now => Since::Now,
+        };
         Ok(delivery::Delivery { types, since, to: self.to.clone(), format, batch_max })
     }
 }

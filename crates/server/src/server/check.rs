@@ -4,8 +4,9 @@ use super::code::{faultless_views, in_directory, js_options, load, refuse_import
 use super::error::ServeError;
 use super::hooks;
 use super::options::{certificate_files, destinations};
-use super::releases::{Code, Loader};
+use super::releases::{Code, CodeError, Loader};
 use super::replica::check_replica;
+use super::retention;
 use super::storage::store_options;
 use super::useless_rules::useless_rules;
 use super::warnings::{lacking_privileges, warnings};
@@ -42,6 +43,9 @@ pub async fn check(config: Settings) -> Result<String, ServeError> {
     let tables = &inspection.tables;
     let release = active_release(&config, tables, &options).await?;
     let mut found = String::from("the configuration and all handlers are valid");
+    if let (None, reasons @ [_, ..]) = (&release, &retention::not_allowed(&config, &handlers)[..]) {
+        return Err(CodeError::refused(reasons.to_vec()).into());
+    }
     if let Some((number, _)) = &release {
         found.push_str(&format!("\nrelease {number} is active and loads; files are not served"));
     }

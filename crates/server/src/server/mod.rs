@@ -16,6 +16,7 @@ mod options;
 mod ownership;
 mod releases;
 mod replica;
+mod retention;
 mod run;
 mod signals;
 mod storage;

@@ -12,6 +12,7 @@ use super::options::{
 use super::ownership::{ArchivePolicy, join_cluster, own_url, view_parts};
 use super::releases::{self, Code, CodeError, Loader, Serving};
 use super::replica::Watched;
+use super::retention::Removal;
 use super::signals::{Reloader, wait_for_shutdown};
 use super::storage::{open_store, retry_within};
 use super::systemd::{extending_timeout, notify};
@@ -22,7 +23,7 @@ use quokka_engine::cluster::Cluster;
 use quokka_engine::delivery::Deliveries;
 use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
-use quokka_engine::rules::{Migrator, Occasion, RuleActivator, RulesError};
+use quokka_engine::rules::{Migrator, Occasion, RuleActivator, RulesError, scan_for_expiry};
 use quokka_engine::tasks::{self, Tasks};
 use quokka_handler::js;
 use quokka_handler::native::{Entity, EntityError};
@@ -178,7 +179,10 @@ async fn open_archive(
         .map(Directory::new)
         .transpose()
         .map_err(ServeError::Archive)?;
-    let archive = Arc::new(Archive::new(store.clone(), directory));
+    let archive = Arc::new(
+        Archive::new(store.clone(), directory)
+            .with_filters_max(config.archive.filters_max.as_usize() as u64),
+    );
     retry_within(config.storage.retry_for, is_transient, async || {
         archive.refresh_all().await.map(|_| ())
     })
@@ -191,6 +195,23 @@ async fn open_archive(
         );
     }
     Ok(archive)
+}
+
+/// Without `archive.url`, it only applies retention.
+fn archiver(
+    config: &Settings,
+    archive: &Arc<Archive>,
+    store: &Arc<dyn Store>,
+    policy: Arc<ArchivePolicy>,
+    deliveries: &Arc<Deliveries>,
+) -> Arc<Archiver> {
+    let (settings, log) = (config.archive.clone(), policy.cluster.router().partitions().log());
+    let options = archive::Options { after: settings.after, every: settings.every };
+    let archiver =
+        Archiver::new(archive.clone(), log.clone(), store.clone(), options, policy.clone());
+    let removal =
+        Removal { settings, is_dev: config.handlers.dev, policy, deliveries: deliveries.clone() };
+    Arc::new(archiver.with_removal(Arc::new(removal)))
 }
 
 async fn run(
@@ -273,28 +294,18 @@ async fn run(
         Job::Upkeep.spawn(serving.clone(), |it| async move { it.check_tasks_at_startup().await }),
         Job::Deliveries.spawn(deliveries.clone(), |it| async move { it.run().await }),
         Job::Migrations.spawn(migrator.clone(), |it| async move { it.follow().await }),
+        Job::Migrations.spawn(migrator.clone(), |it| scan_for_expiry(it.store, it.cluster)),
     ];
-    let archiver = archive.folder.as_ref().map(|_| {
-        let options = archive::Options { after: config.archive.after, every: config.archive.every };
-        let policy = Arc::new(ArchivePolicy { cluster: cluster.clone(), views: views.clone() });
-        Arc::new(Archiver::new(
-            archive.clone(),
-            partitions.log().clone(),
-            store.clone(),
-            options,
-            policy,
-        ))
-    });
-    if let Some(archiver) = archiver.clone() {
-        let state = (archiver, background.clone());
-        jobs.push(Job::Archive.spawn(state, |(it, stop)| async move { it.follow(stop).await }));
-    }
+    let policy = Arc::new(ArchivePolicy { cluster: cluster.clone(), views: views.clone() });
+    let archiver = archiver(&config, &archive, &store, policy, &deliveries);
+    let state = (archiver.clone(), background.clone());
+    jobs.push(Job::Archive.spawn(state, |(it, stop)| async move { it.follow(stop).await }));
     let eraser = Arc::new(Eraser {
         store: store.clone(),
         partitions: partitions.clone(),
         tail: feed.tail().clone(),
         archive: archive.clone(),
-        archiver: archiver.clone(),
+        archiver: archive.folder.as_ref().map(|_| archiver.clone()),
         views: views.clone(),
     });
     let caller_eraser = Arc::new(CallerEraser::new(store.clone(), &eraser));
@@ -317,7 +328,7 @@ async fn run(
         feed: feed.clone(),
         views: views.clone(),
         archive,
-        archiver,
+        archiver: Some(archiver),
         eraser,
         migrator,
         tasks: tasks.clone(),

@@ -105,7 +105,7 @@ impl Log {
         head: u64,
         time: i64,
     ) -> Result<u64, StoreError> {
-        let (mut low, mut high, mut stride) = (0, head, 0);
+        let (mut low, mut high, mut stride) = (self.catalog().dropped(partition), head, 0);
         while low < high {
             let probe = high.saturating_sub(stride).max(low + (high - low).div_ceil(2));
             let found = self.store().read(partition, probe - 1, 1, 1).await?;

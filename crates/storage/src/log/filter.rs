@@ -3,6 +3,8 @@
 
 use quokka_core::{CommandId, EntityId};
 use sha2::{Digest, Sha256};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use xorf::{BinaryFuse8, BinaryFuse32, Descriptor, Filter as _};
 
 /// The first 64 bits of a SHA-256 hash. It is stored in files, so it must never change.
@@ -41,6 +43,30 @@ pub struct Filter {
     low: BinaryFuse8,
 }
 
+/// A filter that counts towards a node's memory for filters until it is dropped.
+pub(super) struct CachedFilter {
+    pub filter: Filter,
+    used: Arc<AtomicU64>,
+}
+
+impl CachedFilter {
+    /// Returns `None` if `used` would exceed `bytes_max`.
+    pub(super) fn new(
+        filter: Filter,
+        used: &Arc<AtomicU64>,
+        bytes_max: u64,
+    ) -> Option<CachedFilter> {
+        let total = used.fetch_add(filter.bytes(), Ordering::Relaxed) + filter.bytes();
+        Some(CachedFilter { filter, used: used.clone() }).filter(|_| total <= bytes_max)
+    }
+}
+
+impl Drop for CachedFilter {
+    fn drop(&mut self) {
+        self.used.fetch_sub(self.filter.bytes(), Ordering::Relaxed);
+    }
+}
+
 impl From<BinaryFuse32> for Filter {
     fn from(fuse: BinaryFuse32) -> Filter {
         let Descriptor { seed, segment_length, segment_length_mask, segment_count_length } =
@@ -70,6 +96,11 @@ impl Filter {
             BinaryFuse32 { descriptor, fingerprints: Box::default() }
         });
         made.into()
+    }
+
+    fn bytes(&self) -> u64 {
+        (size_of::<Filter>() + size_of_val(&*self.fuse.fingerprints) + self.low.fingerprints.len())
+            as u64
     }
 
     /// Encodes the filter as a string for [`Filter::decode`].

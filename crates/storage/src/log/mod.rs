@@ -5,7 +5,8 @@
 //! - **Durable.** An engine may expose rows that a crash can still undo. Methods return only
 //!   durable data, unless their name ends in `seen`.
 //! - **Dense.** The event ids of a partition and the versions of an entity are 1, 2, 3 … If one is
-//!   missing, nothing after it is returned.
+//!   missing, nothing after it is returned. If retention has dropped it, the error
+//!   [says so](crate::store::StoreError::is_dropped).
 //! - **Complete and bounded.** Rows may hold patches instead of states. States are reconstructed
 //!   one at a time, and a page ends with the state that reaches its size limit, however small the
 //!   rows were.
@@ -28,6 +29,7 @@ mod own_commit;
 mod published;
 mod reading;
 mod recent;
+mod removed;
 mod replica;
 mod rollback;
 mod rollback_state;

@@ -149,7 +149,7 @@ impl Log {
     }
 
     /// Reads the newest events for a prefix of `ids`, which must be distinct: as many as fit into
-    /// `bytes_max`, and at least one.
+    /// `bytes_max`, and at least one. A deleted entity may have none.
     pub async fn entities(
         &self,
         entity_type: &EntityType,
@@ -173,7 +173,7 @@ impl Log {
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         loop {
-            match self.newest_seen(entity_type, ids, bytes_max).await {
+            match self.retry_if_corrupt(|| self.find_newest(entity_type, ids, bytes_max)).await {
                 Err(StoreError::TooLarge) if ids.len() > 1 => ids = &ids[..ids.len().div_ceil(4)],
                 found => return Ok(found?.into_iter().map(|newest| Some(newest?.0)).collect()),
             }
@@ -235,18 +235,13 @@ impl Log {
 
     /// Returns the highest version of an entity whose position satisfies `is_within`, or 0 if there
     /// is none. The predicate must also hold for all lower versions. Takes a few queries, however
-    /// long the history is.
+    /// long the history is. Dropped versions count as satisfying it.
     pub async fn last_version(
         &self,
         entity: &EntityKey,
         is_within: impl Fn(&EventPosition) -> bool + Send + Sync,
     ) -> Result<Version, StoreError> {
-        let newest = self
-            .store()
-            .table()
-            .newest_places(&entity.entity_type, std::slice::from_ref(&entity.entity_id))
-            .await?;
-        let Some(newest) = newest.into_iter().next().flatten() else { return Ok(0) };
+        let Some(newest) = Box::pin(self.newest_place_seen(entity)).await? else { return Ok(0) };
         if is_within(&newest) {
             return Ok(newest.version);
         }
@@ -260,16 +255,28 @@ impl Log {
                 .collect();
             let positions =
                 self.store().positions(&entity.entity_type, &entity.entity_id, &probes).await?;
-            if positions.len() < probes.len() {
+            let (missing, present) = probes.split_at(probes.len() - positions.len());
+            let are_oldest = positions.iter().map(|it| &it.version).eq(present);
+            if !(missing.is_empty() || are_oldest && self.has_dropped(entity)) {
                 return Err(StoreError::Corrupt(format!(
                     "{entity} is missing versions below {high}"
                 )));
             }
+            low = missing.last().copied().unwrap_or(low);
             let count = positions.partition_point(&is_within);
             high = positions.get(count).map_or(high, |position| position.version);
             low = count.checked_sub(1).map_or(low, |last| positions[last].version);
         }
         Ok(low)
+    }
+
+    /// The last version of an entity that retention has dropped, or 0.
+    pub async fn last_dropped(&self, entity: &EntityKey) -> Result<Version, StoreError> {
+        if self.has_dropped(entity) { self.last_version(entity, |_| false).await } else { Ok(0) }
+    }
+
+    fn has_dropped(&self, entity: &EntityKey) -> bool {
+        self.catalog().dropped(&self.partition_of(entity)) > 0
     }
 
     /// Reads a page of an entity's history: the versions above `next_to` in ascending order, or
@@ -294,12 +301,7 @@ impl Log {
         (limit, bytes_max): (usize, usize),
         content: Content,
     ) -> Result<Option<History>, StoreError> {
-        let newest = self
-            .store()
-            .table()
-            .newest_places(&entity.entity_type, std::slice::from_ref(&entity.entity_id))
-            .await?;
-        let Some(newest) = newest.into_iter().next().flatten() else { return Ok(None) };
+        let Some(newest) = Box::pin(self.newest_place_seen(entity)).await? else { return Ok(None) };
         let sequence = Sequence::Entity(entity, content);
         let (events, end) = match order {
             Order::Ascending => {
@@ -417,17 +419,15 @@ impl Log {
         Ok(())
     }
 
-    /// Reads the newest event of each entity, in the order given, and how its state is stored. The
-    /// events may not be durable yet: the caller must reference them in its append
-    /// ([`quokka_core::Needs`]) or check their durability. Fails with [`StoreError::TooLarge`] if
-    /// there are several and they exceed `bytes_max` together.
-    pub async fn newest_seen(
+    /// Replaces the patches in a prefix of these events, which must be of distinct entities, with
+    /// full states. It stops at the one that reaches `bytes_max`.
+    pub async fn with_states(
         &self,
         entity_type: &EntityType,
-        ids: &[EntityId],
+        events: Vec<StoredEvent>,
         bytes_max: usize,
-    ) -> Result<Vec<Option<Newest>>, StoreError> {
-        self.retry_if_corrupt(|| self.find_newest(entity_type, ids, bytes_max)).await
+    ) -> Result<Vec<StoredEvent>, StoreError> {
+        reconstruct(self.store(), entity_type, events, Keep::First, bytes_max).await
     }
 
     pub(super) async fn find_newest(
@@ -478,15 +478,6 @@ impl Log {
         };
         let begun = self.store().table().have_begun(entity_type, ids).await?;
         Ok(begun.into_iter().zip(ids).map(|(has_begun, id)| has_begun || is_archived(id)).collect())
-    }
-
-    /// The position of each entity's newest event, in the order given. May not be durable yet.
-    pub async fn newest_places_seen(
-        &self,
-        entity_type: &EntityType,
-        ids: &[EntityId],
-    ) -> Result<Vec<Option<EventPosition>>, StoreError> {
-        self.store().table().newest_places(entity_type, ids).await
     }
 
     /// As [`crate::store::EventStore::newest_since`]. The events may not be durable yet.

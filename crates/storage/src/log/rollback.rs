@@ -156,7 +156,10 @@ impl Log {
             return Ok(end.known.as_ref().is_some_and(|there| known.is_still(there)));
         }
         // The event has successors, so it may have been archived.
-        let read = self.store().read(partition, known.event_id - 1, 1, 1).await?;
+        let read = match self.store().read(partition, known.event_id - 1, 1, 1).await {
+            Err(error) if error.is_dropped() => return Ok(true),
+            read => read?,
+        };
         Ok(read.first().is_some_and(|stored| known.is_still(&Head::from(&stored.event))))
     }
 

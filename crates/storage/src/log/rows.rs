@@ -24,7 +24,7 @@ impl Rows {
         Rows { store, archive }
     }
 
-    /// The table alone, for data that is always there: heads, newest versions and listings.
+    /// The table alone, for data that is always there: heads, current states and listings.
     pub(super) fn table(&self) -> &dyn EventStore {
         &*self.store
     }
@@ -49,7 +49,12 @@ impl Rows {
         }
     }
 
-    fn partition(&self, entity_type: &EntityType, id: &EntityId) -> Partition {
+    /// As [`Catalog::dropped`].
+    pub(super) fn dropped(&self, partition: &Partition) -> u64 {
+        self.archive.as_ref().map_or(0, |archive| archive.known().dropped(partition))
+    }
+
+    pub(super) fn partition(&self, entity_type: &EntityType, id: &EntityId) -> Partition {
         Partition { entity_type: entity_type.clone(), shard: self.store.shards().shard_of(id) }
     }
 
@@ -75,6 +80,9 @@ impl Rows {
                 bytes_max.saturating_sub(found.iter().map(|stored| stored.event.weight()).sum());
             if left == 0 || (bytes_left == 0 && !found.is_empty()) {
                 return Ok(found);
+            }
+            if from < known.dropped(partition) {
+                return Err(StoreError::dropped(partition));
             }
             if from < known.end(partition) {
                 found.extend(archive.read(&known, partition, from, left, bytes_left).await?);
@@ -120,7 +128,9 @@ impl Rows {
                 .zip(&rows)
                 .take_while(|(version, stored)| stored.event.version == *version)
                 .count();
-            let Some(archive) = self.archive.as_ref().filter(|_| dense < rows.len()) else {
+            let Some(archive) =
+                self.archive.as_ref().filter(|_| dense < rows.len() || rows.is_empty())
+            else {
                 found.extend(rows);
                 return Ok(found);
             };
@@ -179,6 +189,11 @@ impl Rows {
             if kept.iter().any(|row| row.state.is_none() && row.patch.is_none()) {
                 kept.clear();
             }
+            // A row may have received its full state after a later patch named an earlier base.
+            if let Some(full) = kept.iter().rposition(|row| row.state.is_some()) {
+                kept.drain(..full);
+                continue;
+            }
             let end = kept.first().map_or(*versions.end(), |first| first.version - 1);
             let mut archived: Vec<KeptState> = Vec::new();
             loop {
@@ -212,6 +227,8 @@ impl Rows {
                     },
                 ));
             }
+            // If the first versions were dropped, the read has gone too far.
+            archived.retain(|row| row.version <= end);
             bytes += archived.iter().map(KeptState::bytes).sum::<usize>();
             if bytes > bytes_max && wanted.len() > 1 {
                 return Err(StoreError::TooLarge);

@@ -53,6 +53,9 @@ impl Sequence<'_> {
             .zip(&rows)
             .find(|(expected, stored)| *expected != self.position(&stored.event))
         {
+            Some((expected, _)) if expected == after + 1 && self.may_be_dropped(store) => {
+                Err(StoreError::dropped(self.name()))
+            }
             Some((expected, stored)) => {
                 Err(self.hole(expected, Some(self.position(&stored.event))))
             }
@@ -60,12 +63,22 @@ impl Sequence<'_> {
         }
     }
 
-    /// The error for a gap. Only a writer other than quokka can cause a permanent gap.
-    fn hole(&self, expected: u64, found: Option<u64>) -> StoreError {
-        let name = match self {
+    /// Whether retention explains that the first versions of an entity are missing.
+    fn may_be_dropped(&self, store: &Rows) -> bool {
+        let Sequence::Entity(entity, _) = self else { return false };
+        store.dropped(&store.partition(&entity.entity_type, &entity.entity_id)) > 0
+    }
+
+    fn name(&self) -> String {
+        match self {
             Sequence::Partition(partition) => format!("partition {partition}"),
             Sequence::Entity(entity, _) => entity.to_string(),
-        };
+        }
+    }
+
+    /// The error for a gap. Only a writer other than quokka can cause a permanent gap.
+    fn hole(&self, expected: u64, found: Option<u64>) -> StoreError {
+        let name = self.name();
         StoreError::Corrupt(match found {
             Some(found) => format!("{name} has no event {expected}, and the next one is {found}"),
             None => format!("{name} has no event {expected}"),
@@ -100,7 +113,16 @@ impl Log {
             // States are reconstructed forwards, so read small groups, each from its oldest event.
             wanted =
                 wanted.min(limit - read.len()).min(usize::try_from(next).unwrap_or(usize::MAX));
-            let rows = sequence.rows(self.store(), next - wanted as u64, wanted, bytes_max).await?;
+            let rows =
+                match sequence.rows(self.store(), next - wanted as u64, wanted, bytes_max).await {
+                    // The page ends at the oldest event that is left, and only the next one fails.
+                    Err(error) if error.is_dropped() && wanted > 1 => {
+                        wanted /= 2;
+                        continue;
+                    }
+                    Err(error) if error.is_dropped() && !read.is_empty() => break,
+                    rows => rows?,
+                };
             match rows.last() {
                 Some(last) if sequence.position(&last.event) == next => {}
                 // The group exceeds the page's size limit.
@@ -111,6 +133,9 @@ impl Log {
                 {
                     wanted = wanted.div_ceil(FIRST_READ);
                     continue;
+                }
+                None if sequence.may_be_dropped(self.store()) => {
+                    return Err(StoreError::dropped(sequence.name()));
                 }
                 last => {
                     return Err(sequence

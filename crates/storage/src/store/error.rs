@@ -41,7 +41,7 @@ pub enum OpenError {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
     /// The database is unreachable, failing, read-only or too slow. A later retry may succeed.
-    #[error("the database is not available: {0}")]
+    #[error("{}", unavailable(.0))]
     Unavailable(String),
     /// The stored data violates an invariant. A retry will not help.
     #[error("the database contains invalid data: {0}")]
@@ -87,7 +87,25 @@ pub enum AppendError {
     Unknown(String),
 }
 
+/// The end of the reason of [`StoreError::dropped`]. The enum is released, and can gain no variant.
+const DROPPED: &str = "were dropped at the end of the retention period";
+
+fn unavailable(reason: &str) -> String {
+    let prefix = if reason.ends_with(DROPPED) { "" } else { "the database is not available: " };
+    format!("{prefix}{reason}")
+}
+
 impl StoreError {
+    /// The error for a read of events that retention has dropped.
+    pub fn dropped(of: impl std::fmt::Display) -> StoreError {
+        StoreError::Unavailable(format!("older events of {of} {DROPPED}"))
+    }
+
+    /// Whether this is [`StoreError::dropped`]. A retry will not help.
+    pub fn is_dropped(&self) -> bool {
+        matches!(self, StoreError::Unavailable(reason) if reason.ends_with(DROPPED))
+    }
+
     /// The error for a stored value that is invalid for its column.
     pub(super) fn unreadable(column: &str) -> StoreError {
         StoreError::Corrupt(format!("column {column} holds an unexpected value"))

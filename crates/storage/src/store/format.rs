@@ -8,6 +8,7 @@
 //! | 5 | the archive |
 //! | 6 | the columns `caller`, `shape` and `tasks` |
 //! | 7 | no column: a database has this format only while a release is active |
+//! | 8 | no column: deleted entities and the bases of patches may have no rows |
 //!
 //! A table in an earlier format is migrated at the point where it would otherwise be created.
 //!
@@ -42,12 +43,14 @@ pub const OLDEST_PROGRAM: &str = "0.1.0 (commit caa1b03, schema 5)";
 /// The value of `quokka_meta.schema_version` while a release is active.
 pub(super) const WITH_RELEASE: u32 = 7;
 
+/// Its value once the archive or retention removes rows that earlier binaries need.
+pub(super) const COMPACT: u32 = 8;
 const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_formats.sql");
 const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_formats.sql");
 
 /// Fails if the database requires a newer binary.
 pub(super) fn admit(stored: u32) -> Result<(), OpenError> {
-    let known = SCHEMA.max(WITH_RELEASE);
+    let known = SCHEMA.max(COMPACT);
     if stored > known { Err(OpenError::Newer { stored, known }) } else { Ok(()) }
 }
 
@@ -86,6 +89,29 @@ pub async fn record(store: &dyn SqlStore) -> Result<(), StoreError> {
 /// Explains the format of a database with a release. A binary that cannot open it refers to this.
 pub async fn record_release(store: &dyn SqlStore) -> Result<(), StoreError> {
     insert(store, WITH_RELEASE, "0.16.0, until `quokka releases off`").await
+}
+
+pub(crate) async fn raise_to_compact(store: &dyn SqlStore) -> Result<(), StoreError> {
+    let raise = format!(
+        "UPDATE quokka_meta SET schema_version = {COMPACT} WHERE schema_version < {COMPACT}"
+    );
+    if store.execute(vec![Sql::plain(raise)]).await? > 0 {
+        tracing::info!(schema = COMPACT, "versions before 0.25.0 can no longer use the database");
+    }
+    // No version depends on this record.
+    let _ = insert(store, COMPACT, "0.25.0, until `quokka archive restore`").await;
+    Ok(())
+}
+
+pub(crate) async fn lower_from_compact(
+    store: &dyn SqlStore,
+    has_release: bool,
+) -> Result<(), StoreError> {
+    let format = if has_release { WITH_RELEASE } else { OLDEST_SCHEMA };
+    let lower = format!(
+        "UPDATE quokka_meta SET schema_version = {format} WHERE schema_version = {COMPACT}"
+    );
+    store.execute(vec![Sql::plain(lower)]).await.map(drop)
 }
 
 async fn insert(store: &dyn SqlStore, format: u32, oldest: &str) -> Result<(), StoreError> {

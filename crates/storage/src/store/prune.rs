@@ -53,6 +53,8 @@ pub async fn needed(
             let unreadable =
                 || StoreError::Corrupt(format!("a row of {entity_type} cannot be read"));
             let (id, version, base, is_erased) = read(cells).ok_or_else(unreadable)?;
+            // The base has no row if a later one has since received the full state.
+            let version = base.unwrap_or(version);
             needed
                 .entry(id.clone())
                 .and_modify(|(from, _)| *from = version)

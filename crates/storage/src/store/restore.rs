@@ -7,8 +7,9 @@
 use super::table::{self, IfExists, number, text};
 use super::{ADDED_COLUMNS, Dialect, EVENT_COLUMNS, Sql, SqlStore, StoreError, Whereabouts};
 use jiff::Timestamp;
+use quokka_core::event::ROW_OVERHEAD;
 use quokka_core::{EventOutcome, Json, Partition, StoredEvent};
-use sea_query::{Expr, ExprTrait, Query, SelectStatement, Value};
+use sea_query::{CaseStatement, Expr, ExprTrait, Query, SelectStatement, Value};
 
 /// The approximate size of one statement, in bytes.
 const BYTES_MAX: usize = 1 << 20;
@@ -21,13 +22,29 @@ pub async fn insert(
     partition: &Partition,
     events: &[StoredEvent],
 ) -> Result<(), StoreError> {
+    insert_if(store, partition, events, None).await
+}
+
+/// Like [`insert`], but fails unless `condition` holds in the database.
+pub async fn insert_if(
+    store: &dyn SqlStore,
+    partition: &Partition,
+    events: &[StoredEvent],
+    condition: Option<&Expr>,
+) -> Result<(), StoreError> {
     let (keys, others) = EVENT_COLUMNS.split_at(2);
     let others = [others, &ADDED_COLUMNS].concat();
     let (mut rows, mut bytes) = (Vec::new(), 0);
     for (at, stored) in events.iter().enumerate().rev() {
-        rows.push(row(store.dialect(), partition, stored)?);
+        let mut row =
+            Vec::from_iter(row(store.dialect(), partition, stored)?.into_iter().map(Expr::val));
+        if let Some(condition) = condition.filter(|_| rows.is_empty()) {
+            // The event id is NOT NULL, so one row can fail the whole statement.
+            row[1] = Expr::case(condition.clone(), stored.event.event_id).into();
+        }
+        rows.push(row);
         bytes += stored.event.weight();
-        if bytes >= BYTES_MAX || at == 0 {
+        if bytes >= BYTES_MAX || rows.len() == table::ROWS_MAX || at == 0 {
             let (dialect, rows) = (store.dialect(), std::mem::take(&mut rows));
             let table = table::of_events(dialect, &partition.entity_type);
             let inserts = table::inserts(dialect, &table, keys, &others, &rows, IfExists::Keep);
@@ -89,24 +106,36 @@ pub async fn append(
     store.execute_at(Whereabouts::Shard(partition.shard), inserts).await.map(drop)
 }
 
-/// Replaces the patch in a row with the full state.
-pub async fn store_full_state(
+/// Replaces the patches in the rows with these event ids with full states.
+pub async fn store_full_states(
     store: &dyn SqlStore,
     partition: &Partition,
-    event_id: u64,
-    state: &Json,
+    states: &[(u64, Json)],
 ) -> Result<(), StoreError> {
-    let mut update = Query::update();
-    update
-        .table(table::name(&table::of_events(store.dialect(), &partition.entity_type)))
-        .value("state", state.as_str())
-        .value("state_base", Value::BigUnsigned(None))
-        .and_where(Expr::col("shard").eq(partition.shard.0))
-        .and_where(Expr::col("event_id").eq(event_id))
-        // It may have been erased since it was read.
-        .and_where(Expr::col("state_base").is_not_null());
-    let update = store.dialect().query(&update);
-    store.execute_at(Whereabouts::Shard(partition.shard), vec![update]).await.map(drop)
+    let (bytes_max, mut bytes) = (BYTES_MAX.min(store.write_bytes_max()), 0);
+    let fits = |one: &(u64, Json), next: &(u64, Json)| {
+        bytes += one.1.len() + ROW_OVERHEAD;
+        let fits = bytes + next.1.len() + ROW_OVERHEAD <= bytes_max;
+        bytes = if fits { bytes } else { 0 };
+        fits
+    };
+    for states in Vec::from_iter(states.chunk_by(fits)) {
+        let cases = states.iter().fold(CaseStatement::new(), |cases, (event_id, state)| {
+            cases.case(Expr::col("event_id").eq(*event_id), state.as_str())
+        });
+        let mut update = Query::update();
+        update
+            .table(table::name(&table::of_events(store.dialect(), &partition.entity_type)))
+            .value("state", cases)
+            .value("state_base", Value::BigUnsigned(None))
+            .and_where(Expr::col("shard").eq(partition.shard.0))
+            .and_where(Expr::col("event_id").is_in(states.iter().map(|(event_id, _)| *event_id)))
+            // It may have been erased since it was read.
+            .and_where(Expr::col("state_base").is_not_null());
+        let update = store.dialect().query(&update);
+        store.execute_at(Whereabouts::Shard(partition.shard), vec![update]).await?;
+    }
+    Ok(())
 }
 
 /// A subquery that counts the rows in a range of a partition's events.

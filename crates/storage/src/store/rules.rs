@@ -5,7 +5,7 @@
 //!
 //! One more row is the [`Pointer`] to the active release, which the fence protects in the same way.
 
-use super::format::{OLDEST_SCHEMA, WITH_RELEASE};
+use super::format::{COMPACT, OLDEST_SCHEMA, WITH_RELEASE};
 use super::releases::{self, Pointer};
 use super::scan::Reader;
 use super::table::{self, IfExists, number, text};
@@ -35,7 +35,7 @@ pub struct Rules {
     pub handler_version: HandlerVersion,
     /// The schema version: the length of the `reshape` list.
     pub shape: u32,
-    /// Identifies the functions of `unique`.
+    /// Identifies the exports `unique`, `expires` and `retention`.
     pub unique: Option<String>,
     /// The index of the unique values.
     pub index: Option<UniqueIndex>,
@@ -249,7 +249,10 @@ impl Switch {
         let mut needs_draft = String::new();
         if let Some(Pointer { id, number, .. }) = self.new_pointer() {
             let format = if id.is_some() { WITH_RELEASE } else { OLDEST_SCHEMA };
-            let set = format!("schema_version = {format}");
+            let set = format!(
+                "schema_version = \
+                 CASE WHEN schema_version < {COMPACT} THEN {format} ELSE schema_version END"
+            );
             updates.push(("quokka_meta", set, "quokka_meta.id = 1".into()));
             if let Some(id) = id {
                 let table = releases::TABLE;

@@ -58,10 +58,32 @@ impl Table {
         ids: RangeInclusive<u64>,
         limit: usize,
     ) -> Result<Vec<Row>, StoreError> {
-        let (Table { name, columns, .. }, (first, last)) = (self, ids.into_inner());
+        self.rows_where(store, shard, &format!("BETWEEN {} AND {}", ids.start(), ids.end()), limit)
+            .await
+    }
+
+    /// Like [`Table::rows`], for these event ids.
+    pub async fn rows_at(
+        &self,
+        store: &dyn SqlStore,
+        shard: ShardId,
+        ids: &[u64],
+    ) -> Result<Vec<Row>, StoreError> {
+        let list = Vec::from_iter(ids.iter().map(u64::to_string)).join(",");
+        self.rows_where(store, shard, &format!("IN ({list})"), ids.len()).await
+    }
+
+    async fn rows_where(
+        &self,
+        store: &dyn SqlStore,
+        shard: ShardId,
+        ids: &str,
+        limit: usize,
+    ) -> Result<Vec<Row>, StoreError> {
+        let Table { name, columns, .. } = self;
         let select = format!(
             "SELECT {columns} FROM `{name}` WHERE shard = {shard} \
-             AND event_id BETWEEN {first} AND {last} ORDER BY event_id LIMIT {limit}"
+             AND event_id {ids} ORDER BY event_id LIMIT {limit}"
         );
         let rows =
             store.select_at(Whereabouts::Shard(shard), Sql::plain(select), BYTES_MAX).await?;

@@ -5,7 +5,7 @@ use quokka_core::EntityType;
 use sea_query::{Alias, DynIden, Expr, IntoIden, OnConflict, Query, Value};
 
 /// The maximum number of rows in one INSERT.
-const ROWS_MAX: usize = 500;
+pub(super) const ROWS_MAX: usize = 500;
 
 /// The name of a table or column.
 pub fn name(name: &str) -> DynIden {
@@ -54,12 +54,12 @@ pub async fn insert(
 }
 
 /// The statements of [`insert`].
-pub(super) fn inserts(
+pub(super) fn inserts<V: Clone + Into<Expr>>(
     dialect: Dialect,
     table: &str,
     keys: &[&str],
     others: &[&str],
-    rows: &[Vec<Value>],
+    rows: &[Vec<V>],
     if_exists: IfExists,
 ) -> Vec<Sql> {
     let mut on_conflict = OnConflict::columns(keys.iter().copied().map(name));
@@ -67,14 +67,14 @@ pub(super) fn inserts(
         IfExists::Update => on_conflict.update_columns(others.iter().copied().map(name)),
         IfExists::Keep => on_conflict.do_nothing_on(keys.iter().copied().map(name)),
     };
-    let statement = |rows: &[Vec<Value>]| {
+    let statement = |rows: &[Vec<V>]| {
         let mut insert = Query::insert();
         insert
             .into_table(name(table))
             .columns(keys.iter().chain(others).copied().map(name))
             .on_conflict(on_conflict.clone());
         for row in rows {
-            insert.values_panic(row.iter().cloned().map(Expr::val));
+            insert.values_panic(row.iter().cloned().map(Into::into));
         }
         dialect.query(&insert)
     };

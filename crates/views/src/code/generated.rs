@@ -152,6 +152,7 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
         retain: false,
         omits_states: declared.copy == Some(false),
         replace: false,
+        partial: false,
         weights: weights.iter().map(|(name, weight)| (column(name), *weight)).collect(),
         elements: BTreeMap::new(),
     };

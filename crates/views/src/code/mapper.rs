@@ -43,6 +43,8 @@ struct History<'h> {
     since: Since,
     next: Version,
     limit: usize,
+    /// Whether it has ended because retention has dropped the rest.
+    is_cut: bool,
 }
 
 impl History<'_> {
@@ -53,7 +55,13 @@ impl History<'_> {
         let (log, sequence) =
             (self.mapper.partitions.log(), Sequence::Entity(self.entity, Content::Whole));
         let mut entries =
-            log.entries_down_from(&sequence, self.next, self.limit, BYTES_MAX).await?;
+            match log.entries_down_from(&sequence, self.next, self.limit, BYTES_MAX).await {
+                Err(error) if error.is_dropped() => {
+                    self.is_cut = true;
+                    return Ok(None);
+                }
+                entries => entries?,
+            };
         self.next = entries.last().map_or(0, |entry| entry.event().version - 1);
         self.limit = EVENTS_MAX.min(self.limit * 4);
         entries.retain(|entry| {
@@ -136,7 +144,7 @@ impl Mapper<'_> {
     }
 
     fn history<'h>(&'h self, entity: &'h EntityKey, since: Since, last: Version) -> History<'h> {
-        History { mapper: *self, entity, since, next: last, limit: EVENTS_MIN }
+        History { mapper: *self, entity, since, next: last, limit: EVENTS_MIN, is_cut: last == 0 }
     }
 
     /// For a sink without a source index: the keys of the rows that an entity may have changed, up
@@ -169,19 +177,21 @@ impl Mapper<'_> {
 
     /// The next revision of a row, with only these sources, each up to its version. Whatever was
     /// changed up to the time `removed_until` is rebuilt from their events. If `map` no longer
-    /// returns a change, the row can lose it, but never keeps one of another source.
+    /// returns a change, the row can lose it, but never keeps one of another source. Also
+    /// returns whether it may lack a value because retention has dropped events.
     pub(crate) async fn rebuild(
         &self,
         before: &Document,
         sources: BTreeMap<String, (Version, i64)>,
         removed_until: i64,
-    ) -> Result<Document, StoreError> {
-        let mut rebuilt = before.clone();
+    ) -> Result<(Document, bool), StoreError> {
+        let (mut rebuilt, mut lacks_events) = (before.clone(), false);
         if before.origin.may_show(removed_until) {
             rebuilt = Document::new(&before.key, self.module.definition.columns.len());
             // A source with time 0 has contributed nothing.
             for (source, (version, _)) in sources.iter().filter(|(_, (_, time))| *time > 0) {
-                let changes = self.changes_of(source, *version, &before.key).await?;
+                let (changes, is_cut) = self.changes_of(source, *version, &before.key).await?;
+                lacks_events |= is_cut;
                 rebuilt.apply(&changes.iter().collect::<Vec<_>>());
             }
             rebuilt.keep_changes_after(removed_until, before);
@@ -191,17 +201,19 @@ impl Mapper<'_> {
             *time = remapped.get(source).map_or(0, |(_, time)| *time).max(*time);
         }
         rebuilt.revision = before.revision + 1;
-        Ok(rebuilt)
+        let is_partial = lacks_events && rebuilt.lacks_part_of(before);
+        Ok((rebuilt, is_partial))
     }
 
-    /// The changes that a source has made to a row since it was last deleted, oldest first.
+    /// The changes that a source has made to a row since it was last deleted, oldest first, and
+    /// whether older ones were dropped.
     async fn changes_of(
         &self,
         source: &str,
         last: Version,
         key: &str,
-    ) -> Result<Vec<Sourced>, StoreError> {
-        let Some(entity) = entity_of_source(source) else { return Ok(Vec::new()) };
+    ) -> Result<(Vec<Sourced>, bool), StoreError> {
+        let Some(entity) = entity_of_source(source) else { return Ok(Default::default()) };
         let mut history = self.history(&entity, Since::LastDeletion, last);
         let (mut changes, mut failures) = (Vec::new(), 0);
         while let Some(entries) = history.page().await? {
@@ -223,7 +235,7 @@ impl Mapper<'_> {
             );
         }
         changes.sort_by_key(|change| change.version);
-        Ok(changes)
+        Ok((changes, history.is_cut))
     }
 }
 

@@ -126,6 +126,13 @@ impl Document {
         is_changed
     }
 
+    /// Whether the row, or a column, is set in another revision but not in this one.
+    pub(crate) fn lacks_part_of(&self, other: &Document) -> bool {
+        let (own, other) = (&self.origin, &other.origin);
+        let times = own.times.iter().zip(&other.times).chain([(&own.set_at, &other.set_at)]);
+        own.deleted_at == 0 && times.into_iter().any(|(own, other)| *own == 0 && *other > 0)
+    }
+
     /// Takes over the changes that a stored revision has received after a time.
     pub(crate) fn keep_changes_after(&mut self, time: i64, stored: &Document) {
         let Origin { set_at, deleted_at, times, .. } = &stored.origin;

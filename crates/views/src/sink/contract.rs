@@ -125,6 +125,16 @@ pub trait Sink: Send + Sync + 'static {
     /// Removes a row and its metadata if it is still at this revision. Returns whether it was.
     async fn forget(&self, document: &Document) -> Result<bool, SinkError>;
 
+    /// Like [`Sink::forget`], for rows that readers do not see. Returns whether it removed all.
+    #[doc(hidden)]
+    async fn forget_deleted(&self, documents: &[Document]) -> Result<bool, SinkError> {
+        let mut are_all = true;
+        for document in documents {
+            are_all &= self.forget(document).await?;
+        }
+        Ok(are_all)
+    }
+
     /// Reads the offsets of all partitions.
     async fn offsets(&self) -> Result<HashMap<Partition, Offset>, SinkError>;
 
@@ -224,6 +234,16 @@ pub trait SourceIndex: Send + Sync {
 
     /// Removes entries of a source that is no longer in those rows.
     async fn remove_entries(&self, source: &str, keys: &[&str]) -> Result<(), SinkError>;
+
+    /// Removes entries, which must be sorted by source. If the sink can check that atomically, it
+    /// spares those whose rows have their sources.
+    async fn remove_unused(&self, entries: &[Contribution]) -> Result<(), SinkError> {
+        for own in Vec::from_iter(entries.chunk_by(|one, next| one.source == next.source)) {
+            let keys = Vec::from_iter(own.iter().map(|entry| entry.key.as_str()));
+            self.remove_entries(&own[0].source, &keys).await?;
+        }
+        Ok(())
+    }
 
     /// Reads a page of origins, including those of deleted rows. A scan visits every row that
     /// exists from its start to its end.

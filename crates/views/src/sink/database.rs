@@ -303,6 +303,20 @@ impl Sink for Database {
         Ok(self.change_rows(&[text(&document.key)], delete, elements).await? > 0)
     }
 
+    async fn forget_deleted(&self, documents: &[Document]) -> Result<bool, SinkError> {
+        let is_unchanged = |it: &Document| {
+            Expr::col(KEY).eq(it.key.as_str()).and(Expr::col(REVISION).eq(it.revision))
+        };
+        let any = documents.iter().map(is_unchanged).fold(Condition::any(), Condition::add);
+        // The sum keeps the database from scanning an index, which all start with this column.
+        let all = Condition::all().add(any).add(Expr::col(DELETED).add(0).eq(1));
+        let mut delete = Statement::delete();
+        // Such rows are in no total and have no elements.
+        let delete =
+            self.store.dialect().query(delete.from_table(name(&self.table)).cond_where(all));
+        Ok(self.store.execute(vec![delete]).await? == documents.len() as u64)
+    }
+
     fn can_lose_writes(&self) -> bool {
         // Rows are lost only with their offsets, and then the next write fails (`ServerPin`).
         false

@@ -1,8 +1,8 @@
 //! The source index of a generation: which rows each entity has contributed to.
 //!
 //! Deletions and erasures find rows through it, because `map` may no longer return the keys that it
-//! once did. An entry is written atomically with its row, and stays until its entity is erased. A
-//! row whose key is the id of the entity needs no entry.
+//! once did. An entry is written atomically with its row, and stays until its entity is erased or
+//! purged. A row whose key is the id of the entity needs no entry.
 //!
 //! Versions up to 0.18 write rows without entries, also during a rolling upgrade. The index
 //! therefore has offsets of its own, up to which it is complete. If they are behind those of the

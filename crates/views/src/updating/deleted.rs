@@ -5,6 +5,7 @@
 //!
 //! In a view with `replace`, every event counts as a deletion from the rows that it did not change.
 
+use super::error::NEEDS_HISTORY;
 use crate::code::mapper::{Mapper, Since};
 use crate::rows::journal::Recording;
 use crate::rows::merge::Document;
@@ -62,7 +63,14 @@ pub(crate) async fn take_out(
             if deletions.iter().any(is_applied) {
                 recording.add_gap();
             }
-            let Some(rebuilt) = without(mapper, document, deletions).await? else { continue };
+            let Some((rebuilt, is_partial)) = without(mapper, document, deletions).await? else {
+                continue;
+            };
+            if is_partial && !mapper.module.definition.partial {
+                let reason = format!("a shared row must be rebuilt, and {NEEDS_HISTORY}");
+                refused.extend(deletions.iter().map(|it| ((*it).clone(), reason.clone())));
+                continue;
+            }
             recording.add(document);
             recording.add(&rebuilt);
             changed.push(rebuilt);
@@ -120,12 +128,12 @@ async fn rows_of<'d>(
     Ok(by_key)
 }
 
-/// The next revision of a row, or `None` if the deleted entities contribute nothing to it.
+/// As [`Mapper::rebuild`], or `None` if the deleted entities contribute nothing to the row.
 async fn without(
     mapper: Mapper<'_>,
     before: &Document,
     deletions: &[&Deletion],
-) -> Result<Option<Document>, StoreError> {
+) -> Result<Option<(Document, bool)>, StoreError> {
     let (mut sources, mut removed_until) = (before.origin.sources.clone(), 0);
     for (entity, deleted) in deletions {
         let Some((version, time)) = sources.get_mut(&entity.to_string()) else { continue };

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 pub type Generations = BTreeMap<(EntityType, u32), BTreeSet<String>>;
 
 /// Adds the view's name to an error. A view whose file was deleted appears in no listing.
-fn in_view(view: &EntityType, error: &dyn std::fmt::Display) -> Stopped {
+pub(super) fn in_view(view: &EntityType, error: &dyn std::fmt::Display) -> Stopped {
     Stopped::Unavailable(format!("the view {view}: {error}"))
 }
 
@@ -41,7 +41,7 @@ async fn is_guarded(
 
 impl Views {
     /// The generations that have this type as a source, excluding replaced ones.
-    async fn generations_of(
+    pub(super) async fn generations_of(
         &self,
         entity_type: &EntityType,
     ) -> Result<Vec<(EntityType, Generation)>, StoreError> {

@@ -8,6 +8,10 @@ use quokka_storage::store::StoreError;
 /// stops.
 pub(crate) const STUCK_MAX: usize = 10_000;
 
+/// Why a generation can never catch up. Retention matches the stored text, so it must not change.
+pub(crate) const NEEDS_HISTORY: &str = "it needs events that retention has dropped; to build it \
+    without them, set partial: true in the view";
+
 /// Why the updates of a view have stopped.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Stopped {

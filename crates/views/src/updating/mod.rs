@@ -4,5 +4,7 @@ pub(crate) mod dead_letters;
 pub(crate) mod deleted;
 pub(crate) mod erase;
 pub(crate) mod error;
+mod purge;
 pub(crate) mod remove_source;
+pub(crate) mod removed;
 pub(crate) mod updater;

@@ -104,7 +104,10 @@ async fn rebuild_document(
     if sources.values().all(|(_, time)| *time == 0) {
         return Ok(sink.forget(&before).await?);
     }
-    let rebuilt = mapper.rebuild(&before, sources, removed_until).await?;
+    let (rebuilt, is_partial) = mapper.rebuild(&before, sources, removed_until).await?;
+    if is_partial {
+        tracing::warn!(view = %mapper.module.name, "a shared row was rebuilt without dropped events");
+    }
     let written = sink.write(&[rebuilt]).await?;
     match written.refused.into_iter().next() {
         Some((_, reason)) => {

@@ -9,6 +9,7 @@
 mod erasures;
 mod indexing;
 mod reading;
+mod retention;
 mod retries;
 mod seed;
 
@@ -33,6 +34,7 @@ use quokka_platform::clock::now_micros;
 use quokka_storage::log::{self, Entry, Tail};
 use quokka_storage::store::Store;
 use reading::{Batch, check_length, offsets_at};
+use retention::Baseline;
 use retries::RetryScan;
 use seed::Seed;
 use sha2::{Digest, Sha256};
@@ -111,6 +113,9 @@ pub(crate) struct Updater {
     restored: u64,
     /// `None` once the updater follows the log.
     seed: Option<Seed>,
+    baseline: Option<Baseline>,
+    /// Archived deletions that were applied, and are purged once the offsets are saved.
+    unpurged: Vec<(EntityKey, Version)>,
     /// `None` once the source index is complete.
     indexing: Option<Indexing>,
 }
@@ -158,7 +163,9 @@ impl Updater {
         check_length(&parts.tail, &offsets)?;
         let positions = offsets.iter().map(|(partition, it)| (partition.clone(), it.event_id));
         let there = offsets_at(&parts.tail, Vec::from_iter(positions), restored).await?;
-        for (partition, offset) in &offsets {
+        let known = parts.tail.log().catalog();
+        for (partition, offset) in offsets.iter().filter(|(it, at)| at.event_id > known.dropped(it))
+        {
             if there.get(partition).is_none_or(|(there, _)| there != offset) {
                 return Err(Stopped::OtherLog(format!("{partition}, event {}", offset.event_id)));
             }
@@ -175,6 +182,8 @@ impl Updater {
         Ok(Updater {
             fenced: parts.sink.fenced(fence.number),
             fence,
+            baseline: Baseline::begin(&parts, &offsets),
+            unpurged: Vec::new(),
             parts,
             types,
             saved: offsets.clone(),
@@ -214,7 +223,7 @@ impl Updater {
 
     /// Whether it is still copying the newest states, so that rows are missing.
     pub(crate) fn is_seeding(&self) -> bool {
-        self.seed.is_some()
+        self.seed.is_some() || self.baseline.is_some()
     }
 
     /// The entities with dead letters.
@@ -255,6 +264,7 @@ impl Updater {
             self.retry_dead_letters().await?;
         }
         if self.is_seeding() {
+            Box::pin(self.baseline_next()).await?;
             return self.seed_next().await;
         }
         let Batch { entries, read_start: before, started, .. } = self.read(ahead).await?;
@@ -270,6 +280,7 @@ impl Updater {
             let letters = letters?;
             self.retry_superseded(&entries).await?;
             self.add_dead_letters(&letters).await?;
+            self.note_archived(&entries);
             self.newest_at =
                 entries.iter().map(|entry| entry.stored.committed_at).max().unwrap_or_default();
             for (partition, entry) in newest {
@@ -336,6 +347,7 @@ impl Updater {
         }
         self.unsaved.clear();
         self.saved.extend(changed);
+        Box::pin(self.purge_archived()).await?;
         self.saved_at = Instant::now();
         Ok(())
     }

@@ -13,7 +13,7 @@ use quokka_core::origin::Via;
 use quokka_core::transaction::{Finished, Root, Wanted, Write};
 use quokka_core::{CommandId, EntityKey, Event, EventOutcome, EventPosition, StoredEvent, Version};
 use quokka_storage::log::{BundleMember, Sequence, VersionLookup, When};
-use quokka_storage::store::Content;
+use quokka_storage::store::{Content, StoreError};
 use std::sync::atomic::{AtomicI64, Ordering};
 
 /// Commits whose times are this close, in microseconds, may have happened in either order.
@@ -35,7 +35,12 @@ impl Replay<'_> {
         then: &Happened,
         stored: &StoredEvent,
     ) -> anyhow::Result<Option<String>> {
-        let found = self.compare(then, stored).await?;
+        let found = match self.compare(then, stored).await {
+            Err(error) if error.downcast_ref().is_some_and(StoreError::is_dropped) => {
+                return Ok(None);
+            }
+            found => found?,
+        };
         let Some(all) = self.earlier.filter(|_| found.as_deref() != Some("")) else {
             return Ok(found);
         };

@@ -21,7 +21,7 @@ import importlib
 
 NAMES = """service commands bundles mixed log responses reads feed unique reshape erasure timers
     calls webhooks transactions archive views totals deliveries queries secrets releases
-    tools""".split()
+    lifetime tools""".split()
 
 
 def modules():

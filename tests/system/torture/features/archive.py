@@ -2,6 +2,8 @@
 
 import json
 
+import model
+
 LISTS = ["archived"]
 STATEMENTS = ["INTO `?quokka_archive_files", "DELETE .*`(account|payer|member)`"]
 
@@ -17,7 +19,10 @@ async def configure(cluster):
 
 
 async def archived(engine):
-    rows = await engine.rows("SELECT last_event - first_event + 1 FROM quokka_archive_files")
+    rows = await engine.rows(
+        "SELECT last_event - first_event + 1 FROM quokka_archive_files "
+        f"WHERE entity_type IN {model.TYPES} AND last_event > 0"
+    )
     return [int(count) for [count] in rows]
 
 

@@ -32,7 +32,8 @@ async def begin(me):
 
 async def observe(me):
     def events(query):
-        return me.pages(f"/v1/feed?rejected=true&{query}", "events", "since", "next_batch")
+        path = f"/v1/feed?types={','.join(model.TYPES)}&rejected=true&{query}"
+        return me.pages(path, "events", "since", "next_batch")
 
     await me.cluster.state.following
     me.history.forwards[:] = [

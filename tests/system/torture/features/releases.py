@@ -39,6 +39,7 @@ async def deploy(me):
     build, code = next(me.cluster.state.builds), me.cluster.state.code
     entities = {f"{name}.js": model.source(name, build) for name in model.MODELLED}
     entities |= {f"{name}.js": model.migrated_source(name, **code) for name in model.MIGRATED}
+    entities |= {f"{name}.js": model.expiring_source(name) for name in model.EXPIRING}
     views = model.view_sources(code["variant"])
     # Removing an index removes a column, which callers may have used.
     body = {"entities": entities, "views": views, "allow": ["callers"]}

@@ -115,6 +115,24 @@ impl Execute for Session<'_, '_> {
         })
     }
 
+    fn has_expiry(&self) -> bool {
+        self.module.has_expiry
+    }
+
+    fn expires(&mut self, state: &Json) -> Result<Json, Failure> {
+        self.within_limits(|session| {
+            let (exports, state) = session.without_command(state)?;
+            let function = exports.get::<_, Value<'_>>("expires");
+            let time = function.and_then(|it| session.prelude.unique.call((it, state)));
+            let time = time.map_err(|error| session.engine_failure(error))?;
+            match session.write(time, Document::State) {
+                // Such as NaN, which is as invalid as any other value that is not a time.
+                Err(Failure::StateInvalid(_)) => Ok(Json::empty_object()),
+                written => written,
+            }
+        })
+    }
+
     fn unique(&mut self, state: &Json) -> Result<Vec<UniqueValue>, Failure> {
         if self.module.unique().is_empty() {
             return Ok(Vec::new());

@@ -5,6 +5,7 @@ use super::prelude::Prelude;
 use super::sources::locate;
 use crate::CommandSchemas;
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
+use quokka_core::lifetime::{Lifetime, parse_period};
 use quokka_core::transaction::Uses;
 use quokka_core::{CommandName, Creates, Json};
 
@@ -16,6 +17,7 @@ use rquickjs::{Array, Atom, Coerced, Ctx, Function, Object, Persistent, Symbol, 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
+use std::time::Duration;
 
 /// The maximum size of a schema, in bytes.
 const SCHEMA_MAX: usize = 1 << 20;
@@ -89,6 +91,9 @@ pub(crate) struct Exports {
     pub unique: BTreeMap<String, String>,
     /// As [`crate::Handlers::query`].
     pub query: Option<Json>,
+    /// The source of `expires`.
+    pub expires: Option<String>,
+    pub lifetime: Lifetime,
 }
 
 /// Reads the exports of a module. On failure, returns all problems found.
@@ -117,6 +122,8 @@ pub(crate) fn read<'js>(
         reshape_names: Vec::new(),
         unique: BTreeMap::new(),
         query: None,
+        expires: None,
+        lifetime: Lifetime::default(),
     };
     let members = reader.members(namespace, &[]);
     if members.is_empty() {
@@ -140,10 +147,15 @@ pub(crate) fn read<'js>(
             },
             "unique" => exports.unique = reader.unique(value).unwrap_or_default(),
             "query" => exports.query = reader.query(value),
+            "expires" => match text_of(value) {
+                Some(text) => (exports.expires, exports.lifetime.expires) = (Some(text), true),
+                None => reader.problem(&["expires"], NO_FUNCTION),
+            },
+            "retention" => exports.lifetime.history = reader.retention(value),
             other => reader.unknown(
                 &[other],
                 "export",
-                &["commands", "state", "id", "reshape", "unique", "query"],
+                &["commands", "state", "id", "reshape", "unique", "query", "expires", "retention"],
             ),
         }
     }
@@ -314,6 +326,16 @@ impl<'js> Reader<'_, 'js> {
             return None;
         }
         self.json(value).map_err(|(_, message)| self.problem(&["query"], message)).ok()
+    }
+
+    fn retention(&mut self, value: &Value<'js>) -> Option<Duration> {
+        let fields = self.json(value).ok().and_then(|json| json.parse().ok());
+        let fields = fields.filter(|fields: &BTreeMap<String, String>| fields.len() == 1);
+        let period = fields.and_then(|fields| parse_period(fields.get("history")?));
+        if period.is_none() {
+            self.problem(&["retention"], "must be an object such as { history: \"90days\" }");
+        }
+        period
     }
 
     /// Serializes a value. An error has a JSON pointer and a message.

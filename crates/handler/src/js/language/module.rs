@@ -47,6 +47,7 @@ pub(crate) struct Module {
     state_schema: Option<Rc<Schema>>,
     reshape_names: Vec<String>,
     unique: Vec<String>,
+    pub has_expiry: bool,
     prelude: SavedPrelude,
     namespace: Persistent<Object<'static>>,
     scratch: Persistent<Object<'static>>,
@@ -122,6 +123,8 @@ impl Module {
             reshape_names,
             unique,
             query,
+            expires,
+            lifetime,
         } = exports;
         let reading = commands.iter().filter(|(_, command)| command.reads);
         let internal = commands.iter().filter(|(_, command)| command.is_internal);
@@ -138,10 +141,15 @@ impl Module {
                 .map(|(name, command)| (name.clone(), command.uses.clone()))
                 .collect(),
             query,
+            lifetime,
             shape: reshape.len() as u32,
             reshape_names: reshape_names.clone(),
             functions: Functions { reshape, unique: unique.keys().cloned().collect() },
-            unique: name_unique(unique.iter().map(|(name, text)| (name.as_str(), text.as_str()))),
+            unique: name_unique(
+                unique.iter().map(|(name, text)| (name.as_str(), text.as_str())),
+                expires.as_deref(),
+                lifetime,
+            ),
             schemas: Schemas {
                 state: state_schema.as_deref().map(Schema::text),
                 commands: commands
@@ -162,6 +170,7 @@ impl Module {
                 state_schema,
                 reshape_names,
                 unique: unique.into_keys().collect(),
+                has_expiry: lifetime.expires,
                 prelude,
                 namespace,
                 scratch,

@@ -9,6 +9,7 @@
 use crate::random::RandomKey;
 use crate::sequence::Sequence;
 use crate::{Functions, Schemas};
+use quokka_core::lifetime::Lifetime;
 use quokka_core::transaction::{Fetched, Finished, Reply, Request, Uses, Wanted};
 use quokka_core::{CommandName, Creates, EntityType, Json, Outcome, Work};
 use serde::{Deserialize, Serialize};
@@ -190,6 +191,8 @@ pub(crate) struct Manifest {
     pub shape: u32,
     /// As [`crate::Handlers::reshape_names`].
     pub reshape_names: Vec<String>,
+    /// As [`crate::Handlers::lifetime`].
+    pub lifetime: Lifetime,
     /// As [`crate::Description::unique`].
     pub unique: Option<String>,
     /// As [`crate::Description::functions`].

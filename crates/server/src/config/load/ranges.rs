@@ -128,12 +128,16 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("storage.statement_timeout", Time(ms(100), s(600))),
     ("storage.retry_for", Time(s(0), s(600))),
     ("entities.path", Text(is_given, "the path of a directory")),
+    ("entities.allow_retention", Texts(is_retention, "a list such as [\"cart:90days\"]")),
     ("views.path", Text(is_given, "the path of a directory")),
     ("views.poll", Time(ms(10), s(60))),
     ("views.scan_max", Count(1, 1_000_000)),
     ("archive.url", Text(is_archive_url, "file:///directory or s3://bucket/prefix")),
     ("archive.after", Time(s(0), s(100 * 31_557_600))),
     ("archive.every", Time(ms(100), s(86_400))),
+    ("archive.compact", Switch),
+    ("archive.filters_max", Bytes(Size::kibibytes(0), Size::gibibytes(1024))),
+    ("archive.keep_dropped", Time(s(0), s(100 * 31_557_600))),
     ("commands.timeout", Time(ms(10), s(600))),
     ("commands.reuse", Word(&["replay", "refuse"])),
     ("commands.queue_max", Count(1, 1_000_000)),
@@ -212,7 +216,7 @@ pub(in crate::config) const SECTION_RULES: [(&str, Rules); 3] =
 
 const DELIVERY_RULES: Rules = &[
     ("types", Texts(is_section_name, "a list of entity types, such as [\"account\"]")),
-    ("since", Word(&["beginning", "now"])),
+    ("since", Word(&["beginning", "oldest", "now"])),
     ("to", Text(is_section_name, "the name of a section [calls.NAME]")),
     ("format", Word(&["json", "jsonl", "kafka"])),
     ("batch_max", Count(1, 10_000)),
@@ -330,6 +334,10 @@ pub(super) const SECRETS: &str =
 
 pub(super) fn are_secrets(text: &str) -> bool {
     quokka_platform::calls::Keys::parse(text).is_some()
+}
+
+fn is_retention(text: &str) -> bool {
+    text.split_once(':').and_then(|(_, it)| quokka_core::lifetime::parse_period(it)).is_some()
 }
 
 fn is_method(text: &str) -> bool {

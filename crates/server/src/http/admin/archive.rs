@@ -2,16 +2,22 @@
 
 use crate::http::protocol::{Code, HttpResult, Problem, json, request};
 use crate::http::state::{App, Shared};
-use quokka_maintenance::archive::status::{ArchiveStatus, Files, Task};
+use quokka_maintenance::archive::status::{ArchiveStatus, Files, Sizes, Task};
 use quokka_maintenance::archive::{Archiver, Stopped};
 use std::sync::Arc;
 
 /// `GET /v1/admin/archive`.
 pub(crate) async fn status(app: &App, query: Option<&str>) -> HttpResult {
-    request::parameters(query, [])?;
+    let [sizes] = request::parameters(query, ["sizes"])?;
     let known = app.archive.refresh().await.map_err(Problem::store)?;
     let job = app.archiver.as_ref().map(|archiver| archiver.job()).unwrap_or_default();
-    json::respond(&ArchiveStatus::new(&known, job))
+    match sizes.as_deref() {
+        None | Some("false") => json::respond(&ArchiveStatus::new(&known, job)),
+        Some("true") => json::respond(
+            &Sizes::read(&*app.migrator.store, &known, job).await.map_err(Problem::store)?,
+        ),
+        Some(_) => Err(Problem::new(Code::InvalidQuery, "sizes must be true or false")),
+    }
 }
 
 /// `GET /v1/admin/archive/files`.
@@ -25,7 +31,8 @@ pub(crate) async fn files(app: &App, query: Option<&str>) -> HttpResult {
 pub(crate) async fn act(shared: &Shared, task: Task, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let lacking = || Problem::new(Code::NotFound, "this server has no archive; set archive.url");
-    let archiver: Arc<Archiver> = shared.app.archiver.clone().ok_or_else(lacking)?;
+    let archiver: Arc<Archiver> =
+        shared.app.archiver.clone().filter(|it| it.is_needed()).ok_or_else(lacking)?;
     let work = async move {
         match task {
             Task::Run => archiver.run_all().await,

@@ -28,8 +28,8 @@ pub(crate) async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
 pub(crate) async fn reset(shared: &Shared, name: &str, query: Option<&str>) -> HttpResult {
     let [since] = request::parameters(query, ["since"])?;
     let invalid = || {
-        let detail = "since must be beginning, now, stored, or a valid token of this database's \
-                      feed of types";
+        let detail = "since must be beginning, oldest, now, stored, or a valid token of this \
+                      database's feed of types";
         Problem::invalid_query("since", detail)
     };
     let since = match since.as_deref() {

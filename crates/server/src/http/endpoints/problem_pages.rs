@@ -29,7 +29,8 @@ pub fn explain(code: Option<&str>) -> Result<String, String> {
     };
     // A problem's `type` is accepted too.
     let found = find(name.rsplit('/').next().unwrap_or(name));
-    let found = found.or((name == "not-unique").then_some(Code::Rejected));
+    let found =
+        found.or(["not-unique", "invalid-expiry"].contains(&name).then_some(Code::Rejected));
     found.map(|code| Page::of(code).text()).ok_or_else(|| {
         format!(
             "unknown error code {name:?}; `quokka explain` lists all codes. \

@@ -226,10 +226,15 @@ pub(crate) async fn history(
     let Page { order, after, limit, shows_state, command } = page(query)?;
     let searched = if command.is_some() { SEARCHED_MAX } else { limit };
     let content = if shows_state { Content::Whole } else { Content::WithoutState };
-    let found = source
-        .history(entity, order, after, (searched, PAGE_BYTES), content)
-        .await
-        .map_err(Problem::store)?;
+    let found = match source.history(entity, order, after, (searched, PAGE_BYTES), content).await {
+        Err(error) if error.is_dropped() => {
+            let last = source.last_dropped(entity).await.map_err(Problem::store)?;
+            let detail = format!("{error}; after={last} starts at the oldest event that is left");
+            let problem = Problem::new(Code::HistoryDropped, detail).with_number("version", last);
+            return Err(problem.with_entity(&entity.entity_type, &entity.entity_id));
+        }
+        found => found.map_err(Problem::store)?,
+    };
     let History { mut events, has_more } = found.ok_or_else(|| entity_not_found(entity))?;
     if events.iter().any(|stored| stored.event.is_erased()) {
         return Err(Problem::erased().with_entity(&entity.entity_type, &entity.entity_id));

@@ -63,11 +63,14 @@ pub enum Override {
     Hooks,
     /// The code can run all pending timers and calls.
     Tasks,
+    /// No retention period is added or shortened.
+    Retention,
 }
 
 impl Override {
     /// All of them.
-    pub const ALL: &[Override] = &[Override::Callers, Override::Hooks, Override::Tasks];
+    pub const ALL: &[Override] =
+        &[Override::Callers, Override::Hooks, Override::Tasks, Override::Retention];
 
     /// The name in requests and on the command line.
     pub fn name(self) -> &'static str {
@@ -75,6 +78,7 @@ impl Override {
             Override::Callers => "callers",
             Override::Hooks => "hooks",
             Override::Tasks => "tasks",
+            Override::Retention => "retention",
         }
     }
 }

@@ -8,6 +8,7 @@ use super::shared_checks::Finding;
 use super::switch::Serving;
 use crate::http::releases::{Override, ReleaseRequest};
 use crate::server::code::refuse_imports;
+use crate::server::retention;
 use quokka_core::EntityType;
 use quokka_engine::rules::{Checked, RulesError, dry_run};
 use quokka_engine::tasks::{Unrunnable, unrunnable};
@@ -29,6 +30,9 @@ impl Serving {
     ) -> Result<Checked, CodeError> {
         let (store, handlers) = (&*self.parts.loader.store, &code.handlers);
         self.parts.loader.rows(code)?;
+        if let reasons @ [_, ..] = &retention::too_short(&self.parts.loader.config, handlers)[..] {
+            return Err(CodeError::refused(reasons.to_vec()));
+        }
         refuse_imports(store, &mut handlers.clone()).await.map_err(|error| match error {
             OpenError::Unsuitable(reason) => CodeError::refused([reason]),
             error => error.into(),
@@ -69,7 +73,8 @@ impl Serving {
         Ok((code, checked.warnings))
     }
 
-    /// Warns if the most recently changed documents do not fit the columns of a changed `query`.
+    /// Warns if the most recently changed documents do not fit the columns of a changed `query`, or
+    /// if a changed view needs dropped events.
     pub(super) async fn unfit_documents(
         &self,
         code: &Code,
@@ -79,6 +84,17 @@ impl Serving {
         let (served, mut warnings) = (self.parts.views.versions(), Vec::new());
         for view in code.views.iter().filter(|it| served.get(&it.name) != Some(&it.version)) {
             let name = documents::type_of(view.name.as_str());
+            let has_dropped = |it: &String| log.catalog().has_dropped(&EntityType::trusted(it));
+            if name.is_none()
+                && !view.definition.partial
+                && view.definition.from.iter().any(has_dropped)
+            {
+                warnings.push(format!(
+                    "the view {} cannot be built, because retention has dropped some of its \
+                     events; to build it without them, set partial: true",
+                    view.name
+                ));
+            }
             let name = name.filter(|_| view.definition.column(documents::UNFIT).is_some());
             let handlers = name.and_then(|name| code.handlers.get(name));
             if let Some(handlers) = handlers.filter(|it| tables.contains(it.entity_type())) {

@@ -4,6 +4,7 @@ use super::error::CodeError;
 use super::manifest::{Manifest, hash};
 use crate::config::Settings;
 use crate::server::code::{in_directory, known, load, load_views, prepare_types, refuse_imports};
+use crate::server::retention;
 use futures_util::future::try_join_all;
 use quokka_core::{EntityType, HandlerVersion};
 use quokka_handler::js::{self, LoadError, Sources};
@@ -75,6 +76,9 @@ impl Loader {
                 .await
                 .map_err(|error| CodeError::Load(config.entities.path.clone(), error))?,
         };
+        if let reasons @ [_, ..] = &retention::not_allowed(config, &handlers)[..] {
+            return Err(CodeError::refused(reasons.to_vec()));
+        }
         let views = load_views(config, &handlers, &self.store.tables().await?, options).await;
         let views = views.map_err(|error| CodeError::Load(config.views.path.clone(), error))?;
         Ok(Code { handlers, views })

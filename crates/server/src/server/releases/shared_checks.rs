@@ -6,6 +6,7 @@
 
 use super::loader::Code;
 use crate::http::releases::Override;
+use crate::server::retention;
 use quokka_codegen::changes::{Change, Described, Verdict};
 use quokka_core::EntityType;
 use quokka_engine::hooks;
@@ -43,6 +44,8 @@ pub(super) fn find(
 ) -> Vec<Finding> {
     let mut found = served.map(|served| of_callers(handlers, views, served)).unwrap_or_default();
     found.extend(of_hooks(hooks, handlers, served.map(|served| served.handlers)));
+    let shortened = served.into_iter().flat_map(|it| retention::shortened(handlers, it.handlers));
+    found.extend(shortened.map(|message| Finding { check: Some(Override::Retention), message }));
     let of_types = handlers.values().flat_map(|code| generated::warnings(&**code));
     let of_views =
         views.iter().flat_map(|view| view.problems.clone()).map(|problem| problem.to_string());

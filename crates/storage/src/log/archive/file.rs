@@ -10,6 +10,7 @@
 //!
 //! Readers ignore unknown fields, so new fields may be added to lines. The index format is fixed.
 
+use crate::log::catalog::Extent;
 pub use crate::log::filter::{Filter, Key};
 use jiff::Timestamp;
 use quokka_core::event_json;
@@ -175,6 +176,14 @@ impl Index {
     /// The approximate size in memory, in bytes.
     pub fn weight(&self) -> usize {
         self.times.len() * 16 + self.entities.len() * 100
+    }
+
+    /// The commit times and the size of the events.
+    pub(super) fn extent(&self) -> Extent {
+        let times = self.times(&Vec::from_iter(0..self.len() as u32));
+        let (first, last) = (times.iter().min().copied(), times.iter().max().copied());
+        let bytes = self.blocks.iter().map(|block| u64::from(block.lines)).sum();
+        Extent { times: first.unwrap_or(0)..=last.unwrap_or(0), bytes }
     }
 
     /// The events of an entity.

@@ -1,19 +1,60 @@
 //! The stored list of archive files, which all nodes share, and the stored fence of the catalog.
 
 use super::file::Filter;
-pub use crate::log::catalog::{File, TableRows};
+pub use crate::log::catalog::{Extent, File, Stage, TableRows, directory_of};
 use crate::store::table::{name, number, text};
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts, restore};
 use quokka_core::{EntityType, Partition, ShardId};
-use sea_query::{Expr, ExprTrait, OnConflict, Order, Query, SelectStatement, Value};
-use std::sync::{Arc, OnceLock};
+use sea_query::{Condition, Expr, ExprTrait, OnConflict, Order, Query, SelectStatement};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
-const FILES: &str = "quokka_archive_files";
+pub(super) const FILES: &str = "quokka_archive_files";
 const LOG: &str = "quokka_log";
 const KEY: [&str; 3] = ["entity_type", "shard", "first_event"];
 /// The number of files per page, and a result size limit that no query here reaches.
 const PAGE: usize = 10_000;
 const BYTES_MAX: usize = 64 << 20;
+
+/// The stage of an entry that an earlier one now covers. Readers ignore it.
+pub(super) const REPLACED: u32 = 7;
+/// The type of the entry that marks table format 8. It does not start at event 1, so older binaries
+/// cannot read the list, never learn another fence, and cannot append.
+pub(super) const FORMAT_MARKER: &str = "quokka_needs_version_0_25";
+
+/// For some partitions, the event from which on their entries may have changed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Changes(pub(super) BTreeMap<Partition, u64>);
+
+impl Changes {
+    /// These entries, and all that follow them.
+    pub fn of<'f>(files: impl IntoIterator<Item = &'f Arc<File>>) -> Changes {
+        let mut changes = Changes::default();
+        files.into_iter().for_each(|file| changes.add(&file.partition, file.first));
+        changes
+    }
+
+    /// All entries of a partition.
+    pub fn all_of(partition: &Partition) -> Changes {
+        Changes([(partition.clone(), 1)].into())
+    }
+
+    /// Adds the entries of a partition from this event on.
+    pub fn add(&mut self, partition: &Partition, from: u64) {
+        let first = self.0.entry(partition.clone()).or_insert(from);
+        *first = Ord::min(from, *first);
+    }
+}
+
+pub(super) fn stage() -> Expr {
+    Expr::col(name("is_cleared"))
+}
+
+impl From<Stage> for Expr {
+    fn from(stage: Stage) -> Expr {
+        Expr::val(stage as u32)
+    }
+}
 
 impl From<TableRows> for Expr {
     fn from(table_rows: TableRows) -> Expr {
@@ -23,13 +64,13 @@ impl From<TableRows> for Expr {
 
 /// The list of archive files in a database.
 #[derive(Clone)]
-pub struct List(Arc<dyn SqlStore>);
+pub struct List(pub(super) Arc<dyn SqlStore>);
 
 fn unreadable() -> StoreError {
     StoreError::Corrupt("the list of archived files cannot be read".into())
 }
 
-fn is_of(partition: &Partition) -> Expr {
+pub(super) fn is_of(partition: &Partition) -> Expr {
     Expr::col(name("entity_type"))
         .eq(partition.entity_type.as_str())
         .and(Expr::col(name("shard")).eq(partition.shard.0))
@@ -40,19 +81,19 @@ fn is(file: &File) -> Expr {
 }
 
 /// Like `is`, but excludes any other file that starts with the same event.
-fn is_named(file: &File) -> Expr {
+pub(super) fn is_named(file: &File) -> Expr {
     is(file).and(Expr::col(name("name")).eq(file.name.as_str()))
 }
 
-/// A SQL condition: the file is listed and is not being restored. A lock keeps it true until the
-/// statement commits.
+/// A SQL condition: the file is listed and is not being restored.
 fn is_listed(dialect: Dialect, file: Expr) -> Expr {
+    exists(dialect, file.and(stage().ne(Stage::Restoring)).and(stage().ne(REPLACED)))
+}
+
+/// A SQL condition: there is such an entry. A lock keeps it true until the statement commits.
+pub(super) fn exists(dialect: Dialect, entry: Expr) -> Expr {
     let mut listed = Query::select();
-    listed
-        .expr(Expr::val(1))
-        .from(name(FILES))
-        .and_where(file)
-        .and_where(Expr::col(name("is_cleared")).ne(TableRows::Restoring));
+    listed.expr(Expr::val(1)).from(name(FILES)).and_where(entry);
     let Sql { text, values } = dialect.query(&listed);
     let lock = if dialect == Dialect::Sqlite { "" } else { " LOCK IN SHARE MODE" };
     Expr::cust_with_values(format!("EXISTS ({text}{lock})"), values)
@@ -60,7 +101,7 @@ fn is_listed(dialect: Dialect, file: Expr) -> Expr {
 
 /// A SQL condition: the events of the file may be deleted from their table.
 pub fn may_be_deleted(dialect: Dialect, file: &File) -> Expr {
-    is_listed(dialect, is_named(file))
+    is_listed(dialect, is_named(file).and(stage().lt(Stage::Dropping)))
 }
 
 impl List {
@@ -81,7 +122,7 @@ impl List {
     }
 
     /// Updates a file's entry. Returns the number of affected rows.
-    async fn change(&self, file: &File, statement: Sql) -> Result<u64, StoreError> {
+    pub(super) async fn change(&self, file: &File, statement: Sql) -> Result<u64, StoreError> {
         self.0.execute_at(Whereabouts::Shard(file.partition.shard), vec![statement]).await
     }
 
@@ -118,9 +159,29 @@ impl List {
 
     /// Returns all files, in event order within each partition.
     pub async fn files(&self) -> Result<Vec<File>, StoreError> {
+        Ok(self.entries(None).await?.into_iter().filter(File::has_contents).collect())
+    }
+
+    /// Returns the changed entries and the format marker, or else all entries.
+    pub(super) async fn entries(&self, changes: Option<&Changes>) -> Result<Vec<File>, StoreError> {
+        let Some(changes) = changes else { return self.entries_where(Condition::all()).await };
+        let marker = Condition::any().add(Expr::col(name("entity_type")).eq(FORMAT_MARKER));
+        let changed = |(partition, from): (&Partition, &u64)| {
+            is_of(partition).and(Expr::col(name("last_event")).gte(*from))
+        };
+        self.entries_where(changes.0.iter().map(changed).fold(marker, Condition::add)).await
+    }
+
+    /// The entries on which a run is working, or was interrupted.
+    pub async fn unfinished(&self) -> Result<Vec<File>, StoreError> {
+        let stages = [Stage::Listed, Stage::Restoring, Stage::Dropping, Stage::Forgetting];
+        self.entries_where(Condition::all().add(stage().is_in(stages))).await
+    }
+
+    async fn entries_where(&self, condition: Condition) -> Result<Vec<File>, StoreError> {
         let mut files: Vec<File> = Vec::new();
         loop {
-            let page = self.files_after(files.last()).await?;
+            let page = self.page_after(files.last(), condition.clone()).await?;
             let is_last = page.len() < PAGE;
             files.extend(page);
             if is_last {
@@ -129,7 +190,11 @@ impl List {
         }
     }
 
-    async fn files_after(&self, last: Option<&File>) -> Result<Vec<File>, StoreError> {
+    async fn page_after(
+        &self,
+        last: Option<&File>,
+        condition: Condition,
+    ) -> Result<Vec<File>, StoreError> {
         let mut select = Query::select();
         select
             .from(name(FILES))
@@ -138,20 +203,29 @@ impl List {
         for column in KEY {
             select.order_by(name(column), Order::Asc);
         }
-        select.limit(PAGE as u64);
-        if let Some(File { partition, first, .. }) = last {
+        let is_later = last.map(|File { partition, first, .. }| {
             let position = [
                 Expr::val(partition.entity_type.as_str()),
                 Expr::val(partition.shard.0),
                 Expr::val(*first),
             ];
-            select.and_where(
-                Expr::tuple(KEY.map(|column| Expr::col(name(column)))).gt(Expr::tuple(position)),
-            );
-        }
+            Expr::tuple(KEY.map(|column| Expr::col(name(column)))).gt(Expr::tuple(position))
+        });
+        let all = Condition::all().add(condition).add(stage().ne(REPLACED)).add_option(is_later);
+        select.cond_where(all).limit(PAGE as u64);
         let read = |cells: Cells| {
             let [entity_type, shard, first, last, name, bytes, is_cleared] =
                 <[Option<String>; 7]>::try_from(cells).ok()?;
+            let (stage, table_rows) = match is_cleared?.as_str() {
+                "0" => (Stage::Listed, TableRows::All),
+                "1" => (Stage::Pruned, TableRows::NewestOnly),
+                "2" => (Stage::Restoring, TableRows::Restoring),
+                "3" => (Stage::Compacted, TableRows::NewestOnly),
+                "4" => (Stage::Dropping, TableRows::NewestOnly),
+                "5" => (Stage::Forgetting, TableRows::NewestOnly),
+                "6" => (Stage::Dropped, TableRows::NewestOnly),
+                _ => return None,
+            };
             Some(File {
                 partition: Partition {
                     entity_type: EntityType::trusted(&entity_type?),
@@ -161,12 +235,9 @@ impl List {
                 last: last?.parse().ok()?,
                 name: name?,
                 bytes: bytes?.parse().ok()?,
-                table_rows: match is_cleared?.as_str() {
-                    "0" => TableRows::All,
-                    "1" => TableRows::NewestOnly,
-                    _ => TableRows::Restoring,
-                },
-                filter: OnceLock::new(),
+                table_rows,
+                stage,
+                loaded: Arc::default(),
             })
         };
         let pages = self.0.select_everywhere(self.0.dialect().query(&select), BYTES_MAX).await?;
@@ -181,23 +252,53 @@ impl List {
         Ok(files)
     }
 
-    /// Returns the membership filter of a file. Returns `None` if the file is no longer listed, in
-    /// which case its events are in their table.
+    /// Returns the membership filter of a file, which then keeps it regardless of any limit.
+    /// Returns `None` if the file is no longer listed.
     pub async fn filter<'f>(&self, file: &'f File) -> Result<Option<&'f Filter>, StoreError> {
-        if let Some(filter) = file.filter.get() {
-            return Ok(Some(filter));
+        let lent = &file.loaded.lent_filter;
+        if lent.get().is_none()
+            && let Some(filter) = self.filters(&[file]).await?.remove(&file.name)
+        {
+            lent.get_or_init(|| filter.into());
         }
+        Ok(lent.get().map(|filter| &**filter))
+    }
+
+    /// Reads the filters of those files that are still listed, by name.
+    pub(super) async fn filters(
+        &self,
+        files: &[&File],
+    ) -> Result<HashMap<String, Filter>, StoreError> {
         let mut select = Query::select();
-        select.from(name(FILES)).column(name("filter")).and_where(is_named(file));
-        let Some(text) = self.cell(file, &select).await? else { return Ok(None) };
-        let filter = Filter::decode(&text).ok_or_else(unreadable)?;
-        Ok(Some(file.filter.get_or_init(|| filter)))
+        select.from(name(FILES)).columns(["name", "filter"].map(name));
+        select
+            .cond_where(files.iter().map(|it| is_named(it)).fold(Condition::any(), Condition::add));
+        let (select, shard) = (self.0.dialect().query(&select), files[0].partition.shard);
+        // A command must not depend on the servers of other shards.
+        let rows = match files.iter().all(|file| file.partition.shard == shard) {
+            true => self.0.select_at(Whereabouts::Shard(shard), select, usize::MAX).await?,
+            false => self.0.select_everywhere(select, usize::MAX).await?.concat(),
+        };
+        let read = |cells: Cells| {
+            let [name, text] = <[Option<String>; 2]>::try_from(cells).ok()?;
+            Some((name?, Filter::decode(&text?)?))
+        };
+        rows.into_iter().map(|cells| read(cells).ok_or_else(unreadable)).collect()
     }
 
     /// Adds a file to the list and returns whether it did. It does not if another process has added
     /// a file with the same first event, or if the preceding file is missing, as can happen after a
     /// failover.
     pub async fn enter(&self, file: &File, filter: &Filter) -> Result<bool, StoreError> {
+        self.insert(file, &filter.encode()).await
+    }
+
+    /// Like [`List::enter`], for events without a file.
+    pub async fn enter_range(&self, range: &File) -> Result<bool, StoreError> {
+        self.insert(range, "").await
+    }
+
+    async fn insert(&self, file: &File, filter: &str) -> Result<bool, StoreError> {
         let keys = [
             text(file.partition.entity_type.as_str()),
             number(file.partition.shard.0.into()),
@@ -207,8 +308,8 @@ impl List {
             number(file.last),
             text(&file.name),
             number(file.bytes),
-            Value::Bool(Some(false)),
-            text(&filter.encode()),
+            number(file.stage as u64),
+            text(filter),
         ];
         let columns = ["last_event", "name", "bytes", "is_cleared", "filter"];
         let mut row = Query::select();
@@ -216,7 +317,7 @@ impl List {
         row.exprs(keys.into_iter().chain(others).map(Expr::val))
             .from_subquery(one_row, name("one_row"))
             .and_where(Expr::col(name("one")).eq(1));
-        if file.first > 1 {
+        if file.first > 1 && file.partition.entity_type.as_str() != FORMAT_MARKER {
             row.and_where(is_listed(
                 self.0.dialect(),
                 is_of(&file.partition).and(Expr::col(name("last_event")).eq(file.first - 1)),
@@ -238,6 +339,7 @@ impl List {
     pub async fn set(&self, file: &File, table_rows: TableRows) -> Result<(), StoreError> {
         let mut update = Query::update();
         update.table(name(FILES)).value(name("is_cleared"), table_rows).and_where(is_named(file));
+        update.and_where(stage().lt(Stage::Dropping));
         self.change(file, self.0.dialect().query(&update)).await.map(drop)
     }
 

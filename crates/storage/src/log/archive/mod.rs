@@ -2,8 +2,9 @@
 //!
 //! The events of a partition are archived in order and without gaps. All events up to
 //! [`Catalog::end`](super::Catalog::end) are in files, and all later ones are in the table. The
-//! table also keeps the archived events that new commands need: the newest event of each entity,
-//! and the events from which its state is rebuilt. [`Log`](super::Log) merges both sources.
+//! table also keeps the archived events that new commands need: those from which the state of each
+//! live entity is rebuilt. [`Log`](super::Log) merges both sources. Retention drops the oldest
+//! entries of the same list, each in [stages](list::Stage).
 //!
 //! **Unique keys protect only rows that exist.** Once a row is deleted, a writer that does not know
 //! its file could reuse its event id, version or command id. So the archiver first lists the file,
@@ -13,8 +14,14 @@
 //! cached by the nodes that need it. A command therefore reads a file only if it is recorded there.
 
 pub mod directory;
+mod entities;
 pub mod file;
+mod filters;
+mod journal;
 pub mod list;
+mod merged;
 mod reader;
+mod refresh;
+mod stages;
 
 pub use reader::Archive;

@@ -52,9 +52,12 @@ impl Source {
     ) -> Result<VersionLookup, StoreError> {
         let read = |log: Log| async move {
             let found = log.find_entity(entity, when).await?;
-            // A version requested by number may not have been replicated yet.
-            let may_come =
-                matches!(when, When::Version(_)) && !matches!(found, VersionLookup::Event(_));
+            // A version may not have been replicated yet, or may be only in the archive.
+            let may_come = match when {
+                When::Now => false,
+                When::Version(_) => !matches!(found, VersionLookup::Event(_)),
+                When::Time(_) => found == VersionLookup::Nothing,
+            };
             Ok((!may_come).then_some(found))
         };
         match self.query_replica(read).await {
@@ -107,12 +110,18 @@ impl Source {
             let is_joined = next_to.is_none_or(|next_to| {
                 first.is_some_and(|first| first.event.version.abs_diff(next_to) == 1)
             });
-            Ok(is_joined.then_some(found))
+            // An entity without rows may have a history in the archive.
+            Ok(found.filter(|_| is_joined).map(Some))
         };
         match self.query_replica(read).await {
             Some(found) => Ok(found),
             None => self.primary.history(entity, order, next_to, limits, content).await,
         }
+    }
+
+    /// As [`Log::last_dropped`].
+    pub async fn last_dropped(&self, entity: &EntityKey) -> Result<Version, StoreError> {
+        Box::pin(self.primary.last_dropped(entity)).await
     }
 
     /// As [`Log::list`].

@@ -100,6 +100,12 @@ impl Tail {
         bytes_max: usize,
     ) -> Result<RangeEntries, StoreError> {
         let catalog = self.log.catalog();
+        // The cache may still have such events.
+        if let Some(range) =
+            ranges.iter().find(|it| it.after < it.until.min(catalog.dropped(&it.partition)))
+        {
+            return Err(StoreError::dropped(&range.partition));
+        }
         let slot = |range: EventRange| {
             let is_separate = replica.is_some() || range.after < catalog.end(&range.partition);
             Slot { range, entries: Vec::new(), is_separate }

@@ -34,7 +34,8 @@ pub(super) fn statements(all: &[Unchanged]) -> Vec<Statement> {
 }
 
 fn guard(entity_type: &EntityType, entities: &[&Unchanged]) -> Statement {
-    let existing: Vec<&&Unchanged> = entities.iter().filter(|it| it.version > 0).collect();
+    let existing: Vec<&&Unchanged> =
+        entities.iter().filter(|it| it.committed_at.is_some()).collect();
     // An expected row counts 1, and any other row more than all of them together.
     let mut sum = Statement::new(
         "COALESCE(SUM(IF(CONCAT_WS(' ', entity_id, version, \

@@ -261,7 +261,7 @@ fn is_unchanged(connection: &Connection, unchanged: &Unchanged) -> Result<bool, 
     ))?;
     let newest =
         statement.query_row([entity.entity_id.as_str()], |row| Ok((row.get(0)?, row.get(1)?)));
-    Ok(newest.optional()?.unwrap_or((0, None)) == (integer(*version)?, *committed_at))
+    Ok(newest.optional()? == Some(integer(*version)?).zip(*committed_at))
 }
 
 /// The current fence.

@@ -6,6 +6,7 @@
 
 mod change;
 mod due;
+pub mod expiry;
 mod hold;
 mod listing;
 mod row;

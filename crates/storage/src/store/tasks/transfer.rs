@@ -79,6 +79,14 @@ pub async fn owners(store: &dyn Store) -> Result<BTreeSet<EntityType>, StoreErro
 
 /// Writes rows unchanged.
 pub async fn put(store: &dyn Store, rows: &[Row]) -> Result<(), StoreError> {
+    write(store, rows, IfExists::Update).await
+}
+
+pub(super) async fn write(
+    store: &dyn Store,
+    rows: &[Row],
+    if_exists: IfExists,
+) -> Result<(), StoreError> {
     let mut by_server: BTreeMap<usize, (ShardId, Vec<Vec<Value>>)> = BTreeMap::new();
     for row in rows {
         let shard = store.shards().shard_of(&row.task.entity.entity_id);
@@ -100,14 +108,8 @@ pub async fn put(store: &dyn Store, rows: &[Row]) -> Result<(), StoreError> {
         by_server.entry(store.server_of(shard)).or_insert((shard, Vec::new())).1.push(values);
     }
     for (shard, rows) in by_server.into_values() {
-        let inserts = table::inserts(
-            store.dialect(),
-            "quokka_tasks",
-            &KEYS,
-            &OTHERS,
-            &rows,
-            IfExists::Update,
-        );
+        let inserts =
+            table::inserts(store.dialect(), "quokka_tasks", &KEYS, &OTHERS, &rows, if_exists);
         store.execute_at(Whereabouts::Shard(shard), inserts).await?;
     }
     Ok(())

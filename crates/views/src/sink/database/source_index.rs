@@ -156,6 +156,26 @@ impl SourceIndex for Database {
         Ok(())
     }
 
+    async fn remove_unused(&self, entries: &[Contribution]) -> Result<(), SinkError> {
+        let (index, rows, key) = (self.source_table(), &self.table, self.quoted(KEY));
+        let (source, lock) = match self.store.dialect() {
+            Dialect::Sqlite => (format!(r#"'"' || {index}.{SOURCE} || '"'"#), ""),
+            Dialect::MySql | Dialect::MariaDb => {
+                (format!(r#"CONCAT('"', {index}.{SOURCE}, '"')"#), " LOCK IN SHARE MODE")
+            }
+        };
+        for entries in entries.chunks(ENTRIES_MAX) {
+            let values = Vec::from_iter(entries.iter().map(|entry| text(&entry.source)));
+            let text = format!(
+                "DELETE FROM {index} WHERE {SOURCE} IN ({}) AND NOT EXISTS (SELECT 1 FROM {rows} \
+                 WHERE {rows}.{key} = {index}.{key} AND INSTR({ORIGIN}, {source}) > 0{lock})",
+                vec!["?"; values.len()].join(",")
+            );
+            self.store.execute(vec![Sql { text, values }]).await?;
+        }
+        Ok(())
+    }
+
     async fn scan(&self, cursor: Option<&str>) -> Result<Scanned, SinkError> {
         let mut select = Statement::select();
         select.from(name(&self.table)).columns([KEY, ORIGIN]);

@@ -28,7 +28,7 @@ impl Parts {
 }
 
 impl Updater {
-    /// Reloads the fence. Returns whether an erasure has raised it.
+    /// Reloads the fence. Returns whether an erasure or a purge has raised it.
     pub(super) async fn reload_fence(&mut self) -> Result<bool, Stopped> {
         let (sink, fence) = (&self.parts.sink, self.parts.load_fence().await?);
         if fence.number == self.fence.number {
@@ -38,6 +38,10 @@ impl Updater {
         let stored = sink.offsets().await?;
         if stored.iter().any(|(partition, stored)| stored.event_id > own(partition)) {
             return Err(Stopped::Unavailable("another node updated the view concurrently".into()));
+        }
+        if !self.skipped.is_empty() {
+            let Parts { catalog, module, generation, .. } = &self.parts;
+            self.skipped = catalog.inherit_skipped(&module.name, *generation).await?;
         }
         self.fenced = sink.fenced(fence.number);
         self.fence = fence;

@@ -5,6 +5,7 @@ use super::{BYTES_MAX, EVENTS_MAX, Updater, fingerprint};
 use crate::sink::Offset;
 use crate::updating::error::Stopped;
 use quokka_core::{Partition, ShardId};
+use quokka_platform::clock::now_micros;
 use quokka_storage::log::{Entry, EventRange, RangeEntries, ReadStart, Tail};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, HashMap};
@@ -41,7 +42,7 @@ impl Updater {
         check_length(&self.parts.tail, &self.offsets)?;
         let batch = match ahead {
             Some(ahead) => ahead,
-            None => self.read_ranges(self.behind()).await?,
+            None => self.read_ranges(self.behind()).await.map_err(|error| self.unread(error))?,
         };
         self.turn = self.turn.wrapping_add(1);
         for entries in batch.entries.chunk_by(|one, next| one.partition == next.partition) {
@@ -105,7 +106,7 @@ impl Updater {
 }
 
 /// The offset and the commit time of one event in each of some partitions. An event that cannot be
-/// read is omitted.
+/// read is omitted, and one that was dropped has no fingerprint.
 pub(super) async fn offsets_at(
     tail: &Tail,
     positions: Vec<(Partition, u64)>,
@@ -113,6 +114,13 @@ pub(super) async fn offsets_at(
 ) -> Result<HashMap<Partition, (Offset, i64)>, StoreError> {
     let (mut left, mut found) = (BTreeMap::from_iter(positions), HashMap::new());
     left.retain(|_, event_id| *event_id > 0);
+    let catalog = tail.log().catalog();
+    left.retain(|partition, event_id| {
+        let is_dropped = *event_id <= catalog.dropped(partition);
+        let offset = Offset { event_id: *event_id, ..Offset::default() };
+        found.extend(is_dropped.then(|| (partition.clone(), (offset, now_micros()))));
+        !is_dropped
+    });
     while !left.is_empty() {
         let ranges = left.iter().map(|(partition, event_id)| EventRange {
             partition: partition.clone(),

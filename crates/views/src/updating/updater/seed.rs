@@ -150,9 +150,13 @@ impl Updater {
             found.extend(read.into_iter().flatten());
         }
         // A deleted entity gets a deleted row, because an earlier or concurrent copy may have seen
-        // it alive.
+        // it alive. An archived deletion is older than any copy.
+        let catalog = log.catalog();
         let may_have_row = |StoredEvent { event, .. }: &StoredEvent| {
-            !event.is_erased() && (event.state.is_some() || event.version > 1)
+            let shard = log.shards().shard_of(&event.entity_id);
+            let archived = catalog.end(&Partition { entity_type: entity_type.clone(), shard });
+            let is_recent = event.version > 1 && event.event_id > archived;
+            !event.is_erased() && (event.state.is_some() || is_recent)
         };
         let entry = |stored: StoredEvent| {
             let shard = log.shards().shard_of(&stored.event.entity_id);
@@ -178,7 +182,7 @@ impl Updater {
         let Read { documents: rows, asked } = previous.sink.read(&keys).await?;
         ids.truncate(asked);
         let stored: Vec<EntityId> = rows.iter().map(|row| EntityId::trusted(&row.key)).collect();
-        let positions = self.parts.tail.log().newest_places_seen(entity_type, &stored).await?;
+        let positions = self.parts.store.newest_places(entity_type, &stored).await?;
         let metadata = documents::metadata(&previous.definition);
         let event =
             |((row, id), position): ((&Document, EntityId), Option<EventPosition>)| match metadata(

@@ -212,8 +212,8 @@ impl World {
         let EntityKey { entity_type, entity_id } = key;
         let what = format!("the task {} runs {entity_type}/{entity_id} {command}", firing.task);
         // `Targets` has checked the type and the command.
-        let creates = self.handlers[entity_type].commands()[&command];
-        if creates == Creates::Never && self.test.entities.is_deleted(key) {
+        let creates = self.handlers[entity_type].commands().get(&command).copied();
+        if creates.is_none_or(|it| it == Creates::Never) && self.test.entities.is_deleted(key) {
             self.test.agenda.remove(&firing.task);
             return Ok(Json::null().into());
         }

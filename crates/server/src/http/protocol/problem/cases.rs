@@ -294,6 +294,7 @@ impl Problem {
     /// A read that failed.
     pub fn store(error: StoreError) -> Problem {
         match error {
+            error if error.is_dropped() => Problem::new(Code::HistoryDropped, error.to_string()),
             StoreError::Unavailable(cause) => Problem::unavailable(cause),
             error @ (StoreError::Corrupt(_) | StoreError::TooLarge) => {
                 Problem::internal(error.to_string())
@@ -313,6 +314,11 @@ impl Problem {
             FeedError::TooMany => Problem::overloaded(
                 "the server has reached its limit of feed and view subscribers; retry later",
             ),
+            FeedError::Store(error) if error.is_dropped() => {
+                let detail =
+                    format!("{error}; since=oldest starts at the oldest events that are left");
+                Problem::new(Code::HistoryDropped, detail)
+            }
             FeedError::Store(error) => Problem::store(error),
         }
     }

@@ -60,6 +60,8 @@ codes! {
     UnknownCommand: StatusCode::NOT_FOUND, "unknown-command", "Unknown command";
     /// The entity was erased.
     Erased: StatusCode::GONE, "erased", "The entity was erased";
+    /// Retention has dropped the requested events.
+    HistoryDropped: StatusCode::GONE, "history-dropped", "The events were dropped";
     /// No such entity.
     EntityNotFound: StatusCode::NOT_FOUND, "entity-not-found", "Entity not found";
     /// The entity exists but not at that version or time.

@@ -1,0 +1,213 @@
+//! What one command does to its entity.
+
+use super::{
+    Call, Change, Creates, Decision, Execute, Failure, HandlerFault, HandlerFaultKind, Invocation,
+    Outcome, Precondition, Work,
+};
+use crate::event::{EventOutcome, LoadedEntity, State};
+use crate::expiry;
+use crate::json::Json;
+use crate::origin::Origin;
+use crate::system_command::SystemCommand;
+use crate::tasks::{CANCELLED, cancellation};
+use crate::unique::{UniqueChange, UniqueValue};
+
+impl Work {
+    /// Runs the next command. Returns `None` once all have run.
+    pub fn run_next(&mut self, handlers: &mut (impl Execute + ?Sized)) -> Option<Outcome> {
+        let task = self.tasks.get(self.done)?;
+        if self.bytes_left == 0 || self.ended == Some(task.bundle) {
+            self.done += 1;
+            return Some(Outcome::NoRoom);
+        }
+        let entity = &self.entities[task.entity];
+        let origin = task.command_id.origin();
+        let outcome = match origin.system_command(&task.command) {
+            // Outdated code must not report that there is nothing to migrate.
+            Some((_, shape)) if shape > self.shape => Err(Failure::UnknownCommand),
+            Some((system_command, _)) => {
+                run_system_command(entity, system_command, self.shape, handlers)
+            }
+            None => decide(entity, task, &origin, self.shape, handlers),
+        };
+        Some(self.record(outcome.unwrap_or_else(Outcome::Failed)))
+    }
+}
+
+fn decide(
+    entity: &LoadedEntity,
+    task: &Invocation,
+    origin: &Origin,
+    shape: u32,
+    handlers: &mut (impl Execute + ?Sized),
+) -> Result<Outcome, Failure> {
+    if entity.is_erased {
+        return Err(Failure::Erased);
+    }
+    // A caller can send this name, but not the command id of a task.
+    if origin.is_task() && task.command.as_str() == CANCELLED {
+        return Ok(Outcome::Rejected { rejection: cancellation() });
+    }
+    if *origin != Origin::Caller && expiry::is_command(&task.command) {
+        return expire(entity, task, shape, handlers);
+    }
+    let creates = handlers.creates(&task.command).ok_or(Failure::UnknownCommand)?;
+    match (&entity.state, creates) {
+        (Some(_), Creates::Always) => {
+            return Err(Failure::EntityExists { version: entity.version });
+        }
+        (None, Creates::Never) => return Err(Failure::EntityNotFound),
+        (Some(_), Creates::Never | Creates::IfMissing)
+        | (None, Creates::Always | Creates::IfMissing) => {}
+    }
+    let is_met = match task.precondition {
+        None => true,
+        Some(Precondition::Exists) => entity.state.is_some(),
+        Some(Precondition::Version(version)) => entity.version == version,
+    };
+    if !is_met {
+        return Err(Failure::VersionMismatch { version: entity.version });
+    }
+    let empty = State::Whole(Json::empty_object());
+    let migrated = migrate(entity, shape, handlers)?.map(State::Whole);
+    let (before, has_expiry) = (migrated.as_ref().or(entity.state.as_ref()), handlers.has_expiry());
+    let decision = handlers.execute(Call {
+        entity_id: &entity.id,
+        version: entity.version,
+        command_id: &task.command_id,
+        command: &task.command,
+        request: &task.request,
+        caller: task.caller.as_ref(),
+        state: before.unwrap_or(&empty),
+        exists: entity.state.is_some(),
+        needs_whole: migrated.is_some() || !task.taken.is_empty() || has_expiry,
+        now: task.now,
+    })?;
+    let decision = if has_expiry { with_expiry(decision, before, handlers)? } else { decision };
+    let read = |outcome, response| Outcome::Read { outcome, response, version: entity.version };
+    Ok(match decision {
+        Decision::Read(response) => read(EventOutcome::Accepted, response),
+        Decision::Reject { rejection } if handlers.reads(&task.command) => {
+            read(EventOutcome::Rejected, rejection)
+        }
+        Decision::Reject { rejection } => Outcome::Rejected { rejection },
+        Decision::Accept { response, state, unique, tasks } => {
+            let is_taken = |value: &&UniqueValue| task.taken.contains(&value.hash);
+            match unique.as_ref().and_then(|change| change.wanted().find(is_taken)) {
+                Some(value) => Outcome::Rejected { rejection: value.rejection() },
+                None => Outcome::Accepted { response, state, unique, tasks },
+            }
+        }
+    })
+}
+
+/// Migrates the state of an entity to this schema version. Returns `None` if it is up to date or
+/// does not exist. Each migration receives the state as it would have been stored, so the result
+/// does not depend on how many run at once.
+fn migrate(
+    entity: &LoadedEntity,
+    shape: u32,
+    handlers: &mut (impl Execute + ?Sized),
+) -> Result<Option<Json>, Failure> {
+    let Some(state) = entity.state.as_ref().filter(|_| entity.shape != shape) else {
+        return Ok(None);
+    };
+    let Some(mut text) = state.text().filter(|_| entity.shape < shape).cloned() else {
+        let message =
+            format!("the state has schema version {}, but the code has {shape}", entity.shape);
+        return Err(Failure::HandlerFailed(HandlerFault::new(
+            HandlerFaultKind::Exception,
+            message,
+        )));
+    };
+    for from in entity.shape..shape {
+        text = handlers.reshape(&entity.id, &text, from)?;
+    }
+    Ok(Some(text))
+}
+
+fn run_system_command(
+    entity: &LoadedEntity,
+    system_command: SystemCommand,
+    shape: u32,
+    handlers: &mut (impl Execute + ?Sized),
+) -> Result<Outcome, Failure> {
+    let stored = entity
+        .state
+        .as_ref()
+        .and_then(State::text)
+        .filter(|_| system_command != SystemCommand::Reshape);
+    let response = Json::null();
+    let Some(state) = migrate(entity, shape, handlers)?.or_else(|| stored.cloned()) else {
+        let outcome =
+            if entity.state.is_some() { EventOutcome::Accepted } else { EventOutcome::Rejected };
+        return Ok(Outcome::Read { outcome, response, version: entity.version });
+    };
+    // Validate first: fixing a faulty migration later could yield other values than the index has.
+    if system_command == SystemCommand::Check
+        || (system_command != SystemCommand::Show && entity.shape < shape)
+    {
+        handlers.check(&state)?;
+    }
+    let unique = match system_command {
+        // The index has the values of the newest schema version from the moment it is activated.
+        SystemCommand::Reshape | SystemCommand::Show => None,
+        SystemCommand::Index | SystemCommand::Check => {
+            Some(Box::new(UniqueChange { before: None, after: handlers.unique(&state)? }))
+        }
+    };
+    Ok(Outcome::Accepted { response, state: state.into(), unique, tasks: None })
+}
+
+/// Deletes a document if a timer has fired and its time has come. Otherwise returns that time.
+fn expire(
+    entity: &LoadedEntity,
+    task: &Invocation,
+    shape: u32,
+    handlers: &mut (impl Execute + ?Sized),
+) -> Result<Outcome, Failure> {
+    let stored = entity.state.as_ref().ok_or(Failure::EntityNotFound)?;
+    let state = migrate(entity, shape, handlers)?.or_else(|| stored.text().cloned());
+    let read = |response| Outcome::Read {
+        outcome: EventOutcome::Accepted,
+        response,
+        version: entity.version,
+    };
+    // With `expires`, a state is never held by the handlers.
+    let Some(state) = state.filter(|_| handlers.has_expiry()) else {
+        return Ok(read(Json::null()));
+    };
+    let invalid = |reason| HandlerFault::new(HandlerFaultKind::Exception, reason);
+    let time = expiry::time(&handlers.expires(&state)?);
+    Ok(match time.map_err(|reason| Failure::HandlerFailed(invalid(reason)))? {
+        Some(time) if time <= task.now && task.command_id.origin().is_task() => {
+            let before = Some(handlers.unique(&state).unwrap_or_default());
+            let unique = Some(Box::new(UniqueChange { before, after: Vec::new() }));
+            Outcome::Accepted {
+                response: Json::null(),
+                state: Change::Deleted,
+                unique,
+                tasks: None,
+            }
+        }
+        Some(time) => read(Json::trusted(time.to_string())),
+        None => read(Json::null()),
+    })
+}
+
+/// Makes an accepted command set or cancel the expiry timer.
+fn with_expiry(
+    decision: Decision,
+    before: Option<&State>,
+    handlers: &mut (impl Execute + ?Sized),
+) -> Result<Decision, Failure> {
+    let Decision::Accept { response, state, unique, tasks } = decision else { return Ok(decision) };
+    let after =
+        if let Change::Whole(text) = &state { handlers.expires(text)? } else { Json::null() };
+    // Ignore a failure on the stored state, because the command may have repaired it.
+    let before = before.and_then(State::text).map_or(Ok(Json::null()), |it| handlers.expires(it));
+    Ok(match expiry::with_timer(tasks, before.ok().as_ref(), &after) {
+        Ok(tasks) => Decision::Accept { response, state, unique, tasks },
+        Err(rejection) => Decision::Reject { rejection },
+    })
+}

@@ -1,0 +1,108 @@
+//! The expiry of documents.
+//!
+//! A command that changes the result of `expires` also sets or cancels a timer. That timer is only
+//! a hint: its command evaluates `expires` again, and deletes the document only if that time has
+//! come. A timer that is too early or superfluous is therefore harmless, and those of existing
+//! documents can be written without events.
+
+use crate::{CommandName, Json};
+use jiff::Timestamp;
+use serde_json::Value;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+/// The command that deletes an expired document. No handler can have this name.
+pub const EXPIRED: &str = "EXPIRED";
+/// The name of the timer.
+pub const TASK: &str = "quokka-expiry";
+/// The code of the rejection of a state whose expiry is not a time.
+pub const INVALID_CODE: &str = "invalid-expiry";
+/// Its message, which is recorded and must not change.
+pub(crate) const INVALID: &str = "the expiry must be null, milliseconds since 1970, or a time such \
+    as 2027-01-01T00:00:00Z";
+/// An earlier time is probably in seconds, or the zero value of some language.
+const TIME_MIN: f64 = 1e10;
+
+/// Whether this is the command of an expiry timer.
+pub fn is_command(name: &CommandName) -> bool {
+    name.as_str() == EXPIRED
+}
+
+/// Converts a result of `expires` to milliseconds since 1970.
+pub(crate) fn time(result: &Json) -> Result<Option<i64>, &'static str> {
+    let time = match result.parse() {
+        Ok(Value::Null) => return Ok(None),
+        Ok(Value::Number(number)) => number.as_f64(),
+        Ok(Value::String(text)) => {
+            text.parse().ok().map(|it: Timestamp| it.as_millisecond() as f64)
+        }
+        _ => None,
+    };
+    let valid = TIME_MIN..Timestamp::MAX.as_millisecond() as f64;
+    time.map(f64::ceil).filter(|it| valid.contains(it)).map(|it| Some(it as i64)).ok_or(INVALID)
+}
+
+/// The options of the timer.
+pub fn options(at: i64) -> String {
+    format!(r#"{{"at":{at},"run":"{EXPIRED}"}}"#)
+}
+
+/// Adds the change of the timer to the tasks of a command, given the results of `expires` before
+/// and after it. The first is `None` if the function failed. The error is a rejection.
+pub(crate) fn with_timer(
+    tasks: Option<Json>,
+    before: Option<&Json>,
+    after: &Json,
+) -> Result<Option<Json>, Json> {
+    let text = tasks.as_ref().map_or("{}", Json::as_str);
+    let all: BTreeMap<&str, &RawValue> = serde_json::from_str(text).unwrap_or_default();
+    let is_displaced = all.contains_key("*") || all.contains_key(TASK);
+    let timer = match (time(after), before == Some(after)) {
+        (Ok(Some(at)), is_same) if is_displaced || !is_same => options(at),
+        (_, true) => return Ok(tasks),
+        (Ok(_), false) => "null".to_owned(),
+        (Err(message), false) => {
+            let rejection = format!(r#"{{"code":"{INVALID_CODE}","message":"{message}"}}"#);
+            return Err(Json::trusted(rejection));
+        }
+    };
+    let mut all = BTreeMap::from_iter(all.into_iter().map(|(name, it)| (name, it.get())));
+    all.insert(TASK, &timer);
+    Ok(Some(Json::object(all)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_plausible_time_with_a_zone_is_valid() {
+        for text in ["1798761600000", "1798761599999.5", r#""2027-01-01T01:00:00+01:00""#] {
+            assert_eq!(time(&Json::trusted(text)), Ok(Some(1_798_761_600_000)), "{text}");
+        }
+        let strings = ["", "2027-01-01", "2027-01-01T00:00:00", "0001-01-01T00:00:00Z"];
+        let others = ["0", "-1", "1798761600", "1e18", "false", "{}"].map(String::from);
+        for text in strings.map(|it| format!("{it:?}")).into_iter().chain(others) {
+            assert!(time(&Json::trusted(text.clone())).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_timer_changes_only_with_the_time_or_if_the_handler_has_displaced_it() {
+        let (at, set) = ("20000000000", r#""quokka-expiry":{"at":20000000000,"run":"EXPIRED"}"#);
+        for (tasks, before, after, expected) in [
+            (None, Some("null"), "null", Ok(None)),
+            (None, Some(at), at, Ok(None)),
+            (None, Some("5"), "5", Ok(None)),
+            (None, Some(at), "5", Err(())),
+            (None, Some("null"), at, Ok(Some(format!("{{{set}}}")))),
+            (None, None, "null", Ok(Some(r#"{"quokka-expiry":null}"#.into()))),
+            (Some(r#"{"*":null}"#), Some(at), at, Ok(Some(format!(r#"{{"*":null,{set}}}"#)))),
+            (Some(r#"{"quokka-expiry":null}"#), Some(at), at, Ok(Some(format!("{{{set}}}")))),
+        ] {
+            let (before, after) = (before.map(Json::trusted), Json::trusted(after));
+            let found = with_timer(tasks.map(Json::trusted), before.as_ref(), &after);
+            assert_eq!(found.map(|it| it.map(|it| it.to_string())).map_err(drop), expected);
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! Drops the events that are older than their type's retention period.
+//!
+//! The unit is an entry of the catalog: the oldest file of a partition, or else a range of rows. It
+//! passes three [stages](Stage), each of which is published with a new fence before it is acted on:
+//!
+//! 1. `Dropping`: followers can no longer read it. Views forget the deleted entities. The first row
+//!    that stays of each entity gets its full state, and the earlier ones are deleted.
+//! 2. `Forgetting`: writers no longer continue the deleted entities, whose last rows are deleted.
+//! 3. `Dropped`: it joins the entry of all dropped events, and its file goes to the trash.
+//!
+//! Any run completes an entry that another has begun. The row of its last event stays until the next
+//! entry, because it may be the newest of the partition.
+
+use super::archiver::{Archiver, Scope, Stopped};
+use super::compact::{absent, below, groups};
+use super::prune::{DELETE_MAX, ENTITIES_MAX};
+use super::removal::{Followers, Removal};
+use super::write::EVENTS_MAX;
+use quokka_core::{EntityId, EntityType, Partition, ShardId, Version};
+use quokka_platform::clock::now_micros;
+use quokka_storage::log::Catalog;
+use quokka_storage::log::archive::list::{Changes, File, Stage};
+use quokka_storage::store::StoreError;
+use quokka_storage::store::summaries::{self, Holds, Summary};
+use quokka_views::Absent;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A periodic run drops rows only once the oldest exceeds the period by this fraction, because each
+/// entry invalidates the cached states of its partition.
+const LATER_PART: i64 = 100;
+
+/// What limits the events of a type that one run drops. Times are in microseconds.
+struct Limits {
+    /// The latest commit time of an event, and of the first one of a range of rows.
+    time: i64,
+    first_time: i64,
+    followers: Followers,
+}
+
+impl Archiver {
+    pub(super) async fn apply_retention(&self, scope: Scope) -> Result<(), Stopped> {
+        let Some(removal) = self.removal.as_deref() else { return Ok(()) };
+        let (known, mut ended) = (self.archive.known(), Ok(()));
+        let begun = known.partitions().filter(|partition| known.dropping(partition).is_some());
+        let types = begun.map(|it| it.entity_type.clone()).chain(removal.periods().into_keys());
+        for entity_type in BTreeSet::from_iter(types) {
+            ended = ended.and(self.drop_of_type(removal, scope, &entity_type).await);
+        }
+        ended
+    }
+
+    async fn drop_of_type(
+        &self,
+        removal: &dyn Removal,
+        scope: Scope,
+        entity_type: &EntityType,
+    ) -> Result<(), Stopped> {
+        // The earlier of two clocks, so that a wrong one drops nothing too soon.
+        let unknown = || StoreError::Unavailable("its clock cannot be read".into());
+        let ahead = self.store.clock_offset().await.ok_or_else(unknown)?;
+        let now = now_micros() - (ahead.max(0.0) * 1e6) as i64;
+        let all = (0..self.store.shards().get()).map(ShardId);
+        let all = all.map(|shard| Partition { entity_type: entity_type.clone(), shard });
+        let mut partitions = Vec::from_iter(all.filter(|it| self.covers(scope, it)));
+        let (mut blockers, mut ended) = (BTreeSet::new(), Ok(()));
+        while !partitions.is_empty() {
+            // A deploy may have extended the period, or added a view, during a long run.
+            let (known, mut entries) = (self.archive.refresh().await?, Vec::new());
+            let period = removal.periods().remove(entity_type);
+            let limits = limits(removal, scope, entity_type, now, period).await?;
+            for partition in &partitions {
+                match self.next_entry(&known, partition, &limits, &mut blockers).await {
+                    Ok(entry) => entries.extend(entry),
+                    Err(error) => ended = ended.and(Err(error)),
+                }
+            }
+            if entries.is_empty() || !self.require_format(removal, entity_type).await? {
+                break;
+            }
+            partitions.clear();
+            for entries in groups(&entries) {
+                self.archive.refresh().await?;
+                if removal.periods().remove(entity_type) == period {
+                    partitions.extend(self.drop_entries(removal, entries).await?);
+                }
+            }
+        }
+        for follower in blockers {
+            tracing::warn!(%entity_type, follower, "retention waits for events to be processed");
+        }
+        ended
+    }
+
+    /// The entry to drop next. For a range of rows, it is not listed yet.
+    async fn next_entry(
+        &self,
+        known: &Catalog,
+        partition: &Partition,
+        limits: &Limits,
+        blockers: &mut BTreeSet<String>,
+    ) -> Result<Option<Arc<File>>, Stopped> {
+        if let Some(begun) = known.dropping(partition) {
+            return Ok(Some(begun.clone()));
+        }
+        let (processed, slowest) = limits.followers.slowest(partition);
+        let mut is_processed = |event_id| {
+            blockers.extend((event_id > processed).then(|| slowest.to_owned()));
+            event_id <= processed
+        };
+        if let Some(file) = known.files(partition).first() {
+            let is_due = matches!(file.stage, Stage::Pruned | Stage::Compacted)
+                && *self.archive.extent(file).await?.times.end() <= limits.time;
+            return Ok((is_due && is_processed(file.last)).then(|| file.clone()));
+        }
+        let first = known.end(partition) + 1;
+        let (mut next, mut limit, mut time) = (first, 1, limits.first_time);
+        loop {
+            let ids = next..=first + EVENTS_MAX as u64;
+            let rows = summaries::in_range(&*self.store, partition, ids, limit).await?;
+            let is_due = |(event_id, row): &(u64, &Summary)| {
+                row.event_id == *event_id && row.committed_at <= time && is_processed(*event_id)
+            };
+            let count = (next..).zip(&rows).take_while(is_due).count();
+            next += count as u64;
+            if count < limit {
+                let range =
+                    || File::without_contents(partition, (first, next - 1), Stage::Dropping);
+                return Ok((next > first).then(range).map(Arc::new));
+            }
+            (limit, time) = (DELETE_MAX, limits.time);
+        }
+    }
+
+    /// Takes entries of one type through all stages. Returns the partitions of those that made it.
+    async fn drop_entries(
+        &self,
+        removal: &dyn Removal,
+        entries: &[Arc<File>],
+    ) -> Result<Vec<Partition>, Stopped> {
+        let list = &self.archive.list;
+        for entry in entries {
+            if entry.stage < Stage::Dropping {
+                list.advance(entry, Stage::Dropping).await?;
+            } else if entry.first > self.archive.known().end(&entry.partition) {
+                list.enter_range(entry).await?;
+            }
+        }
+        let began = now_micros();
+        let mut dropping = self.published(entries, Stage::Dropping).await?;
+        // A view may have been added before the fence changed.
+        let views = removal.views(&entries[0].partition.entity_type).await;
+        let (views, mut deleted) = (views.map_err(Stopped::UnknownPosition)?, Vec::new());
+        dropping.retain(|entry| entry.last <= views.slowest(&entry.partition).0);
+        for entry in &dropping {
+            self.drop_superseded(entry, &mut deleted).await?;
+        }
+        if removal.purge(&deleted, Some(began)).await.map_err(Stopped::UnknownPosition)? {
+            for entry in &dropping {
+                list.advance(entry, Stage::Forgetting).await?;
+            }
+        }
+        let mut done = Vec::new();
+        for entry in self.published(entries, Stage::Forgetting).await? {
+            self.forget_deleted(&entry).await?;
+            self.move_to_trash(&entry).await?;
+            let earlier =
+                File::without_contents(&entry.partition, (1, entry.first - 1), Stage::Dropped);
+            let mut parts = vec![Arc::new(earlier), entry.clone()];
+            parts.retain(|part| part.events() > 0);
+            let all = File::without_contents(&entry.partition, (1, entry.last), Stage::Dropped);
+            if list.replace(&parts, &all, None).await? {
+                done.push(all.partition);
+            }
+        }
+        self.archive.publish(Changes::of(entries)).await?;
+        Ok(done)
+    }
+
+    /// Returns those of the entries that are at this stage, once every writer knows that.
+    async fn published(
+        &self,
+        entries: &[Arc<File>],
+        stage: Stage,
+    ) -> Result<Vec<Arc<File>>, StoreError> {
+        // In this order, because another run may advance an entry just after the new fence.
+        let known = self.archive.reload(Changes::of(entries)).await?;
+        self.archive.publish(Changes::of(entries)).await?;
+        let now = |it: &Arc<File>| known.dropping(&it.partition).filter(|now| now.last == it.last);
+        Ok(entries.iter().filter_map(now).filter(|it| it.stage == stage).cloned().collect())
+    }
+
+    /// Deletes all rows of an entry but the newest of each entity, and finds the deleted entities.
+    async fn drop_superseded(
+        &self,
+        entry: &File,
+        deleted: &mut Vec<Absent>,
+    ) -> Result<(), Stopped> {
+        if entry.has_contents() {
+            let index = self.archive.index(entry).await?;
+            let last = index.entities().iter().map(|(id, all)| (id.clone(), all.last()));
+            self.drop_up_to(entry, Vec::from_iter(last), deleted).await?;
+        }
+        let mut from = entry.first - 1;
+        let end = if entry.has_contents() { from } else { entry.last };
+        loop {
+            let rows =
+                summaries::in_range(&*self.store, &entry.partition, from..=end, DELETE_MAX).await?;
+            let Some(last) = rows.last() else { return Ok(()) };
+            from = last.event_id + 1;
+            let last = BTreeMap::from_iter(rows.into_iter().map(|row| (row.id, row.version)));
+            self.drop_up_to(entry, Vec::from_iter(last), deleted).await?;
+        }
+    }
+
+    /// Deletes the rows of distinct entities up to these versions, unless they are their newest.
+    async fn drop_up_to(
+        &self,
+        entry: &File,
+        versions: Vec<(EntityId, Version)>,
+        deleted: &mut Vec<Absent>,
+    ) -> Result<(), Stopped> {
+        let partition = &entry.partition;
+        for versions in versions.chunks(ENTITIES_MAX) {
+            let (read_start, mut first_kept) = (self.log.read_start(), Vec::new());
+            let ids = Vec::from_iter(versions.iter().map(|(id, _)| id.clone()));
+            let newest = self.store.newest_places(&partition.entity_type, &ids).await?;
+            for ((id, version), newest) in versions.iter().zip(newest) {
+                match newest {
+                    Some(newest) => first_kept.push((id.clone(), newest.version.min(version + 1))),
+                    None => deleted.push(absent(entry, id, *version)),
+                }
+            }
+            let rows = summaries::of_versions(&*self.store, partition, &first_kept).await?;
+            let absences =
+                rows.iter().filter(|it| it.holds == Holds::Absence && it.event_id <= entry.last);
+            deleted.extend(absences.map(|row| absent(entry, &row.id, row.version)));
+            if !self.log.is_durable_since(read_start).await? {
+                return Err(StoreError::Unavailable("the connection was lost".into()).into());
+            }
+            let patched = rows.iter().filter(|row| row.holds == Holds::Patch);
+            self.store_states(partition, &Vec::from_iter(patched.map(|row| row.event_id))).await?;
+            let obsolete = first_kept.iter().filter(|(_, version)| *version > 1);
+            self.delete_rows(entry, &Vec::from_iter(obsolete.map(|(id, to)| below(id, *to))))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn forget_deleted(&self, entry: &File) -> Result<(), StoreError> {
+        let mut from = entry.first - 1;
+        loop {
+            let rows = summaries::in_range(
+                &*self.store,
+                &entry.partition,
+                from..=entry.last - 1,
+                DELETE_MAX,
+            )
+            .await?;
+            let Some(last) = rows.last() else { return Ok(()) };
+            from = last.event_id + 1;
+            let absences = rows.iter().filter(|row| row.holds == Holds::Absence);
+            self.delete_rows(
+                entry,
+                &Vec::from_iter(absences.map(|it| below(&it.id, it.version + 1))),
+            )
+            .await?;
+        }
+    }
+}
+
+async fn limits(
+    removal: &dyn Removal,
+    scope: Scope,
+    entity_type: &EntityType,
+    now: i64,
+    period: Option<Duration>,
+) -> Result<Limits, Stopped> {
+    let period = period.and_then(|it| i64::try_from(it.as_micros()).ok()).unwrap_or(i64::MAX);
+    let (time, delay) = (now - period, if scope == Scope::All { 0 } else { period / LATER_PART });
+    let mut followers = removal.views(entity_type).await.map_err(Stopped::UnknownPosition)?;
+    followers.0.extend(removal.deliveries(entity_type).await.map_err(Stopped::UnknownPosition)?.0);
+    Ok(Limits { time, first_time: time.saturating_sub(delay), followers })
+}

@@ -1,0 +1,111 @@
+//! Who may set a retention period, and what the archiver needs to remove rows.
+
+use super::ownership::ArchivePolicy;
+use crate::config::{self, Settings};
+use async_trait::async_trait;
+use quokka_core::lifetime::{RETENTION_MIN, format_period, parse_period};
+use quokka_core::{EntityType, NodeId};
+use quokka_engine::delivery::Deliveries;
+use quokka_engine::partition::keeps;
+use quokka_handler::HandlerSet;
+use quokka_maintenance::archive::{self, ArchivePolicy as _, Followers};
+use quokka_views::Absent;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The first version that can use table format 8.
+const VERSION_MIN: [u32; 2] = [0, 25];
+
+fn periods(handlers: &HandlerSet) -> impl Iterator<Item = (&EntityType, Duration)> {
+    handlers.iter().filter_map(|(name, code)| Some((name, code.lifetime().history?)))
+}
+
+/// Describes each period that is below the minimum.
+pub(super) fn too_short(config: &Settings, handlers: &HandlerSet) -> Vec<String> {
+    let short = periods(handlers).filter(|(_, it)| *it < RETENTION_MIN && !config.handlers.dev);
+    let minimum = format_period(RETENTION_MIN);
+    short.map(|(name, _)| format!("the retention of {name} must be at least {minimum}")).collect()
+}
+
+fn effect(name: &EntityType, period: Duration) -> String {
+    format!(
+        "retention permanently drops the events and command ids of {name} after {}",
+        format_period(period)
+    )
+}
+
+/// The reasons not to serve the node's own code.
+pub(super) fn not_allowed(config: &Settings, handlers: &HandlerSet) -> Vec<String> {
+    let mut reasons = too_short(config, handlers);
+    for (name, period) in periods(handlers).filter(|(_, it)| *it >= RETENTION_MIN) {
+        let allowed = config.entities.allow_retention.iter().filter_map(|it| it.split_once(':'));
+        let mut allowed = allowed.filter(|(of, _)| *of == name.as_str());
+        if !config.handlers.dev
+            && !allowed.any(|(_, it)| parse_period(it).is_some_and(|it| it <= period))
+        {
+            reasons.push(format!(
+                "{}; to accept this, add \"{name}:{}\" to entities.allow_retention, and restart",
+                effect(name, period),
+                format_period(period)
+            ));
+        }
+    }
+    reasons
+}
+
+/// Describes each period that new code adds or shortens.
+pub(super) fn shortened(handlers: &HandlerSet, served: &HandlerSet) -> Vec<String> {
+    let before = BTreeMap::from_iter(periods(served));
+    let shorter =
+        periods(handlers).filter(|(name, it)| before.get(name).is_none_or(|old| it < old));
+    shorter.map(|(name, period)| effect(name, period)).collect()
+}
+
+pub(super) struct Removal {
+    pub settings: config::Archive,
+    pub is_dev: bool,
+    pub policy: Arc<ArchivePolicy>,
+    pub deliveries: Arc<Deliveries>,
+}
+
+#[async_trait]
+impl archive::Removal for Removal {
+    fn compacts(&self) -> bool {
+        self.settings.compact
+    }
+
+    fn keep_dropped(&self) -> Duration {
+        self.settings.keep_dropped
+    }
+
+    fn periods(&self) -> BTreeMap<EntityType, Duration> {
+        let partitions = self.policy.cluster.router().partitions();
+        let handlers = partitions.handlers();
+        let is_active = |(name, period): &(&EntityType, Duration)| {
+            keeps(&*handlers[*name], &partitions.log().rules(name))
+                && (self.is_dev || *period >= RETENTION_MIN)
+        };
+        periods(&handlers).filter(is_active).map(|(name, period)| (name.clone(), period)).collect()
+    }
+
+    async fn old_nodes(&self) -> Vec<NodeId> {
+        // This waits until a node that has just started knows the others.
+        self.policy.other_nodes().await;
+        self.policy.cluster.nodes_before(VERSION_MIN).await
+    }
+
+    async fn views(&self, entity_type: &EntityType) -> Result<Followers, String> {
+        let all = self.policy.views.processed(entity_type).await.map_err(|it| it.to_string())?;
+        Ok(Followers(all.into_iter().map(|(name, it)| (format!("view {name}"), it)).collect()))
+    }
+
+    async fn deliveries(&self, entity_type: &EntityType) -> Result<Followers, String> {
+        let all = self.deliveries.acknowledged(entity_type).await.map_err(|it| it.to_string())?;
+        Ok(Followers(all.into_iter().map(|(name, it)| (format!("delivery {name}"), it)).collect()))
+    }
+
+    async fn purge(&self, absent: &[Absent], forgets_until: Option<i64>) -> Result<bool, String> {
+        self.policy.views.purge(absent, forgets_until).await.map_err(|it| it.to_string())
+    }
+}

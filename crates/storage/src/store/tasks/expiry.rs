@@ -1,0 +1,87 @@
+//! The expiry timers of documents that existed before their code, and the progress of setting them.
+
+use super::change::move_on;
+use super::row::{Row, now};
+use super::transfer::write;
+use crate::store::scan::Reader;
+use crate::store::table::{self, IfExists, text};
+use crate::store::{Sql, SqlStore, Store, StoreError};
+use quokka_core::tasks::{First, NewTask, TaskKey};
+use quokka_core::{CommandName, EntityId, EntityKey, EntityType, Json, Version, expiry};
+use sea_query::Value;
+use std::collections::HashMap;
+
+const SCANS: &str = "quokka_expiry_scans";
+const ON_SERVERS: &str = include_str!("../../../assets/schema/mysql/quokka_expiry_scans.sql");
+const ON_SQLITE: &str = include_str!("../../../assets/schema/sqlite/quokka_expiry_scans.sql");
+
+/// The id after which the scan for this code continues, or `None` if it has ended.
+pub async fn cursor(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    code: &str,
+) -> Result<Option<EntityId>, StoreError> {
+    table::create(store, SCANS, ON_SERVERS, &[ON_SQLITE]).await?;
+    let values = vec![text(entity_type.as_str()), text(code)];
+    let text = format!("SELECT last_id FROM {SCANS} WHERE entity_type = ? AND code = ?");
+    let cell = store.select(Sql { text, values }, usize::MAX).await?.into_iter().flatten().next();
+    Ok(cell.unwrap_or(Some(String::new())).map(|id| EntityId::trusted(&id)))
+}
+
+/// Stores the result of [`cursor`].
+pub async fn save_cursor(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    code: &str,
+    last: Option<&EntityId>,
+) -> Result<(), StoreError> {
+    let row =
+        vec![text(entity_type.as_str()), text(code), Value::String(last.map(ToString::to_string))];
+    table::insert(store, SCANS, &["entity_type"], &["code", "last_id"], vec![row], IfExists::Update)
+        .await
+}
+
+/// Ensures that each entity has a timer that fires no later than the expiry of this version of it.
+pub async fn ensure_timers(
+    store: &dyn Store,
+    entity_type: &EntityType,
+    mut wanted: HashMap<EntityId, (Version, i64)>,
+) -> Result<(), StoreError> {
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    let (dialect, marks) = (store.dialect(), vec!["?"; wanted.len()].join(","));
+    let values = [entity_type.as_str(), expiry::TASK].into_iter();
+    let values = values.chain(wanted.keys().map(EntityId::as_str)).map(text).collect();
+    let text = format!(
+        "{} WHERE entity_type = ? AND name = ? AND entity_id IN ({marks})",
+        Row::select(dialect)
+    );
+    for cells in store.select_everywhere(Sql { text, values }, usize::MAX).await?.concat() {
+        let row = Row::read(cells)?;
+        let Some((version, at)) = wanted.remove(&row.task.entity.entity_id) else { continue };
+        // The change also keeps a run under earlier code from ending the timer afterwards.
+        if row.version <= version && row.planned_at != at && !move_on(store, &row, at).await? {
+            wanted.insert(row.task.entity.entity_id, (version, at));
+        }
+    }
+    let clock = store.select(Sql::plain(format!("SELECT {}", now(dialect))), 1).await?.concat();
+    let now = Reader(clock.into_iter()).number("now")?;
+    let row = |(entity_id, (version, at))| {
+        let new = NewTask {
+            shard: store.shards().shard_of(&entity_id),
+            version,
+            address: String::new(),
+            first: First::At(at),
+            pause: 0,
+            origin: 0,
+            webhook_id: None,
+            options: Json::trusted(expiry::options(at)),
+        };
+        let entity = EntityKey { entity_type: entity_type.clone(), entity_id };
+        Row::new(TaskKey { entity, name: CommandName::trusted(expiry::TASK) }, new, now)
+    };
+    let mut rows = Vec::from_iter(wanted.into_iter().map(row));
+    rows.sort_by(|one, other| one.task.cmp(&other.task));
+    write(store, &rows, IfExists::Keep).await
+}

@@ -1,0 +1,117 @@
+//! What the archive and retention need from views before they remove the last rows of entities.
+
+use super::erase::in_view;
+use super::error::{NEEDS_HISTORY, Stopped};
+use super::purge::Purge;
+use crate::catalog::Generation;
+use crate::collection::documents;
+use crate::definition::DATABASE;
+use crate::fence;
+use crate::views::Views;
+use quokka_core::{EntityKey, EntityType, Version};
+use quokka_storage::store::table;
+
+/// An entity that does not exist after an event.
+#[derive(Debug, Clone)]
+pub struct Absent {
+    /// The entity.
+    pub entity: EntityKey,
+    /// The version of the event.
+    pub version: Version,
+    /// Its id, or a later one.
+    pub event_id: u64,
+}
+
+impl Views {
+    /// The generations of a type that can still catch up.
+    async fn followers(
+        &self,
+        entity_type: &EntityType,
+    ) -> Result<Vec<(EntityType, Generation)>, Stopped> {
+        if !table::exists(&*self.0.parts.store, "quokka_views").await? {
+            return Ok(Vec::new());
+        }
+        let mut all = self.generations_of(entity_type).await?;
+        all.retain(|(_, generation)| generation.reason.as_deref() != Some(NEEDS_HISTORY));
+        Ok(all)
+    }
+
+    /// For each generation that follows a type, the name of its view, and in each shard an event up
+    /// to which it will never read again.
+    pub async fn processed(
+        &self,
+        entity_type: &EntityType,
+    ) -> Result<Vec<(EntityType, Vec<u64>)>, Stopped> {
+        let mut found = Vec::new();
+        for (view, generation) in self.followers(entity_type).await? {
+            let processed = self.processed_by(&view, &generation, entity_type).await;
+            found.push((view.clone(), processed.map_err(|error| in_view(&view, &error))?));
+        }
+        Ok(found)
+    }
+
+    async fn processed_by(
+        &self,
+        view: &EntityType,
+        generation: &Generation,
+        entity_type: &EntityType,
+    ) -> Result<Vec<u64>, Stopped> {
+        let (sink, shards) = (self.sink(view, generation)?, self.0.parts.store.shards());
+        let (offsets, mut processed) = (sink.offsets().await?, vec![0; shards.get().into()]);
+        if let Some(index) = sink.source_index()
+            && (offsets.is_empty() || !index.covers(&offsets).await?)
+        {
+            return Ok(processed);
+        }
+        for (partition, offset) in offsets.iter().filter(|(it, _)| it.entity_type == *entity_type) {
+            processed[usize::from(partition.shard.0)] = offset.event_id;
+        }
+        // After the offsets, because a dead letter is written before they pass it.
+        let waiting = self.0.catalog.waiting_entities(view, generation.number).await?;
+        for entity in waiting.iter().filter(|it| it.entity_type == *entity_type) {
+            processed[usize::from(shards.shard_of(&entity.entity_id).0)] = 0;
+        }
+        Ok(processed)
+    }
+
+    /// Removes what views remember of these entities of one type. Returns false if some view has
+    /// yet to process one of them.
+    ///
+    /// `forgets_until` is set if their versions will start again. It is a time before that, in
+    /// microseconds. Only then does this include external sinks, which cannot reject late writes.
+    pub async fn purge(
+        &self,
+        absent: &[Absent],
+        forgets_until: Option<i64>,
+    ) -> Result<bool, Stopped> {
+        let Some(entity_type) = absent.first().map(|it| &it.entity.entity_type) else {
+            return Ok(true);
+        };
+        let (store, catalog) = (&*self.0.parts.store, &self.0.catalog);
+        let entities = Vec::from_iter(absent.iter().map(|it| (it.entity.clone(), it.version)));
+        let followers = self.followers(entity_type).await?;
+        for (view, generation) in &followers {
+            if forgets_until.is_none() && generation.definition.sink != DATABASE {
+                continue;
+            }
+            let processed = self.processed_by(view, generation, entity_type).await?;
+            let shard = |it: &Absent| usize::from(store.shards().shard_of(&it.entity.entity_id).0);
+            if absent.iter().any(|it| it.event_id > processed[shard(it)]) {
+                return Ok(false);
+            }
+            let (sink, is_generated) =
+                (self.sink(view, generation)?, documents::type_of(view.as_str()).is_some());
+            let forgets_until = forgets_until.map(|time| time.saturating_mul(1000));
+            let purge = Purge { store, sink: &*sink, is_generated, forgets_until };
+            purge.run(&entities).await.map_err(|error| in_view(view, &error))?;
+        }
+        // The same versions of a new entity must not be skipped.
+        if forgets_until.is_some()
+            && !followers.is_empty()
+            && catalog.delete_skipped(&entities).await?
+        {
+            fence::raise(store).await?;
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,153 @@
+//! `export const retention`.
+
+use super::*;
+use crate::tasks::provider::Provider;
+
+const AT_ONCE: &str = "export const retention = { history: '1ms' };";
+
+/// Allows any period, and applies it only on request.
+fn on(code: &Code, db: &TestDb) -> Setup {
+    code.on(db).set("handlers.dev", "true").set("archive.every", "1day")
+}
+
+on_each_engine!(rows_are_dropped_and_nobody_skips_them, of_rows, on_vitess);
+async fn of_rows(db: TestDb) {
+    let code = users("");
+    dropping(&db, &code, on(&code, &db)).await;
+}
+
+#[tokio::test]
+async fn files_are_dropped_and_nobody_skips_them() {
+    let (db, code, files) = (TestDb::sqlite().unwrap(), users(""), tempfile::tempdir().unwrap());
+    let setup = with_archive(on(&code, &db), files.path()).set("archive.keep_dropped", "0s");
+    dropping(&db, &code, setup).await;
+    assert_eq!(stored_files(files.path()), 0);
+}
+
+async fn dropping(db: &TestDb, code: &Code, setup: Setup) {
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    node.make_users(300).await;
+    let early = node.get("feed?types=user&limit=5").await.json()["next_batch"].clone();
+    node.ok("user/u0/set", json!({"large": "x".repeat(5000)})).await;
+    node.erase("user/u299").await;
+    to_each(&node, "remove", 10..299).await;
+    to_each(&node, "add", 0..10).await;
+    shows_euros(&node, 20).await;
+    crate::archive::archive(&server, "run").await;
+    code.export(&format!("{UNIQUE} {QUERY} {AT_ONCE}"));
+    has(&node.reload().await, 200, "");
+    until_dropped(&server, 601).await;
+    assert!(rows(db, "user").await <= 10 + 1 + 6);
+    assert_small(db, 100).await;
+
+    has(&node.get("entities/user/u0").await, 200, r#""euros":2"#);
+    has(&node.command("user/u299/make", "", json!({})).await, 410, "erased");
+    let since = format!("feed?types=user&since={}", early.as_str().unwrap());
+    let past = ["u0?version=1", "u0?at=2020-01-01T00:00:00Z", "u0/events", "u0/events?after=1"];
+    let feeds = [since, "feed?types=user".into(), "feed?entity=user/u0".into()];
+    for path in past.map(|it| format!("entities/user/{it}")).into_iter().chain(feeds) {
+        assert_eq!(node.get(&path).await.summary(), "410 history-dropped", "{path}");
+    }
+    // A forgotten entity starts again, and the views accept its first version.
+    assert_eq!(node.ok("user/u20/make", json!({"name": 20, "euros": 5})).await["version"], 1);
+    assert_eq!(node.ok("user/u0/add", Value::Null).await["version"], 4);
+    shows_euros(&node, 26).await;
+    has(&node.get("entities/user/u0/events?after=3&include=state").await, 200, r#""euros":3"#);
+    let left = node.get("feed?types=user&since=oldest").await.json();
+    assert_eq!(left["events"].as_array().unwrap().len(), 2, "{left}");
+    assert_output(setup.run(&["verify"]), true, &[]);
+
+    // Only a view that accepts an incomplete history can be built.
+    code.write("views/later.js", &names(""));
+    node.reload().await;
+    server.has_logged("partial: true").await;
+    code.write("views/later.js", &names("partial: true,"));
+    code.write("views/names.js", &names("partial: true,"));
+    has(&node.reload().await, 200, "");
+    node.until("views/later?sum=euros", |it| it["groups"][0]["sum"]["euros"] == 26).await;
+
+    let copy = copied(code, &setup);
+    assert_output(on(code, &copy).run(&["verify"]), true, &[]);
+    let second = on(code, &copy).start();
+    let other = Api::at(&second.base);
+    assert_eq!(other.ok("user/u1/add", Value::Null).await["version"], 3);
+    has(&other.get("entities/user/u1?version=1").await, 410, "history-dropped");
+    has(&other.command("user/x/make", "", json!({"name": 2})).await, 422, "not-unique");
+    shows_euros(&other, 27).await;
+
+    // Views find the rows of entities whose earlier events are gone.
+    node.ok("user/u1/remove", Value::Null).await;
+    node.erase("user/u2").await;
+    shows_euros(&node, 22).await;
+    until_dropped(&server, 605).await;
+    assert_output(setup.run(&["verify"]), true, &[]);
+}
+
+async fn dropped_after_a_run(server: &Server) -> Value {
+    run(server).await;
+    let sizes = Api::at(&server.base).get("admin/archive?sizes=true").await;
+    sizes.json()["tables"]["user"]["dropped_events"].clone()
+}
+
+async fn until_dropped(server: &Server, events: u64) {
+    until("events are dropped", async || dropped_after_a_run(server).await == events).await;
+}
+
+#[tokio::test]
+async fn events_stay_until_deliveries_and_views_have_processed_them() {
+    let (db, code, mut receiver) =
+        (TestDb::sqlite().unwrap(), users(AT_ONCE), Provider::start().await);
+    let setup = on(&code, &db).set("calls.copy.url", &receiver.url).set("calls.copy.timeout", "5m");
+    let server = setup.set("deliveries.all", "{types=['user'],to='copy'}").start();
+    let node = Api::at(&server.base);
+    node.make_users(1).await;
+    let batch = receiver.next().await;
+    until("the delivery is named", async || {
+        assert_eq!(dropped_after_a_run(&server).await, 0);
+        server.log().contains("delivery all")
+    })
+    .await;
+    batch.respond(204, "");
+    until_dropped(&server, 1).await;
+
+    node.ok("user/u0/set", json!({"euros": "not a number"})).await;
+    receiver.next().await.respond(204, "");
+    node.until("admin/deliveries", |it| it["deliveries"][0]["lag_events"] == 0).await;
+    node.until("admin/views/names/dead-letters", |it| it.to_string().contains("u0")).await;
+    assert_eq!(dropped_after_a_run(&server).await, 1);
+
+    node.post("admin/deliveries/all/reset?since=beginning", Value::Null).await;
+    node.until("admin/deliveries", |it| it.to_string().contains("retention")).await;
+    has(&node.post("admin/deliveries/all/reset?since=oldest", Value::Null).await, 200, "");
+    assert!(receiver.next().await.body.contains("not a number"));
+}
+
+#[tokio::test]
+async fn adding_or_shortening_a_period_takes_an_explicit_step() {
+    let period = |days: u32| format!("export const retention = {{ history: '{days}days' }};");
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(&period(30)));
+    let setup = code.on(&db).set("handlers.deploy", "true");
+    assert!(
+        setup.try_start().err().unwrap().contains("\"user:30days\" to entities.allow_retention")
+    );
+    assert_output(setup.run(&["check"]), false, &["entities.allow_retention"]);
+    let server = setup.set("entities.allow_retention", "['user:30days']").start();
+    let node = Api::at(&server.base);
+    for (days, status) in [(29, 422), (40, 200)] {
+        code.export(&period(days));
+        has(&node.reload().await, status, "");
+    }
+    let deploy = ["deploy", "--url", &server.base, "--allow", "retention"];
+    for (days, arguments, succeeds, text) in [
+        (50, 3, true, "active"),
+        (10, 3, false, "--allow retention"),
+        (6, 5, false, "at least 7days"),
+        (10, 5, true, "active"),
+    ] {
+        code.export(&period(days));
+        assert_output(code.on(&db).run(&deploy[..arguments]), succeeds, &[text]);
+    }
+    node.make_users(1).await;
+    assert_eq!(dropped_after_a_run(&server).await, 0);
+}

@@ -1,0 +1,15 @@
+// Counts its commands, each of which sets, moves or removes the time at which it expires.
+export const commands = {
+  touch: {
+    creates: "if-missing",
+    handle(state, { millis }, context) {
+      state.pad ??= "x".repeat(600);
+      state.name = context.entityId;
+      state.until = millis === null ? null : Date.now() + millis;
+      return (state.touches = (state.touches ?? 0) + 1);
+    },
+  },
+};
+export const expires = (state) => state.until;
+export const unique = { name: (state) => state.name };
+export const query = { columns: { touches: "integer" }, totals: [{ by: [], sum: ["touches"] }] };
