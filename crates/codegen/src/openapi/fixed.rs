@@ -232,7 +232,7 @@ fn add_for_releases(draft: &mut Draft<'_>) {
 }
 
 fn add_for_operators(draft: &mut Draft<'_>) {
-    let plain: [(&str, &str, &str, &str, &[u16]); 10] = [
+    let plain: [(&str, &str, &str, &str, &[u16]); 9] = [
         ("GET /v1/views", "get_views", "Get the status and lag of views", "ViewsStatus", &[]),
         ("GET /v1/cluster", "get_cluster", "List the nodes and their shards", "ClusterStatus", &[]),
         (
