@@ -84,10 +84,9 @@ impl Views {
         }
         let mut least: Option<HashMap<Partition, u64>> = None;
         for view in self.live().values() {
-            let building =
-                view.building.as_ref().map(|next| (next.number, next.definition.clone()));
-            for (number, definition) in
-                std::iter::once((view.generation, view.definition.clone())).chain(building)
+            let building = view.building.as_ref().map(|it| (it.number, &it.definition, &it.reason));
+            for (number, definition, reason) in
+                std::iter::once((view.generation, &view.definition, &view.reason)).chain(building)
             {
                 if !definition.is_from(entity_type) {
                     continue;
@@ -96,9 +95,12 @@ impl Views {
                     number,
                     version: String::new(),
                     status: GenerationStatus::Current,
-                    definition,
-                    reason: None,
+                    definition: definition.clone(),
+                    reason: reason.clone(),
                 };
+                if generation.needs_history() {
+                    continue;
+                }
                 let sink = self
                     .sink(&view.name, &generation)
                     .map_err(|error| unknown(&view.name, &error))?;

@@ -258,7 +258,8 @@ async fn the_feed_is_readable_while_only_the_table_is_emptied() {
     let (entities, directory) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     std::fs::write(entities.path().join("note.js"), NOTES).unwrap();
     let setup = db.setup().entities(entities.path()).set("storage.shards", "1");
-    let server = with_archive(setup, directory.path()).set("feed.memory_max", "0 B").start();
+    let setup = with_archive(setup, directory.path()).set("archive.compact", "false");
+    let server = setup.set("feed.memory_max", "0 B").start();
     for (number, text) in [&*"x".repeat(2000), "b", "c", "d"].into_iter().enumerate() {
         assert_eq!(add(&server, "a", &format!("c{number}"), text).await.status, 200);
     }

@@ -48,6 +48,10 @@ async fn dropping(db: &TestDb, code: &Code, setup: Setup) {
     let feeds = [since, "feed?types=user".into(), "feed?entity=user/u0".into()];
     for path in past.map(|it| format!("entities/user/{it}")).into_iter().chain(feeds) {
         assert_eq!(node.get(&path).await.summary(), "410 history-dropped", "{path}");
+        if path.starts_with("feed") {
+            let stream = node.0.get(format!("{}/v1/{path}", node.1));
+            has(&send(stream.header("accept", "text/event-stream")).await.unwrap(), 410, "oldest");
+        }
     }
     // A forgotten entity starts again, and the views accept its first version.
     assert_eq!(node.ok("user/u20/make", json!({"name": 20, "euros": 5})).await["version"], 1);
@@ -61,7 +65,10 @@ async fn dropping(db: &TestDb, code: &Code, setup: Setup) {
     // Only a view that accepts an incomplete history can be built.
     code.write("views/later.js", &names(""));
     node.reload().await;
-    server.has_logged("partial: true").await;
+    node.until("views/later", |it| it["code"] == "history-dropped").await;
+    has(&node.post("admin/views/names/rebuild", Value::Null).await, 410, "partial: true");
+    node.erase("user/u9").await;
+    node.ok("user/u21/make", json!({"name": 21, "euros": 2})).await;
     code.write("views/later.js", &names("partial: true,"));
     code.write("views/names.js", &names("partial: true,"));
     has(&node.reload().await, 200, "");
@@ -80,7 +87,7 @@ async fn dropping(db: &TestDb, code: &Code, setup: Setup) {
     node.ok("user/u1/remove", Value::Null).await;
     node.erase("user/u2").await;
     shows_euros(&node, 22).await;
-    until_dropped(&server, 605).await;
+    until_dropped(&server, 607).await;
     assert_output(setup.run(&["verify"]), true, &[]);
 }
 
@@ -150,4 +157,37 @@ async fn adding_or_shortening_a_period_takes_an_explicit_step() {
     }
     node.make_users(1).await;
     assert_eq!(dropped_after_a_run(&server).await, 0);
+}
+
+#[tokio::test]
+async fn a_forgotten_root_never_repeats_the_command_of_a_callee() {
+    for is_archived in [false, true] {
+        let (db, code, files) =
+            (TestDb::sqlite().unwrap(), Code::new(""), tempfile::tempdir().unwrap());
+        let cart = "export const commands = { touch: { creates: 'if-missing', handle() {} }, pay: \
+            { uses: ['user.add'], handle: (_, id, context) => context.run('user', id, 'add') } };";
+        code.write("entities/cart.js", &format!("{cart}{AT_ONCE}"));
+        let setup = on(&code, &db);
+        let setup = if is_archived { with_archive(setup, files.path()) } else { setup };
+        let server = setup.start();
+        let node = Api::at(&server.base);
+        let both = |id| ["cart/c/touch", "user/u0/add"].map(|it| line(it, id, Value::Null));
+        node.make_users(1).await;
+        has(&node.bundle(&both("first")).await, 200, "");
+        has(&node.command("cart/c/pay", "pay", json!("u0")).await, 200, "");
+        has(&node.bundle(&both("last")).await, 200, "");
+        until("the cart's events are dropped", async || {
+            run(&server).await;
+            node.get("admin/archive?sizes=true").await.json()["tables"]["cart"]["dropped_events"]
+                == 3
+        })
+        .await;
+        server.stop();
+        let server = setup.start();
+        let node = Api::at(&server.base);
+        has(&node.command("cart/c/pay", "pay", json!("u0")).await, 422, "command-id-reused");
+        has(&node.bundle(&both("first")).await, 422, "command-id-reused");
+        assert_eq!(node.command("cart/c/pay", "new", json!("u0")).await.json()["response"], 5);
+        assert_output(setup.run(&["verify"]), true, &[]);
+    }
 }

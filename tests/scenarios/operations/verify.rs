@@ -287,7 +287,7 @@ async fn consumers_detect_an_unannounced_restore() {
 #[tokio::test]
 async fn remaining_rows_of_an_archived_entity_are_compared_with_its_files() {
     let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
-    let setup = with_archive(notes(&db), directory.path());
+    let setup = with_archive(notes(&db), directory.path()).set("archive.compact", "false");
     write(&notes(&db).start(), 1..=3).await;
     assert_eq!(archive(&setup.start(), "run").await.status, 200);
     execute(&db, "DELETE FROM note WHERE event_id = 3").await;

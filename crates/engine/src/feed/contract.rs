@@ -46,7 +46,8 @@ pub enum Scope {
 }
 
 impl Scope {
-    pub(super) fn types(&self) -> &[EntityType] {
+    /// The types of its events.
+    pub fn types(&self) -> &[EntityType] {
         match self {
             Scope::Types(entity_types) => entity_types,
             Scope::Entity(entity) => std::slice::from_ref(&entity.entity_type),
@@ -66,7 +67,8 @@ pub enum Since {
 }
 
 impl Since {
-    /// Before the oldest event that retention has left. [`Since::Start`] fails if it has dropped any.
+    /// Before the oldest event that retention has left. [`Since::Start`] fails if it has dropped
+    /// any.
     pub fn oldest() -> Since {
         Since::Token("oldest".into())
     }

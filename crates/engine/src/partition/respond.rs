@@ -13,7 +13,7 @@ use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
 use super::snapshot::{Accept, Snapshot};
 use super::state_encoder::EntityChange;
 use futures_util::FutureExt;
-use quokka_core::{CommandResponse, Event, Outcome, Replay, StoredEvent};
+use quokka_core::{CommandResponse, Event, Outcome, Replay, StoredEvent, expiry};
 use quokka_storage::log::ReadStart;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -263,12 +263,15 @@ impl PartitionContext {
         let entities = (0..run.bases.len()).filter(|number| is_doubtful[*number]).map(|number| {
             ReadEntity { number, partition: &self.partition, before: &run.bases[number].before }
         });
-        let is_of_code =
-            |outcome: &Outcome| matches!(outcome, Outcome::Failed(why) if why.is_of_code());
+        // An expiry that deletes nothing moves or ends its timer, as its code decides.
+        let is_of_code = |at: &usize| {
+            matches!(&run.outcomes[*at], Outcome::Failed(why) if why.is_of_code())
+                || expiry::is_command(&batch.first_attempts[run.indices[*at]].command.name)
+        };
         Basis {
             snapshot: &run.snapshot,
             accept,
-            is_of_code: run.outcomes.iter().any(is_of_code),
+            is_of_code: failed.iter().any(is_of_code),
             entities: entities.collect(),
             needs_barrier: failed
                 .iter()

@@ -9,19 +9,21 @@ use quokka_core::{EntityType, Member, Partition};
 use quokka_storage::log::Log;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::directory::DirectoryError;
-use quokka_storage::log::archive::list::{Changes, TableRows};
+use quokka_storage::log::archive::list::{Changes, Stage, TableRows};
 use quokka_storage::store::{ServerPin, Store, StoreError};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 /// How long a run pauses while commands are being committed, as a multiple of the duration of its
 /// last step. Archiving an event costs the database about as much as writing one.
 const PAUSE_FACTOR: u32 = 2;
+/// See [`Archiver::until_abandoned`].
+const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 
 /// When to archive.
 #[derive(Debug, Clone)]
@@ -208,7 +210,28 @@ impl Archiver {
             }
             tokio::select! {
                 () = sleep(self.options.every) => {}
+                () = self.until_abandoned() => {}
                 () = stop.cancelled() => {}
+            }
+        }
+    }
+
+    /// The entries of this node's partitions whose deleted entities cannot be created again now.
+    pub(super) fn forgetting(&self) -> Vec<(Partition, u64)> {
+        let known = self.archive.known();
+        let all = known.partitions().filter_map(|partition| known.dropping(partition));
+        all.filter(|it| it.stage == Stage::Forgetting && self.policy.is_owner(&it.partition))
+            .map(|it| (it.partition.clone(), it.last))
+            .collect()
+    }
+
+    /// Returns once a run has left such an entry behind. It must not wait for the next period.
+    async fn until_abandoned(&self) {
+        loop {
+            let before = self.forgetting();
+            sleep(ABANDONED_AFTER).await;
+            if !self.job().running && self.forgetting().iter().any(|it| before.contains(it)) {
+                return;
             }
         }
     }
@@ -260,6 +283,7 @@ impl Archiver {
 
     /// A step runs even if an earlier one has failed, which may concern only one type.
     async fn run_steps(&self, scope: Scope) -> Result<(), Stopped> {
+        let began = SystemTime::now();
         // Some changes of entries come without a new fence.
         let known = self.archive.known();
         let mut changes =
@@ -275,7 +299,7 @@ impl Archiver {
                     "the filters of the archive exceed archive.filters_max; commands are slower"
                 );
             }
-            ended = ended.and(Box::pin(self.run_partitions(scope)).await);
+            ended = ended.and(Box::pin(self.run_partitions(scope, began)).await);
             ended = ended.and(Box::pin(self.compact(scope)).await);
             ended = ended.and(Box::pin(self.merge(scope)).await);
             ended = ended.and(Box::pin(self.empty_trash(scope)).await);

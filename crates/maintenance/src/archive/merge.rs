@@ -108,8 +108,8 @@ impl Archiver {
 #[test]
 fn a_year_of_hourly_files_becomes_few_and_each_event_is_rewritten_rarely() {
     let (mut files, mut rewritten) = (Vec::new(), 0);
-    for _ in 0..8760 {
-        files.push(20);
+    for hourly in std::iter::repeat_n(20, 8760) {
+        files.push(hourly);
         for at in 0..files.len() {
             if let count @ 1.. = worth_merging(files.iter().skip(at).copied()) {
                 let events = files.drain(at..at + count).sum();

@@ -8,8 +8,8 @@
 //! 2. `Forgetting`: writers no longer continue the deleted entities, whose last rows are deleted.
 //! 3. `Dropped`: it joins the entry of all dropped events, and its file goes to the trash.
 //!
-//! Any run completes an entry that another has begun. The row of its last event stays until the next
-//! entry, because it may be the newest of the partition.
+//! Any run completes an entry that another has begun. The row of its last event stays until the
+//! next entry, because it may be the newest of the partition.
 
 use super::archiver::{Archiver, Scope, Stopped};
 use super::compact::{absent, below, groups};
@@ -30,6 +30,8 @@ use std::time::Duration;
 /// A periodic run drops rows only once the oldest exceeds the period by this fraction, because each
 /// entry invalidates the cached states of its partition.
 const LATER_PART: i64 = 100;
+/// How far the database's clock may be ahead without a warning, in microseconds.
+const SKEW_MAX: i64 = 3_600_000_000;
 
 /// What limits the events of a type that one run drops. Times are in microseconds.
 struct Limits {
@@ -37,6 +39,14 @@ struct Limits {
     time: i64,
     first_time: i64,
     followers: Followers,
+}
+
+/// Whether an event was committed by this time.
+fn is_old(partition: &Partition, committed_at: i64, time: i64) -> bool {
+    if committed_at > now_micros() + SKEW_MAX {
+        tracing::warn!(%partition, "retention waits for an event whose commit time is in the future");
+    }
+    committed_at <= time
 }
 
 impl Archiver {
@@ -111,7 +121,7 @@ impl Archiver {
         };
         if let Some(file) = known.files(partition).first() {
             let is_due = matches!(file.stage, Stage::Pruned | Stage::Compacted)
-                && *self.archive.extent(file).await?.times.end() <= limits.time;
+                && is_old(partition, *self.archive.extent(file).await?.times.end(), limits.time);
             return Ok((is_due && is_processed(file.last)).then(|| file.clone()));
         }
         let first = known.end(partition) + 1;
@@ -120,7 +130,9 @@ impl Archiver {
             let ids = next..=first + EVENTS_MAX as u64;
             let rows = summaries::in_range(&*self.store, partition, ids, limit).await?;
             let is_due = |(event_id, row): &(u64, &Summary)| {
-                row.event_id == *event_id && row.committed_at <= time && is_processed(*event_id)
+                row.event_id == *event_id
+                    && is_old(partition, row.committed_at, time)
+                    && is_processed(*event_id)
             };
             let count = (next..).zip(&rows).take_while(is_due).count();
             next += count as u64;

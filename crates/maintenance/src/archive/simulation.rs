@@ -1,7 +1,8 @@
 //! Nodes with stale caches and catalogs run commands while other nodes remove rows. Those jobs are
 //! frozen, resumed and killed between any two of their statements. A model checks every response.
 //!
-//! Guards the invariants keys-decide, original-response and dense-log for rows that no longer exist.
+//! Guards the invariants keys-decide, original-response and dense-log for rows that no longer
+//! exist.
 
 use super::{ArchivePolicy, Archiver, Followers, Options, Removal};
 use async_trait::async_trait;
@@ -137,6 +138,18 @@ impl Node {
         Node { store, partitions, archiver: archiver.with_removal(limit.clone()) }
     }
 
+    /// Completes what a frozen or killed job has begun, if a command may be waiting for that.
+    async fn take_over(&self, was_needed: &mut bool) -> ! {
+        loop {
+            tokio::time::sleep(Duration::from_millis(30)).await;
+            self.archiver.archive.refresh_all().await.unwrap();
+            if !self.archiver.forgetting().is_empty() {
+                *was_needed = true;
+                self.archiver.run_all().await.unwrap();
+            }
+        }
+    }
+
     async fn rows(&self) -> usize {
         let all = self.store.select_everywhere(Sql::plain("SELECT version FROM cart"), usize::MAX);
         all.await.unwrap().concat().len()
@@ -159,8 +172,14 @@ impl Model {
         self.events.iter().rfind(|(event, _)| event.entity_id == *id)
     }
 
-    async fn send(&mut self, node: &Node, id: EntityId, command_id: CommandId, amount: i64) {
-        let command = Command {
+    async fn send(
+        &mut self,
+        [node, owner]: [&Node; 2],
+        id: EntityId,
+        command_id: CommandId,
+        amount: i64,
+    ) {
+        let command = || Command {
             entity_id: id.clone(),
             command_id: command_id.clone(),
             is_fresh_id: false,
@@ -169,8 +188,17 @@ impl Model {
             precondition: None,
             caller: None,
         };
-        let pending = node.partitions.submit(&cart(), command, WhenFull::Wait).await.unwrap();
-        let (event, replay) = pending.answer().await.unwrap();
+        let (event, replay) = loop {
+            let pending = node.partitions.submit(&cart(), command(), WhenFull::Wait).await.unwrap();
+            let mut was_blocked = false;
+            let result = tokio::select! {
+                result = pending.answer() => result,
+                never = owner.take_over(&mut was_blocked) => never,
+            };
+            if result.is_ok() || !was_blocked {
+                break result.unwrap();
+            }
+        };
         let mut earlier =
             self.events.iter().map(|it| &it.0).filter(|it| it.command_id == command_id);
         if replay != Replay::First {
@@ -237,12 +265,21 @@ async fn simulate(seed: u64, has_files: bool, has_retention: bool) {
                 let among = rng.random_range(1..24);
                 let id = EntityId::trusted(&format!("c{}", rng.random_range(0..among)));
                 let amount = [-1, 0, 0, 1, 2, 3][rng.random_range(0..6)];
-                model.send(node, id, CommandId::trusted(&step.to_string()), amount).await;
+                model
+                    .send([node, &nodes[5]], id, CommandId::trusted(&step.to_string()), amount)
+                    .await;
             }
             30..42 => {
                 let event = model.events[earlier].0.clone();
                 let amount = event.request.parse().unwrap();
-                model.send(node, event.entity_id.clone(), event.command_id.clone(), amount).await;
+                model
+                    .send(
+                        [node, &nodes[5]],
+                        event.entity_id.clone(),
+                        event.command_id.clone(),
+                        amount,
+                    )
+                    .await;
             }
             42..52 => model.read(node, earlier).await,
             52..55 if has_retention => {
@@ -271,8 +308,11 @@ async fn simulate(seed: u64, has_files: bool, has_retention: bool) {
     let sums = BTreeMap::from_iter(model.events.iter().map(|(it, sum)| (&it.entity_id, sum)));
     let live = sums.values().filter(|sum| sum.is_some()).count();
     let rows = nodes[0].rows().await;
-    // The entity of the newest event keeps its rows even if it is deleted.
-    assert!((live..=live + 1).contains(&rows), "{rows} rows of {live} entities");
+    // The newest event and the last dropped one keep their rows, even if they are deletions.
+    assert!(
+        (live..=live + 1 + usize::from(has_files && has_retention)).contains(&rows),
+        "{rows} rows of {live} entities"
+    );
     for restores in [has_files, false] {
         for at in 0..model.events.len() {
             model.read(&nodes[at % 3], at).await;

@@ -60,14 +60,13 @@ impl Run {
 }
 
 impl Archiver {
-    pub(super) async fn run_partitions(&self, scope: Scope) -> Result<(), Stopped> {
-        let mut run = Run {
-            scope,
-            began: SystemTime::now(),
-            entered: Vec::new(),
-            oldest: Duration::ZERO,
-            is_shared: false,
-        };
+    pub(super) async fn run_partitions(
+        &self,
+        scope: Scope,
+        began: SystemTime,
+    ) -> Result<(), Stopped> {
+        let mut run =
+            Run { scope, began, entered: Vec::new(), oldest: Duration::ZERO, is_shared: false };
         let mut errors = Vec::new();
         let known = self.archive.known();
         let unpruned = self.unpruned_files(scope, &known).await?;

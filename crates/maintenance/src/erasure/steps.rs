@@ -95,11 +95,8 @@ impl Eraser {
             return Ok(false);
         }
         tasks::erase(&*self.store, entity).await?;
-        self.views
-            .take_out_again(entity, &Generations::new())
-            .await
-            .map_err(EraseError::blocked)?;
         self.empty_files(entity).await?;
+        self.clean_up(entity, &StaleViews::new(), None).await?;
         Ok(self.last(entity).await?.is_some())
     }
 
@@ -175,6 +172,7 @@ impl Eraser {
         let (entity, done) = (&erasure.entity, erasure.step);
         // In every step, because on Vitess a shard may lose the last event while the step is kept.
         let Some(last) = self.partitions.close(entity).await? else {
+            self.erase_forgotten(entity).await?;
             return Ok(erasures::finish(&*self.store, entity, done).await?);
         };
         erasure.step = match done {

@@ -37,7 +37,8 @@ impl Log {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<Newest>>, StoreError> {
-        self.each_newest_seen(entity_type, ids, bytes_max).await?.into_iter().collect()
+        let each = self.each_newest_seen(entity_type, ids, bytes_max).await?;
+        each.into_iter().map(|it| it.map_err(StoreError::of_one_entity)).collect()
     }
 
     /// Like [`Log::newest_seen`], with a separate error for each deleted entity that cannot be

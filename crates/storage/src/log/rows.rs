@@ -82,7 +82,7 @@ impl Rows {
                 return Ok(found);
             }
             if from < known.dropped(partition) {
-                return Err(StoreError::dropped(partition));
+                return Err(StoreError::dropped(&partition.entity_type));
             }
             if from < known.end(partition) {
                 found.extend(archive.read(&known, partition, from, left, bytes_left).await?);

@@ -89,6 +89,8 @@ pub enum AppendError {
 
 /// The end of the reason of [`StoreError::dropped`]. The enum is released, and can gain no variant.
 const DROPPED: &str = "were dropped at the end of the retention period";
+/// The start of the reason of [`StoreError::of_one_entity`].
+const ONE_ENTITY: &str = "a deleted entity cannot be read: ";
 
 fn unavailable(reason: &str) -> String {
     let prefix = if reason.ends_with(DROPPED) { "" } else { "the database is not available: " };
@@ -104,6 +106,21 @@ impl StoreError {
     /// Whether this is [`StoreError::dropped`]. A retry will not help.
     pub fn is_dropped(&self) -> bool {
         matches!(self, StoreError::Unavailable(reason) if reason.ends_with(DROPPED))
+    }
+
+    /// Marks an outage that affects only some of the entities that were read.
+    pub(crate) fn of_one_entity(self) -> StoreError {
+        match self {
+            StoreError::Unavailable(reason) => {
+                StoreError::Unavailable(format!("{ONE_ENTITY}{reason}"))
+            }
+            other => other,
+        }
+    }
+
+    /// Whether the other entities of the read are available.
+    pub fn is_of_one_entity(&self) -> bool {
+        matches!(self, StoreError::Unavailable(reason) if reason.starts_with(ONE_ENTITY))
     }
 
     /// The error for a stored value that is invalid for its column.

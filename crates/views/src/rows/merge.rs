@@ -126,11 +126,11 @@ impl Document {
         is_changed
     }
 
-    /// Whether the row, or a column, is set in another revision but not in this one.
+    /// Whether another revision has a later change of the row or of a column.
     pub(crate) fn lacks_part_of(&self, other: &Document) -> bool {
         let (own, other) = (&self.origin, &other.origin);
-        let times = own.times.iter().zip(&other.times).chain([(&own.set_at, &other.set_at)]);
-        own.deleted_at == 0 && times.into_iter().any(|(own, other)| *own == 0 && *other > 0)
+        let of_row = [(&own.set_at, &other.set_at), (&own.deleted_at, &other.deleted_at)];
+        own.times.iter().zip(&other.times).chain(of_row).any(|(own, other)| own < other)
     }
 
     /// Takes over the changes that a stored revision has received after a time.
@@ -202,6 +202,17 @@ mod tests {
         assert!(!document.apply(&[&set, &deleted]) && !document.exists());
         assert!(document.apply(&[&sourced("a/1", 3, 3, Some(vec![(1, 5)]))]) && document.exists());
         assert_eq!((document.values, document.revision), (vec![Value::Null, Value::Integer(5)], 3));
+    }
+
+    #[test]
+    fn an_older_value_does_not_make_up_for_a_missing_change() {
+        let mut old = Document::new("k", 1);
+        old.apply(&[&sourced("a/1", 1, 1, Some(vec![(0, 1)]))]);
+        for later in [Some(vec![(0, 2)]), None] {
+            let mut new = old.clone();
+            new.apply(&[&sourced("b/1", 1, 2, later)]);
+            assert!(old.lacks_part_of(&new) && !new.lacks_part_of(&new));
+        }
     }
 
     #[test]

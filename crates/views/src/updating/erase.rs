@@ -94,13 +94,14 @@ impl Views {
             if reached >= event_id || is_copying(&view, offsets.values().map(|it| it.event_id)) {
                 continue;
             }
-            let is_full = generation
-                .reason
-                .is_some_and(|reason| reason == Stopped::TooManyDeadLetters.to_string());
+            let has_stopped = generation.needs_history()
+                || generation
+                    .reason
+                    .is_some_and(|reason| reason == Stopped::TooManyDeadLetters.to_string());
             let is_guarded =
                 is_guarded(&*sink, &offsets).await.map_err(|it| in_view(&view, &it))?;
             let has_code = self.0.modules.load().by_name.contains_key(&view);
-            behind.push((view, has_code && !is_full && !is_guarded));
+            behind.push((view, has_code && !has_stopped && !is_guarded));
         }
         Ok(behind)
     }

@@ -3,9 +3,11 @@
 use super::erase::in_view;
 use super::error::{NEEDS_HISTORY, Stopped};
 use super::purge::Purge;
+use crate::LiveView;
 use crate::catalog::Generation;
 use crate::collection::documents;
 use crate::definition::DATABASE;
+use crate::definition::Definition;
 use crate::fence;
 use crate::views::Views;
 use quokka_core::{EntityKey, EntityType, Version};
@@ -22,7 +24,36 @@ pub struct Absent {
     pub event_id: u64,
 }
 
+impl Generation {
+    /// Whether it can never catch up, so that nothing should wait for it.
+    pub(crate) fn needs_history(&self) -> bool {
+        self.reason.as_deref() == Some(NEEDS_HISTORY)
+    }
+}
+
+impl LiveView {
+    /// The reason, if its rows can never be complete.
+    pub fn missing_history(&self) -> Option<&str> {
+        self.reason.as_deref().filter(|reason| *reason == NEEDS_HISTORY)
+    }
+}
+
 impl Views {
+    /// The reason, if retention has made it impossible to build a view.
+    pub fn cannot_build(&self, view: &EntityType, definition: &Definition) -> Option<String> {
+        let catalog = self.0.parts.tail.log().catalog();
+        let needs_history = documents::type_of(view.as_str()).is_none() && !definition.partial;
+        let has_dropped =
+            definition.from.iter().any(|it| catalog.has_dropped(&EntityType::trusted(it)));
+        (needs_history && has_dropped)
+            .then(|| format!("the view {view} cannot be built: {NEEDS_HISTORY}"))
+    }
+
+    /// Like [`Views::cannot_build`], for the code that this node serves.
+    pub fn cannot_rebuild(&self, view: &EntityType) -> Option<String> {
+        self.cannot_build(view, &self.0.modules.load().by_name.get(view)?.definition)
+    }
+
     /// The generations of a type that can still catch up.
     async fn followers(
         &self,
@@ -32,7 +63,7 @@ impl Views {
             return Ok(Vec::new());
         }
         let mut all = self.generations_of(entity_type).await?;
-        all.retain(|(_, generation)| generation.reason.as_deref() != Some(NEEDS_HISTORY));
+        all.retain(|(_, generation)| !generation.needs_history());
         Ok(all)
     }
 

@@ -168,7 +168,14 @@ impl Group {
         };
         match prepared? {
             Prepared::Ended(tried) => Ok(tried),
-            Prepared::Ready { run, heads, turns } => self.append(*run, heads, turns).await,
+            Prepared::Ready { run, heads, turns } => {
+                if self.snapshot.catalog.is_compact
+                    && Box::pin(self.note_archived_callees(&run)).await?
+                {
+                    return Ok(AttemptResult::Lost);
+                }
+                self.append(*run, heads, turns).await
+            }
         }
     }
 

@@ -219,7 +219,10 @@ impl BundleContext {
     async fn try_group(self: Arc<Self>, bundles: Vec<Bundle>, next: oneshot::Sender<()>) {
         let mut group = Group::new(self.clone(), bundles);
         group.next = Some(next);
-        let tried = group.attempt().await;
+        let tried = match group.attempt().await {
+            Err(error) if error.is_of_one_entity() => Ok(AttemptResult::HeldUp),
+            tried => tried,
+        };
         // If no bundle got a result, one of them uses up the size limit. Smaller groups isolate it.
         let is_done = match tried {
             Ok(AttemptResult::Done) => {

@@ -10,9 +10,9 @@ use crate::partition::cancelled_tasks::TASK_IS_GONE;
 use crate::partition::command::{BundleError, CommandError};
 use crate::partition::shared::RECORDED_BYTES_MAX;
 use crate::partition::state_encoder::EntityChange;
-use quokka_core::EntityType;
 use quokka_core::origin::Via;
 use quokka_core::tasks::Firing;
+use quokka_core::{CommandResponse, EntityType, Partition, StoredEvent};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -129,6 +129,41 @@ impl Group {
         }
     }
 
+    /// Whether retention may have dropped an event of an earlier attempt of a bundle, or of the
+    /// root of a transaction.
+    pub(super) fn may_be_forgotten(&self, bundle: usize) -> bool {
+        let has_dropped = |number| self.snapshot.catalog.dropped(self.partition_of(number)) > 0;
+        self.plan.writing(bundle).any(has_dropped)
+    }
+
+    /// The events of callees can outlive that of their root, in files where no unique key detects
+    /// them. Returns whether the next attempt must look up more command ids.
+    pub(super) async fn note_archived_callees(
+        &mut self,
+        run: &GroupRun,
+    ) -> Result<bool, StoreError> {
+        let (log, catalog, mut has_more) =
+            (&self.context.shared.log, &self.snapshot.catalog, false);
+        for Write { bundle, entity, command, .. } in &run.writes {
+            if !self.bundles[*bundle].is_transaction()
+                || !self.may_be_forgotten(*bundle)
+                || Via::of(&command.command_id).is_none()
+            {
+                continue;
+            }
+            let address = &self.plan.entities[*entity];
+            let key = [(address.id.clone(), command.command_id.clone())];
+            let callee = (address.key(), command.command_id.clone());
+            if !self.bundles[*bundle].callees.contains(&callee)
+                && !log.maybe_archived(catalog, &address.partition, &key).await?.is_empty()
+            {
+                self.bundles[*bundle].callees.push(callee);
+                has_more = true;
+            }
+        }
+        Ok(has_more)
+    }
+
     /// Finds the transactions whose append would conflict for ever, each with its error. The same
     /// signs appear once a transaction has committed, so its root must be looked up afterwards.
     pub(super) async fn hopeless(
@@ -161,8 +196,17 @@ impl Group {
             }
             let reason = "only some events of the transaction are recorded: run `quokka verify`";
             let events = shared.log.find_within(entity_type, &keys, RECORDED_BYTES_MAX).await?;
-            let damaged = callers.into_iter().zip(events).filter(|(_, event)| event.is_some());
-            found.extend(damaged.map(|(at, _)| (at, CommandError::Internal(reason.into()))));
+            for (at, stored) in callers.into_iter().zip(events) {
+                let Some(StoredEvent { event, .. }) = stored else { continue };
+                let error = if self.may_be_forgotten(at) {
+                    let shard = shared.log.shards().shard_of(&event.entity_id);
+                    let partition = Partition { entity_type: entity_type.clone(), shard };
+                    CommandError::Reused(Box::new(CommandResponse::of(&partition, &event)))
+                } else {
+                    CommandError::Internal(reason.into())
+                };
+                found.push((at, error));
+            }
         }
         Ok(found.into_iter().map(|(at, error)| (at, BundleError::Whole(error))).collect())
     }

@@ -92,6 +92,10 @@ pub(crate) async fn rebuild(
 ) -> HttpResult {
     let view = find_view(app, access, name).await?;
     request::parameters(query, [])?;
+    app.partitions.log().refresh_catalog().await.map_err(Problem::store)?;
+    if let Some(reason) = app.views.cannot_rebuild(&view.name) {
+        return Err(Problem::new(Code::HistoryDropped, reason));
+    }
     let generation = app.views.rebuild(&view).await.map_err(Problem::store)?;
     let shown = format!("{{\"view\":\"{}\",\"generation\":{generation}}}", view.name);
     Ok(uncached(body::response(shown)))

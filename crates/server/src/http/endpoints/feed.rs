@@ -22,8 +22,8 @@ use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::json::write_string;
 use quokka_core::{EntityId, EntityKey, EntityType};
 use quokka_engine::feed::{
-    Delivered, EntityFilter, Feed, FeedError, Follower, Freshness, PAGE_BYTES, Rejected, Scope,
-    Selection, Since, Tokens,
+    Delivered, EntityFilter, Feed, FeedError, Follower, Freshness, PAGE_BYTES, Page, Rejected,
+    Scope, Selection, Since, Tokens,
 };
 use quokka_platform::access::entity_patterns::Bound;
 use quokka_platform::access::{Access, Reach, Reason, Right};
@@ -92,13 +92,19 @@ pub(crate) async fn run(
         if let Some(last) = parts.headers.get(LAST_EVENT_ID).filter(|last| !last.is_empty()) {
             query.since = Since::Token(last.to_str().unwrap_or_default().to_owned());
         }
-        let follower = feed
+        let catalog = shared.app.partitions.log().catalog();
+        let has_dropped = query.scope.types().iter().any(|it| catalog.has_dropped(it));
+        let mut follower = feed
             .follow(query.scope, &query.since, selection, Freshness::Cached)
             .await
             .map_err(Problem::feed)?
             .with_erasures(query.erased);
         let stream = Stream { shared: shared.clone(), access: access.clone(), watch, _slot: slot };
-        return Ok(stream.begin(follower, request_id.clone()));
+        let mut start = Start { token: follower.token(), page: None };
+        if has_dropped {
+            start.page = Some(read_for_stream(&mut follower).await.map_err(Problem::feed)?);
+        }
+        return Ok(stream.begin(follower, start, request_id.clone()));
     }
     request::check_accept(&parts.headers, Media::Json)?;
     match query.order {
@@ -327,6 +333,17 @@ struct Stream {
     _slot: CallerSlot,
 }
 
+/// Where a stream begins.
+struct Start {
+    token: String,
+    /// Read in advance if it may be dropped, because a stream that has begun cannot say so.
+    page: Option<Page>,
+}
+
+async fn read_for_stream(follower: &mut Follower) -> Result<Page, FeedError> {
+    follower.next(STREAM_READ, STREAM_READ_BYTES, Tokens::Each).await
+}
+
 /// Why a stream ends.
 enum Ended {
     /// The client disconnected, timed out, or lost access.
@@ -341,10 +358,10 @@ impl From<Gone> for Ended {
 }
 
 impl Stream {
-    fn begin(self, follower: Follower, request_id: RequestId) -> Response<Body> {
+    fn begin(self, follower: Follower, start: Start, request_id: RequestId) -> Response<Body> {
         let (stop, idle_timeout) = (self.shared.stop.clone(), self.shared.app.options.idle_timeout);
         EventStream::respond(stop, idle_timeout, |client| async move {
-            match self.send_all(follower, &client).await {
+            match self.send_all(follower, start, &client).await {
                 Ok(()) => client.end().await,
                 Err(Ended::Gone) => {}
                 Err(Ended::Failed(error)) => {
@@ -354,10 +371,15 @@ impl Stream {
         })
     }
 
-    async fn send_all(&self, mut follower: Follower, client: &EventStream) -> Result<(), Ended> {
+    async fn send_all(
+        &self,
+        mut follower: Follower,
+        mut start: Start,
+        client: &EventStream,
+    ) -> Result<(), Ended> {
         let Stream { shared, access, watch, .. } = self;
         // Confirm the connection and the starting position immediately.
-        let mut sent_token = follower.token();
+        let mut sent_token = start.token;
         let mut out = format!("id: {sent_token}\n: connected\n\n");
         loop {
             if !out.is_empty() {
@@ -366,10 +388,10 @@ impl Stream {
             if shared.stop.is_cancelled() || watch.has_left() || access.has_ended() {
                 return Ok(());
             }
-            let page = follower
-                .next(STREAM_READ, STREAM_READ_BYTES, Tokens::Each)
-                .await
-                .map_err(Ended::Failed)?;
+            let page = match start.page.take() {
+                Some(page) => page,
+                None => read_for_stream(&mut follower).await.map_err(Ended::Failed)?,
+            };
             for Delivered { entry, token } in &page.events {
                 out.push_str("id: ");
                 out.push_str(token.as_deref().unwrap_or_default());

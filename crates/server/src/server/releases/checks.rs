@@ -84,17 +84,7 @@ impl Serving {
         let (served, mut warnings) = (self.parts.views.versions(), Vec::new());
         for view in code.views.iter().filter(|it| served.get(&it.name) != Some(&it.version)) {
             let name = documents::type_of(view.name.as_str());
-            let has_dropped = |it: &String| log.catalog().has_dropped(&EntityType::trusted(it));
-            if name.is_none()
-                && !view.definition.partial
-                && view.definition.from.iter().any(has_dropped)
-            {
-                warnings.push(format!(
-                    "the view {} cannot be built, because retention has dropped some of its \
-                     events; to build it without them, set partial: true",
-                    view.name
-                ));
-            }
+            warnings.extend(self.parts.views.cannot_build(&view.name, &view.definition));
             let name = name.filter(|_| view.definition.column(documents::UNFIT).is_some());
             let handlers = name.and_then(|name| code.handlers.get(name));
             if let Some(handlers) = handlers.filter(|it| tables.contains(it.entity_type())) {

@@ -1,8 +1,8 @@
 //! Tests keys against the filters of a partition's files.
 //!
-//! Filters stay in memory up to a limit. The others are read from the database for each test, a page
-//! at a time. They never displace cached ones: every test needs all filters of its partition, so
-//! each would be evicted just before its next use.
+//! Filters stay in memory up to a limit. The others are read from the database for each test, a
+//! page at a time. They never displace cached ones: every test needs all filters of its partition,
+//! so each would be evicted just before its next use.
 
 use super::file::{Filter, Key};
 use super::list::{Changes, File};

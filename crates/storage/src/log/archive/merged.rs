@@ -21,7 +21,7 @@ impl Archive {
             None => {
                 let known = self.reload(Changes::all_of(partition)).await?;
                 if file.last <= known.dropped(partition) {
-                    return Err(StoreError::dropped(partition));
+                    return Err(StoreError::dropped(&partition.entity_type));
                 }
                 known.files(partition).iter().map(|it| it.name.clone()).collect()
             }

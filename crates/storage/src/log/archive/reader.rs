@@ -318,8 +318,9 @@ impl Archive {
         let Some(file) = files.get(files.partition_point(|file| file.last <= after)) else {
             return Ok(Vec::new());
         };
-        let from =
-            (after + 1).checked_sub(file.first).ok_or_else(|| StoreError::dropped(partition))?;
+        let from = (after + 1)
+            .checked_sub(file.first)
+            .ok_or_else(|| StoreError::dropped(&partition.entity_type))?;
         let to = file.events().min(from + limit as u64);
         self.events(file, from as u32..to as u32, bytes_max).await
     }

@@ -104,7 +104,7 @@ impl Tail {
         if let Some(range) =
             ranges.iter().find(|it| it.after < it.until.min(catalog.dropped(&it.partition)))
         {
-            return Err(StoreError::dropped(&range.partition));
+            return Err(StoreError::dropped(&range.partition.entity_type));
         }
         let slot = |range: EventRange| {
             let is_separate = replica.is_some() || range.after < catalog.end(&range.partition);

@@ -84,6 +84,10 @@ impl Wait {
         let behind = |detail: String| {
             naming(Problem::new(Code::ViewBehind, detail), name).with_retry_after(RETRY_AFTER)
         };
+        if let Some(reason) = view.missing_history() {
+            let detail = format!("the view is incomplete: {reason}");
+            return Err(naming(Problem::new(Code::HistoryDropped, detail), name));
+        }
         if type_of(name).is_some()
             && !app.views.wait_until_filled(&view, until).await.map_err(Problem::sink)?
         {
