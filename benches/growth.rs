@@ -46,7 +46,7 @@ struct Args {
     /// The number of cycles.
     #[arg(long, default_value_t = 10)]
     cycles: usize,
-    /// A retention period in seconds. A cycle then lasts at least that long.
+    /// A retention period in seconds. It should be longer than a cycle.
     #[arg(long)]
     retention: Option<u64>,
     /// Measures creation after this many deletions.
@@ -113,8 +113,8 @@ async fn main() {
     let retention =
         args.retention.map(|it| format!("export const retention = {{ history: '{it}s' }};"));
     let config = format!(
-        "entities.path = 'entities'\nviews.path = 'views'\nhandlers.dev = true\n\
-         commands.timeout = '60s'\n[archive]\nurl = 'file://{}/files'\nafter = '0s'\n\
+        "entities.path = '{0}/entities'\nviews.path = '{0}/views'\nhandlers.dev = true\n\
+         commands.timeout = '60s'\n[archive]\nurl = 'file://{0}/files'\nafter = '0s'\n\
          every = '1day'\nkeep_dropped = '0s'",
         path.display()
     );
@@ -141,6 +141,7 @@ async fn cycles(api: &Api, args: &Args, files: &Path) {
     println!(
         "| Cycle | Rows | Archive, kB | Memory, MB | Commands, s | Expiry, s | Archiving, s |"
     );
+    let mut due = Instant::now();
     for cycle in 1..=args.cycles {
         let (began, carts) = (Instant::now(), cycle * args.carts..(cycle + 1) * args.carts);
         api.send("cart", "open", carts.clone()).await;
@@ -156,9 +157,9 @@ async fn cycles(api: &Api, args: &Args, files: &Path) {
             }
         }
         let expired = began.elapsed();
-        // The views save their offsets meanwhile.
-        let period = Duration::from_secs(args.retention.unwrap_or(0));
-        tokio::time::sleep(period.saturating_sub(expired).max(Duration::from_secs(2))).await;
+        // The views save their offsets meanwhile, and the previous cycle passes the period.
+        tokio::time::sleep_until(due.max(Instant::now() + Duration::from_secs(2)).into()).await;
+        due = began + expired + Duration::from_secs(args.retention.unwrap_or(0));
         let archiving = Instant::now();
         api.archive().await;
         let times = [sent, expired - sent, archiving.elapsed()];

@@ -101,7 +101,7 @@ async fn delivered(db: TestDb) {
     let reset = |name, since| {
         setup.run(&["delivery", "reset", name, "--since", since, "--url", &server.base])
     };
-    assert!(!reset("other", "now").0 && reset("all", "yesterday").1.contains("beginning, now"));
+    assert!(!reset("other", "now").0 && reset("all", "yesterday").1.contains("beginning, oldest"));
     assert_eq!(reset("all", "beginning"), (true, "all was reset; 5 events left\n".into()));
     let sorted = |mut events: Vec<Value>| {
         events.sort_by_key(|event| event["entity_id"].to_string());

@@ -10,8 +10,9 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use quokka_core::{
     CommandId, CommandResponse, EntityId, EntityType, Event, Head, Json, LoadedEntity, Partition,
-    State, StateRows, Version,
+    ShardCount, State, StateRows, Version,
 };
+use quokka_storage::log::Catalog;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
@@ -167,6 +168,17 @@ impl Caches {
             response.command_id.clone(),
         );
         self.responses.insert(key, (beginning, response.clone()));
+    }
+
+    /// Evicts the states that the catalog has invalidated, and the responses of dropped events.
+    pub(super) fn evict_outdated(&self, catalog: &Catalog, shards: ShardCount) {
+        self.states.retain(|(entity_type, id), cached| {
+            let partition =
+                Partition { entity_type: entity_type.clone(), shard: shards.shard_of(id) };
+            cached.archived >= catalog.end(&partition)
+        });
+        self.responses
+            .retain(|_, (_, it)| it.position.event_id > catalog.dropped(&it.position.partition));
     }
 
     /// Evicts all entries of the matching entities.

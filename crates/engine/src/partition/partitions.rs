@@ -394,6 +394,11 @@ impl Partitions {
         self.0.shared.options.bundle_timeout
     }
 
+    /// Frees the cache entries that the archive or retention has made useless.
+    pub fn evict_outdated(&self) {
+        self.0.shared.caches.evict_outdated(&self.log().catalog(), self.log().shards());
+    }
+
     /// Evicts the cached entities of shards that have moved to other nodes. This only frees memory.
     pub fn forget(&self, is_lost: impl Fn(ShardId) -> bool) {
         let shards = self.0.shared.log.shards();

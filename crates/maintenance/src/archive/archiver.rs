@@ -304,6 +304,11 @@ impl Archiver {
             ended = ended.and(Box::pin(self.merge(scope)).await);
             ended = ended.and(Box::pin(self.empty_trash(scope)).await);
         }
+        if let Some(removal) = &self.removal
+            && self.archive.known().fence != known.fence
+        {
+            removal.free_memory().await;
+        }
         ended
     }
 

@@ -40,6 +40,9 @@ pub trait Removal: Send + Sync + 'static {
     /// How far its deliveries are.
     async fn deliveries(&self, entity_type: &EntityType) -> Result<Followers, String>;
 
+    /// Called after a run that has changed the catalog.
+    async fn free_memory(&self) {}
+
     /// As [`quokka_views::Views::purge`].
     async fn purge(&self, absent: &[Absent], forgets_until: Option<i64>) -> Result<bool, String>;
 }

@@ -105,6 +105,11 @@ impl archive::Removal for Removal {
         Ok(Followers(all.into_iter().map(|(name, it)| (format!("delivery {name}"), it)).collect()))
     }
 
+    async fn free_memory(&self) {
+        let partitions = self.policy.cluster.router().partitions().clone();
+        let _ = tokio::task::spawn_blocking(move || partitions.evict_outdated()).await;
+    }
+
     async fn purge(&self, absent: &[Absent], forgets_until: Option<i64>) -> Result<bool, String> {
         self.policy.views.purge(absent, forgets_until).await.map_err(|it| it.to_string())
     }
