@@ -87,3 +87,35 @@ async fn without_compaction_the_format_stays() {
     assert_eq!((run(&server).await, rows(&db, "user").await), (60, 30));
     assert_ne!(select(&db, "SELECT schema_version FROM quokka_meta").await, "8");
 }
+
+#[tokio::test]
+async fn a_deleted_entity_whose_file_is_missing_is_not_new_and_blocks_no_other() {
+    let (db, code, files) =
+        (TestDb::sqlite().unwrap(), Code::new(""), tempfile::tempdir().unwrap());
+    let setup = with_archive(code.on(&db), files.path()).set("storage.shards", "1");
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    node.make_users(3).await;
+    to_each(&node, "remove", 0..1).await;
+    to_each(&node, "add", 1..3).await;
+    shrinks_to(&server, &db, 2).await;
+    server.stop();
+    std::fs::remove_dir_all(files.path().join("entity_type=user")).unwrap();
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    let set = |ids: [&str; 2]| ids.map(|id| line(&format!("user/{id}/set"), "", json!({})));
+    let (blocked, free) = (set(["u0", "u1"]), set(["u2", "new"]));
+    let results = node.stream(blocked.iter().cloned()).await;
+    assert_eq!((&results[0]["status"], &results[1]["status"]), (&json!(503), &json!(200)));
+    let retries = async {
+        loop {
+            has(&node.bundle(&blocked).await, 503, "");
+        }
+    };
+    let others = async {
+        for _ in 0..20 {
+            has(&node.bundle(&free).await, 200, "");
+        }
+    };
+    tokio::select! { () = retries => {}, () = others => {} }
+}

@@ -27,7 +27,8 @@ async def touch(me, entity, millis, command_id=None):
     entry = Record(entity=entity, id=command_id or me.new_id(), began=me.history.now())
     path, key = f"/v1/entities/{entity}/touch", [("Idempotency-Key", entry.id)]
     status, text, _ = await me.request(me.any_node(), "POST", path, {"millis": millis}, key)
-    entry.update(millis=millis, ended=me.history.now(), status=status, body=json.loads(text or "{}"))
+    body = json.loads(text or "{}")
+    entry.update(millis=millis, ended=me.history.now(), status=status, body=body)
     me.history.touches.append(entry)
 
 
