@@ -107,7 +107,7 @@ function commands(samples) {
     const bucket = its.find(({ labels, value }) => labels.le && value >= timed * 0.99);
     const failed = sum("handler_failed", "unavailable", "unknown");
     const bound = Number(bucket?.labels.le);
-    const counts = OUTCOMES.map((outcome) => sum(outcome));
+    const counts = OUTCOMES.map((it) => sum(it));
     return { name, counts, failed, bound, mean: sum("sum") / (timed || 1) };
   });
   const rows = all
@@ -137,8 +137,7 @@ function nodes({ node, leader, nodes, shards, code }) {
     code[id] && `${code[id].release ?? "files"} (${code[id].digest})`,
   ]);
   const unowned = shards.filter((owner) => owner === null).length;
-  const note = unowned > 0 && badge("bad", `${count(unowned, "shard")} without an owner`);
-  return card("Nodes", note,
+  return card("Nodes", unowned > 0 && badge("bad", `${count(unowned, "shard")} without an owner`),
     table(["node", "address", "shards", "last heartbeat", "version", "code"], rows));
 }
 
@@ -155,7 +154,7 @@ const releases = ({ active, releases, building_unique }) => [
 ];
 
 /** @param {{ views: any[] }} response */
-const views = ({ views }) => views.length > 0 && card("Views", null,
+const views = ({ views }) => views[0] && card("Views", null,
   table(["view", "sink", "state"], views.map((it) => [
     h("a", { href: path`#/views/${it.view}` }, it.view),
     it.sink,
@@ -180,7 +179,7 @@ function deliveries(signal) {
 }
 
 /** @param {{ entity_types: any[] }} response */
-const migrations = ({ entity_types }) => entity_types.length > 0 && card("Migrations", null,
+const migrations = ({ entity_types }) => entity_types[0] && card("Migrations", null,
   table(["type", "schema version", "migrated", "failed", "state"], entity_types.map((it) => [
     it.name, countCell(it.shape), countCell(it.documents), countCell(it.misfits),
     it.done ? badge("good", "done") : badge("warn", "incomplete"),
@@ -188,8 +187,8 @@ const migrations = ({ entity_types }) => entity_types.length > 0 && card("Migrat
 
 /** @param {{ entity_types: any[], job: any }} response */
 function archive({ entity_types, job }) {
-  const rows = entity_types.map(({ entity_type, events, files, bytes }) =>
-    [entity_type, countCell(events), countCell(files), h("td.number", size(bytes))]);
+  const rows = entity_types.map((it) =>
+    [it.entity_type, countCell(it.events), countCell(it.files), h("td.number", size(it.bytes))]);
   const faults = [job.error, job.damaged?.length && `${count(job.damaged.length, "file")} damaged`];
   return card("Archive", job.running && badge("warn", `${job.task}: ${count(job.events, "event")}`),
     faults.filter(Boolean).map((fault) => notice("bad", fault)),
@@ -199,6 +198,6 @@ function archive({ entity_types, job }) {
 /** @param {{ tables: Record<string, any> }} response */
 const sizes = ({ tables }) => card("Event tables", null,
   table(["type", "rows", "size", "dropped events"], Object.entries(tables).map(([name, it]) => [
-    name, h("td.number", `${it.rows_estimated ? "about " : ""}${count(it.rows)}`),
+    name, h("td.number", it.rows_estimated && "about ", count(it.rows)),
     h("td.number", size(it.bytes)), countCell(it.dropped_events),
   ])));

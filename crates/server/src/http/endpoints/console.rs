@@ -82,7 +82,8 @@ pub(crate) fn file(app: &App, name: Option<&str>, parts: &Parts) -> HttpResult {
         Some("svg") => "image/svg+xml",
         _ => "text/html; charset=utf-8",
     };
-    let text = if name.ends_with(".js") { without_comments(text) } else { (*text).to_owned() };
+    let is_code = name.ends_with(".js") || name.ends_with(".css");
+    let text = if is_code { without_comments(text) } else { (*text).to_owned() };
     let headers = [
         (CONTENT_TYPE, media),
         (CONTENT_SECURITY_POLICY, POLICY),
