@@ -161,8 +161,16 @@ async fn random_filters(db: TestDb) {
         let is_warned = first["warnings"].to_string().contains("unfit-values");
         assert!(sorted_ids(&found) == expected || is_warned, "{body}");
     }
-    let (is_sound, output) = code.on(&db).run(&["verify", "--views"]);
-    assert!(is_sound && !output.contains("not checked"), "{output}");
+    // Views save their offsets up to a second after their rows.
+    let mut output = String::new();
+    crate::store::until("the offsets are saved", async || {
+        let (is_sound, printed) = code.on(&db).run(&["verify", "--views"]);
+        assert!(is_sound, "{printed}");
+        output = printed;
+        !output.contains("beyond its offsets")
+    })
+    .await;
+    assert!(!output.contains("not checked"), "{output}");
 }
 
 /// `tests/run --long` sets `TEST_MONGODB`.
