@@ -62,9 +62,9 @@ pub(super) async fn run(args: &ArchiveArgs) -> anyhow::Result<()> {
     let (action, success) = match args.action {
         ArchiveAction::List { files: false } => {
             let status: Sizes = match client.get(&format!("{PATH}?sizes=true")).await {
-                Ok(sizes) => sizes,
                 // Servers before 0.25.0 reject the parameter.
-                Err(_) => client.get(PATH).await?,
+                Err(error) if error.problem()["status"] == 400 => client.get(PATH).await?,
+                sizes => sizes?,
             };
             return print_response(args.json, &status, &status);
         }

@@ -5,7 +5,6 @@ use super::tasks::escaped;
 use crate::tools::client::RequestError;
 use crate::tools::terminal::{counted, print_response};
 use clap::Args;
-use quokka_engine::cluster::peer::PeerError;
 use serde_json::{Value, json};
 
 pub(super) const EXAMPLES: &str = "\
@@ -48,7 +47,7 @@ pub(super) async fn run(EraseArgs { entities, caller, server }: EraseArgs) -> an
         let path = format!("/v1/entities/{}/{}", escaped(&name), escaped(&id));
         match client.delete::<Value>(&path).await {
             Ok(response) => print_response(server.json, &response, format!("{what} was erased"))?,
-            Err(error) if never_existed(&error) => {
+            Err(error) if error.problem()["code"] == "entity-not-found" => {
                 let response = json!({"entity_type": name, "entity_id": id, "erased": false});
                 print_response(server.json, &response, format!("{what} never existed"))?;
             }
@@ -67,9 +66,4 @@ pub(super) async fn run(EraseArgs { entities, caller, server }: EraseArgs) -> an
     }
     anyhow::ensure!(failed == 0, "{} failed", counted(failed, "erasure"));
     Ok(())
-}
-
-fn never_existed(error: &RequestError) -> bool {
-    let PeerError::Refused { body, .. } = &error.cause else { return false };
-    serde_json::from_str::<Value>(body).is_ok_and(|problem| problem["code"] == "entity-not-found")
 }

@@ -121,6 +121,7 @@ impl From<Internal> for ServeError {
             Internal::System(cause) => ServeError::System(cause),
             Internal::Cluster(cause) => ServeError::Cluster(cause),
             Internal::Metrics(cause) => ServeError::Metrics(cause),
+            Internal::Code(reason) => store::OpenError::Unsuitable(reason).into(),
             Internal::NotUpgraded => ServeError::NotUpgraded,
             Internal::Setting(key) => ServeError::Call(key),
             Internal::Sink { name, reason } => ServeError::Sink { name, reason },

@@ -129,6 +129,14 @@ impl fmt::Display for Client {
     }
 }
 
+impl RequestError {
+    /// The error response of the server, or null.
+    pub(crate) fn problem(&self) -> Value {
+        let PeerError::Refused { body, .. } = &self.cause else { return Value::Null };
+        serde_json::from_str(body).unwrap_or_default()
+    }
+}
+
 impl std::error::Error for RequestError {}
 
 impl fmt::Display for RequestError {

@@ -90,6 +90,7 @@ fn entity(Entity { type_name, state, commands, .. }: &Entity, fields: &str) -> S
         format!("  type Event = Recorded.{type_name};"),
         "  type Unique = { [name: string]: (state: State) => unknown };".into(),
         format!("  type Query = $Query<{fields}>;"),
+        "  type Expires = (state: State) => Context.Time | null | undefined;".into(),
         "  interface Commands {".into(),
     ];
     for Command { name, request, response, is_for_new, .. } in commands {
@@ -103,7 +104,7 @@ fn entity(Entity { type_name, state, commands, .. }: &Entity, fields: &str) -> S
         ));
     }
     lines.extend(["  }".into(), "}".into(), format!("export interface {type_name} {{")]);
-    for member in ["State", "Event", "Unique", "Query", "Commands"] {
+    for member in ["State", "Event", "Unique", "Query", "Expires", "Commands"] {
         lines.push(format!("  {member}: {type_name}.{member};"));
     }
     lines.join("\n") + "\n}\n"

@@ -48,6 +48,10 @@ async fn no_row(db: TestDb) {
     // The way back to an earlier version.
     server.stop();
     assert!(select(&db, "SELECT schema_version FROM quokka_meta").await.starts_with('8'));
+    // A running 0.24 needs the list to learn the fence, and refuses one that skips first events.
+    let gaps =
+        "SELECT 1 FROM quokka_archive_files GROUP BY entity_type HAVING MIN(first_event) > 1";
+    assert_eq!(select(&db, gaps).await, "1");
     let server = setup.set("archive.after", "100years").start();
     has(&archive(&server, "restore").await, 200, "");
     assert_eq!((rows(&db, "user").await, rows(&db, "quokka_archive_files").await), (606, 0));

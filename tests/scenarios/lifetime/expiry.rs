@@ -22,7 +22,9 @@ async fn expiring(db: TestDb) {
     node.stream((0..40).map(make)).await;
     shows_euros(&node, 40).await;
     code.export(&format!("{UNIQUE} {QUERY} {EXPIRES}"));
-    has(&node.reload().await, 200, "");
+    let reloaded = node.reload().await;
+    has(&reloaded, 200, "expires deletes 10 of 40 sampled documents");
+    has(&reloaded, 200, "user/u11 cannot expire");
     shows_euros(&node, 30).await;
     let events = feed(&server, "entity=user/u0").await;
     assert_eq!((&events[1]["command"], &events[1]["state"]), (&json!("EXPIRED"), &Value::Null));
@@ -66,4 +68,29 @@ async fn a_changed_function_applies_to_stored_documents() {
     until("the timers have ended", async || rows(&db, "quokka_tasks").await == 0).await;
     has(&node.get("entities/user/a").await, 404, "");
     has(&node.get("entities/user/b").await, 200, r#""version":1"#);
+}
+
+#[tokio::test]
+async fn a_node_with_an_outdated_function_does_not_postpone_the_timer() {
+    // A frozen process could hold the lock of SQLite.
+    let Some(db) = TestDb::on(crate::support::server::Engine::MariaDb).await else { return };
+    let (old, new) = (Code::new(EXPIRES), Code::new("export const expires = (it) => it.other;"));
+    let stale = old.on(&db).start();
+    let node = Api::at(&stale.base);
+    node.ok("user/a/make", json!({"until": FUTURE, "other": "2100-01-01T00:00:00Z"})).await;
+    stale.has_logged("expiry timers of stored documents are set").await;
+    stale.freeze().await;
+    let current = new.on(&db).start();
+    current.has_logged("expiry timers of stored documents are set").await;
+    current.stop();
+    let due = select(&db, "SELECT due_at FROM quokka_tasks").await;
+    assert!(execute(&db, "UPDATE quokka_tasks SET due_at = UNIX_TIMESTAMP() * 1000").await);
+    stale.signal(rustix::process::Signal::CONT);
+    let moved = "SELECT due_at FROM quokka_tasks WHERE due_at > 4000000000000";
+    until("the timer has fired", async || !select(&db, moved).await.is_empty()).await;
+    assert!(select(&db, moved).await <= due);
+    // A scan does not postpone it either, since its code may be the outdated one.
+    stale.stop();
+    old.on(&db).start().has_logged("expiry timers of stored documents are set").await;
+    assert!(select(&db, moved).await <= due);
 }

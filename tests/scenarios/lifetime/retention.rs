@@ -1,6 +1,7 @@
 //! `export const retention`.
 
 use super::*;
+use crate::archive::execute;
 use crate::tasks::provider::Provider;
 
 const AT_ONCE: &str = "export const retention = { history: '1ms' };";
@@ -190,4 +191,73 @@ async fn a_forgotten_root_never_repeats_the_command_of_a_callee() {
         assert_eq!(node.command("cart/c/pay", "new", json!("u0")).await.json()["response"], 5);
         assert_output(setup.run(&["verify"]), true, &[]);
     }
+}
+
+#[tokio::test]
+async fn a_run_that_died_while_forgetting_entities_is_completed() {
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(AT_ONCE));
+    let setup = on(&code, &db).set("storage.shards", "1");
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    node.make_users(3).await;
+    until_dropped(&server, 3).await;
+    to_each(&node, "remove", 1..3).await;
+    to_each(&node, "add", 0..1).await;
+    for statement in [
+        "DELETE FROM user WHERE event_id <= 3",
+        "INSERT INTO quokka_archive_files VALUES ('user', 0, 4, 6, '', 0, 5, '')",
+        "UPDATE quokka_log SET edition = 7",
+    ] {
+        assert!(execute(&db, statement).await > 0, "{statement}");
+    }
+    let settled = async |request: reqwest::RequestBuilder| {
+        let attempt = async || send(request.try_clone().unwrap()).await.unwrap();
+        until("the entity is forgotten", async || attempt().await.status != 503).await;
+        attempt().await
+    };
+    let url = |path| format!("{}/v1/entities/user/{path}", node.1);
+    let (erased, created) = tokio::join!(
+        settled(node.0.delete(url("u1"))),
+        settled(node.0.post(url("u2/make")).header("idempotency-key", "k").json(&json!({}))),
+    );
+    has(&erased, 404, "entity-not-found");
+    has(&created, 200, r#""version":1,"#);
+    assert_output(setup.run(&["verify"]), true, &[]);
+}
+
+#[tokio::test]
+async fn a_shared_row_keeps_the_current_values_of_its_other_entities() {
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(AT_ONCE));
+    code.write("views/names.js", &names(""));
+    let server = on(&code, &db).start();
+    let node = Api::at(&server.base);
+    for (id, euros) in [("a", 1), ("a", 2), ("b", 7)] {
+        node.ok(&format!("user/{id}/set"), json!({"name": "same", "euros": euros})).await;
+    }
+    until_dropped(&server, 3).await;
+    node.erase("user/b").await;
+    has(&node.get("views/names/name-same").await, 200, r#""euros":2"#);
+}
+
+#[tokio::test]
+async fn dropped_events_do_not_excuse_a_recent_bundle_that_is_incomplete() {
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(AT_ONCE));
+    let setup = on(&code, &db).set("storage.shards", "1");
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    node.make_users(2).await;
+    until_dropped(&server, 2).await;
+    node.ok("user/u0/add", Value::Null).await;
+    let both = ["user/u0/add", "user/u1/add"].map(|it| line(it, "k", Value::Null));
+    has(&node.bundle(&both).await, 200, "");
+    server.stop();
+    let earlier = "UPDATE user SET committed_at = committed_at - 60000000 WHERE event_id = 3";
+    assert!(
+        execute(&db, earlier).await == 1
+            && execute(&db, "DELETE FROM user WHERE event_id = 5").await == 1
+    );
+    code.export("");
+    let server = setup.start();
+    has(&Api::at(&server.base).bundle(&both).await, 500, "");
+    server.has_logged("only some events of a bundle").await;
 }

@@ -23,6 +23,17 @@ async fn a_stored_export_is_imported() {
     assert_eq!(read(&server, "/v1/entities/note/gone").await.status, 410);
 }
 
+#[tokio::test]
+async fn a_stored_export_with_dropped_events_is_imported() {
+    let (directory, db) = (Directory::new(), sqlite());
+    assert_output(directory.on(&db).run(&["import", "tests/samples/export-3.jsonl"]), true, &[]);
+    assert_output(directory.on(&db).run(&["verify"]), true, &[]);
+    let server = directory.on(&db).start();
+    assert_eq!(command(&server, "note/a/add", "c4", json!("c4")).await.json()["version"], 3);
+    assert_eq!(read(&server, "/v1/entities/note/b").await.json()["state"]["lines"], json!(["c3"]));
+    assert_eq!(read(&server, "/v1/entities/note/a?version=1").await.status, 410);
+}
+
 #[test]
 fn nothing_is_imported_from_an_incomplete_or_invalid_file() {
     let (directory, db) = (Directory::new(), sqlite());

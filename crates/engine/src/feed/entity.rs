@@ -156,6 +156,13 @@ impl EntityReader {
             scanned += entries.len();
             for entry in entries {
                 let is_shown = filter.shows(tail.log(), &entry).await?;
+                if entry.event().version == 1 && self.cut.version > 0 {
+                    // Only retention explains that the versions start again.
+                    tail.log().refresh_catalog().await?;
+                    if tail.log().catalog().dropped(&self.partition) > 0 {
+                        self.cut.version = 0;
+                    }
+                }
                 self.pass(&entry)?;
                 if is_shown {
                     bytes += entry.weight();
@@ -177,7 +184,7 @@ impl EntityReader {
     fn pass(&mut self, entry: &Entry) -> Result<(), StoreError> {
         let (event, EntityCut { entity_type, entity_id, version, event_id, mark }) =
             (entry.event(), &mut self.cut);
-        if event.version != *version + 1 && event.version != 1 {
+        if event.version != *version + 1 {
             tracing::error!(
                 %entity_type,
                 %entity_id,

@@ -4,7 +4,8 @@ use super::error::{RulesError, refuse_misfits};
 use super::stored::{Stored, run};
 use quokka_core::unique::{Holders, UniqueValue};
 use quokka_core::{EntityId, Json, SystemCommand};
-use quokka_handler::Handlers;
+use quokka_handler::{Handlers, system_commands};
+use quokka_platform::clock::now_micros;
 use quokka_storage::log::Log;
 use quokka_storage::store::{Store, StoreError};
 use std::collections::BTreeMap;
@@ -93,6 +94,31 @@ pub async fn newest_states(
     let made = run(handlers, SystemCommand::Show, &events).await?;
     let each = events.into_iter().zip(made);
     Ok(each.filter_map(|(event, made)| Some((event.entity_id, made.ok()?.state))).collect())
+}
+
+/// Tries `expires` on a page of documents in the order of their ids, and returns warnings. Recently
+/// changed ones would be the least likely to expire.
+pub async fn expiry(
+    store: &dyn Store,
+    log: &Log,
+    handlers: &dyn Handlers,
+) -> Result<Vec<String>, StoreError> {
+    let stored = Stored { store, log, entity_type: handlers.entity_type() };
+    let (ids, _) = stored.ids_after(&EntityId::trusted("")).await?;
+    let events = stored.read(&mut ids.as_slice()).await?;
+    let times = system_commands::expiry_times(handlers, &Vec::from_iter(&events)).await;
+    let times = times.map_err(|error| StoreError::Unavailable(error.to_string()))?;
+    let (name, tried, now) = (stored.entity_type, times.len(), now_micros() / 1000);
+    let mut warnings = Vec::new();
+    if let due @ 1.. = times.iter().flatten().flatten().filter(|time| **time <= now).count() {
+        warnings
+            .push(format!("{name}: expires deletes {due} of {tried} sampled documents at once"));
+    }
+    let mut failed = events.iter().zip(times).filter_map(|(it, time)| Some((it, time.err()?)));
+    if let Some((event, reason)) = failed.next() {
+        warnings.push(format!("{name}/{} cannot expire: {reason}", event.entity_id));
+    }
+    Ok(warnings)
 }
 
 /// Rejects code that is incompatible with the most recently changed documents. `before` is the code

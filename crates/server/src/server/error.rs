@@ -32,6 +32,9 @@ pub enum ServeError {
     /// The code is incompatible with the stored data.
     #[error(transparent)]
     Rules(#[from] quokka_engine::rules::RulesError),
+    /// The settings do not allow the code.
+    #[error("{0}")]
+    Code(String),
     /// Documents cannot be checked, because their tables have an earlier format.
     #[error(
         "no documents were checked: first upgrade the tables by starting this version with the \

@@ -59,6 +59,19 @@ impl Log {
         Ok(members)
     }
 
+    /// Whether retention may have dropped an event of a partition that was committed at `time`.
+    pub async fn may_have_dropped(
+        &self,
+        partition: &Partition,
+        time: i64,
+    ) -> Result<bool, StoreError> {
+        let dropped @ 1.. = self.catalog().dropped(partition) else { return Ok(false) };
+        match self.store().read(partition, dropped, 1, 1).await {
+            Err(error) if error.is_dropped() => Ok(true),
+            oldest => Ok(oldest?.first().is_none_or(|it| it.committed_at >= time - SKEW_MAX)),
+        }
+    }
+
     async fn members_in(
         &self,
         partition: &Partition,

@@ -48,6 +48,7 @@ impl Audit<'_> {
         let (mut outcome, progress) = (Outcome::default(), self.progress().await?);
         if progress.offsets.is_empty() {
             // Its table may not even exist yet.
+            outcome.faults.extend(self.sink.wrong_totals().await.unwrap_or_default());
             outcome.notes.push("it has no offsets yet, so its rows were not checked".into());
             return Ok(outcome);
         }

@@ -192,7 +192,9 @@ impl Group {
         let is_retry = id::is_of(&part.id, &of.commands)
             && !self.plan.writing(bundle).any(is_fresh)
             && self.plan.writing(bundle).count() == part.size as usize;
-        if (part.id != of.id && !is_retry) || self.may_be_forgotten(bundle) {
+        if (part.id != of.id && !is_retry)
+            || self.may_be_forgotten(bundle, stored.committed_at).await?
+        {
             return Ok(false);
         }
         // An erasure removes command ids too, and the cached states may not show it yet.

@@ -129,11 +129,19 @@ impl Group {
         }
     }
 
-    /// Whether retention may have dropped an event of an earlier attempt of a bundle, or of the
-    /// root of a transaction.
-    pub(super) fn may_be_forgotten(&self, bundle: usize) -> bool {
-        let has_dropped = |number| self.snapshot.catalog.dropped(self.partition_of(number)) > 0;
-        self.plan.writing(bundle).any(has_dropped)
+    /// Whether retention may have dropped an event of a bundle, or the root of a transaction, that
+    /// was committed at `time`.
+    pub(super) async fn may_be_forgotten(
+        &self,
+        bundle: usize,
+        time: i64,
+    ) -> Result<bool, StoreError> {
+        for number in self.plan.writing(bundle) {
+            if self.context.shared.log.may_have_dropped(self.partition_of(number), time).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The events of callees can outlive that of their root, in files where no unique key detects
@@ -144,21 +152,24 @@ impl Group {
     ) -> Result<bool, StoreError> {
         let (log, catalog, mut has_more) =
             (&self.context.shared.log, &self.snapshot.catalog, false);
-        for Write { bundle, entity, command, .. } in &run.writes {
-            if !self.bundles[*bundle].is_transaction()
-                || !self.may_be_forgotten(*bundle)
-                || Via::of(&command.command_id).is_none()
+        let mut callees: BTreeMap<&Partition, Vec<&Write>> = BTreeMap::new();
+        for write in run.writes.iter().filter(|_| catalog.is_compact && self.has_transactions()) {
+            if catalog.dropped(self.partition_of(write.bundle)) > 0
+                && Via::of(&write.command.command_id).is_some()
             {
-                continue;
+                callees.entry(&self.plan.entities[write.entity].partition).or_default().push(write);
             }
-            let address = &self.plan.entities[*entity];
-            let key = [(address.id.clone(), command.command_id.clone())];
-            let callee = (address.key(), command.command_id.clone());
-            if !self.bundles[*bundle].callees.contains(&callee)
-                && !log.maybe_archived(catalog, &address.partition, &key).await?.is_empty()
-            {
-                self.bundles[*bundle].callees.push(callee);
-                has_more = true;
+        }
+        for (partition, writes) in callees {
+            let key = |it: &&Write| (it.command.entity_id.clone(), it.command.command_id.clone());
+            let keys = Vec::from_iter(writes.iter().map(key));
+            for at in log.maybe_archived(catalog, partition, &keys).await? {
+                let Write { bundle, entity, command, .. } = writes[at];
+                let callee = (self.plan.entities[*entity].key(), command.command_id.clone());
+                if !self.bundles[*bundle].callees.contains(&callee) {
+                    self.bundles[*bundle].callees.push(callee);
+                    has_more = true;
+                }
             }
         }
         Ok(has_more)
@@ -197,8 +208,8 @@ impl Group {
             let reason = "only some events of the transaction are recorded: run `quokka verify`";
             let events = shared.log.find_within(entity_type, &keys, RECORDED_BYTES_MAX).await?;
             for (at, stored) in callers.into_iter().zip(events) {
-                let Some(StoredEvent { event, .. }) = stored else { continue };
-                let error = if self.may_be_forgotten(at) {
+                let Some(StoredEvent { event, committed_at, .. }) = stored else { continue };
+                let error = if self.may_be_forgotten(at, committed_at).await? {
                     let shard = shared.log.shards().shard_of(&event.entity_id);
                     let partition = Partition { entity_type: entity_type.clone(), shard };
                     CommandError::Reused(Box::new(CommandResponse::of(&partition, &event)))

@@ -73,8 +73,8 @@ impl Serving {
         Ok((code, checked.warnings))
     }
 
-    /// Warns if the most recently changed documents do not fit the columns of a changed `query`, or
-    /// if a changed view needs dropped events.
+    /// Warns if the most recently changed documents do not fit the columns of a changed `query`, if
+    /// a changed view needs dropped events, or if a changed `expires` deletes documents.
     pub(super) async fn unfit_documents(
         &self,
         code: &Code,
@@ -91,6 +91,13 @@ impl Serving {
                 let states = dry_run::newest_states(store, log, &**handlers).await?;
                 let bytes = states.iter().map(|(_, state)| state.len()).sum();
                 warnings.extend(offload(bytes, || generated::unfit_in(view, &states)).await);
+            }
+        }
+        let before = self.partitions().handlers();
+        for (name, handlers) in code.handlers.iter().filter(|(_, it)| it.lifetime().expires) {
+            let is_same = before.get(name).is_some_and(|it| it.version() == handlers.version());
+            if !is_same && tables.contains(name) {
+                warnings.extend(dry_run::expiry(store, log, &**handlers).await?);
             }
         }
         Ok(warnings)

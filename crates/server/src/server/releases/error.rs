@@ -87,7 +87,7 @@ impl From<CodeError> for ServeError {
         match error {
             CodeError::Load(directory, error) => in_directory(directory.as_deref(), error).into(),
             CodeError::Import(error) => error.into(),
-            CodeError::Refused(_) => OpenError::Unsuitable(error.to_string()).into(),
+            CodeError::Refused(_) => ServeError::Code(error.to_string()),
             CodeError::Overtaken => RulesError::Overtaken.into(),
             CodeError::Store(error) => ServeError::Tables(error),
         }

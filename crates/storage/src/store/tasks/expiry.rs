@@ -60,8 +60,10 @@ pub async fn ensure_timers(
     for cells in store.select_everywhere(Sql { text, values }, usize::MAX).await?.concat() {
         let row = Row::read(cells)?;
         let Some((version, at)) = wanted.remove(&row.task.entity.entity_id) else { continue };
-        // The change also keeps a run under earlier code from ending the timer afterwards.
-        if row.version <= version && row.planned_at != at && !move_on(store, &row, at).await? {
+        // Never later, because this node's code may be outdated. Any change keeps a run under
+        // earlier code from ending the timer afterwards.
+        let earlier = at.min(row.planned_at - 1);
+        if row.version <= version && row.planned_at != at && !move_on(store, &row, earlier).await? {
             wanted.insert(row.task.entity.entity_id, (version, at));
         }
     }
