@@ -152,6 +152,17 @@ export function cell(value) {
 export const count = (number, word) =>
   Number(number).toLocaleString("en") + (word ? ` ${word}${number === 1 ? "" : "s"}` : "");
 
+/** @type {(value: number) => HTMLElement} */
+export const countCell = (value) => h(value ? "td.number" : "td.number.dim", count(value));
+
+/** @type {(seconds: number) => string} */
+export const duration = (seconds) =>
+  seconds < 1 ? `${+(seconds * 1000).toPrecision(2)} ms` : `${+seconds.toPrecision(2)} s`;
+
+/** @type {(nodes: string[]) => any} */
+export const missingNodes = (nodes) =>
+  nodes[0] && notice("warn", `Incomplete: no response from ${nodes.join(", ")}`);
+
 /** @type {(bytes: number) => string} */
 export function size(bytes) {
   const step = Math.min(4, Math.floor(Math.log10(bytes || 1) / 3));

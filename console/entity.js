@@ -6,6 +6,7 @@ import {
   badge, button, card, copier, count, documentHref, empty, failure, fill, form, h, input, latest,
   link, linkButton, main, replaceHash, repeat, search, size, time,
 } from "./dom.js";
+import { failuresOf } from "./failures.js";
 import { brief, isObject, keyText, stringify } from "./json.js";
 import { pending } from "./tasks.js";
 import { tree } from "./tree.js";
@@ -101,7 +102,8 @@ export async function entity({ offer, query, signal }, type, id) {
     newest = await versions.newest(0);
   } catch (error) {
     const isMissing = error instanceof Problem && error.status === 404;
-    return main(title, isMissing && senders(false), failure(error));
+    return main(title, isMissing && senders(false), failure(error),
+      isMissing && failuresOf(offer, signal, type, id));
   }
   const [errorBox, pollErrorBox, commandBox, changed] = [h("div"), h("div"), h("div"), h("div")];
   const slider = new Slider(newest, Number(query.get("version")) || newest, () => load());
@@ -128,7 +130,9 @@ export async function entity({ offer, query, signal }, type, id) {
     await Promise.all([type.hasHistory && pending(offer, signal, type.name, id), load()]);
   repeat(2000, signal, pollErrorBox, async () => slider.grow(await versions.newest(slider.newest)));
   return main(title, senders(true), slider.node, errorBox, pollErrorBox, h("div.columns.entity",
-    h("div", commandBox, changed), h("div", state.node, tasks), type.hasHistory && list.node));
+    h("div", commandBox, changed),
+    h("div", failuresOf(offer, signal, type, id), state.node, tasks),
+    type.hasHistory && list.node));
 }
 
 /**
@@ -292,7 +296,7 @@ function commandCard(event, versions) {
       fact("command id", h("code", command_id)),
       fact("caller", caller?.subject),
       fact(...origin(command_id)),
-      fact("bundle", bundle && [
+      fact("transaction or bundle", bundle && [
         h("code", bundle.id), `, ${bundle.index + 1} of ${bundle.size}`,
         bundle.size > 1 && bundleEvents(event, versions),
       ]),

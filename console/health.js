@@ -2,16 +2,16 @@
 
 import { fetchReply, path, Problem, request } from "./api.js";
 import {
-  badge, button, card, count, empty, failure, h, main, notice, renew, repeat, size, table, time,
+  badge, button, card, count, countCell, duration, empty, failure, h, main, notice, renew, repeat,
+  size, table, time,
 } from "./dom.js";
+import { statistics } from "./statistics.js";
 import { statusBadges } from "./views.js";
 
 /** Poll interval in milliseconds. */
 const PAUSE = 3000;
 /** The same for the sizes of tables, which are costly to measure. */
 const SIZES_PAUSE = 300_000;
-const SAMPLE = /^(\w+)(?:\{(.*)\})? (\S+)$/gm;
-const OUTCOMES = ["accepted", "rejected", "replayed", "refused"];
 
 /** @param {Place} place */
 export async function health({ offer, signal }) {
@@ -20,7 +20,7 @@ export async function health({ offer, signal }) {
   const parts = [
     ["/v1/cluster", "see the nodes", "admin:cluster", nodes],
     ["/v1/admin/releases", "see releases", "admin:releases", releases],
-    ["/metrics", "see the metrics", "metrics", metrics()],
+    ["/v1/admin/statistics", "see the metrics", "metrics", statistics],
     ["/v1/views", "see view status", "admin:views", views],
     ["/v1/admin/deliveries", "see deliveries", "admin:tasks", deliveries(signal)],
     ["/v1/admin/reshape", "see migration progress", "admin:handlers", migrations],
@@ -53,78 +53,6 @@ function readiness({ status, reasons = [], warnings = [] }, node) {
   return notice(mood, `Node ${node} is ${status}`, why);
 }
 
-/** @type {(value: number) => HTMLElement} */
-const countCell = (value) => h(value ? "td.number" : "td.number.dim", count(value));
-
-/** @type {(seconds: number) => string} */
-const span = (seconds) =>
-  seconds < 1 ? `${+(seconds * 1000).toPrecision(2)} ms` : `${+seconds.toPrecision(2)} s`;
-
-/** @type {(text: string) => Sample[]} */
-const samplesOf = (text) => [...text.matchAll(SAMPLE)].map(([, name, labels = "", value]) => ({
-  name,
-  labels: Object.fromEntries([...labels.matchAll(/(\w+)="([^"]*)"/g)].map((it) => it.slice(1))),
-  value: Number(value),
-}));
-
-/** Returns a function that renders the metrics, with the command rate since its last call. */
-function metrics() {
-  /** @type {{ total: number, at: number } | undefined} */
-  let last;
-  return (/** @type {string} */ text) => {
-    const samples = samplesOf(text);
-    /** @type {(name: string) => number} */
-    const sum = (name) => samples.reduce((sum, it) => sum + (it.name === name ? it.value : 0), 0);
-    const now = { total: sum("quokka_commands_total"), at: performance.now() / 1000 };
-    const rate = last && Math.max(0, now.total - last.total) / (now.at - last.at);
-    last = now;
-    /** @type {(name: string) => any[]} */
-    const within = (name) => [count(sum(name)), h("small", ` of ${count(sum(`${name}_max`))}`)];
-    const tiles = Object.entries({
-      "commands per second": rate === undefined ? "…" : count(+rate.toFixed(rate < 10 ? 1 : 0)),
-      "queued commands": count(sum("quokka_queue_depth")),
-      "database connections": within("quokka_storage_connections"),
-      "client connections": within("quokka_http_connections"),
-      "feed followers": within("quokka_feed_followers"),
-      "memory": size(sum("process_resident_memory_bytes")),
-    }).map(([name, value]) => h("div.card", h("b", value), h("span.dim", name)));
-    return [h("div.tiles", tiles), commands(samples)];
-  };
-}
-
-/**
- * Lists failing commands first, then the slowest.
- * @param {Sample[]} samples
- */
-function commands(samples) {
-  const ofCommands = samples.filter(({ name }) => /^quokka_command(s_total|_duration)/.test(name));
-  const byName = Map.groupBy(ofCommands, ({ labels }) => `${labels.type}.${labels.command}`);
-  const all = [...byName].map(([name, its]) => {
-    /** @type {(...names: string[]) => number} */
-    const sum = (...names) => its.reduce((sum, { name, labels, value }) =>
-      sum + (names.includes(labels.outcome ?? name.split("_").pop()) ? value : 0), 0);
-    const timed = sum("count");
-    const bucket = its.find(({ labels, value }) => labels.le && value >= timed * 0.99);
-    const failed = sum("handler_failed", "unavailable", "unknown");
-    const bound = Number(bucket?.labels.le);
-    const counts = OUTCOMES.map((it) => sum(it));
-    return { name, counts, failed, bound, mean: sum("sum") / (timed || 1) };
-  });
-  const rows = all
-    .filter(({ counts, failed }) => failed || counts.some(Boolean))
-    .sort((one, other) => other.failed - one.failed || other.mean - one.mean)
-    .map(({ name, counts, failed, bound, mean }) => [
-      h("td.code", name),
-      ...counts.map(countCell),
-      failed ? h("td.number", badge("bad", count(failed))) : countCell(0),
-      h("td.number", span(mean)),
-      h("td.number", bound ? span(bound) : "over 10 s"),
-    ]);
-  const heads = ["command", ...OUTCOMES, "failed", "mean", "p99 (at most)"];
-  return card("Commands", h("span.dim", "on this node, since startup"),
-    rows.length ? table(heads, rows) : empty("No commands yet."));
-}
-
 /** @param {{ node: string, leader: string | null, nodes: any[], shards: any[], code: any }} it */
 function nodes({ node, leader, nodes, shards, code }) {
   const rows = nodes.map(({ id, url, shards, last_heartbeat_ms, is_cut_off, program }) => [
@@ -132,7 +60,7 @@ function nodes({ node, leader, nodes, shards, code }) {
       is_cut_off && badge("bad", "cut off")],
     h("td.code", url),
     countCell(shards),
-    last_heartbeat_ms === null ? "–" : `${span(last_heartbeat_ms / 1000)} ago`,
+    last_heartbeat_ms === null ? "–" : `${duration(last_heartbeat_ms / 1000)} ago`,
     program && `${program.version} (${program.commit.slice(0, 8)})`,
     code[id] && `${code[id].release ?? "files"} (${code[id].digest})`,
   ]);

@@ -3,14 +3,17 @@
 import { fetchReply, signIn, signOut, token } from "./api.js";
 import { documents } from "./documents.js";
 import { button, failure, fill, form, h, input, labelled, main, notice } from "./dom.js";
+import { failures } from "./failures.js";
 import { health } from "./health.js";
+import { jobs } from "./jobs.js";
 import { live } from "./live.js";
 import { currentOffer } from "./offer.js";
 import { send } from "./send.js";
 import { tasks } from "./tasks.js";
 import { views } from "./views.js";
 
-const SCREENS = new Map(Object.entries({ documents, send, live, views, tasks, health }));
+const SCREENS =
+  new Map(Object.entries({ documents, send, live, views, tasks, jobs, failures, health }));
 
 /** @type {(selector: string) => HTMLElement} */
 const one = (selector) => /** @type {HTMLElement} */ (document.querySelector(selector));

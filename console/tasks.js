@@ -11,7 +11,8 @@ import { brief } from "./json.js";
 const PAGE = 50;
 /** Poll interval in milliseconds. */
 const PAUSE = 2000;
-const MOODS = new Map([["stuck", "bad"], ["overdue", "warn"], ["waiting", "quiet"]]);
+const MOODS =
+  new Map([["failing", "bad"], ["stuck", "bad"], ["overdue", "warn"], ["waiting", "quiet"]]);
 
 /** @param {Place} place */
 export async function tasks({ offer, parts, query, signal }) {
@@ -89,6 +90,7 @@ function row(task, namesEntity, act) {
     h("div",
       h("div.tools",
         h("b.code", name), badge(MOODS.get(state) ?? "quiet", state),
+        reason && state !== "stuck" && badge("bad", "failing"),
         h("span.dim", kind, due_at && [", due ", time(due_at)], ", scheduled by ",
           h("a", { href }, namesEntity && `${entity}, `, `version ${task.version}`))),
       (options || id) && h("p.code.dim", options && brief(options, 160), id && ` ${id}`),

@@ -93,6 +93,3 @@ type Settle = (how: "retry" | "skip", entity?: string) => () => Promise<void>;
 type Act = (
   method: string, target: string, question: string, done: (response: any) => string,
 ) => () => Promise<void>;
-
-/** One Prometheus sample. */
-type Sample = { name: string; labels: Record<string, string>; value: number };

@@ -51,6 +51,7 @@
 //! | write logs | [`logging::init`], [`logging::Options`], [`logging::Format`], [`logging::LoggingError`] |
 //! | write handlers | [`Entity`], [`Context`], [`Rejection`] |
 //! | schedule commands and outgoing HTTP calls | [`Timer`], [`Call`], [`Fired`] |
+//! | run a command on many documents | [`Job`] |
 //! | calculate with dates in time zones | [`time::local`], [`time::instant`], [`time::add`], [`time::Local`], [`time::TimeError`] |
 //! | write views (projections) | [`view::View`], [`view::RecordedEvent`], [`view::ViewError`] |
 //!
@@ -77,7 +78,7 @@ pub use compat::exports::{
 #[doc(inline)]
 pub use compat::exports::{config, logging, server, view};
 #[doc(inline)]
-pub use quokka_handler::native::{Call, Context, Entity, Fired, Rejection, Timer};
+pub use quokka_handler::native::{Call, Context, Entity, Fired, Job, Rejection, Timer};
 #[doc(hidden)]
 pub use quokka_storage::{log_conformance, store_conformance};
 

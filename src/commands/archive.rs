@@ -31,6 +31,7 @@ pub(crate) struct ArchiveArgs {
     pub action: ArchiveAction,
     /// Server URL
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865", global = true)]
+    #[arg(env = "QUOKKA_URL", hide_env_values = true)]
     pub url: String,
     /// Credentials
     #[command(flatten)]

@@ -38,8 +38,10 @@ pub(crate) struct CheckArgs {
     /// Run the migrations, schemas and unique constraints on all stored documents, without writing
     #[arg(long)]
     pub documents: bool,
-    /// Report breaking changes from the modules that are active on this server; needs no database
+    /// Report breaking changes from the modules that are active on this server; needs no database.
+    /// Without a value, it is QUOKKA_URL
     #[arg(long, value_name = "URL", conflicts_with = "documents")]
+    #[arg(num_args = 0..=1, default_missing_value = "")]
     pub url: Option<String>,
     /// Credentials for --url
     #[command(flatten)]
@@ -51,7 +53,11 @@ pub(super) async fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
         let ServerFlags { config, entities, views, .. } = args.settings.clone();
         let config =
             settings::find(&ProjectFlags { config, entities, views }, args.settings.overrides())?;
-        return compare(&config, &args.trust.client(url)?).await;
+        let url = match url.is_empty() {
+            true => std::env::var("QUOKKA_URL").context("--url needs a value, or QUOKKA_URL")?,
+            false => url.clone(),
+        };
+        return compare(&config, &args.trust.client(&url)?).await;
     }
     let config = args.settings.load()?;
     print(server::check(config.clone()).await?)?;

@@ -2,8 +2,9 @@
 
 use super::releases::{self, ReleaseCommand};
 use super::{
-    archive, bench, cert, check, client, cluster, config, delivery, dev, erase, explain, export,
-    import, migrate, new, replay, send, serve, tasks, test, token, types, verify, view,
+    archive, bench, cert, check, client, cluster, config, delivery, dev, each, erase, explain,
+    export, failures, get, import, jobs, migrate, new, replay, run, send, serve, tasks, test,
+    token, types, verify, view,
 };
 use crate::tools::settings::ServerFlags;
 use clap::{Parser, Subcommand};
@@ -87,6 +88,21 @@ pub(crate) enum Command {
     /// Send the lines of a CSV or JSON Lines file as idempotent commands
     #[command(after_help = send::EXAMPLES)]
     Send(send::SendArgs),
+    /// Send one command to an entity
+    #[command(after_help = run::EXAMPLES)]
+    Run(run::RunArgs),
+    /// Print a document
+    #[command(after_help = get::EXAMPLES)]
+    Get(get::GetArgs),
+    /// Run a command once on every matching document, as a job in the server
+    #[command(after_help = each::EXAMPLES)]
+    Each(each::EachArgs),
+    /// List, show or cancel jobs
+    #[command(subcommand, after_help = jobs::EXAMPLES)]
+    Jobs(jobs::JobsAction),
+    /// List the recent failures of all nodes
+    #[command(after_help = failures::EXAMPLES)]
+    Failures(failures::FailuresArgs),
     /// Show the status of a cluster, as seen by one node
     #[command(after_help = cluster::EXAMPLES)]
     Cluster(cluster::ClusterArgs),
@@ -148,6 +164,11 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Config(settings) => config::run(&settings),
         Command::Bench(args) => bench::run(&args),
         Command::Send(args) => block_on(send::run(&args)),
+        Command::Run(args) => block_on(run::run(args)),
+        Command::Get(args) => block_on(get::run(args)),
+        Command::Each(args) => block_on(each::run(args)),
+        Command::Jobs(args) => block_on(jobs::run(args)),
+        Command::Failures(args) => block_on(failures::run(args)),
         Command::Cluster(args) => block_on(cluster::run(&args)),
         Command::Archive(args) => block_on(archive::run(&args)),
         Command::Verify(args) => block_on(verify::run(&args)),

@@ -53,6 +53,10 @@ pub(crate) async fn run(args: &ClientArgs) -> anyhow::Result<()> {
         Language::Go => quokka_codegen::go::files,
         Language::Rust => quokka_codegen::rust::files,
     };
-    let declared = Code::load(&config).await?.declared_for_clients();
+    let code = Code::load(&config).await?;
+    for warning in quokka_handler::uses_graph::hidden_rejections(&code.handlers) {
+        say(format!("warning: {warning}"));
+    }
+    let declared = code.declared_for_clients();
     generate::update(&args.to, print(&declared), args.types.check)
 }

@@ -25,6 +25,7 @@ Examples:
 pub(crate) struct ClusterArgs {
     /// URL of any node
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865")]
+    #[arg(env = "QUOKKA_URL", hide_env_values = true)]
     pub url: String,
     /// Credentials
     #[command(flatten)]

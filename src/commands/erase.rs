@@ -30,7 +30,7 @@ pub(crate) struct EraseArgs {
     server: ClusterArgs,
 }
 
-fn entity(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn entity(text: &str) -> Result<(String, String), &'static str> {
     let parts = text.split_once('/').filter(|(name, id)| !name.is_empty() && !id.is_empty());
     parts.map(|(name, id)| (name.into(), id.into())).ok_or("expected type/id, such as order/o-1")
 }

@@ -37,6 +37,7 @@ pub(crate) struct TasksArgs {
     pub action: TasksAction,
     /// Server URL; use the admin.listen address if one is configured
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865", global = true)]
+    #[arg(env = "QUOKKA_URL", hide_env_values = true)]
     pub url: String,
     /// Credentials
     #[command(flatten)]
@@ -63,7 +64,7 @@ pub(crate) enum TasksAction {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct TaskFilter {
     /// Filter by state
-    #[arg(long, value_parser = ["stuck", "overdue", "waiting"])]
+    #[arg(long, value_parser = ["failing", "stuck", "overdue", "waiting"])]
     pub state: Option<String>,
     /// Filter by entity type
     #[arg(long = "type", value_name = "TYPE")]

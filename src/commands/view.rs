@@ -33,6 +33,7 @@ pub(crate) struct ViewArgs {
     pub action: ViewAction,
     /// Server URL
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865", global = true)]
+    #[arg(env = "QUOKKA_URL", hide_env_values = true)]
     pub url: String,
     /// Credentials
     #[command(flatten)]

@@ -4,9 +4,9 @@
 
 use bytes::Bytes;
 use clap::Args;
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
-use hyper::{Method, Request};
+use hyper::{HeaderMap, Method, Request};
 use quokka_engine::cluster::peer::{self, PeerError};
 use quokka_platform::http_client::{Connection, Endpoint};
 use quokka_platform::tls::{Connector, FileError};
@@ -81,6 +81,23 @@ impl Client {
         self.call(Method::DELETE, path, None).await.map_err(|cause| self.failed(cause))
     }
 
+    /// Sends a request, and returns a successful response unchanged, whatever its size.
+    pub(crate) async fn text(
+        &self,
+        request: Request<Full<Bytes>>,
+    ) -> Result<(HeaderMap, String), RequestError> {
+        let exchange = async {
+            let response = self.connect().await?.send_last(request).await?;
+            if !response.status().is_success() {
+                return Ok((HeaderMap::new(), peer::read(response).await?));
+            }
+            let (parts, body) = response.into_parts();
+            let body = body.collect().await?.to_bytes();
+            Ok((parts.headers, String::from_utf8_lossy(&body).trim_end().to_owned()))
+        };
+        exchange.await.map_err(|cause| self.failed(cause))
+    }
+
     /// Builds a request. `body` is the media type and the content.
     pub(crate) fn request(
         &self,
@@ -130,6 +147,14 @@ impl fmt::Display for Client {
 }
 
 impl RequestError {
+    /// Whether the same request may succeed later.
+    pub(crate) fn is_transient(&self) -> bool {
+        match &self.cause {
+            PeerError::Refused { status, .. } => matches!(status.as_u16(), 429 | 502..=504),
+            _ => true,
+        }
+    }
+
     /// The error response of the server, or null.
     pub(crate) fn problem(&self) -> Value {
         let PeerError::Refused { body, .. } = &self.cause else { return Value::Null };

@@ -19,7 +19,13 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ("storage", &[&["store"], &["log"]]),
     (
         "engine",
-        &[&["partition"], &["cluster", "feed"], &["hooks", "rules", "tasks"], &["delivery"]],
+        &[
+            &["failures"],
+            &["partition"],
+            &["cluster", "feed"],
+            &["hooks", "rules", "tasks"],
+            &["delivery"],
+        ],
     ),
     ("maintenance", &[&["archive"], &["erasure"], &["verify"]]),
     ("server", &[&["config", "examples", "http"], &["server"]]),

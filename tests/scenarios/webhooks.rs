@@ -37,7 +37,7 @@ fn code() -> Code {
     code
 }
 
-fn with_hook(setup: Setup) -> Setup {
+pub fn with_hook(setup: Setup) -> Setup {
     let section = format!("{{verify='stripe',secret='{SECRET}',run='notice.receive'}}");
     setup.set("hooks.pay", &section)
 }
@@ -48,12 +48,12 @@ fn signature(secret: &str, body: &str, age: i64) -> String {
     format!("t={time},v1={}", HEXLOWER.encode(signed.as_ref()))
 }
 
-async fn raw(base: &str, name: &str, body: &str, signature: &str) -> Reply {
+pub async fn raw(base: &str, name: &str, body: &str, signature: &str) -> Reply {
     let request = client().post(format!("{base}/v1/hooks/{name}"));
     send(request.header("stripe-signature", signature).body(body.to_owned())).await.unwrap()
 }
 
-async fn deliver(base: &str, id: &str, kind: &str) -> Reply {
+pub async fn deliver(base: &str, id: &str, kind: &str) -> Reply {
     let body = json!({"id": id, "type": kind}).to_string();
     raw(base, "pay", &body, &signature(SECRET, &body, 0)).await
 }

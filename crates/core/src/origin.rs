@@ -6,12 +6,14 @@
 //! | task | `TYPE/ID NAME VERSION PLANNED[ next TIME missed COUNT][ early or cancelled] #HASH` |
 //! | transaction | `via TYPE/ID COMMAND POSITION HASH[ fired]`: see [`Via`] |
 //! | incoming webhook | `hook NAME ENTITY_ID` |
+//! | job | `job NAME` or `job TYPE/ID/NAME` |
+//! | operator, for an internal command | `operator ID` |
 //! | system | starts with a space, such as ` shape 3` |
 //!
 //! A caller cannot send an id with a space, and so cannot forge an origin. Ids are stored and sent
 //! between nodes, so their format must never change.
 
-use crate::tasks::{Cause, Firing, TaskKey};
+use crate::tasks::{Cause, Firing, JobId, TaskKey};
 use crate::{CommandId, CommandName, EntityId, EntityKey, EntityType, SystemCommand};
 use sha2::{Digest, Sha256};
 
@@ -24,6 +26,10 @@ pub enum Origin {
     Task(Firing),
     /// An incoming webhook whose signature was verified.
     Hook,
+    /// A job.
+    Job,
+    /// An operator who may send internal commands.
+    Operator,
     /// quokka itself.
     System {
         /// The schema version that a system command migrates to. Other ids, such as those of erased
@@ -51,6 +57,12 @@ impl CommandId {
         CommandId::trusted(&format!("hook {name} {delivery}"))
     }
 
+    /// The id under which an operator sends an internal command, unless it would be too long.
+    pub fn of_operator(key: &CommandId) -> Option<CommandId> {
+        let id = format!("operator {key}");
+        (id.len() <= crate::ids::COMMAND_ID_MAX).then(|| CommandId::trusted(&id))
+    }
+
     /// Parses the id. For a caller's id, this only searches for a space.
     pub fn origin(&self) -> Origin {
         let id = self.as_str();
@@ -60,13 +72,16 @@ impl CommandId {
                 shape: id.strip_prefix(" shape ").and_then(|shape| shape.parse().ok()),
             },
             Some(at) if &id[..at] == "hook" => Origin::Hook,
+            Some(at) if &id[..at] == "job" => Origin::Job,
+            Some(at) if &id[..at] == "operator" => Origin::Operator,
             Some(at) => parse_firing(&id[..at], &id[at + 1..]).map_or(Origin::Caller, Origin::Task),
         }
     }
 
-    /// Whether a task fired the command, or the root of its transaction.
+    /// Whether a task or a job sent the command, or the root of its transaction.
     pub fn is_from_task(&self) -> bool {
-        self.origin().is_task() || Via::of(self).is_some_and(|via| via.is_fired)
+        matches!(self.origin(), Origin::Task(_) | Origin::Job)
+            || Via::of(self).is_some_and(|via| via.is_fired)
     }
 }
 
@@ -156,8 +171,20 @@ impl Firing {
     pub fn of(command_id: &CommandId) -> Option<Firing> {
         match command_id.origin() {
             Origin::Task(firing) => Some(firing),
-            Origin::Caller | Origin::Hook | Origin::System { .. } => None,
+            _ => None,
         }
+    }
+}
+
+impl JobId {
+    /// The id of its command, which is the same for every document.
+    pub fn command_id(&self) -> CommandId {
+        CommandId::trusted(&format!("job {self}"))
+    }
+
+    /// The job that sent the command with this id, if any.
+    pub fn of(command_id: &CommandId) -> Option<JobId> {
+        JobId::parse(command_id.as_str().strip_prefix("job ")?)
     }
 }
 
@@ -176,7 +203,7 @@ impl SystemCommand {
     pub fn shape(command_id: &CommandId) -> Option<u32> {
         match command_id.origin() {
             Origin::System { shape } => shape,
-            Origin::Caller | Origin::Hook | Origin::Task(_) => None,
+            _ => None,
         }
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! - [`partition`] queues, runs and commits commands. It is the only way to append events.
 //! - [`cluster`] routes each command to the node that owns its shard.
-//! - [`tasks`] fires timers and makes outgoing calls.
+//! - [`tasks`] fires timers, makes outgoing calls and runs jobs.
+//! - [`failures`] remembers what has failed recently.
 //! - [`rules`] activates migrations and unique constraints.
 //! - [`feed`] pages and streams committed events.
 //! - [`delivery`] posts the feed to HTTP endpoints.
@@ -10,6 +11,7 @@
 
 pub mod cluster;
 pub mod delivery;
+pub mod failures;
 pub mod feed;
 pub mod hooks;
 pub mod partition;

@@ -4,7 +4,9 @@
 //! the server. Both implement [`Handlers`], and neither touches the database.
 
 mod contract;
+pub mod cpu;
 pub mod integers;
+pub mod job_filter;
 pub mod js;
 pub mod keywords;
 pub mod native;

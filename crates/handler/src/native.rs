@@ -19,7 +19,7 @@ mod tasks;
 pub(crate) use code::{Code, NativeHandlers};
 pub use context::Context;
 pub use rejection::Rejection;
-pub use tasks::{Call, Fired, Timer};
+pub use tasks::{Call, Fired, Job, Timer};
 
 use super::contract::{CommandSchemas, Functions, Schemas, name_unique};
 use super::random::RandomKey;

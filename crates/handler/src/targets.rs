@@ -3,11 +3,12 @@
 //! It also warns about schedules that mislead.
 
 use super::contract::{HandlerSet, Handlers};
+use super::job_filter::CompileFilter;
 use super::schema::Schema;
 use parking_lot::Mutex;
 use quokka_core::execute::HandlerFaultKind;
-use quokka_core::tasks::{OutsideCall, Timer, Wanted, changes};
-use quokka_core::{CommandName, EntityType, Failure, HandlerFault, Json, Outcome, expiry};
+use quokka_core::tasks::{JOBS, JobOptions, OutsideCall, Timer, Wanted, changes};
+use quokka_core::{CommandName, Creates, EntityType, Failure, HandlerFault, Json, Outcome, expiry};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
@@ -17,6 +18,8 @@ const WARNINGS_MAX: usize = 100;
 /// The commands that tasks can run.
 pub struct Targets {
     types: BTreeMap<EntityType, Target>,
+    /// Without it, the filters of jobs are not checked.
+    compile: Option<CompileFilter>,
     warn: fn(&str),
     warned: Mutex<HashSet<String>>,
 }
@@ -35,13 +38,37 @@ impl Targets {
             Target { code: code.clone(), schemas: schemas.collect() }
         };
         let types = handlers.iter().map(|(name, code)| (name.clone(), target(code))).collect();
-        Targets { types, warn: |warning| tracing::warn!("{warning}"), warned: Mutex::default() }
+        Targets {
+            types,
+            compile: None,
+            warn: |warning| tracing::warn!("{warning}"),
+            warned: Mutex::default(),
+        }
     }
 
     /// Passes each distinct warning to `warn` instead of the log.
     #[must_use]
     pub fn with_warnings_to(self, warn: fn(&str)) -> Targets {
         Targets { warn, ..self }
+    }
+
+    /// Also checks the filters of jobs.
+    #[must_use]
+    pub fn with_filters(self, compile: Option<CompileFilter>) -> Targets {
+        Targets { compile, ..self }
+    }
+
+    /// Checks that a job can run.
+    pub fn check_job(&self, job: &JobOptions) -> Result<(), String> {
+        let JobOptions { entity_type, run, .. } = job;
+        let target = self.find(entity_type, run)?;
+        if target.code.commands()[run] == Creates::Always {
+            return Err(format!("{entity_type}.{run} is only for new entities"));
+        }
+        if let Some((compile, filter)) = self.compile.zip(job.filter.as_ref()) {
+            compile(&*target.code, filter).map(drop)?;
+        }
+        target.check_request(run, &job.request)
     }
 
     /// Returns a failure if the command has set a task that cannot run.
@@ -62,8 +89,12 @@ impl Targets {
     /// Checks that a task set by an entity of type `owner` can run.
     pub fn check(&self, owner: &EntityType, task: &Wanted) -> Result<(), String> {
         match task {
-            Wanted::Call(OutsideCall { then: None, .. }) => Ok(()),
-            Wanted::Call(OutsideCall { then: Some(then), .. }) => self.find(owner, then).map(drop),
+            Wanted::Call(OutsideCall { to, body, then, .. }) => {
+                if to == JOBS {
+                    self.check_job(&JobOptions::parse(body)?)?;
+                }
+                then.as_ref().map_or(Ok(()), |then| self.find(owner, then).map(drop))
+            }
             Wanted::Timer(Timer { run, .. }) if expiry::is_command(run) => Ok(()),
             Wanted::Timer(Timer { run, request, on, times, .. }) => {
                 let entity_type = on.as_ref().map_or(owner, |on| &on.entity_type);

@@ -90,6 +90,29 @@ pub fn check(handlers: &HandlerSet) -> Vec<InvalidUses> {
     found
 }
 
+/// A warning for each transaction whose `rejects` clients do not get, because a callee has none.
+pub fn hidden_rejections(handlers: &HandlerSet) -> Vec<String> {
+    let rejects = |name: &EntityType, command: &CommandName| {
+        handlers.get(name)?.description().schemas.commands.get(command)?.rejects.as_ref()
+    };
+    let mut warnings = Vec::new();
+    for (name, code) in handlers {
+        for root in code.commands().keys().filter(|it| !code.is_internal(it)) {
+            let mut callees = reach(handlers, name, root).commands;
+            callees.retain(|(name, command)| rejects(name, command).is_none());
+            if rejects(name, root).is_some() && !callees.is_empty() {
+                let callees = Vec::from_iter(callees.iter().map(|it| format!("{}.{}", it.0, it.1)));
+                warnings.push(format!(
+                    "clients get no types for the rejections of {name}.{root}: declare rejects in \
+                     {} too, as {{}} if there are none",
+                    callees.join(", ")
+                ));
+            }
+        }
+    }
+    warnings
+}
+
 /// Describes a type for the transaction driver.
 pub fn interface(code: &dyn Handlers) -> Interface {
     let description = code.description();

@@ -14,9 +14,10 @@ mod replica;
 mod requests;
 mod spans;
 mod tasks;
+pub mod timeline;
 
 pub use calls::{HookOutcome, count_call, expect_calls};
-pub use commands::{CommandCounters, CommandOutcome};
+pub use commands::{CommandCounters, CommandOutcome, handler_usage};
 pub use followers::{DeliveryMetrics, count_live_query_run};
 pub use replica::{ReadCounters, ReplicaMetrics};
 pub use requests::RequestMetrics;

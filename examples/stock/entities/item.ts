@@ -1,14 +1,12 @@
 // An item in stock. A cart holds pieces for a limited time, and a sale takes them from the hold.
 
+import { cents, name, object } from "./lib/schemas";
 import type { Item } from "./quokka";
 
 const HOLD_MILLISECONDS = 15 * 60 * 1000;
 
-const object = (properties: object) => ({ type: "object", properties, required: Object.keys(properties), additionalProperties: false });
-const name = { type: "string", minLength: 1, maxLength: 100 };
 const pieces = { type: "integer", minimum: 0, maximum: 1_000_000 };
 const count = { ...pieces, minimum: 1 };
-const cents = { type: "integer", format: "int64", minimum: 0, description: "integer cents" };
 const until = { type: "integer", description: "milliseconds since 1970" };
 
 export const state = object({

@@ -9,7 +9,7 @@ pub(crate) mod local;
 pub(crate) mod project;
 pub(crate) mod replay;
 pub(crate) mod seeds;
-mod show;
+pub(crate) mod show;
 pub(crate) mod testing;
 mod transaction;
 pub(crate) mod watch;

@@ -27,7 +27,7 @@ pub(super) fn frame(file: &Path, (line, column): (u32, u32)) -> Option<String> {
 }
 
 /// Lists the differences, each after a newline: `/balance: wanted 60, got 70`.
-pub(super) fn differences(labels: [&str; 2], documents: [Option<&Json>; 2]) -> String {
+pub(crate) fn differences(labels: [&str; 2], documents: [Option<&Json>; 2]) -> String {
     let mut found = Vec::new();
     if documents[0] != documents[1] {
         let [one, other] = documents.map(|text| text.and_then(|text| text.parse::<Value>().ok()));
@@ -65,7 +65,7 @@ fn compare(pointer: &str, values: [Option<&Value>; 2], found: &mut Vec<(String, 
 }
 
 /// Formats a value, truncated to [`WIDTH_MAX`] characters.
-pub(super) fn short(value: Option<impl Display>) -> String {
+pub(crate) fn short(value: Option<impl Display>) -> String {
     let text = value.map_or("nothing".to_owned(), |value| value.to_string());
     match text.char_indices().nth(WIDTH_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),

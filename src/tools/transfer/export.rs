@@ -4,8 +4,8 @@
 //! long it takes to read.
 
 use super::format::{
-    ActiveRules, Dropped, FORMAT, FORMAT_WITH_ALL_EVENTS, FORMAT_WITHOUT_TASKS, Header, Holds,
-    Tally, TypeLine, last_dropped,
+    ActiveRules, Dropped, FORMAT, FORMAT_WITH_ALL_EVENTS, FORMAT_WITHOUT_JOBS,
+    FORMAT_WITHOUT_TASKS, Header, Holds, Tally, TypeLine, last_dropped,
 };
 use super::output::{Output, Packing};
 use super::pending::Pending;
@@ -118,9 +118,12 @@ impl Source {
             // An import cannot resume with an export whose history begins elsewhere.
             let parts = [header.source.as_bytes(), &serde_json::to_vec(&dropped)?];
             let source = HEXLOWER.encode(&self.store.identity().derive("export", &parts)[..16]);
-            header = Header { quokka_export: FORMAT, source, dropped, ..header };
+            header = Header { quokka_export: FORMAT_WITHOUT_JOBS, source, dropped, ..header };
         } else if !pending.is_empty() {
             header.quokka_export = FORMAT_WITH_ALL_EVENTS;
+        }
+        if pending.has_jobs() {
+            header.quokka_export = FORMAT;
         }
         match output.left(&header)? {
             Some(left) if left.0.events > 0 && self.still_has(&left.0).await => {

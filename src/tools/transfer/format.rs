@@ -4,27 +4,29 @@
 //! 2. The events, as in archive files. Each partition's events are consecutive from its first one,
 //!    but partitions may be interleaved. An export of entities is ordered by version instead.
 //! 3. A [`TypeLine`] for each entity type, even one without events.
-//! 4. A [`TaskLine`] for each pending timer and call.
+//! 4. A [`TaskLine`] for each pending task, and a [`JobLine`] for each job.
 //! 5. A [`Trailer`], which detects a truncated or modified file.
 //!
 //! Readers ignore unknown fields. If that would lose data, the header names a later format or
 //! schema.
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use data_encoding::HEXLOWER;
 use quokka_core::ids::ENTITY_ID_LIMIT;
-use quokka_core::tasks::{TaskKey, task_name};
+use quokka_core::tasks::{JobId, JobOptions, TaskKey, task_name};
 use quokka_core::{EntityId, EntityKey, EntityType, Event, Head, Json, Partition, Version};
 use quokka_storage::store::sources::Files;
 use quokka_storage::store::tasks::Row;
+use quokka_storage::store::tasks::jobs::{Job, Progress};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
-/// The latest format, and those that are written if no event was dropped, and if no task is pending
-/// either.
-pub(super) const FORMAT: u32 = 3;
+/// The latest format, and those that are written if there is no job, if no event was dropped
+/// either, and if no task is pending either.
+pub(super) const FORMAT: u32 = 4;
+pub(super) const FORMAT_WITHOUT_JOBS: u32 = 3;
 pub(super) const FORMAT_WITH_ALL_EVENTS: u32 = 2;
 pub(super) const FORMAT_WITHOUT_TASKS: u32 = 1;
 
@@ -159,6 +161,41 @@ impl TaskLine {
             answer: self.answer.map(|response| Json::trusted(response.get())),
             now: 0,
         })
+    }
+}
+
+/// A row of `quokka_jobs`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct JobLine {
+    job: String,
+    options: Box<RawValue>,
+    progress: Progress,
+    is_cancelled: bool,
+    started_at: i64,
+    ended_at: Option<i64>,
+}
+
+impl JobLine {
+    /// The prefix of such a line.
+    pub(super) const BEGINNING: &str = "{\"job\":";
+
+    pub(super) fn of(job: Job) -> anyhow::Result<JobLine> {
+        let Job { id, options, progress, is_cancelled, started_at, ended_at, revision: _ } = job;
+        let (job, options) = (id.to_string(), options.parse()?);
+        Ok(JobLine { job, options, progress, is_cancelled, started_at, ended_at })
+    }
+
+    pub(super) fn row(self) -> anyhow::Result<Job> {
+        let JobLine { job, options, progress, is_cancelled, started_at, ended_at } = self;
+        let (id, options) =
+            (JobId::parse(&job).context("invalid job")?, Json::trusted(options.get()));
+        Ok(Job { id, options, progress, is_cancelled, started_at, ended_at, revision: 1 })
+    }
+
+    /// The type with which a job is exported: that of its entity, or else that of its documents.
+    pub(super) fn type_of(job: &Job) -> anyhow::Result<EntityType> {
+        let options = JobOptions::parse(&job.options).map_err(anyhow::Error::msg)?;
+        Ok(job.id.owner().map_or(options.entity_type, |owner| owner.entity_type.clone()))
     }
 }
 

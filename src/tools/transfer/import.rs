@@ -11,6 +11,7 @@ use quokka_server::server::store_options;
 use quokka_storage::store::ServerPin;
 use quokka_storage::store::restore::{self, AppendLimits};
 use quokka_storage::store::tasks::Row;
+use quokka_storage::store::tasks::jobs::Job;
 use quokka_storage::store::{self, OpenError, Store};
 use std::fs::File;
 use std::path::Path;
@@ -26,6 +27,7 @@ const AHEAD: usize = 1;
 enum Batch {
     Events(Partition, Vec<StoredEvent>),
     Tasks(Vec<Row>),
+    Job(Box<Job>),
 }
 
 /// The result of an import.
@@ -72,6 +74,7 @@ pub(crate) async fn import(config: &Settings, file: &Path) -> anyhow::Result<Imp
                 pin.scope(target.write(&partition, &events)).await.context(unfinished)?;
                 bar.inc(events.len() as u64);
             }
+            Batch::Job(job) => pin.scope(target.write_job(&job)).await.context(unfinished)?,
             Batch::Tasks(rows) => pin.scope(target.write_tasks(&rows)).await.context(unfinished)?,
         }
     }
@@ -112,6 +115,7 @@ fn read_batches(
     while let Some(line) = reader.next()? {
         let weight = match &line {
             Line::Event(_, stored) => stored.event.weight(),
+            Line::Job(job) => job.options.len(),
             Line::Task(row) => {
                 ROW_OVERHEAD + row.options.len() + row.answer.as_ref().map_or(0, Json::len)
             }
@@ -131,6 +135,7 @@ fn read_batches(
                 continue;
             }
             (_, Line::Event(partition, stored)) => Batch::Events(partition, vec![*stored]),
+            (_, Line::Job(job)) => Batch::Job(job),
             (_, Line::Task(row)) => Batch::Tasks(vec![*row]),
         };
         batch.replace(next).map_or(Ok(()), send)?;

@@ -3,17 +3,17 @@
 //! The task table changes while it is read. It is therefore read before the snapshot, and the
 //! effects of the events in between are applied to the rows. Applying an effect twice is harmless.
 
-use super::format::TaskLine;
+use super::format::{JobLine, TaskLine};
 use super::output::Output;
 use anyhow::ensure;
 use quokka_core::tasks::{Effects, Firing, NewTask, TaskKey};
 use quokka_core::{EntityKey, EntityType, LogIdentity, Partition, StoredEvent, Version};
 use quokka_storage::log::Log;
 use quokka_storage::store::Store;
-use quokka_storage::store::tasks::{self, Row};
+use quokka_storage::store::tasks::{self, Row, jobs};
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
-use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
 
 /// The limits on the events that are read at once.
 const EVENTS_MAX: u64 = 2000;
@@ -26,6 +26,8 @@ pub(super) struct Pending {
     identity: LogIdentity,
     /// A temporary file with one line per task, or `None` if there are no tasks.
     read: Option<BufWriter<File>>,
+    /// Likewise for jobs. Their progress may be behind the events, but never ahead.
+    of_jobs: Option<BufWriter<File>>,
 }
 
 /// The effects of the events after those heads.
@@ -45,22 +47,42 @@ struct Change {
     new: Option<NewTask>,
 }
 
+/// Appends a line to a temporary file, which the first line creates.
+fn spill(file: &mut Option<BufWriter<File>>, line: &impl serde::Serialize) -> anyhow::Result<()> {
+    let file = match file {
+        Some(file) => file,
+        None => file.insert(BufWriter::new(tempfile::tempfile()?)),
+    };
+    serde_json::to_writer(&mut *file, line)?;
+    Ok(file.write_all(b"\n")?)
+}
+
+fn spilled(file: Option<BufWriter<File>>) -> io::Result<impl Iterator<Item = io::Result<String>>> {
+    let mut file = file.map(BufWriter::into_inner).transpose()?;
+    file.iter_mut().try_for_each(File::rewind)?;
+    Ok(file.into_iter().flat_map(|file| BufReader::new(file).lines()))
+}
+
 impl Pending {
     pub(super) async fn read(store: &dyn Store, types: &[EntityType]) -> anyhow::Result<Pending> {
         let heads = store.heads(types).await?.partitions.into_iter().collect();
-        let mut read = None;
+        let (mut read, mut of_jobs, mut after) = (None, None, String::new());
         for entity_type in if tasks::exists(store).await? { types } else { &[] } {
-            let keep = |row| {
-                let file = match &mut read {
-                    Some(file) => file,
-                    None => read.insert(BufWriter::new(tempfile::tempfile()?)),
-                };
-                serde_json::to_writer(&mut *file, &TaskLine::of(row)?)?;
-                anyhow::Ok(file.write_all(b"\n")?)
-            };
-            tasks::each(store, entity_type, keep).await?;
+            tasks::each(store, entity_type, |row| spill(&mut read, &TaskLine::of(row)?)).await?;
         }
-        Ok(Pending { heads, identity: store.identity().clone(), read })
+        while let page @ [.., last] = &jobs::after(store, &after).await?[..] {
+            after = last.id.to_string();
+            for job in page {
+                if types.contains(&JobLine::type_of(job)?) {
+                    spill(&mut of_jobs, &JobLine::of(job.clone())?)?;
+                }
+            }
+        }
+        Ok(Pending { heads, identity: store.identity().clone(), read, of_jobs })
+    }
+
+    pub(super) fn has_jobs(&self) -> bool {
+        self.of_jobs.is_some()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -92,16 +114,16 @@ impl Pending {
             Some(row) => output.add(&TaskLine::of(row)?).and_then(|()| output.end_full_piece()),
             None => Ok(()),
         };
-        if let Some(file) = self.read {
-            let mut file = file.into_inner()?;
-            file.rewind()?;
-            for line in BufReader::new(file).lines() {
-                let row = serde_json::from_str::<TaskLine>(&line?)?.row()?;
-                write(since.final_row(&row.task.clone(), Some(row)))?;
-            }
+        for line in spilled(self.read)? {
+            let row = serde_json::from_str::<TaskLine>(&line?)?.row()?;
+            write(since.final_row(&row.task.clone(), Some(row)))?;
         }
         while let Some(task) = since.changes.keys().next().cloned() {
             write(since.final_row(&task, None))?;
+        }
+        for line in spilled(self.of_jobs)? {
+            output.add(&serde_json::from_str::<JobLine>(&line?)?)?;
+            output.end_full_piece()?;
         }
         Ok(())
     }

@@ -1,12 +1,13 @@
 //! Reads an export, compressed or not, and validates its [format](super::format).
 
-use super::format::{FORMAT, Header, Holds, Tally, TaskLine, Trailer, TypeLine};
+use super::format::{FORMAT, Header, Holds, JobLine, Tally, TaskLine, Trailer, TypeLine};
 use anyhow::{Context, bail, ensure};
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::{EntityId, EntityType, Partition, ShardCount, StoredEvent};
 use quokka_platform::program::SCHEMA;
 use quokka_storage::log::archive::file;
 use quokka_storage::store::tasks::Row;
+use quokka_storage::store::tasks::jobs::Job;
 use serde::Deserialize;
 use std::io::{BufRead, BufReader, Cursor, Read};
 
@@ -34,6 +35,7 @@ pub(super) struct Reader {
 pub(super) enum Line {
     Event(Partition, Box<StoredEvent>),
     Task(Box<Row>),
+    Job(Box<Job>),
 }
 
 /// Returns the entity type of an event line, or `None` for any other line.
@@ -136,6 +138,10 @@ impl Reader {
             Some((partition, stored)) => {
                 self.tally.count(&partition, &stored.event)?;
                 (partition.entity_type.clone(), Some(Line::Event(partition, stored.into())))
+            }
+            None if line.starts_with(JobLine::BEGINNING) => {
+                let job = serde_json::from_str::<JobLine>(line)?.row()?;
+                (JobLine::type_of(&job)?, Some(Line::Job(job.into())))
             }
             None if line.starts_with(TaskLine::BEGINNING) => {
                 let row = serde_json::from_str::<TaskLine>(line)?.row()?;

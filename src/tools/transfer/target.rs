@@ -4,7 +4,7 @@
 //! to before the import has finished ([`imports`]). Each partition is written in order by atomic
 //! statements, so its head shows where an interrupted run resumes.
 
-use super::format::{ActiveRules, Dropped, Header, Holds, Tally, TypeLine, last_dropped};
+use super::format::{ActiveRules, Dropped, Header, Holds, JobLine, Tally, TypeLine, last_dropped};
 use anyhow::{Context, bail, ensure};
 use quokka_core::{
     EntityId, EntityKey, EntityType, Event, HandlerVersion, LogIdentity, Partition, StoredEvent,
@@ -14,6 +14,8 @@ use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::list::{File, List, Stage};
 use quokka_storage::store::prune::{self, Versions};
 use quokka_storage::store::rules::{self, Rules};
+use quokka_storage::store::table::IfExists;
+use quokka_storage::store::tasks::jobs::{self, Job};
 use quokka_storage::store::tasks::{self, Row};
 use quokka_storage::store::{Store, StoreError, Whereabouts, imports, restore, sources};
 use std::collections::{BTreeSet, HashMap};
@@ -163,6 +165,19 @@ impl Target {
     /// Writes tasks, which come after all events.
     pub(super) async fn write_tasks(&self, rows: &[Row]) -> Result<(), StoreError> {
         tasks::put(&*self.store, rows).await
+    }
+
+    pub(super) async fn write_job(&self, job: &Job) -> anyhow::Result<()> {
+        if let Some(there) = jobs::of(&*self.store, &job.id).await? {
+            let is_same = JobLine::type_of(&there)? == JobLine::type_of(job)?;
+            ensure!(is_same, "the database has a job {} for another type", job.id);
+        }
+        jobs::write(&*self.store, job, IfExists::Update).await?;
+        // The task of an entity's job has its own line.
+        if job.id.owner().is_none() && job.ended_at.is_none() {
+            jobs::schedule(&*self.store, job).await?;
+        }
+        Ok(())
     }
 
     /// Returns the number of events that already existed.

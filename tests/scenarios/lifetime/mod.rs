@@ -64,7 +64,7 @@ async fn assert_small(db: &TestDb, count: u64) {
 }
 
 /// Exports the database, and imports it into a new one.
-fn copied(code: &Code, from: &Setup) -> TestDb {
+pub fn copied(code: &Code, from: &Setup) -> TestDb {
     let (copy, file) = (TestDb::sqlite().unwrap(), code.0.path().join("all.jsonl"));
     assert_output(from.run(&["export", "--to", file.to_str().unwrap()]), true, &[]);
     assert_output(code.on(&copy).run(&["import", file.to_str().unwrap()]), true, &[]);

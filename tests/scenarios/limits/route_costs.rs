@@ -191,6 +191,9 @@ fn reads() -> Vec<Case> {
         case("ListViews", "GET /v1/views", 200),
         case("DeadLetters", "GET /v1/admin/views/texts/dead-letters", 200),
         case("ListTasks", "GET /v1/tasks?limit=1000", 200),
+        case("ListJobs", "GET /v1/admin/jobs", 200),
+        case("ListFailures", "GET /v1/admin/failures", 200),
+        case("Statistics", "GET /v1/admin/statistics", 200),
         case("ListDeliveries", "GET /v1/admin/deliveries", 200),
         case("ClusterStatus", "GET /v1/cluster", 200),
         case("ListReleases", "GET /v1/admin/releases?limit=1000", 200),
@@ -222,6 +225,9 @@ fn writes() -> Vec<Case> {
             .json(event)
             .header("stripe-signature", &format!("t={now},v1={signature}")),
         case("Command", "POST /v1/entities/doc/large1/take", 200).json(&object),
+        case("InternalCommand", "POST /v1/admin/entities/doc/large1/receive", 200).json(&object),
+        case("StartJob", "POST /v1/admin/jobs/all?dry_run=true", 200)
+            .json(r#"{"type":"doc","run":"touch","where":{"text":{"$ne":"x"}}}"#),
         case("CreateEntity", "POST /v1/entities/doc/take", 200).json(&object),
         case("BulkCommands", "POST /v1/commands", 200).body("application/x-ndjson", line.repeat(4)),
         case("Bundle", "POST /v1/bundles", 200)
@@ -263,6 +269,11 @@ fn refusals() -> Vec<Case> {
         refused("NodeChanges", "/v1/cluster/changes", 403),
         refused("NodeArchive", "/v1/cluster/archive", 403),
         refused("NodeCode", "/v1/cluster/code", 403),
+        refused("NodeFailures", "/v1/cluster/failures", 403),
+        refused("NodeStatistics", "/v1/cluster/statistics", 403),
+        refused("NodeClients", "/v1/cluster/clients", 403),
+        case("ReadJob", "GET /v1/admin/jobs/none", 404),
+        case("CancelJob", "DELETE /v1/admin/jobs/none", 404),
         refused("NodeGather", "/v1/cluster/gather", 403),
         refused("Link", "/v1/cluster/link", 403),
         refused("MoveClock", "/v1/admin/clock", 404),

@@ -578,6 +578,8 @@ signedIn("a customer sees only her own data, and why", { token: ANN, failures: /
       ["documents/event", /event was not found, or your token lacks permission.*read:event/],
       ["live", "Permission denied"],
       ["health", /not have permission to see the nodes.*admin:cluster/],
+      ["failures", /not have permission to see recent failures.*admin:failures/],
+      ["jobs", /not have permission to see jobs.*admin:jobs/],
       ["tasks", /not have permission to list all timers and calls.*admin:tasks/],
       ["views", /not have permission to see view status.*admin:views/],
     ]) {
@@ -651,7 +653,9 @@ for (const colorScheme of ["light", "dark"]) {
       ["views/order?customer=ann", ".top", "running"],
       ["tasks?of=alarm/phone", ".task", "wake_up"],
       ["documents/alarm/phone", ".task", "wake_up"],
-      ["health", ".tiles", "memory"],
+      ["health", ".charts", "Latency"],
+      ["failures", ".card", ""],
+      ["jobs", ".card", "No jobs"],
       ["documents/event/jazz", ".changes", "stalls"],
     ]) {
       await open(place);

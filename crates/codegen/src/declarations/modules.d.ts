@@ -55,7 +55,13 @@ export interface Context<State> {
   call(options: Context.Call): void;
   /** Like `call(options)`, with a name for cancelling. Replaces a task as `schedule` does. */
   call(name: string, options: Context.Call): void;
-  /** Cancels this entity's timer or call with this name, if there is one. */
+  /** Runs a command once on every matching document. A name that was used does not run again. */
+  each<Type extends keyof $Targets, Run extends string, Request = null>(
+    name: string,
+    options: Context.Job<Type, Run, Request> &
+      Context.TargetCommand<$Targets[Type]["commands"], Run, Request>,
+  ): void;
+  /** Cancels this entity's timer, call or job with this name, if there is one. */
   cancel(name: string): void;
   /**
    * Runs a command of another entity in this transaction, and returns its response. Its rejection
@@ -199,6 +205,27 @@ export declare namespace Context {
         failed: string;
         attempts: number;
       };
+
+  interface Job<Type = string, Run extends string = string, Request = unknown> {
+    type: Type;
+    /** A filter as in `POST /v1/find`. Without it, the job covers all documents. */
+    where?: object;
+    run: Literal<Run>;
+    request?: Request | {} | null;
+    /** The command of this entity that gets the `JobReport`. */
+    then?: string;
+  }
+
+  /** The numbers of a job's commands. */
+  interface JobReport {
+    accepted: number;
+    rejected: number;
+    failed: number;
+    /** An operator has ended it early. */
+    cancelled?: true;
+    /** Its name had been used, so it did not run. The numbers are those of the original run. */
+    repeated?: true;
+  }
 
   /** The request of the command that receives an incoming webhook. */
   interface Delivery<Body = any> {

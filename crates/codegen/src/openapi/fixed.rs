@@ -12,6 +12,8 @@ pub(super) fn add(draft: &mut Draft<'_>) {
     add_public(draft);
     add_for_views(draft);
     add_for_tasks(draft);
+    add_for_jobs(draft);
+    add_for_debugging(draft);
     add_for_deliveries(draft);
     add_for_releases(draft);
     add_for_operators(draft);
@@ -191,6 +193,50 @@ fn add_for_tasks(draft: &mut Draft<'_>) {
     draft.add("POST /v1/admin/tasks/release", "release_calls", |it, _| {
         it.about("admin", "Release the calls that were held after a backup was restored")
             .returns(named("CallsReleased"))
+    });
+}
+
+fn add_for_jobs(draft: &mut Draft<'_>) {
+    let of_job = |it: Operation, summary| it.about("admin", summary).parameter(name_in_path());
+    draft.add("GET /v1/admin/jobs", "admin_list_jobs", |it, _| {
+        it.about("admin", "List the newest jobs").returns(named("AdminJobList"))
+    });
+    draft.add("GET /v1/admin/jobs/{name}", "admin_get_job", |it, _| {
+        of_job(it, "Get the progress of a job").returns(named("AdminJobStatus")).problems(&[404])
+    });
+    draft.add("DELETE /v1/admin/jobs/{name}", "admin_cancel_job", |it, _| {
+        of_job(it, "Cancel a job").returns(named("AdminJobStatus")).problems(&[404])
+    });
+    draft.add("POST /v1/admin/jobs/{name}", "admin_start_job", |it, _| {
+        let query = |name, kind| json!({"name": name, "in": "query", "schema": {"type": kind}});
+        let it = of_job(it, "Run a command on every matching document, or try it");
+        ["dry_run", "retry", "internal"]
+            .into_iter()
+            .fold(it, |it, name| it.parameter(query(name, "boolean")))
+            .parameter(query("after", "string"))
+            .takes(JSON, named("AdminJobOptions"))
+            .returns(json!({"oneOf": [named("AdminJobStatus"), named("AdminJobDryRun")]}))
+            .problems(&[504])
+    });
+}
+
+fn add_for_debugging(draft: &mut Draft<'_>) {
+    draft.add("GET /v1/admin/failures", "admin_list_failures", |it, _| {
+        it.about("admin", "List the recent failures of all nodes")
+            .parameters(&["Entity"])
+            .returns(named("AdminFailureList"))
+            .problems(&[404])
+    });
+    draft.add("GET /v1/admin/statistics", "admin_statistics", |it, _| {
+        it.about("admin", "Summarize the metrics of all nodes").returns(named("AdminStatistics"))
+    });
+    draft.add("POST /v1/admin/entities/{type}/{id}/{name}", "admin_run_command", |it, _| {
+        it.about("admin", "Send a command, which may be internal")
+            .parameters(&["TypeOfTask", "IdOfTask", "OptionalKey"])
+            .parameter(name_in_path())
+            .takes(JSON, json!({}))
+            .returns(named("Answer"))
+            .problems(&[404, 409, 410, 412, 422, 504])
     });
 }
 

@@ -1,6 +1,6 @@
 //! The options of a task, before they are interpreted.
 
-use crate::Json;
+use crate::{CommandName, Json};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -28,6 +28,12 @@ impl Fields<'_> {
     ) -> Result<Option<T>, String> {
         let read = self.0.get(name).map(|raw| serde_json::from_str(raw.get()));
         read.transpose().map_err(|_| format!("{name} must be {form}"))
+    }
+
+    pub(super) fn command(&self, name: &str) -> Result<Option<CommandName>, String> {
+        let text: Option<String> = self.get(name, "the name of a command")?;
+        let command = text.map(|text| CommandName::new(&text)).transpose();
+        command.map_err(|error| format!("{name}: {error}"))
     }
 
     pub(super) fn document(&self, name: &str) -> Json {

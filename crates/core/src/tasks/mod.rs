@@ -13,6 +13,7 @@ mod effects;
 mod fields;
 mod firing;
 mod http;
+mod job;
 mod names;
 mod options;
 mod requested;
@@ -24,6 +25,7 @@ pub use effects::{CHAIN_PAUSE, Effects, NewTask, Pending, PendingTasks, first_ov
 pub use effects::{EndedTasks, IfIdentical, remove_from};
 pub use firing::{CANCELLED, Cause, Firing, TaskKey, cancellation};
 pub use http::{HttpOptions, METHODS, OWN_HEADERS, is_form, is_header_name};
+pub use job::{JOBS, JobId, JobOptions, JobReport, OPERATORS};
 pub use names::{TASK_NAME_MAX, task_name};
 pub use options::{OutsideCall, Timer, Wanted, changes, check};
 pub use requested::Requested;

@@ -4,6 +4,7 @@ use super::cron::Cron;
 use super::cron_syntax;
 use super::fields::Fields;
 use super::http::HttpOptions;
+use super::job::{JOBS, JobOptions};
 use super::names::task_name;
 use super::schedule::{First, Rule, Times};
 use crate::ids::ENTITY_ID_LIMIT;
@@ -35,7 +36,7 @@ const CALL_OPTIONS: [&str; 12] = [
 pub enum Wanted {
     /// A scheduled command.
     Timer(Timer),
-    /// An outgoing HTTP call.
+    /// An outgoing HTTP call, or a job, whose options are the body of a call to [`JOBS`].
     Call(OutsideCall),
 }
 
@@ -68,12 +69,6 @@ pub struct OutsideCall {
 }
 
 impl Fields<'_> {
-    fn command(&self, name: &str) -> Result<Option<CommandName>, String> {
-        let text: Option<String> = self.get(name, "the name of a command")?;
-        let command = text.map(|text| CommandName::new(&text)).transpose();
-        command.map_err(|error| format!("{name}: {error}"))
-    }
-
     /// Reads milliseconds from a number, or from a string with `read`.
     fn milliseconds(
         &self,
@@ -177,6 +172,11 @@ impl Wanted {
             }
             let (body, then) = (fields.document("body"), fields.command("then")?);
             return Ok(Wanted::Call(OutsideCall { to, path, url, body, then }));
+        }
+        if fields.0.contains_key("type") {
+            let body = Json::object(fields.0.iter().map(|(name, it)| (name.as_str(), it.get())));
+            let (to, then) = (JOBS.into(), JobOptions::parse(&body)?.then);
+            return Ok(Wanted::Call(OutsideCall { to, path: None, url: None, body, then }));
         }
         fields.only(&TIMER_OPTIONS)?;
         let spread = fields.duration("spread")?.unwrap_or(0);

@@ -120,7 +120,7 @@ impl Transaction {
                 let outcome = self.run_step();
                 let mut frames = self.frames();
                 let result = outcome.and_then(|outcome| Ok(frames.finish(outcome, request)?));
-                frames.leave();
+                frames.leave(result.as_ref().ok());
                 result?
             }
         };

@@ -83,6 +83,8 @@ pub(super) struct Frames {
     /// The total size of the states that it found, and of [`Used::largest`].
     found_bytes: usize,
     new_bytes: usize,
+    /// The latest rejection of a callee, and the innermost command that returned it.
+    rejected: Option<(Json, String)>,
     is_fired: bool,
     keeps_writes: bool,
 }
@@ -102,6 +104,7 @@ impl Frames {
             tally,
             found_bytes: 0,
             new_bytes: 0,
+            rejected: None,
             is_fired,
             keeps_writes,
         };
@@ -160,11 +163,15 @@ impl Frames {
         self.finished.wanted.truncate(wanted);
         self.finished.claims.truncate(claims);
         self.finished.lines.truncate(lines);
-        (self.tally, self.current.position) = (tally, 0);
+        (self.tally, self.current.position, self.finished.failed_in) = (tally, 0, None);
     }
 
     /// Takes the outcome of the root, and ends the transaction.
     pub(super) fn end(&mut self, outcome: Outcome) -> (World, Finished) {
+        if let Outcome::Rejected { rejection } = &outcome {
+            let passed_on = self.rejected.take().filter(|(of_callee, _)| of_callee == rejection);
+            self.finished.failed_in = passed_on.map(|(_, command)| command);
+        }
         let mut unrecorded = match self.decide(outcome) {
             outcome @ (Outcome::Accepted { .. } | Outcome::Rejected { .. }) => {
                 self.tally.documents += outcome.response().map_or(0, Json::len);
@@ -204,8 +211,11 @@ impl Frames {
 
     /// A failure that names the current command.
     fn invalid(&self, reason: impl std::fmt::Display) -> Failure {
-        let command = &self.current.invocation.command;
-        exception(format!("{}.{command}: {reason}", self.entity().entity_type))
+        exception(format!("{}: {reason}", self.command()))
+    }
+
+    fn command(&self) -> String {
+        format!("{}.{}", self.entity().entity_type, self.current.invocation.command)
     }
 
     fn count(&mut self, bytes: usize) -> Result<(), Limit> {
@@ -363,8 +373,17 @@ impl Frames {
         })
     }
 
-    /// Returns from a callee to its caller.
-    pub(super) fn leave(&mut self) {
+    /// Returns from a callee to its caller, without a result if the transaction has halted.
+    pub(super) fn leave(&mut self, result: Option<&Result<Json, Json>>) {
+        match result {
+            None if self.finished.failed_in.is_none() => {
+                self.finished.failed_in = Some(self.command());
+            }
+            Some(Err(new)) if self.rejected.as_ref().is_none_or(|(known, _)| known != new) => {
+                self.rejected = Some((new.clone(), self.command()));
+            }
+            _ => {}
+        }
         if let Some(caller) = self.callers.pop() {
             self.current = caller;
         }

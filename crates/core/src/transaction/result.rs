@@ -49,6 +49,8 @@ pub struct Finished {
     /// Whether it used a [stand-in](super::Fetched::StandIn), and continued only to reveal more of
     /// its entities. Its result is meaningless.
     pub is_scout: bool,
+    /// The callee that the failure or the rejection of the root comes from, as `type.command`.
+    pub failed_in: Option<String>,
     /// What its handlers logged.
     pub lines: Vec<String>,
 }

@@ -63,6 +63,16 @@ pub enum Outage {
 }
 
 impl Outage {
+    /// A description without internals.
+    pub fn summary(self) -> &'static str {
+        match self {
+            Outage::Storage => "the database or the archive is unavailable",
+            Outage::Handlers => "the handler processes are unavailable",
+            Outage::OutdatedCode => "this node has not loaded the active code",
+            Outage::Overtaken => "the entity changed before the result could be confirmed",
+        }
+    }
+
     /// The cause of an error with this reason.
     pub fn of(reason: &str) -> Outage {
         if reason.starts_with(&HandlersUnavailable(String::new()).to_string()) {

@@ -116,7 +116,7 @@ impl Inbox {
         mut envelope: Envelope,
     ) {
         if envelope.is_abandoned() {
-            return;
+            return self.context.respond(envelope, Verdict::Abandoned);
         }
         if let Some(committing) = committing {
             match committing.join(envelope) {

@@ -25,11 +25,13 @@ mod commit;
 mod confirm_unrecorded;
 mod conflict;
 mod erasure;
+mod failed;
 #[cfg(test)]
 mod fired_tests;
 mod handlers;
 mod in_flight;
 mod inbox;
+mod job_filters;
 mod metrics;
 #[cfg(test)]
 mod order_tests;
@@ -62,7 +64,9 @@ pub use command::{
     BundleError, BundleResult, Bundled, Command, CommandError, CommandResult, Reference, Refusal,
     WhenFull,
 };
+pub(crate) use failed::describe;
 pub use handlers::keeps;
+pub(crate) use job_filters::IF_MATCHING;
 pub use partitions::Partitions;
 pub use queue::{HeldUntilResponse, Pending};
 pub use shared::Options;

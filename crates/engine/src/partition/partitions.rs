@@ -12,15 +12,18 @@ use super::queue::{self, Envelope, HeldUntilResponse, Pending, Request};
 use super::registry::{Queue, Registry};
 use super::shared::{Options, STATES_BYTES_MAX, Shared};
 use super::trace::{Sampled, Trace};
+use crate::failures::Failures;
+use quokka_core::transaction::Limits;
 use quokka_core::{
     CommandId, CommandName, CommandResponse, EntityId, EntityKey, EntityType, ShardId,
 };
+use quokka_handler::job_filter::CompileFilter;
 use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::jobs::Job;
 use quokka_platform::metrics::BatchMetrics;
 use quokka_storage::log::Log;
 use quokka_storage::store::releases::ReleaseId;
-use quokka_storage::store::{EventStore, StoreError};
+use quokka_storage::store::{EventStore, SqlStore, StoreError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -73,6 +76,8 @@ impl Partitions {
             queued: AtomicUsize::new(0),
             waits_for_rules: Default::default(),
             transactions: Default::default(),
+            job_filters: Default::default(),
+            failures: Failures::default(),
             alarms: Alarms::default(),
             closing: CancellationToken::new(),
             workers: TaskTracker::new(),
@@ -100,6 +105,28 @@ impl Partitions {
         }));
         partitions.replace_handlers(handlers);
         partitions
+    }
+
+    /// Lets jobs have filters. Call it before any other method.
+    #[must_use]
+    pub fn with_job_filters(self, store: Arc<dyn SqlStore>, compile: CompileFilter) -> Partitions {
+        self.0.shared.job_filters.get_or_init(|| (store, compile));
+        self.replace_handlers(HandlerSet::clone(&self.handlers()));
+        self
+    }
+
+    pub(crate) fn filter_compiler(&self) -> Option<CompileFilter> {
+        self.0.shared.job_filters.get().map(|(_, compile)| *compile)
+    }
+
+    /// The size limits of a transaction.
+    pub(crate) fn limits(&self) -> Limits {
+        self.0.shared.limits()
+    }
+
+    /// What has failed on this node recently.
+    pub fn failures(&self) -> &Failures {
+        &self.0.shared.failures
     }
 
     /// Queues a command for its partition. Commands for one entity run in the order in which these

@@ -155,7 +155,7 @@ impl WaitsForStorage {
     }
 
     /// The error for a command that timed out in the queue.
-    fn reason(&self, is_fresh_id: bool) -> CommandError {
+    pub(super) fn reason(&self, is_fresh_id: bool) -> CommandError {
         match (self.0.load(Ordering::Relaxed), is_fresh_id) {
             (true, true) => {
                 CommandError::Unavailable("earlier commands are waiting for the database".into())

@@ -54,7 +54,8 @@ impl Registry {
     pub(super) fn replace_handlers(&self, handlers: HandlerSet, release: Option<ReleaseId>) {
         let shards = usize::from(self.shared.log.shards().get());
         let mut types = BTreeMap::clone(&self.types.load());
-        let targets = Arc::new(Targets::new(&handlers));
+        let compile = self.shared.job_filters.get().map(|(_, compile)| *compile);
+        let targets = Arc::new(Targets::new(&handlers).with_filters(compile));
         let active = |found| Arc::new(ActiveHandlers::new(found, &targets, release));
         for (entity_type, queues) in &types {
             // A removed type keeps its queues, so that it reuses its workers if it returns.

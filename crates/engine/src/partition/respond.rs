@@ -5,6 +5,7 @@ use super::batch::{Batch, Verdict};
 use super::cache::CachedState;
 use super::command::CommandError;
 use super::confirm_unrecorded::{Basis, ReadEntity};
+use super::failed::Ended;
 use super::handlers::ActiveHandlers;
 use super::metrics;
 use super::queue::Envelope;
@@ -17,7 +18,7 @@ use quokka_core::{CommandResponse, Event, Outcome, Replay, StoredEvent, expiry};
 use quokka_storage::log::ReadStart;
 use std::collections::HashMap;
 use std::sync::Arc;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
 impl PartitionContext {
     /// Runs all undecided commands of a batch.
@@ -51,12 +52,19 @@ impl PartitionContext {
                 Some(submit) => return submit(self.partition.entity_type.clone(), envelope),
                 None => Err(CommandError::ShuttingDown),
             },
+            Verdict::Abandoned if envelope.deadline <= Instant::now() => {
+                Err(self.waits_for_storage.reason(envelope.command.is_fresh_id))
+            }
             Verdict::Later | Verdict::Abandoned | Verdict::Archived => return,
         };
         if let Some(handlers) = self.handlers.load().as_ref() {
             let (command, time) = (&envelope.command, envelope.queued_at.elapsed());
             handlers.counters.count(&command.name, metrics::outcome(&result), time);
             handlers.counters.name_if_slow(&command.entity_id, &command.name, time);
+            let (code, is_late) =
+                (&*handlers.handlers, envelope.queued_at + time > envelope.deadline);
+            Ended { code, command, result: &result, is_late, failed_in: None }
+                .note(&self.shared.failures, Vec::new);
         }
         envelope.respond(result);
     }

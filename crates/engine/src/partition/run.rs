@@ -156,7 +156,7 @@ impl PendingChunk {
             shape: handlers.shape(),
         };
         let step = Step::begin(Phase::Handlers, work.tasks.len(), &self.traces);
-        let Ran { outcomes, states } = handlers.run(work).await?;
+        let Ran { outcomes, states } = context.shared.run_filtered(&handlers, work).await?;
         drop(step);
         let mut bases = Vec::with_capacity(found.len());
         for ((before, is_read), state) in found.into_iter().zip(states) {

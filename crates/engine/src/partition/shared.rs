@@ -8,14 +8,17 @@ use super::handlers::{ActiveHandlers, keeps};
 use super::in_flight::UnderWay;
 use super::queue::{Arrivals, Envelope, WaitsForStorage};
 use super::snapshot::Snapshot;
+use crate::failures::Failures;
 use arc_swap::ArcSwapOption;
 use futures_util::future::{BoxFuture, FutureExt};
+use quokka_core::transaction::Limits;
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
 use quokka_core::{CommandId, EntityId, EntityType, Head, LoadedEntity, Partition, StoredEvent};
+use quokka_handler::job_filter::CompileFilter;
 use quokka_platform::backoff::Backoff;
 use quokka_platform::metrics::BatchMetrics;
 use quokka_storage::log::{Catalog, Log, Newest};
-use quokka_storage::store::{EventStore, StoreError};
+use quokka_storage::store::{EventStore, SqlStore, StoreError};
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -82,12 +85,20 @@ pub(super) struct Shared {
     pub waits_for_rules: Notify,
     /// Moves a command to the queue of transactions, which is created after this.
     pub transactions: OnceLock<SubmitTransaction>,
+    /// Where the filters of jobs are stored, and how they are compiled.
+    pub job_filters: OnceLock<(Arc<dyn SqlStore>, CompileFilter)>,
+    pub failures: Failures,
     pub alarms: Alarms,
     pub closing: CancellationToken,
     pub workers: TaskTracker,
 }
 
 impl Shared {
+    pub(super) fn limits(&self) -> Limits {
+        let transaction_bytes_max = self.store.append_bytes_max();
+        Limits { row_bytes_max: self.options.row_bytes_max, transaction_bytes_max }
+    }
+
     /// Waits until a type's handlers may write. Returns `None` if the type has no handlers.
     pub(super) async fn wait_for_rules(
         &self,

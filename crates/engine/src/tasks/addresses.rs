@@ -4,6 +4,7 @@ use super::calls::{Calls, unknown};
 use super::poller::TaskPoller;
 use super::runner::Tasks;
 use quokka_core::ShardId;
+use quokka_core::tasks::JOBS;
 use quokka_platform::calls::{self, Destination};
 use quokka_platform::jobs::Job;
 use quokka_platform::metrics::expect_calls;
@@ -57,11 +58,13 @@ impl Tasks {
     /// Never returns.
     pub(super) async fn follow_addresses(&self) {
         let mut destinations = self.0.destinations.subscribe();
-        let (mut pollers, mut with_poller) = (JoinSet::new(), BTreeSet::new());
+        let (mut pollers, mut with_poller) = (JoinSet::new(), BTreeSet::from([JOBS.to_owned()]));
         // The shards of the last search for calls to resume, and when the next one is due.
         let mut revived: Option<(Vec<ShardId>, Instant)> = None;
         loop {
-            let known: Vec<String> = destinations.borrow_and_update().keys().cloned().collect();
+            let mut known = Vec::from_iter(destinations.borrow_and_update().keys().cloned());
+            // Earlier versions take it for an unknown destination.
+            known.push(JOBS.into());
             for address in known.iter().filter(|name| with_poller.insert(String::clone(name))) {
                 let (tasks, address) = (self.clone(), address.clone());
                 pollers.spawn(Job::Tasks.run(move || {

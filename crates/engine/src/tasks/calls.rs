@@ -10,6 +10,7 @@ use super::retry_policy;
 use super::retry_policy::{Verdict, is_processed, millis};
 use super::runner::Tasks;
 use super::span::TaskSpan;
+use crate::failures::Kind;
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -188,6 +189,13 @@ impl Attempt {
         reason: &str,
         retry_after: Option<Duration>,
     ) -> Result<(), StoreError> {
+        let kind = Kind {
+            command: format!("calls.{}", self.row.address),
+            sender: "task".into(),
+            cause: "call-failed".into(),
+            ..Kind::default()
+        };
+        self.tasks.partitions().failures().record(kind, reason, vec![self.row.task.entity.clone()]);
         let time_left = self.time_left();
         if time_left <= 0 {
             return self.give_up(attempts, reason).await;

@@ -1,5 +1,8 @@
 //! Finds pending tasks that new code cannot run, before they fall due.
 
+use quokka_core::EntityType;
+use quokka_core::tasks::OPERATORS;
+use quokka_handler::job_filter::CompileFilter;
 use quokka_handler::{HandlerSet, Targets};
 use quokka_storage::store::tasks::{self, Row};
 use quokka_storage::store::{Store, StoreError};
@@ -22,7 +25,7 @@ impl From<StoreError> for Stop {
 
 /// Returns one warning for each reason why pending tasks cannot run under this code.
 pub async fn check_pending(store: &dyn Store, handlers: &HandlerSet) -> Vec<String> {
-    match unrunnable(store, handlers, None).await {
+    match unrunnable(store, handlers, None, None).await {
         Ok(Unrunnable { reasons, unchecked }) => reasons.into_iter().chain(unchecked).collect(),
         Err(error) => vec![format!("the pending tasks could not be checked: {error}")],
     }
@@ -43,8 +46,10 @@ pub async fn unrunnable(
     store: &dyn Store,
     handlers: &HandlerSet,
     before: Option<&HandlerSet>,
+    compile: Option<CompileFilter>,
 ) -> Result<Unrunnable, StoreError> {
-    let (targets, before, mut checked) = (Targets::new(handlers), before.map(Targets::new), 0);
+    let targets = |handlers| Targets::new(handlers).with_filters(compile);
+    let (targets, before, mut checked) = (targets(handlers), before.map(targets), 0);
     // By reason, without its details: how many tasks, and the warning for the first.
     let mut found: BTreeMap<String, (u64, String)> = BTreeMap::new();
     let mut check = |row: Row| {
@@ -65,7 +70,8 @@ pub async fn unrunnable(
     let scanned = async {
         if tasks::exists(store).await? {
             let owners = tasks::owners(store).await?;
-            for entity_type in store.tables().await?.iter().filter(|name| owners.contains(*name)) {
+            let types = [vec![EntityType::trusted(OPERATORS)], store.tables().await?].concat();
+            for entity_type in types.iter().filter(|name| owners.contains(*name)) {
                 tasks::each(store, entity_type, &mut check).await?;
             }
         }

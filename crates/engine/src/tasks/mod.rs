@@ -1,4 +1,4 @@
-//! Tasks: fires timers and makes outgoing calls.
+//! Tasks: fires timers, makes outgoing calls and runs jobs.
 //!
 //! The owner of a shard runs the tasks that its entities have set, with one `poller` for timers and
 //! one per address. Their commands take the normal write path, whose append decides whether a task
@@ -11,6 +11,7 @@ mod clock;
 mod fire;
 mod gauges;
 mod hosts;
+pub mod jobs;
 mod operate;
 mod poller;
 pub mod retry_policy;

@@ -27,7 +27,20 @@ impl Tasks {
         tasks::list(self.store(), filter, after, limit).await
     }
 
-    async fn find(&self, task: &TaskKey) -> Result<Option<Row>, StoreError> {
+    /// Like [`Tasks::list`], for the tasks whose last attempt has failed.
+    pub async fn list_failing(
+        &self,
+        filter: &Filter,
+        after: Option<&TaskPosition>,
+        limit: usize,
+    ) -> Result<Page, StoreError> {
+        if !self.has_tables() {
+            return Ok(Page::default());
+        }
+        tasks::list_failing(self.store(), filter, after, limit).await
+    }
+
+    pub(super) async fn find(&self, task: &TaskKey) -> Result<Option<Row>, StoreError> {
         if !self.has_tables() {
             return Ok(None);
         }

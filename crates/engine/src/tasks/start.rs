@@ -1,8 +1,10 @@
 //! Creates the task tables and starts the pollers.
 
+use super::jobs::Jobs;
 use super::poller::TaskPoller;
 use super::runner::Tasks;
 use super::timers::Timers;
+use quokka_core::tasks::JOBS;
 use quokka_platform::jobs::Job;
 use quokka_storage::store::tasks::{self, TIMERS};
 use quokka_storage::store::{ServerPin, StoreError};
@@ -59,7 +61,8 @@ impl Tasks {
         }
         self.retry_stuck().await;
         let timers = TaskPoller::new(self.clone(), TIMERS).run(Timers(self.clone()));
-        tokio::join!(timers, self.follow_addresses(), self.keep_tables(is_widened));
+        let jobs = TaskPoller::new(self.clone(), JOBS).run(Jobs(self.clone()));
+        tokio::join!(timers, jobs, self.follow_addresses(), self.keep_tables(is_widened));
     }
 
     /// Creates and upgrades the tables again if a failover may have lost that.

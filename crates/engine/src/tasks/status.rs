@@ -28,7 +28,7 @@ pub struct ListedTask {
     pub entity_id: String,
     /// The task's name within the entity.
     pub name: String,
-    /// `timer` or `call`.
+    /// `timer`, `call` or `job`.
     pub kind: String,
     /// The options from the handler. Shown to callers who may read the entity's history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -51,18 +51,21 @@ pub struct ListedTask {
     pub webhook_id: Option<String>,
 }
 
+pub(super) fn time(milliseconds: i64) -> String {
+    let mut out = String::new();
+    write_time(&mut out, milliseconds.saturating_mul(1000));
+    out
+}
+
 impl From<Row> for ListedTask {
     fn from(row: Row) -> ListedTask {
-        let time = |milliseconds: i64| {
-            let mut out = String::new();
-            write_time(&mut out, milliseconds.saturating_mul(1000));
-            out
-        };
+        let is_job = row.is_job();
+        let kind = if row.webhook_id.is_some() { "call" } else { "timer" };
         ListedTask {
             entity_type: row.task.entity.entity_type.to_string(),
             entity_id: row.task.entity.entity_id.to_string(),
             name: row.task.name.to_string(),
-            kind: if row.webhook_id.is_some() { "call" } else { "timer" }.into(),
+            kind: if is_job { "job" } else { kind }.into(),
             options: RawValue::from_string(row.options.as_str().to_owned()).ok(),
             version: row.version,
             planned_at: time(row.planned_at),
@@ -70,7 +73,7 @@ impl From<Row> for ListedTask {
             state: State::of(row.due_at, row.now),
             attempts: row.attempts,
             reason: row.reason,
-            webhook_id: row.webhook_id,
+            webhook_id: row.webhook_id.filter(|_| !is_job),
         }
     }
 }

@@ -6,7 +6,7 @@ use super::{Context, Handle};
 use crate::contract::NEEDS_TRANSACTION;
 use crate::random::RandomKey;
 use crate::schema::Schema;
-use crate::{Description, Handlers, HandlersUnavailable, Ran};
+use crate::{Description, Handlers, HandlersUnavailable, Ran, cpu};
 use async_trait::async_trait;
 use quokka_core::execute;
 use quokka_core::execute::{Decision, Execute, SchemaError};
@@ -127,7 +127,7 @@ impl Code {
     /// Runs one command of a transaction.
     pub(crate) fn run_in(&self, transaction: &Transaction, mut work: Work) -> Outcome {
         let mut session = Session { code: self, transaction: Some(transaction) };
-        work.run_next(&mut session).unwrap_or(Outcome::NoRoom)
+        cpu::scope(|| work.run_next(&mut session)).unwrap_or(Outcome::NoRoom)
     }
 
     fn call(
@@ -217,6 +217,7 @@ impl Execute for Session<'_> {
 
     fn execute(&mut self, call: execute::Call<'_>) -> Result<Decision, Failure> {
         let command = self.code.commands.get(call.command).ok_or(Failure::UnknownCommand)?;
+        cpu::charge(&self.code.entity_type, call.command);
         self.code.call(command, call, self.transaction)
     }
 
@@ -279,7 +280,7 @@ impl Handlers for NativeHandlers {
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
         let code = self.code.clone();
         let running = tokio::task::spawn_blocking(move || {
-            Ran::whole(work, &mut Session { code: &code, transaction: None })
+            cpu::scope(|| Ran::whole(work, &mut Session { code: &code, transaction: None }))
         });
         running.await.map_err(|error| HandlersUnavailable(error.to_string()))
     }

@@ -1,7 +1,7 @@
 //! The third argument of a handler.
 
 use super::rejection::Rejection;
-use super::tasks::{Call, Fields, Fired, Timer};
+use super::tasks::{Call, Fields, Fired, Job, Timer};
 use crate::random::{Dice, RandomBytes, RandomKey, uuid};
 use quokka_core::tasks::{Firing, Requested};
 use quokka_core::transaction::Request;
@@ -135,7 +135,13 @@ impl<'a> Context<'a> {
         self.tasks.borrow_mut().change(name, Some(call.0));
     }
 
-    /// Cancels the timer or call with this name, if any. It runs no command after this event.
+    /// Starts a job if this command is accepted. A name that this entity has used for a job before
+    /// does not run again.
+    pub fn each(&self, name: &str, job: Job) {
+        self.tasks.borrow_mut().change(name, Some(job.0));
+    }
+
+    /// Cancels the task with this name, if any. It runs no command after this event.
     pub fn cancel(&self, name: &str) {
         self.tasks.borrow_mut().change(name, None);
     }

@@ -194,6 +194,44 @@ impl Call {
     }
 }
 
+/// A command for every matching document, for [`Context::each`](super::Context::each).
+///
+/// # Examples
+///
+/// ```
+/// # use quokka_handler::native as quokka;
+/// use quokka::Job;
+///
+/// let filter = serde_json::json!({"balance": {"$gt": 0}});
+/// let payouts = Job::new("vendor", "pay_out").filter(filter).then("finished");
+/// ```
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Job(pub(super) Fields);
+
+impl Job {
+    /// Creates a job that runs a command on all documents of a type.
+    pub fn new(entity_type: &str, command: &str) -> Job {
+        Job(Fields::default().with("type", entity_type).with("run", command))
+    }
+
+    /// Limits the job to the documents that match. This is the `where` option in JavaScript.
+    pub fn filter(self, filter: impl Serialize) -> Job {
+        Job(self.0.with("where", filter))
+    }
+
+    /// Sets the request of the command.
+    pub fn request(self, request: impl Serialize) -> Job {
+        Job(self.0.with("request", request))
+    }
+
+    /// Sets the command of the same entity that gets the counts `accepted`, `rejected` and
+    /// `failed`.
+    pub fn then(self, command: &str) -> Job {
+        Job(self.0.with("then", command))
+    }
+}
+
 /// The timer or call that triggered a command. See [`Context::task`](super::Context::task).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

@@ -280,6 +280,7 @@ impl Eraser {
         stale: &StaleViews,
         removed_from: Option<&Generations>,
     ) -> Result<(), EraseError> {
+        tasks::jobs::erase(&*self.store, entity).await?;
         let (entity_type, began) = (&entity.entity_type, Instant::now());
         while let Some(view) = self.views.replace_stale(entity_type, stale).await? {
             if began.elapsed() > VIEWS_MAX {

@@ -45,11 +45,26 @@ pub enum Area {
     Tasks,
     /// Listing, deploying and rolling back releases.
     Releases,
+    /// Recent failures.
+    Failures,
+    /// Starting, listing and cancelling jobs.
+    Jobs,
+    /// Sending internal commands.
+    Internal,
 }
 
 impl Area {
-    const ALL: [Area; 6] =
-        [Area::Views, Area::Archive, Area::Handlers, Area::Cluster, Area::Tasks, Area::Releases];
+    const ALL: [Area; 9] = [
+        Area::Views,
+        Area::Archive,
+        Area::Handlers,
+        Area::Cluster,
+        Area::Tasks,
+        Area::Releases,
+        Area::Failures,
+        Area::Jobs,
+        Area::Internal,
+    ];
 
     fn name(self) -> &'static str {
         match self {
@@ -59,6 +74,9 @@ impl Area {
             Area::Cluster => "cluster",
             Area::Tasks => "tasks",
             Area::Releases => "releases",
+            Area::Failures => "failures",
+            Area::Jobs => "jobs",
+            Area::Internal => "internal",
         }
     }
 }
@@ -121,7 +139,7 @@ impl Rule {
                 }
                 "admin" => {
                     "admin:views, admin:archive, admin:handlers, admin:cluster, admin:tasks, \
-                     admin:releases or admin:*"
+                     admin:releases, admin:failures, admin:jobs, admin:internal or admin:*"
                 }
                 "metrics" | ANY => "metrics, or *",
                 _ => "read:account or read:*",

@@ -1,6 +1,7 @@
 //! Commands: how many there were, how long they took, and which one was the slowest.
 
 use super::names::{COMMAND_DURATION, COMMAND_SECONDS, COMMANDS_TOTAL};
+use super::timeline;
 use metrics::{Counter, Histogram, counter, histogram};
 use parking_lot::Mutex;
 use quokka_core::{CommandName, EntityId, EntityType};
@@ -45,6 +46,10 @@ impl CommandOutcome {
         CommandOutcome::Unavailable,
         CommandOutcome::Unknown,
     ];
+
+    /// The outcomes for which the caller is not responsible.
+    pub const FAILURES: [CommandOutcome; 3] =
+        [CommandOutcome::HandlerFailed, CommandOutcome::Unavailable, CommandOutcome::Unknown];
 
     /// The value of the `outcome` label.
     pub fn label(self) -> &'static str {
@@ -131,6 +136,13 @@ impl CommandCounters {
         of_command.outcomes[outcome as usize].increment(1);
         of_command.seconds().record(time);
         self.seconds.record(time);
+        timeline::count(time, CommandOutcome::FAILURES.contains(&outcome));
+    }
+
+    /// Counts an accepted command that another one has run. It has no latency of its own.
+    pub fn count_callee(&self, command: &CommandName) {
+        let of_command = self.known.get(command).unwrap_or(&self.unknown);
+        of_command.outcomes[CommandOutcome::Accepted as usize].increment(1);
     }
 
     /// Logs a slow command, unless a slower one follows within a few seconds.
@@ -150,6 +162,24 @@ impl CommandCounters {
             runtime.spawn(name_slowest(self.entity_type.clone(), self.slowest.clone()));
         }
     }
+}
+
+/// Renders the CPU time and the runs of each handler. The recorder's counters hold only integers.
+pub fn handler_usage<'u>(
+    usage: impl Iterator<Item = (&'u (EntityType, CommandName), Duration, u64)>,
+) -> String {
+    let (cpu, runs) = ("quokka_handler_cpu_seconds", "quokka_handler_runs_total");
+    let header = |name, kind, help| format!("\n# HELP {name} {help}\n# TYPE {name} {kind}\n");
+    // It is a counter, but Prometheus expects the name of one to end with `_total`.
+    let mut times = header(cpu, "untyped", "CPU time of a handler, without that of its callees.");
+    let mut counts =
+        header(runs, "counter", "Runs of a handler, including those that were discarded.");
+    for ((entity_type, command), time, count) in usage {
+        let labels = format!("{{type=\"{entity_type}\",command=\"{command}\"}}");
+        times += &format!("{cpu}{labels} {}\n", time.as_secs_f64());
+        counts += &format!("{runs}{labels} {count}\n");
+    }
+    times + &counts
 }
 
 async fn name_slowest(entity_type: EntityType, slowest: Arc<Mutex<Option<Slowest>>>) {

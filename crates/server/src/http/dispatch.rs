@@ -7,7 +7,8 @@ mod access_tests;
 use super::request_span::RequestSpan;
 use super::routes::{self, Endpoint, Flag, Match};
 use crate::http::admin::{
-    archive, clock, cluster, deliveries, handlers, monitoring, releases, tasks, views,
+    archive, clock, cluster, deliveries, failures, handlers, jobs, monitoring, releases,
+    statistics, tasks, views,
 };
 use crate::http::endpoints::{
     Target, bulk, bundle_events, bundles, commands, console, documents, erase, feed, find, hooks,
@@ -175,13 +176,15 @@ async fn call(
         shared.resolve(access, since, move |types| types.entity(entity_type, id, right)).boxed()
     };
     let response = match (found.endpoint, parameters) {
-        (Command, [.., command]) => {
+        (Command | InternalCommand, [.., command]) => {
+            let is_operator = found.endpoint == InternalCommand;
             let target = Target { entity_type, entity_id: Some(id), command };
-            return commands::run(shared, access, target, parts, body()?, request_id).await;
+            return commands::run(shared, access, target, is_operator, parts, body()?, request_id)
+                .await;
         }
         (CreateEntity, [_, command, _]) => {
             let target = Target { entity_type, entity_id: None, command };
-            return commands::run(shared, access, target, parts, body()?, request_id).await;
+            return commands::run(shared, access, target, false, parts, body()?, request_id).await;
         }
         (CommandResult, [.., command_id]) => {
             let entity = entity(Right::SomeCommand).await?;
@@ -226,6 +229,11 @@ async fn call(
         (CancelTask, task) => tasks::cancel(app, access, task, query, request_id).boxed(),
         (RunTask, task) => tasks::run(app, access, task, query).boxed(),
         (ReleaseCalls, _) => tasks::release(app, query).boxed(),
+        (ListJobs, _) => jobs::list(app, access, query).boxed(),
+        (ReadJob | CancelJob, [name, ..]) => jobs::one(app, access, name, parts).boxed(),
+        (StartJob, [name, ..]) => jobs::start(shared, access, name, parts, body()?).boxed(),
+        (ListFailures, _) => failures::list(app, access, query).boxed(),
+        (Statistics, _) => statistics::show(shared, query).boxed(),
         (ListDeliveries, _) => deliveries::list(shared, query).boxed(),
         (ResetDelivery, [name, ..]) => deliveries::reset(shared, name, query).boxed(),
         (ClusterStatus, _) => cluster::status(shared, query).boxed(),
@@ -253,6 +261,9 @@ async fn call(
         (Heartbeat, _) => cluster::heartbeat(shared, parts, body()?).boxed(),
         (NodeView, _) => cluster::confirm_view(shared, parts, body()?).boxed(),
         (NodeChanges, _) => cluster::report_changes(shared, parts, body()?).boxed(),
+        (NodeFailures, _) => failures::report(shared, parts, body()?).boxed(),
+        (NodeStatistics, _) => statistics::report(shared, parts, body()?).boxed(),
+        (NodeClients, _) => cluster::report_clients(shared, parts, body()?).boxed(),
         (NodeGather, _) => cluster::gather(shared, parts, body()?).boxed(),
         (NodeArchive, _) => cluster::confirm_archive(shared, parts, body()?).boxed(),
         (NodeCode, _) => cluster::report_code(shared, parts, body()?).boxed(),

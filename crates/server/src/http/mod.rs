@@ -9,7 +9,7 @@
 //!
 //! Every request that was read completely gets a response, even during shutdown. Memory per client
 //! is bounded by [`Options`]. Internals such as SQL, file paths and exception messages go to the
-//! log, never into a response.
+//! log and to the list of failures, never into the response to a client.
 
 mod admin;
 mod dispatch;
@@ -26,7 +26,8 @@ mod test_support;
 mod transport;
 
 pub(crate) use admin::clock::catch_up as catch_up_clock;
-pub use endpoints::{explain, page_of};
+pub use admin::failures::FailureList;
+pub use endpoints::{explain, job_filter, page_of};
 pub use options::Options;
 pub use policy::Types;
 pub use routes::{ARCHIVE_PATH, CHANGES_PATH, CODE_PATH, VIEW_PATH};

@@ -8,6 +8,7 @@ use crate::http::policy::Needs;
 use hyper::Method;
 use percent_encoding::percent_decode_str;
 use quokka_engine::cluster::{gather, heartbeat, link};
+use quokka_engine::tasks::jobs::CLIENTS_PATH;
 use quokka_platform::access::{Area, Right};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -23,6 +24,10 @@ pub const CHANGES_PATH: &str = "/v1/cluster/changes";
 pub const ARCHIVE_PATH: &str = "/v1/cluster/archive";
 /// The path at which nodes query each other about their code.
 pub const CODE_PATH: &str = "/v1/cluster/code";
+/// The paths at which nodes report their recent failures and their statistics.
+pub(super) const FAILURES_PATH: &str = "/v1/cluster/failures";
+pub(super) const STATISTICS_PATH: &str = "/v1/cluster/statistics";
+
 /// An invalid name of a type, which only wildcard access rules match.
 pub(super) const ALL_TYPES: &str = "*";
 /// The metric label of requests that match no route.
@@ -134,6 +139,17 @@ routes! {
 
     ListTasks: [GET HEAD] "/v1/tasks", "admin", [Json], |_| admin(Area::Tasks);
     ReleaseCalls: [POST] "/v1/admin/tasks/release", "admin", [Json], |_| admin(Area::Tasks);
+    ListJobs: [GET HEAD] "/v1/admin/jobs", "admin", [Json], |_| admin(Area::Jobs);
+    ReadJob: [GET HEAD] "/v1/admin/jobs/{name}", "admin", [Json Rest NotEmpty],
+        |_| admin(Area::Jobs);
+    StartJob: [POST] "/v1/admin/jobs/{name}", "admin", [Json Rest NotEmpty], |_| admin(Area::Jobs);
+    CancelJob: [DELETE] "/v1/admin/jobs/{name}", "admin", [Json Rest NotEmpty],
+        |_| admin(Area::Jobs);
+    InternalCommand: [POST] "/v1/admin/entities/{type}/{id}/{command}", "admin", [Json NotEmpty],
+        |_| admin(Area::Internal);
+    ListFailures: [GET HEAD] "/v1/admin/failures", "admin", [Json], |_| admin(Area::Failures);
+    Statistics: [GET HEAD] "/v1/admin/statistics", "admin", [Json Untraced],
+        |_| Needs::Right(Right::Metrics);
     ListDeliveries: [GET HEAD] "/v1/admin/deliveries", "admin", [Json], |_| admin(Area::Tasks);
     ResetDelivery: [POST] "/v1/admin/deliveries/{name}/reset", "admin", [Json],
         |_| admin(Area::Tasks);
@@ -169,6 +185,9 @@ routes! {
     NodeChanges: [POST] CHANGES_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     NodeArchive: [POST] ARCHIVE_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     NodeCode: [POST] CODE_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
+    NodeFailures: [POST] FAILURES_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
+    NodeStatistics: [POST] STATISTICS_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
+    NodeClients: [POST] CLIENTS_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     NodeGather: [POST] gather::PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     Link: [POST] link::PATH, "link", [Unlisted Untraced], |_| Needs::Node;
 }

@@ -1,6 +1,8 @@
 //! `quokka check`: runs the checks of a startup without changing anything.
 
-use super::code::{faultless_views, in_directory, js_options, load, refuse_imports};
+use super::code::{
+    faultless_views, in_directory, js_options, load, refuse_imports, without_absent_directories,
+};
 use super::error::ServeError;
 use super::hooks;
 use super::options::{certificate_files, destinations};
@@ -18,6 +20,7 @@ use quokka_engine::rules::dry_run;
 use quokka_engine::rules::dry_run::Report;
 use quokka_engine::rules::{RulesError, active};
 use quokka_engine::tasks::check_pending;
+use quokka_handler::uses_graph;
 use quokka_handler::{HandlerSet, RandomKey, js};
 use quokka_platform::program::SCHEMA;
 use quokka_platform::tls::{Certificates, install_provider};
@@ -32,6 +35,7 @@ use std::sync::Arc;
 /// and returns a human-readable report.
 pub async fn check(config: Settings) -> Result<String, ServeError> {
     install_provider();
+    let config = without_absent_directories(config);
     store::check_url(config.storage.url.expose())?;
     Certificates::load(certificate_files(&config))?;
     // No handler runs, so the database's secret is not needed.
@@ -72,6 +76,7 @@ pub async fn check(config: Settings) -> Result<String, ServeError> {
         ));
     }
     let unfit = handlers.values().flat_map(|handlers| generated::warnings(&**handlers));
+    let unfit = unfit.chain(uses_graph::hidden_rejections(&handlers));
     for warning in handlers.values().flat_map(|handlers| handlers.warnings()).cloned().chain(unfit)
     {
         found.push_str(&format!("\nwarning: {warning}"));

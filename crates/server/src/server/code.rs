@@ -27,6 +27,19 @@ pub fn js_options(config: &Settings, random: RandomKey) -> js::Options {
     }
 }
 
+/// Lets a node that gets its code from deploys use the settings of the project, without its files.
+pub(super) fn without_absent_directories(mut config: Settings) -> Settings {
+    let mut paths = config.entities.path.iter().chain(&config.views.path).peekable();
+    if let Some(first) = paths.peek().map(|path| path.display().to_string())
+        && config.handlers.deploy
+        && paths.all(|path| matches!(path.try_exists(), Ok(false)))
+    {
+        tracing::info!(path = first, "this node has no modules of its own, and serves releases");
+        (config.entities.path, config.views.path) = (None, None);
+    }
+    config
+}
+
 /// Loads the entity types in `entities.path`, or the built-in examples.
 pub async fn load(config: &Settings, options: &js::Options) -> Result<HandlerSet, LoadError> {
     let handlers = match &config.entities.path {

@@ -1,7 +1,7 @@
 //! Starts the components in order, and stops them in reverse order.
 
 use super::callers::{self, Reread, follow_keys, refuse_open};
-use super::code::{js_options, known};
+use super::code::{js_options, known, without_absent_directories};
 use super::error::ServeError;
 use super::hooks;
 use super::local::{self, Ready};
@@ -230,7 +230,7 @@ async fn run(
     let certificates = Arc::new(Certificates::load(certificate_files(&config))?);
     let js = js_options(&config, RandomKey::of(store.identity()));
     let loader = Loader {
-        config: Arc::new(config.clone()),
+        config: Arc::new(without_absent_directories(config.clone())),
         options: js.clone(),
         store: store.clone(),
         deploys: config.handlers.deploy,
@@ -244,7 +244,8 @@ async fn run(
         partition_options(&config, &*store),
         store.clone(),
         code.handlers.clone(),
-    );
+    )
+    .with_job_filters(store.clone(), http::job_filter);
     let watched = Watched::start(&config, &store, partitions.log())?;
     let activator = start_activator(&config, &store, &partitions, &js, pointer).await?;
     let listener = TcpListener::bind(&config.listen)
@@ -292,6 +293,9 @@ async fn run(
     let mut jobs = vec![
         Job::Upkeep.spawn(tasks.clone(), Tasks::keep_gauges),
         Job::Upkeep.spawn(serving.clone(), |it| async move { it.check_tasks_at_startup().await }),
+        Job::Upkeep.spawn((), |()| metrics::timeline::record()),
+        Job::Upkeep
+            .spawn(partitions.clone(), |it| async move { it.failures().follow(it.log()).await }),
         Job::Deliveries.spawn(deliveries.clone(), |it| async move { it.run().await }),
         Job::Migrations.spawn(migrator.clone(), |it| async move { it.follow().await }),
         Job::Migrations.spawn(migrator.clone(), |it| scan_for_expiry(it.store, it.cluster)),

@@ -131,6 +131,17 @@ pub async fn ids_after(
     Ok(ids)
 }
 
+/// The highest entity id that has a row, or the empty one.
+pub async fn last_id(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+) -> Result<EntityId, StoreError> {
+    let select =
+        format!("SELECT MAX(entity_id) FROM `{}`", of_events(store.dialect(), entity_type));
+    let cells = store.select_everywhere(Sql::plain(select), usize::MAX).await?.concat().concat();
+    Ok(EntityId::trusted(&cells.into_iter().flatten().max().unwrap_or_default()))
+}
+
 /// The heads of all non-empty partitions of a single-server database. One statement reads them, so
 /// they form a consistent snapshot.
 pub async fn heads_at_once(

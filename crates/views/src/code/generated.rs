@@ -63,6 +63,12 @@ pub fn module(entity_type: &str, definition: Arc<Definition>) -> Module {
     Module::compiled(name, MAPPER_VERSION, definition, map)
 }
 
+/// The columns that a filter sees in the documents of a type, even if that is not queryable.
+pub fn for_filters(code: &dyn Handlers) -> Result<Definition, String> {
+    let defined = define(code, code.query().unwrap_or(&Json::empty_object()));
+    Ok(Definition { omits_states: false, ..defined.map_err(|errors| errors.join("; "))? })
+}
+
 /// A warning for each column whose values, according to the state schema, may not fit.
 pub fn warnings(code: &dyn Handlers) -> Vec<String> {
     let Some(Ok(definition)) = code.query().map(|query| define(code, query)) else {

@@ -56,13 +56,22 @@ impl Columns {
 
     /// The row of an event with this state, and the columns whose values do not fit.
     pub(crate) fn row(&self, stored: &StoredEvent, state: &str) -> (Vec<Value>, ColumnSet) {
+        self.row_of(state, (stored.event.version, stored.event.shape, stored.committed_at))
+    }
+
+    /// Like [`Columns::row`], given the version, the schema version and the commit time.
+    pub(crate) fn row_of(
+        &self,
+        state: &str,
+        (version, shape, committed_at): (u64, u32, i64),
+    ) -> (Vec<Value>, ColumnSet) {
         let (mut values, unfit) = self.of(state);
         for (value, name) in values.iter_mut().zip(self.definition.columns.keys()) {
             *value = match name.as_str() {
-                VERSION => Value::Integer(stored.event.version as i64),
-                COMMITTED_AT => Value::Time(stored.committed_at),
+                VERSION => Value::Integer(version as i64),
+                COMMITTED_AT => Value::Time(committed_at),
                 STATE if !self.definition.omits_states => Value::Json(state.to_owned()),
-                SHAPE => Value::Integer(stored.event.shape.into()),
+                SHAPE => Value::Integer(shape.into()),
                 UNFIT if unfit != 0 => Value::Text(format!("{unfit:x}")),
                 _ => continue,
             };

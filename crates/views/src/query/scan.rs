@@ -11,6 +11,7 @@ mod condition;
 mod groups;
 mod observed;
 pub(crate) mod plan;
+pub mod single;
 mod virtual_columns;
 
 use super::fields::Fields;

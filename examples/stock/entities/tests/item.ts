@@ -24,3 +24,14 @@ test("a query finds items that are low in stock", () => {
   entity("item", "cup").list({ name: "Cup", price: 900n, pieces: 50 });
   equal(query("item", { "pieces[lt]": 10 }).map(({ state }) => state.name), ["Mug"]);
 });
+
+test("an order sells all its items or none", () => {
+  const [mug, cup, order] = [listed("mug", 3), listed("cup", 3), entity("order", "o-1")];
+  const place = () => order.place({ cart: "ann", items: ["mug", "cup"] });
+  mug.hold({ cart: "ann", count: 2 });
+  refuses(place, "not_held");
+  mug.is({ pieces: 3 });
+  cup.hold({ cart: "ann", count: 1 });
+  equal(place(), { total: 3600n });
+  equal(query("order", { cart: "ann" }).length, 1);
+});

@@ -8,12 +8,13 @@ use quokka_core::{
     Needs, State,
 };
 use quokka_handler::Description;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 #[derive(Clone)]
 struct Stored {
     entity: LoadedEntity,
     values: Vec<ValueHash>,
+    changed_at: i64,
 }
 
 #[derive(Default)]
@@ -28,13 +29,26 @@ pub(super) struct Entities {
 
 impl Entities {
     fn stored(&self, key: &EntityKey) -> Stored {
-        let new =
-            || Stored { entity: LoadedEntity::new(key.entity_id.clone()), values: Vec::new() };
+        let new = || Stored {
+            entity: LoadedEntity::new(key.entity_id.clone()),
+            values: Vec::new(),
+            changed_at: 0,
+        };
         self.stored.get(key).cloned().unwrap_or_else(new)
     }
 
     pub(super) fn get(&self, key: &EntityKey) -> LoadedEntity {
         self.stored(key).entity
+    }
+
+    /// The time of an entity's newest event, in milliseconds since 1970.
+    pub(super) fn changed_at(&self, key: &EntityKey) -> i64 {
+        self.stored(key).changed_at
+    }
+
+    /// The entities of a type, including deleted ones.
+    pub(super) fn of_type(&self, entity_type: &EntityType) -> BTreeSet<EntityKey> {
+        self.stored.keys().filter(|key| key.entity_type == *entity_type).cloned().collect()
     }
 
     /// Whether the entity existed and was deleted.
@@ -98,7 +112,14 @@ impl Entities {
         };
         let state = after.clone().map(State::Whole);
         let entity = LoadedEntity { version, state, shape, ..before.entity.clone() };
-        self.put(key, Stored { entity, values: values.unwrap_or_else(|| before.values.clone()) });
+        self.put(
+            key,
+            Stored {
+                entity,
+                changed_at: task.now,
+                values: values.unwrap_or_else(|| before.values.clone()),
+            },
+        );
         self.recorded.insert((key.clone(), event.command_id.clone()), event.clone());
         self.open.push((key.clone(), Event { state: after.clone(), ..event }, before));
     }

@@ -2,6 +2,7 @@
 //! immediately, and later in a second process, which must produce the same bytes.
 
 mod hooks;
+mod jobs;
 mod tasks;
 mod transactions;
 
@@ -16,7 +17,7 @@ use crate::tools::terminal::say;
 use anyhow::{Context, anyhow, bail, ensure};
 use quokka_codegen::Declared;
 use quokka_codegen::declared::document_schema;
-use quokka_core::tasks::{Pending, TaskKey};
+use quokka_core::tasks::{JobReport, Pending, TaskKey};
 use quokka_core::{
     BundleId, CommandId, CommandName, EntityId, EntityKey, EntityType, EventOutcome, Failure,
     Invocation, Json, LoadedEntity, Outcome, Precondition, State, SystemCommand,
@@ -65,6 +66,8 @@ pub(super) struct World {
 struct Test {
     entities: Entities,
     agenda: Agenda,
+    /// The jobs that have run.
+    jobs: HashMap<TaskKey, JobReport>,
     /// The task that is about to be fired.
     due: Option<(TaskKey, Pending)>,
     /// The number of ids generated for commands and bundles.
@@ -141,6 +144,7 @@ impl World {
             commands: 0,
             config: config.clone(),
             targets: Targets::new(&code.handlers)
+                .with_filters(Some(quokka_server::http::job_filter))
                 .with_warnings_to(|warning| say(format!("warning: {warning}"))),
             hooks: config.hooks.clone(),
             destinations: destinations(config)?,

@@ -9,6 +9,15 @@ export const commands = {
       return (state.touches = (state.touches ?? 0) + 1);
     },
   },
+  // For jobs. The document then no longer matches the filter.
+  mark: {
+    handle(state, { name }) {
+      if (state.touches % 5 === 0) throw reject("fifth", "not now");
+      state.mark = name;
+    },
+  },
+  start: { handle: (state, job, context) => context.each(job.request.name, { ...job, then: "done" }) },
+  done: { handle: (state, report, context) => context.task.name },
 };
 export const expires = (state) => state.until;
 export const unique = { name: (state) => state.name };

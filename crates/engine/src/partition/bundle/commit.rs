@@ -12,7 +12,6 @@ use crate::partition::trace::{Appended, Phase};
 use crate::partition::turns::Turns;
 use futures_util::future::try_join3;
 use quokka_core::{CommandResponse, Event, Guards, Head, Partition, Replay};
-use quokka_platform::metrics::CommandOutcome;
 use quokka_storage::log::OwnCommit;
 use quokka_storage::store::{AppendError, StoreError};
 use std::collections::{BTreeMap, HashMap};
@@ -253,11 +252,7 @@ impl Group {
             // The caller of a transaction gets the response of its root, whose event is last.
             if self.has_transactions() && part.index + 1 < part.size {
                 if let Some(active) = self.snapshot.handlers.get(&partition.entity_type) {
-                    active.counters.count(
-                        &event.command,
-                        CommandOutcome::Accepted,
-                        self.bundles[*bundle].began.elapsed(),
-                    );
+                    active.counters.count_callee(&event.command);
                 }
                 continue;
             }

@@ -79,6 +79,6 @@ impl BundleContext {
 
     /// Sends the caller of a bundle its result.
     pub(super) fn respond(&self, bundle: &mut Bundle, result: BundleResult) {
-        bundle.respond(|entity_type| self.registry.handlers_of(entity_type), result);
+        bundle.respond(|name| self.registry.handlers_of(name), &self.shared.failures, result);
     }
 }

@@ -7,10 +7,12 @@
 use super::address::{Address, Expect};
 use super::id;
 use super::references::{BUNDLE_BYTES_MAX, Filler};
+use crate::failures::Failures;
 use crate::partition::cause::Overload;
 use crate::partition::command::{
     BundleError, BundleResult, Bundled, CommandError, CommandResult, Refusal, handler_time,
 };
+use crate::partition::failed::Ended;
 use crate::partition::handlers::ActiveHandlers;
 use crate::partition::metrics;
 use crate::partition::queue::{Envelope, RETRY_AFTER};
@@ -66,6 +68,8 @@ pub(super) struct Bundle {
     pub prefetch: Option<CancellationToken>,
     /// The entities that a transaction used in its latest run, except that of its root.
     pub discovered: Vec<EntityKey>,
+    /// The callee that the failure or the rejection of that run comes from.
+    pub failed_in: Option<String>,
     /// Whether a transaction was too slow or too large for a group, or may have killed a process.
     pub is_slow: bool,
     /// How many of a transaction's runs in a row have needed an entity that was not loaded.
@@ -130,6 +134,7 @@ impl Bundle {
             expected: Vec::new(),
             prefetch: None,
             discovered: Vec::new(),
+            failed_in: None,
             is_slow: false,
             misses: 0,
             was_accepted: false,
@@ -167,26 +172,45 @@ impl Bundle {
     pub(super) fn respond(
         &mut self,
         handlers_of: impl Fn(&EntityType) -> Option<Arc<ActiveHandlers>>,
+        failures: &Failures,
         result: BundleResult,
     ) {
-        let count = |Bundled { entity_type, command, .. }: &Bundled, result: &CommandResult| {
+        let caller = self.caller.take();
+        let is_late =
+            matches!(&caller, Some(Caller::Transaction(it)) if it.deadline < Instant::now());
+        let touched = || {
+            let named = self.commands.iter().filter(|it| handlers_of(&it.entity_type).is_some());
+            let named = named.map(|it| EntityKey {
+                entity_type: it.entity_type.clone(),
+                entity_id: it.command.entity_id.clone(),
+            });
+            named.chain(self.discovered.iter().cloned()).collect()
+        };
+        // A bundle is one failure, under the command that caused it or else under its first.
+        let cause = if let Err(BundleError::Refused { index, .. }) = result { index } else { 0 };
+        let count = |index: usize, result: &CommandResult| {
+            let Bundled { entity_type, command, .. } = &self.commands[index];
             if let Some(handlers) = handlers_of(entity_type) {
                 let time = self.began.elapsed();
                 handlers.counters.count(&command.name, metrics::outcome(result), time);
                 handlers.counters.name_if_slow(&command.entity_id, &command.name, time);
+                let (code, failed_in) = (&*handlers.handlers, self.failed_in.as_deref());
+                if index == cause {
+                    Ended { code, command, result, is_late, failed_in }.note(failures, touched);
+                }
             }
         };
-        let caller = match self.caller.take() {
+        let caller = match caller {
             None => return,
             Some(Caller::Bundle(caller)) => caller,
             Some(Caller::Transaction(envelope)) => {
                 let result = result_of_root(result);
-                count(&self.commands[0], &result);
+                count(0, &result);
                 self.trace = None;
                 return envelope.respond(result);
             }
         };
-        for (index, bundled) in self.commands.iter().enumerate() {
+        for index in 0..self.commands.len() {
             let command_result = match &result {
                 Ok((responses, replay)) => responses
                     .get(index)
@@ -205,7 +229,7 @@ impl Bundle {
                 }
                 Err(BundleError::TimedOut { .. }) => Err(Overload::TimedOutRunning.error()),
             };
-            count(bundled, &command_result);
+            count(index, &command_result);
         }
         if let Some(trace) = self.trace.take() {
             trace.bundle_responded(&result);

@@ -13,11 +13,12 @@ use super::outcome::{GroupRun, LeftOut, Unrecorded, Write};
 use super::request::RootCommand;
 use super::supply::{MayGuess, SMALL_MAX, Supplied, Supply, state_len};
 use crate::partition::command::{BundleError, BundleResult, Command, Refusal};
+use crate::partition::job_filters::IF_MATCHING;
 use crate::partition::run::task;
 use crate::partition::state_encoder::EntityChange;
 use quokka_core::patch::PatchError;
 use quokka_core::tasks::EndedTasks;
-use quokka_core::transaction::{Finished, Limits, Revisions, Root, Setup};
+use quokka_core::transaction::{Finished, Revisions, Root, Setup};
 use quokka_core::unique::{Holders, Ledger, UniqueIndex, ValueHash};
 use quokka_core::{EntityKey, EntityType, Failure, LoadedEntity, Outcome, Replay};
 use quokka_handler::transactions::{self, Sequence, Transacted};
@@ -79,7 +80,7 @@ struct Rounds<'g> {
 
 /// What the runs of a transaction have shown. See the fields of its `Bundle`.
 struct Progress {
-    discovered: Option<Vec<EntityKey>>,
+    discovered: Option<(Vec<EntityKey>, Option<String>)>,
     is_slow: bool,
     misses: u32,
     was_accepted: bool,
@@ -132,7 +133,7 @@ impl Group {
         for (bundle, progress) in self.bundles.iter_mut().zip(progress) {
             let Progress { discovered, is_slow, misses, was_accepted, .. } = progress;
             (bundle.is_slow, bundle.misses, bundle.was_accepted) = (is_slow, misses, was_accepted);
-            discovered.into_iter().for_each(|keys| bundle.discovered = keys);
+            discovered.into_iter().for_each(|it| (bundle.discovered, bundle.failed_in) = it);
         }
         match finished {
             Ok((run, entities)) => {
@@ -177,7 +178,12 @@ impl<'g> Rounds<'g> {
     fn pending(&self) -> Vec<usize> {
         let accepted: HashSet<usize> = self.accepted.iter().map(|(bundle, _)| *bundle).collect();
         let is_pending = |it: &usize| !accepted.contains(it) && !self.left_out.contains_key(it);
-        (0..self.group.bundles.len()).filter(is_pending).collect()
+        let mut pending = Vec::from_iter((0..self.group.bundles.len()).filter(is_pending));
+        // Filters see the states from before a round.
+        pending.sort_by_key(|it| {
+            self.group.bundles[*it].commands[0].command.precondition != IF_MATCHING
+        });
+        pending
     }
 
     async fn run(&mut self) -> Result<(), Abort> {
@@ -212,7 +218,8 @@ impl<'g> Rounds<'g> {
         let mut tainted = Tainted::default();
         for (bundle, (finished, time)) in pending.into_iter().zip(finished) {
             let progress = &mut self.progress[bundle];
-            (progress.discovered, progress.time) = (Some(finished.used[1..].to_vec()), time);
+            let discovered = (finished.used[1..].to_vec(), finished.failed_in.clone());
+            (progress.discovered, progress.time) = (Some(discovered), time);
             std::mem::take(&mut progress.was_accepted)
                 .then(|| metrics.discard(Discarded::Conflict));
             let uses = |keys: &HashSet<EntityKey>| {
@@ -296,10 +303,16 @@ impl<'g> Rounds<'g> {
                 keeps_writes: self.progress[*bundle].misses >= KEEPS_WRITES_FROM,
             }
         };
-        let roots: Vec<Root> = pending.iter().map(root).collect();
+        let mut roots: Vec<Root> = pending.iter().map(root).collect();
         let mut entities = Vec::with_capacity(self.loaded.entities.len());
         for (address, entity) in self.loaded.addresses.iter().zip(&mut self.loaded.entities) {
             entities.push((address.partition.entity_type.clone(), entity.full()?));
+        }
+        for root in roots.iter_mut().filter(|it| it.invocation.precondition == IF_MATCHING) {
+            let (name, entity) = &entities[self.loaded.numbers[&root.entity]];
+            if let Some(code) = self.handlers.get(name) {
+                shared.apply_filter(&**code, entity, &mut root.invocation).await;
+            }
         }
         let may_guess = self.may_guess();
         let supply = Supply::new(self.loaded.reader.clone(), may_guess, self.loaded.bytes_left);
@@ -315,15 +328,11 @@ impl<'g> Rounds<'g> {
             self.handlers.iter().map(|(name, it)| (name.clone(), uses_graph::interface(&**it)));
         let holders = self.ledgers().map(|(index, ledger)| (index.entity_type, ledger.holders()));
         let append_bytes_max = shared.store.append_bytes_max();
-        let limits = Limits {
-            row_bytes_max: shared.options.row_bytes_max,
-            transaction_bytes_max: append_bytes_max,
-        };
         let setup = Setup {
             interfaces: interfaces.collect(),
             entities,
             holders: holders.collect(),
-            limits,
+            limits: shared.limits(),
         };
         // This leaves time to report the failure before the deadline.
         let slow = (may_guess != MayGuess::Anything).then(|| shared.options.timeout / 2);

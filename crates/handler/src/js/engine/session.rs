@@ -5,6 +5,7 @@ use super::caller::Caller;
 use super::limits::{Limits, Stop};
 use super::realms::Engine;
 use super::schema_cache::SchemaCache;
+use crate::cpu;
 use crate::integers::Integers;
 use crate::js::language::exports::Command;
 use crate::js::language::module::Module;
@@ -159,7 +160,8 @@ impl Engine {
         realm.context().with(|ctx| {
             runtime::reset_stack(&ctx);
             let session = Session::new(&ctx, realm, self, limits);
-            Ok(run(&mut session.map_err(|error| error.to_string())?))
+            let mut session = session.map_err(|error| error.to_string())?;
+            Ok(cpu::scope(|| run(&mut session)))
         })
     }
 }
@@ -192,6 +194,10 @@ impl<'a, 'js> Session<'a, 'js> {
         let Some(entity) = work.tasks.get(work.done).map(|task| task.entity) else {
             return Ok(None);
         };
+        let command = &work.tasks[work.done].command;
+        if !self.module.is_view() && self.module.command(command).is_some() {
+            cpu::charge(self.module.entity_type(), command);
+        }
         (self.bytes_max, self.has_changed_resident) = (work.row_bytes_max, false);
         let outcome = work.run_next(self).filter(|_| self.stop != Stop::Retry);
         outcome.iter().try_for_each(|outcome| self.settle(&work.entities[entity].id, outcome))?;

@@ -7,6 +7,7 @@ use super::locale;
 use super::module::Module;
 use super::nullable;
 use super::sources::location_of;
+use super::task_names;
 use crate::integers::{Integers, SchemaNode};
 use crate::js::process::protocol::{Manifest, Problem};
 use crate::schema::Schema;
@@ -76,9 +77,9 @@ pub(crate) fn find(
         }
     }
     let is_own = |file: &String| file == module.file() || manifest.imports.contains(file);
-    for (file, source) in files.iter().filter(|(file, _)| is_own(file)) {
-        found.extend(locale::find(file, source));
-    }
+    let own = Vec::from_iter(files.iter().filter(|(file, _)| is_own(file)));
+    found.extend(own.iter().flat_map(|(file, source)| locale::find(file, source)));
+    found.extend(task_names::find(&own));
     found.extend(nullable::find(module, manifest, files));
     found.sort();
     found

@@ -22,6 +22,7 @@ mod scratch;
 mod script;
 pub(super) mod set_fields;
 pub(super) mod sources;
+mod task_names;
 pub mod test_file;
 mod typescript;
 mod web;

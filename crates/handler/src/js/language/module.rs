@@ -60,6 +60,7 @@ pub(crate) struct Module {
     context: Context,
     host: Rc<Host>,
     entity_type: EntityType,
+    is_view: bool,
     file: String,
     files: Rc<BTreeMap<String, String>>,
     /// Whether a realm that can run only one command has done so.
@@ -181,6 +182,7 @@ impl Module {
                 context,
                 host,
                 entity_type,
+                is_view: from.are_views,
                 file,
                 files,
                 is_used_up: Cell::new(false),
@@ -195,6 +197,11 @@ impl Module {
     /// The entity type of the module.
     pub(crate) fn entity_type(&self) -> &EntityType {
         &self.entity_type
+    }
+
+    /// Whether it is the wrapper of a view.
+    pub(crate) fn is_view(&self) -> bool {
+        self.is_view
     }
 
     /// The module's file.

@@ -256,9 +256,11 @@
     }
     (tasks ??= {})[name] = copy(options);
   };
-  const { schedule, call, cancel } = {
+  // JSON would omit such a condition, and the job would cover more documents.
+  const hasUndefined = (value) => value === undefined || (isObject(value) && ownKeys(value).some((key) => hasUndefined(value[key])));
+  const { schedule, call, each, cancel } = {
     schedule(name, options) {
-      if (typeof name === "string" && (!isObject(options) || options.to !== undefined)) {
+      if (typeof name === "string" && (!isObject(options) || options.to !== undefined || options.type !== undefined)) {
         throw new TypeError('schedule takes a name and says when: ("release", { in: "10m" })');
       }
       changeTask("schedule", name, options);
@@ -275,11 +277,20 @@
         changeTask("call", name, options);
       }
     },
+    each(name, options) {
+      if (typeof name === "string" && (options?.type === undefined || options.to !== undefined)) {
+        throw new TypeError('each takes a name, a type and a command: ("payouts", { type: "vendor", run: "pay_out" })');
+      }
+      if (isObject(options) && "where" in options && hasUndefined(options.where)) {
+        throw new TypeError("each: where is or contains undefined");
+      }
+      changeTask("each", name, options);
+    },
     cancel(name) {
       changeTask("cancel", name, null);
     },
   };
-  [schedule, call, cancel].forEach(harden);
+  [schedule, call, each, cancel].forEach(harden);
   const notFired = { value: null };
 
   // Runs one command. `Prelude::invoke` in prelude.rs documents the result.
@@ -300,6 +311,7 @@
       random,
       schedule,
       call,
+      each,
       cancel,
       replaceState(value) {
         if (!isRunning) {

@@ -19,7 +19,7 @@ use super::shared_calls::{CALL_MAX, SharedCalls};
 use super::slots::{Slot, Slots};
 use crate::js::large::held::Held;
 use crate::js::large::states::States;
-use crate::{HandlersUnavailable, Ran};
+use crate::{HandlersUnavailable, Ran, cpu};
 use parking_lot::Mutex;
 use quokka_core::execute::HandlerFaultKind;
 use quokka_core::patch::PatchError;
@@ -193,6 +193,7 @@ impl Worker {
                 items.push(item);
                 rest = after;
             }
+            cpu::add(postcard::from_bytes::<cpu::Totals>(rest).unwrap_or_default());
             if items.len() > items_max || end == End::Done && items.len() < items_max {
                 return Err("the process sent an unexpected number of results".into());
             }

@@ -4,7 +4,8 @@
 //! responds with length-prefixed frames of items, in order: the steps of [`Loading`], one
 //! [`quokka_core::Outcome`] per command, or one item per transaction. The last frame says
 //! how the response ended. While it runs a transaction, a process may also wait for a message
-//! ([`End::Waits`]). Both sides are the same build, so the format is not versioned.
+//! ([`End::Waits`]). Every frame ends with the CPU time used since the last one. Both sides are the
+//! same build, so the format is not versioned.
 
 use crate::random::RandomKey;
 use crate::sequence::Sequence;

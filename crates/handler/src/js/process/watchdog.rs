@@ -1,6 +1,7 @@
 //! The watchdog thread that enforces CPU time limits, and the buffer of outcomes for the server.
 
 use super::protocol::{End, HEADER, Loading};
+use crate::cpu;
 use parking_lot::{Mutex, MutexGuard};
 use quokka_core::transaction::DEPTH_MAX;
 use rustix::process::{Signal, getpid, getppid, kill_process};
@@ -139,6 +140,7 @@ impl Output {
 
     /// Sends all items to the server. Exits the process if the server has closed the pipe.
     pub(crate) fn flush(&mut self, end: End) {
+        self.frame.extend(postcard::to_extend(&cpu::take_totals(), Vec::new()).unwrap_or_default());
         let header = end.header(self.items, self.frame.len() - 4);
         self.frame[..HEADER].copy_from_slice(&header);
         if self.pipe.write_all(&self.frame).is_err() {

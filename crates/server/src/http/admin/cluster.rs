@@ -10,17 +10,24 @@ use crate::http::protocol::{
 use crate::http::state::releases::StatusWithCode;
 use crate::http::state::{App, Shared};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use http_body_util::BodyExt;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
+use quokka_core::Member;
 use quokka_engine::cluster;
 use quokka_engine::cluster::link::{MEDIA_TYPE, TAKES_BUNDLES, TAKES_CALLERS};
 use quokka_views::ProgressRequest;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 /// The maximum size of a request from another node. A heartbeat can describe 4096 shards.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
+/// How long a node may take to contribute to a report.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(6);
 /// How many chunks are buffered between a link and its connection.
 const CHUNKS: usize = 4;
 
@@ -51,7 +58,7 @@ fn check_peer(app: &App, parts: &Parts) -> Result<(), Problem> {
 }
 
 /// Authenticates another node and parses its request.
-async fn read_node_request<T: DeserializeOwned>(
+pub(super) async fn read_node_request<T: DeserializeOwned>(
     shared: &Shared,
     parts: &Parts,
     body: impl RequestBody,
@@ -60,6 +67,29 @@ async fn read_node_request<T: DeserializeOwned>(
     let text = shared.read_body(body, REQUEST_BYTES_MAX).await?;
     serde_json::from_slice(&text)
         .map_err(|error| Problem::invalid_request(format!("invalid cluster request: {error}")))
+}
+
+/// Sends a request to all other nodes. A node has no response if it is down, slow or too old.
+pub(super) async fn ask_others<R: DeserializeOwned>(
+    app: &App,
+    path: &str,
+    request: &(impl Serialize + Sync),
+) -> Vec<(String, Option<R>)> {
+    let ask = |node: Member| async move {
+        let response = timeout(RESPONSE_TIMEOUT, app.cluster.ask(&node, path, request)).await;
+        (node.id.to_string(), response.ok().flatten())
+    };
+    join_all(app.cluster.others().into_iter().map(ask)).await
+}
+
+/// `POST /v1/cluster/clients`: whether jobs should yield to the clients of this node.
+pub(crate) async fn report_clients(
+    shared: &Shared,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> HttpResult {
+    read_node_request::<()>(shared, parts, body).await?;
+    json::respond(&shared.app.partitions.alarms().has_clients())
 }
 
 /// `POST /v1/cluster/heartbeat`: receives a heartbeat, or returns this process's identity.

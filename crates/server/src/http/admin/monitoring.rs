@@ -6,6 +6,7 @@ use crate::http::state::releases::{OwnFiles, ReleaseService, ServedCode};
 use hyper::Response;
 use hyper::header::CONTENT_TYPE;
 use quokka_core::EntityType;
+use quokka_handler::cpu;
 use quokka_platform::access::{Access, Area, Right};
 use quokka_platform::jobs::{self, Failure};
 use quokka_platform::metrics;
@@ -157,6 +158,11 @@ fn readiness(
 
 /// `GET /metrics`.
 pub(crate) async fn metrics(shared: &Shared) -> Response<Body> {
+    let response = body::response(render_metrics(shared).await);
+    with_headers(response, [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")])
+}
+
+pub(super) async fn render_metrics(shared: &Shared) -> String {
     let app = &shared.app;
     app.health.measure().await;
     metrics::node::measure_process();
@@ -167,8 +173,13 @@ pub(crate) async fn metrics(shared: &Shared) -> Response<Body> {
     if let Some((code, _)) = shared.app.releases.as_ref().map(|service| service.served()) {
         text += &metrics::node::code_info(code.release, &code.digest);
     }
-    let response = body::response(text);
-    with_headers(response, [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")])
+    let mut usage = cpu::totals();
+    for (name, code) in app.partitions.handlers().iter() {
+        code.commands()
+            .keys()
+            .for_each(|it| _ = usage.entry((name.clone(), it.clone())).or_default());
+    }
+    text + &metrics::handler_usage(usage.iter().map(|(key, it)| (key, it.time, it.runs)))
 }
 
 #[cfg(test)]

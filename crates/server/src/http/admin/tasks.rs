@@ -10,7 +10,7 @@ use crate::http::state::{App, Shared};
 use crate::http::transport::Outgoing;
 use hyper::http::request::Parts;
 use quokka_core::EntityKey;
-use quokka_core::tasks::{TaskKey, task_name};
+use quokka_core::tasks::{JOBS, OPERATORS, TaskKey, task_name};
 use quokka_engine::cluster::RequestSender;
 use quokka_engine::partition::CommandError;
 use quokka_engine::tasks::status::{ListedTask, TaskList};
@@ -30,7 +30,9 @@ pub(crate) async fn of_entity(
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;
     let [cursor, limit] = request::parameters(parts.uri.query(), ["cursor", "limit"])?;
     let filter = Filter { entity: Some(entity), ..Filter::default() };
-    Ok(turn.with(page(&shared.app, access, &filter, cursor.as_deref(), limit.as_deref()).await?))
+    Ok(turn.with(
+        page(&shared.app, access, &filter, false, cursor.as_deref(), limit.as_deref()).await?,
+    ))
 }
 
 /// `GET /v1/tasks`.
@@ -38,10 +40,12 @@ pub(crate) async fn list(app: &App, access: &Access, query: Option<&str>) -> Htt
     let [state, entity_type, entity, before, cursor, limit] =
         request::parameters(query, ["state", "type", "entity", "before", "cursor", "limit"])?;
     let mut filter = Filter::default();
-    if let Some(name) = state {
+    let is_failing = state.as_deref() == Some("failing");
+    if let Some(name) = state.filter(|_| !is_failing) {
         let all = [State::Stuck, State::Overdue, State::Waiting];
         let found = all.into_iter().find(|state| state.name() == name);
-        let refused = || Problem::invalid_query("state", "state must be stuck, overdue or waiting");
+        let refused =
+            || Problem::invalid_query("state", "state must be failing, stuck, overdue or waiting");
         filter.state = Some(found.ok_or_else(refused)?);
     }
     if let Some(name) = entity_type {
@@ -62,13 +66,14 @@ pub(crate) async fn list(app: &App, access: &Access, query: Option<&str>) -> Htt
         let time = reads::microseconds(&time).ok_or_else(|| Problem::invalid_query("before", form));
         filter.before = Some((time? + 999).div_euclid(1000));
     }
-    page(app, access, &filter, cursor.as_deref(), limit.as_deref()).await
+    page(app, access, &filter, is_failing, cursor.as_deref(), limit.as_deref()).await
 }
 
 async fn page(
     app: &App,
     access: &Access,
     filter: &Filter,
+    is_failing: bool,
     cursor: Option<&str>,
     limit: Option<&str>,
 ) -> HttpResult {
@@ -76,7 +81,13 @@ async fn page(
         || Problem::invalid_query("cursor", "cursor must be `next` from the previous page");
     let after = cursor.map(|cursor| TaskPosition::parse(cursor).ok_or_else(refused)).transpose()?;
     let limit = request::limit(limit)?;
-    let page = app.tasks.list(filter, after.as_ref(), limit).await.map_err(Problem::store)?;
+    let page = match is_failing {
+        true => app.tasks.list_failing(filter, after.as_ref(), limit).await,
+        false => app.tasks.list(filter, after.as_ref(), limit).await,
+    };
+    let mut page = page.map_err(Problem::store)?;
+    // They belong to no entity, and are listed as jobs.
+    page.rows.retain(|row| row.task.entity.entity_type.as_str() != OPERATORS);
     let is_operator = access.allows(OPERATOR);
     let mut list = TaskList { next: page.next.map(|next| next.to_string()), ..TaskList::default() };
     for row in page.rows {
@@ -134,7 +145,7 @@ pub(crate) async fn run(
     let row = app.tasks.run_now(&task).await;
     let row = row.map_err(|error| failed(app, access, &task.entity, error))?;
     let row = row.ok_or_else(|| not_found(&task.entity))?;
-    done(&task, "held", (are_calls_held && row.address != TIMERS).into())
+    done(&task, "held", (are_calls_held && ![TIMERS, JOBS].contains(&&*row.address)).into())
 }
 
 /// `POST /v1/admin/tasks/release`.

@@ -6,6 +6,7 @@ use crate::http::protocol::{
 };
 use crate::http::state::{App, Shared};
 use crate::http::transport::CommandTurn;
+use futures_util::FutureExt;
 use hyper::header::{HeaderValue, LOCATION};
 use hyper::http::request::Parts;
 use quokka_core::{
@@ -89,11 +90,12 @@ fn new_entity_id(
     EntityId::trusted(&id.to_string())
 }
 
-/// Runs the command of one request.
+/// Runs the command of one request. Only an operator can run an internal one.
 pub(crate) async fn run(
     shared: &Shared,
     access: &Access,
     target: Target<'_>,
+    is_operator: bool,
     parts: &Parts,
     body: impl RequestBody,
     request_id: &RequestId,
@@ -105,6 +107,16 @@ pub(crate) async fn run(
     let find =
         |types: &Types<'_>| prepare(types, &app.identity, target, command_id.clone(), precondition);
     let (entity_type, mut command) = shared.resolve(access, Instant::now(), find).await?;
+    if is_operator {
+        shared.confirm_code(Instant::now()).boxed().await?;
+        let handlers = app.partitions.handlers();
+        // Any other command keeps its id, so that it runs once even if it is sent both ways.
+        if handlers.get(&entity_type).is_some_and(|code| code.is_internal(&command.name)) {
+            let too_long = || Problem::new(Code::InvalidCommandId, "the command id is too long");
+            command.command_id =
+                CommandId::of_operator(&command.command_id).ok_or_else(too_long)?;
+        }
+    }
     command.caller = access.caller().cloned();
     shared.singles.note();
     command.request = read_request(shared, target.command, parts, body).await?;

@@ -15,6 +15,7 @@ use hyper::header::CONTENT_TYPE;
 use hyper::http::request::Parts;
 use quokka_core::{CommandResponse, EventOutcome, Failure, Replay};
 use quokka_engine::cluster::RequestSender;
+use quokka_engine::failures::Kind;
 use quokka_engine::hooks;
 use quokka_engine::partition::{Command, CommandError, WhenFull};
 use quokka_platform::access::Access;
@@ -69,6 +70,7 @@ pub(crate) async fn receive(
 ) -> HttpResult {
     let refuse = |name: &str, Refusal { outcome, reason, problem }| {
         outcome.count(name);
+        note_refusal(shared, name, reason);
         let throttled = tracing::field::Empty;
         tracing::warn!(hook = name, reason, throttled, "a webhook was refused");
         if outcome != HookOutcome::Failed {
@@ -90,6 +92,17 @@ pub(crate) async fn receive(
     let outcome = deliver(shared, &hook, parts, &body, request_id).await;
     outcome.as_ref().map_or(HookOutcome::Failed, |outcome| *outcome).count(name);
     outcome.map(|_| Response::new(Body::empty()))
+}
+
+fn note_refusal(shared: &Shared, name: &str, reason: &str) {
+    let kind = Kind {
+        command: format!("hooks.{}", if name.is_empty() { "(unknown)" } else { name }),
+        sender: "webhook".into(),
+        cause: "webhook-refused".into(),
+        detail: Some(reason.into()),
+        ..Kind::default()
+    };
+    shared.app.partitions.failures().record(kind, "", Vec::new());
 }
 
 /// Reads the body if the headers look genuine, and verifies it. Until then the sender is anybody,
@@ -138,15 +151,18 @@ async fn deliver(
     request_id: &RequestId,
 ) -> Result<HookOutcome, Problem> {
     let app = &shared.app;
-    request::check_encoding(&parts.headers)?;
     let Hook { name, entity_type, command, .. } = hook;
+    request::check_encoding(&parts.headers)
+        .inspect_err(|_| note_refusal(shared, name, "the body is compressed"))?;
     let delivery = offload(body.len(), || hook.delivery(&parts.headers, body)).await;
     let Some(Delivery { entity_id, command_id, request }) = delivery else {
         let detail = "the delivery has no id: its JSON needs the string id (Stripe) or event_id";
         tracing::warn!(hook = name, "a webhook failed: {detail}");
+        note_refusal(shared, name, detail);
         return Err(Problem::invalid_request(detail));
     };
     let misconfigured = |reason: String| {
+        note_refusal(shared, name, &reason);
         failed(CommandError::Internal(reason), entity_type, &entity_id, &command_id)
     };
     let fault = || hooks::fault_for_id(hook, &app.partitions.handlers(), entity_id.as_str().len());

@@ -29,11 +29,10 @@ pub(crate) fn etag(version: Version) -> HeaderValue {
 
 /// A command id as a header.
 pub(crate) fn idempotency_key(command_id: &CommandId) -> (HeaderName, HeaderValue) {
+    // The header has what a retry must send.
+    let key = command_id.as_str().trim_start_matches("operator ");
     // Command ids are printable ASCII, which is valid in a header.
-    (
-        IDEMPOTENCY_KEY,
-        HeaderValue::from_str(command_id.as_str()).unwrap_or(HeaderValue::from_static("-")),
-    )
+    (IDEMPOTENCY_KEY, HeaderValue::from_str(key).unwrap_or(HeaderValue::from_static("-")))
 }
 
 /// Adds the headers that name the forwarding node and the owner.

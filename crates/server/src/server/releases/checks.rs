@@ -6,6 +6,7 @@ use super::loader::Code;
 use super::shared_checks;
 use super::shared_checks::Finding;
 use super::switch::Serving;
+use crate::http::job_filter;
 use crate::http::releases::{Override, ReleaseRequest};
 use crate::server::code::refuse_imports;
 use crate::server::retention;
@@ -46,7 +47,8 @@ impl Serving {
         }
         let mut found = self.findings(code);
         let served = self.partitions().handlers();
-        let Unrunnable { reasons, unchecked } = unrunnable(store, handlers, Some(&served)).await?;
+        let Unrunnable { reasons, unchecked } =
+            unrunnable(store, handlers, Some(&served), Some(job_filter)).await?;
         let of_task = |message| Finding { check: Some(Override::Tasks), message };
         found.extend(reasons.into_iter().map(of_task).chain(unchecked.map(Finding::warning)));
         let is_rollback = request.rollback.is_some();

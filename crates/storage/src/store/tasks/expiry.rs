@@ -1,9 +1,8 @@
 //! The expiry timers of documents that existed before their code, and the progress of setting them.
 
 use super::change::move_on;
-use super::row::{Row, now};
+use super::row::{Row, clock};
 use super::transfer::write;
-use crate::store::scan::Reader;
 use crate::store::table::{self, IfExists, text};
 use crate::store::{Sql, SqlStore, Store, StoreError};
 use quokka_core::tasks::{First, NewTask, TaskKey};
@@ -67,8 +66,7 @@ pub async fn ensure_timers(
             wanted.insert(row.task.entity.entity_id, (version, at));
         }
     }
-    let clock = store.select(Sql::plain(format!("SELECT {}", now(dialect))), 1).await?.concat();
-    let now = Reader(clock.into_iter()).number("now")?;
+    let now = clock(store).await?;
     let row = |(entity_id, (version, at))| {
         let new = NewTask {
             shard: store.shards().shard_of(&entity_id),

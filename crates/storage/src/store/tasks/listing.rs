@@ -2,12 +2,12 @@
 //! so its cost does not depend on the total number of tasks.
 
 use super::due::{addresses, by};
-use super::row::{IS_TASK, Row, TIMERS, key_values, now, read_key, select_all};
+use super::row::{IS_TASK, Row, TIMERS, clock, key_values, read_key, select_all};
 use crate::store::scan::Reader;
 use crate::store::table::text;
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
 use quokka_core::ids::ENTITY_ID_LIMIT;
-use quokka_core::tasks::{TaskKey, task_name};
+use quokka_core::tasks::{OPERATORS, TaskKey, task_name};
 use quokka_core::{EntityId, EntityKey, EntityType};
 use sea_query::Value;
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,8 @@ const PAGE_BYTES: usize = 2 << 20;
 const TASK_BYTES: usize = 500;
 /// The maximum number of stuck tasks counted per address.
 const COUNTED_MAX: usize = 10_000;
+/// More than the longest pause between two attempts, in milliseconds.
+const RETRIED_WITHIN: i64 = 3 * 3_600_000;
 const POSITIONS: &str = "SELECT due_at, shard, entity_type, entity_id, name FROM quokka_tasks";
 
 /// The state of a pending task.
@@ -107,7 +109,10 @@ impl TaskPosition {
         let parts: Vec<&str> = text.split('.').collect();
         let [due_at, shard, entity_type, entity_id, name] = parts[..] else { return None };
         let entity = EntityKey {
-            entity_type: EntityType::new(entity_type).ok()?,
+            entity_type: match entity_type {
+                OPERATORS => EntityType::trusted(OPERATORS),
+                name => EntityType::new(name).ok()?,
+            },
             entity_id: EntityId::new(entity_id, ENTITY_ID_LIMIT).ok()?,
         };
         Some(TaskPosition {
@@ -156,20 +161,41 @@ pub async fn list(
     after: Option<&TaskPosition>,
     limit: usize,
 ) -> Result<Page, StoreError> {
-    let clock = store.select(Sql::plain(format!("SELECT {}", now(store.dialect()))), 1).await?;
-    let now: i64 = Reader(clock.concat().into_iter()).number("now")?;
-    let filters_time = filter.state.is_some() || filter.before.is_some();
+    page(store, filter, "", after, limit).await
+}
+
+/// Like [`list`], for the tasks whose last attempt has failed. No index has that, so this reads all
+/// tasks that are due before the latest possible retry.
+pub async fn list_failing(
+    store: &dyn SqlStore,
+    filter: &Filter,
+    after: Option<&TaskPosition>,
+    limit: usize,
+) -> Result<Page, StoreError> {
+    page(store, filter, " AND reason IS NOT NULL", after, limit).await
+}
+
+/// `failing` is empty, or the condition that selects failing tasks.
+async fn page(
+    store: &dyn SqlStore,
+    filter: &Filter,
+    failing: &str,
+    after: Option<&TaskPosition>,
+    limit: usize,
+) -> Result<Page, StoreError> {
+    let now = clock(store).await?;
+    let filters_time = filter.state.is_some() || filter.before.is_some() || !failing.is_empty();
     let filters_key = filter.entity.is_some() || filter.entity_type.is_some();
     let scanned = if filters_time && filters_key { SCANNED_MAX.max(limit) } else { limit };
     // One extra entry shows whether there is another page.
     let mut positions = match (&filter.entity, &filter.entity_type) {
         (Some(EntityKey { entity_type, entity_id }), _) => {
-            by_key(store, entity_type, Some(entity_id), after, scanned + 1).await?
+            by_key(store, entity_type, Some(entity_id), failing, after, scanned + 1).await?
         }
         (None, Some(entity_type)) if !filters_time => {
-            by_key(store, entity_type, None, after, scanned + 1).await?
+            by_key(store, entity_type, None, failing, after, scanned + 1).await?
         }
-        (None, _) => by_time(store, filter, now, after, scanned + 1).await?,
+        (None, _) => by_time(store, filter, failing, now, after, scanned + 1).await?,
     };
     let mut next = cut(&mut positions, scanned);
     positions.retain(|position| filter.holds(&position.task, position.due_at, now));
@@ -224,11 +250,12 @@ async fn by_key(
     store: &dyn SqlStore,
     entity_type: &EntityType,
     entity_id: Option<&EntityId>,
+    failing: &str,
     after: Option<&TaskPosition>,
     count: usize,
 ) -> Result<Vec<TaskPosition>, StoreError> {
     let mut select = Sql {
-        text: format!("{POSITIONS} WHERE entity_type = ?"),
+        text: format!("{POSITIONS} WHERE entity_type = ?{failing}"),
         values: vec![text(entity_type.as_str())],
     };
     if let Some(entity_id) = entity_id {
@@ -253,11 +280,15 @@ async fn by_key(
 async fn by_time(
     store: &dyn SqlStore,
     filter: &Filter,
+    failing: &str,
     now: i64,
     after: Option<&TaskPosition>,
     count: usize,
 ) -> Result<Vec<TaskPosition>, StoreError> {
-    let (dialect, times) = (store.dialect(), filter.times(now));
+    let (dialect, mut times) = (store.dialect(), filter.times(now));
+    if !failing.is_empty() {
+        times.end = times.end.min(now + RETRIED_WITHIN);
+    }
     let mut pieces = Vec::new();
     if filter.has_stuck() && after.is_none_or(|after| after.due_at.is_none()) {
         let mut stuck = Sql::plain("due_at IS NULL");
@@ -284,7 +315,8 @@ async fn by_time(
     let select = |piece: &Sql| {
         let (by, piece) = (by(dialect), &piece.text);
         format!(
-            "SELECT * FROM ({POSITIONS} {by} WHERE address = ? AND {piece} LIMIT {count}) AS part"
+            "SELECT * FROM ({POSITIONS} {by} WHERE address = ?{failing} AND {piece} \
+             LIMIT {count}) AS part"
         )
     };
     let select = Vec::from_iter(pieces.iter().map(select)).join(" UNION ALL ");

@@ -8,6 +8,7 @@ mod change;
 mod due;
 pub mod expiry;
 mod hold;
+pub mod jobs;
 mod listing;
 mod row;
 mod transfer;
@@ -16,7 +17,9 @@ pub use change::{Retry, erase, move_on, remove, retry, retry_stuck, retry_stuck_
 pub use change::{begin_attempt, retry_stuck_in};
 pub use due::{Due, addresses, due, first_due};
 pub use hold::{RAISED_BY_ITSELF, are_calls_held, hold, release};
-pub use listing::{Filter, Page, State, TaskPosition, all_addresses, count_stuck, list};
+pub use listing::{
+    Filter, Page, State, TaskPosition, all_addresses, count_stuck, list, list_failing,
+};
 pub(super) use row::NOW;
 pub use row::widen_names;
 pub use row::{Row, TIMERS, are_pending, create, exists, of_entity};

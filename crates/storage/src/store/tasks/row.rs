@@ -4,7 +4,7 @@ use super::hold;
 use crate::store::scan::Reader;
 use crate::store::table::{self, text};
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
-use quokka_core::tasks::{Cause, Firing, NewTask, TASK_NAME_MAX, TaskKey, Wanted};
+use quokka_core::tasks::{Cause, Firing, JOBS, NewTask, TASK_NAME_MAX, TaskKey, Wanted};
 use quokka_core::{CommandName, EntityId, EntityKey, EntityType, Json, Version};
 use sea_query::Value;
 use std::collections::HashSet;
@@ -85,6 +85,11 @@ impl Row {
         Wanted::parse(&self.task.name, self.options.as_str())
     }
 
+    /// Whether it is the task of a job.
+    pub fn is_job(&self) -> bool {
+        matches!(self.wanted(), Ok(Wanted::Call(call)) if call.to == JOBS)
+    }
+
     /// A firing that ends the task.
     pub fn firing(&self, cause: Cause) -> Firing {
         let (task, version, planned) = (self.task.clone(), self.version, self.planned_at);
@@ -148,6 +153,12 @@ pub(super) async fn select_all(
 ) -> Result<Vec<Cells>, StoreError> {
     let pages = store.select_everywhere(Sql { text, values }, usize::MAX).await?;
     Ok(pages.into_iter().flatten().collect())
+}
+
+/// Reads the database's clock.
+pub(super) async fn clock(store: &dyn SqlStore) -> Result<i64, StoreError> {
+    let rows = store.select(Sql::plain(format!("SELECT {}", now(store.dialect()))), 1).await?;
+    Reader(rows.concat().into_iter()).number("now")
 }
 
 /// Creates the task tables if they are missing.

@@ -10,7 +10,7 @@ use anyhow::Context;
 use humantime_serde::re::humantime::{format_duration, parse_duration};
 use hyper::HeaderMap;
 use quokka_core::tasks::{
-    Cause, Firing, HttpOptions, METHODS, OutsideCall, Pending, TaskKey, Timer, Wanted,
+    Cause, Firing, HttpOptions, JOBS, METHODS, OutsideCall, Pending, TaskKey, Timer, Wanted,
 };
 use quokka_core::{CommandName, Creates, EntityKey, Invocation, Json};
 use quokka_engine::tasks::retry_policy;
@@ -83,6 +83,7 @@ impl World {
         let Some((task, pending)) = &self.test.due else { return Ok(Json::null().into()) };
         let mut report = json!({"time": pending.due.max(now), "task": task.to_string()});
         if let Wanted::Call(call) = wanted(task, pending)?
+            && call.to != JOBS
             && let http = http_options(pending)?
             && self.why_not_sent(task, pending, (&call, &http), pending.due.max(now)).is_none()
         {
@@ -127,6 +128,16 @@ impl World {
             Wanted::Timer(Timer { times, run, request, on }) => {
                 let firing = firing.by(&times, pending.first_at, now);
                 self.send(&firing, on.as_ref().unwrap_or(own), run, request, now).await
+            }
+            Wanted::Call(OutsideCall { to, body, then, .. }) if to == JOBS => {
+                let report = self.run_job(&task, &body, now).await?;
+                match then {
+                    // One of its commands may have cancelled or replaced the task.
+                    _ if !self.test.agenda.has(&task, &pending) => {}
+                    Some(then) => return self.send(&firing, own, then, report, now).await,
+                    None => self.test.agenda.remove(&task),
+                }
+                Ok(Json::null().into())
             }
             Wanted::Call(call) => {
                 let options = (&call, &http_options(&pending)?);

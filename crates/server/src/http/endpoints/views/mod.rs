@@ -20,3 +20,4 @@ pub use page::page_of;
 pub(crate) use read::{find, read_type, read_view};
 pub(crate) use wait::find_view;
 pub(crate) use watch::watch;
+pub use where_syntax::job_filter;

@@ -2,10 +2,16 @@
 
 use super::comparisons::{Comparisons, Operand, Side, Subject};
 use crate::http::protocol::Problem;
+use quokka_core::Json;
+use quokka_handler::Handlers;
+use quokka_handler::job_filter::JobFilter;
+use quokka_views::code::generated;
 use quokka_views::collection::documents::IN_STATE;
 use quokka_views::collection::paths::{elements, members};
 use quokka_views::definition::value::Value;
+use quokka_views::query::fields::Fields;
 use quokka_views::query::predicate::{Check, Predicate};
+use quokka_views::query::scan::single;
 use quokka_views::sink::query::Test;
 
 const PARAMETER: &str = "where";
@@ -41,6 +47,20 @@ fn list<'j>(operator: &str, json: &'j str) -> Result<Vec<&'j str>, Problem> {
 fn operand(json: &str) -> Result<Operand<'_>, Problem> {
     let operator = members(json).find(|(key, _)| is_operator(key));
     operator.map_or(Ok(Operand::Json(json)), |(key, _)| Err(unknown(&key)))
+}
+
+/// Compiles the `where` of a job.
+pub fn job_filter(code: &dyn Handlers, filter: &Json) -> Result<JobFilter, String> {
+    let (definition, description) = (generated::for_filters(code)?, code.description());
+    let fields = Fields::of_type(definition.into(), description.schemas.state.clone());
+    let mut all = Comparisons::new(fields);
+    let predicate = read_filter(&mut all, filter.as_str(), None)
+        .map_err(|problem| format!("{PARAMETER}: {}", problem.detail()))?;
+    // Nobody would see the warning before the documents have changed.
+    if let Some(warning) = all.warnings.first() {
+        return Err(format!("{PARAMETER}: {}", warning.message));
+    }
+    Ok(single::filter(all.fields, predicate, description.shape))
 }
 
 /// Compiles a filter in canonical JSON. `array` is the field to whose elements it applies, if any.

@@ -272,12 +272,7 @@ impl Problem {
     /// Something that the request needs is unavailable. The detail names it, but not the cause.
     pub fn unavailable(cause: impl Into<String>) -> Problem {
         let cause = cause.into();
-        let what = match Outage::of(&cause) {
-            Outage::Storage => "the database or the archive is unavailable",
-            Outage::Handlers => "the handler processes are unavailable",
-            Outage::OutdatedCode => "this node has not loaded the active code",
-            Outage::Overtaken => "the entity changed before the result could be confirmed",
-        };
+        let what = Outage::of(&cause).summary();
         let detail = format!("{what}; nothing was changed; retry later, or check the server log");
         Problem::new(Code::StorageUnavailable, detail)
             .with_retry_after(RETRY_SOON)

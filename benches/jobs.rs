@@ -1,0 +1,150 @@
+//! The throughput of a job against that of a bulk request, and its effect on other commands.
+//!
+//! ```text
+//! cargo bench --bench jobs -- [--documents N] STORAGE_URL
+//! ```
+//!
+//! Use an empty database.
+
+#![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
+
+mod server;
+
+use clap::Parser;
+use futures_util::future::join_all;
+use reqwest::Method;
+use serde_json::{Value, json};
+use server::Server;
+use std::time::{Duration, Instant};
+
+const PRODUCT: &str = "export const commands = { discount: { creates: 'if-missing', handle(state) {
+  Object.assign(state, { name: 'Desk lamp', tags: ['eco', 'new'], price: (state.price ?? 1e6) - 1 });
+} } };";
+const ROUNDS: usize = 5;
+/// How long latency is measured in each round, without a job and with one.
+const PERIOD: Duration = Duration::from_secs(3);
+
+#[derive(Parser)]
+struct Args {
+    /// The storage URL.
+    url: String,
+    /// The number of documents.
+    #[arg(long, default_value_t = 100_000)]
+    documents: usize,
+    /// Passed by cargo.
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+struct Bench {
+    client: reqwest::Client,
+    server: Server,
+    documents: usize,
+}
+
+impl Bench {
+    async fn send(&self, method: Method, path: &str, body: String) -> String {
+        let media = if path == "commands" { "application/x-ndjson" } else { "application/json" };
+        let request = self.client.request(method, format!("{}/v1/{path}", self.server.url()));
+        let response = request.header("content-type", media).body(body).send().await.unwrap();
+        response.error_for_status().unwrap().text().await.unwrap()
+    }
+
+    /// Returns documents per second.
+    async fn bulk(&self, name: &str) -> f64 {
+        let line = |n| {
+            let line = json!({"entity_type": "product", "entity_id": format!("p{n:07}"),
+                "command": "discount", "command_id": name});
+            format!("{line}\n")
+        };
+        let (body, began) = ((0..self.documents).map(line).collect(), Instant::now());
+        let text = self.send(Method::POST, "commands", body).await;
+        assert_eq!(text.matches(r#""status":200"#).count(), self.documents);
+        self.documents as f64 / began.elapsed().as_secs_f64()
+    }
+
+    /// Starts a job, and returns its path.
+    async fn start(&self, tag: Option<&str>) -> String {
+        let mut options = json!({"type": "product", "run": "discount"});
+        tag.inspect(|tag| options["where"] = json!({"tags": tag}));
+        let path = format!("admin/jobs/{}", xid::new());
+        self.send(Method::POST, &path, options.to_string()).await;
+        path
+    }
+
+    /// Waits for the end of a job, and returns the documents that it has examined per second.
+    async fn rate(&self, path: &str, began: Instant) -> f64 {
+        loop {
+            let job: Value = self.send(Method::GET, path, String::new()).await.parse().unwrap();
+            if job["state"] != "running" {
+                assert_eq!(job["failed"], 0);
+                return job["examined"].as_f64().unwrap() / began.elapsed().as_secs_f64();
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// The p99 latency in milliseconds of clients that change the same documents without a pause.
+    async fn p99(&self, clients: usize) -> f64 {
+        let end = Instant::now() + PERIOD;
+        let client = async |first: usize| {
+            let mut times = Vec::new();
+            while Instant::now() < end {
+                let id = (times.len() * clients + first) * 7919 % self.documents;
+                let (path, began) = (format!("entities/product/p{id:07}/discount"), Instant::now());
+                self.send(Method::POST, &path, "null".into()).await;
+                times.push(began.elapsed().as_secs_f64() * 1000.0);
+            }
+            times
+        };
+        percentile(join_all((0..clients).map(client)).await.concat(), 99)
+    }
+}
+
+fn percentile(mut values: Vec<f64>, percent: usize) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() * percent / 100]
+}
+
+fn medians<const N: usize>(rounds: &[[f64; N]]) -> [f64; N] {
+    std::array::from_fn(|at| percentile(rounds.iter().map(|round| round[at]).collect(), 50))
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    let (args, directory) = (Args::parse(), tempfile::tempdir().unwrap());
+    std::fs::write(directory.path().join("product.js"), PRODUCT).unwrap();
+    let server = Server::start(&args.url, &["--entities", directory.path().to_str().unwrap()]);
+    let bench = Bench { client: reqwest::Client::new(), server, documents: args.documents };
+    bench.bulk("create").await;
+    let cases = [("no filter", None), ("all match", Some("eco")), ("none matches", Some("old"))];
+    let mut rounds = cases.map(|_| Vec::new());
+    for round in 0..ROUNDS {
+        let bulk = bench.bulk(&format!("bulk-{round}")).await;
+        // Until then, a job yields to the sender of that request.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        for ((_, tag), rounds) in cases.iter().zip(&mut rounds) {
+            let began = Instant::now();
+            let rate = bench.rate(&bench.start(*tag).await, began).await;
+            rounds.push([rate, rate / bulk]);
+        }
+    }
+    for ((name, _), rounds) in cases.iter().zip(rounds) {
+        let [rate, ratio] = medians(&rounds);
+        println!("{name}: {rate:.0} documents/s, {ratio:.2} of a bulk request");
+    }
+    for clients in [1, 4, 32] {
+        let mut rounds = Vec::new();
+        for _ in 0..ROUNDS {
+            let (alone, began) = (bench.p99(clients).await, Instant::now());
+            let path = bench.start(Some("eco")).await;
+            let with_job = bench.p99(clients).await;
+            bench.send(Method::DELETE, &path, String::new()).await;
+            rounds.push([alone, with_job / alone, bench.rate(&path, began).await]);
+        }
+        let [alone, ratio, rate] = medians(&rounds);
+        println!(
+            "{clients} clients: p99 {alone:.1} ms, {ratio:.2} times that at {rate:.0} documents/s"
+        );
+    }
+}

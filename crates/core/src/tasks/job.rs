@@ -1,0 +1,155 @@
+//! Jobs, which run one command on every matching document of a type.
+//!
+//! The task of a job is a call to the address [`JOBS`], which quokka serves itself. It is therefore
+//! set, cancelled and ended like any call, and its `then` gets a [`JobReport`].
+
+use super::fields::Fields;
+use super::firing::TaskKey;
+use super::names::task_name;
+use crate::ids::ENTITY_ID_LIMIT;
+use crate::{CommandName, EntityId, EntityKey, EntityType, EventOutcome, Json};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The address of jobs. No destination can have this name.
+pub const JOBS: &str = "quokka-jobs";
+/// The type of the entity that owns the tasks of operators' jobs. It has no table.
+pub const OPERATORS: &str = "quokka_jobs";
+const OPTIONS: [&str; 5] = ["type", "where", "run", "request", "then"];
+/// How many rejected documents, and how many failed ones, a report names.
+const EXAMPLES_MAX: usize = 10;
+
+/// The options of `context.each`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobOptions {
+    /// The type of the documents.
+    pub entity_type: EntityType,
+    /// The option `where`.
+    pub filter: Option<Json>,
+    /// The command for each document.
+    pub run: CommandName,
+    /// Its request.
+    pub request: Json,
+    /// The command of the job's own entity that gets the report.
+    pub then: Option<CommandName>,
+}
+
+impl JobOptions {
+    /// Parses canonical JSON. The error is a message for the developer.
+    pub fn parse(options: &Json) -> Result<JobOptions, String> {
+        let fields = Fields::parse(options.as_str())?;
+        fields.only(&OPTIONS)?;
+        let name: String = fields.get("type", "a string")?.ok_or("a job needs the option type")?;
+        let filter = fields.0.contains_key("where").then(|| fields.document("where"));
+        if filter.as_ref().is_some_and(|it| !it.as_str().starts_with('{')) {
+            return Err("where must be an object; omit it to cover all documents".into());
+        }
+        Ok(JobOptions {
+            entity_type: EntityType::new(&name).map_err(|error| format!("type: {error}"))?,
+            filter,
+            run: fields.command("run")?.ok_or("a job needs the option run")?,
+            request: fields.document("request"),
+            then: fields.command("then")?,
+        })
+    }
+
+    /// The options that hold no user data.
+    pub fn summary(&self) -> Json {
+        Json::trusted(format!(r#"{{"run":"{}","type":"{}"}}"#, self.run, self.entity_type))
+    }
+}
+
+/// Identifies a job by its task. It is written as `NAME`, or as `TYPE/ID/NAME` if an entity has
+/// started it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobId(pub TaskKey);
+
+impl JobId {
+    /// Parses the written form.
+    pub fn parse(text: &str) -> Option<JobId> {
+        let (entity_type, entity_id, name) = match Vec::from_iter(text.splitn(3, '/'))[..] {
+            [name] => (EntityType::trusted(OPERATORS), "all", name),
+            [entity_type, id, name] => (EntityType::new(entity_type).ok()?, id, name),
+            _ => return None,
+        };
+        let entity_id = EntityId::new(entity_id, ENTITY_ID_LIMIT).ok()?;
+        let entity = EntityKey { entity_type, entity_id };
+        Some(JobId(TaskKey { entity, name: task_name(name).ok()? }))
+    }
+
+    /// The entity that has started it, unless an operator has.
+    pub fn owner(&self) -> Option<&EntityKey> {
+        Some(&self.0.entity).filter(|entity| entity.entity_type.as_str() != OPERATORS)
+    }
+}
+
+impl fmt::Display for JobId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.owner().map_or(Ok(()), |owner| write!(f, "{owner}/"))?;
+        write!(f, "{}", self.0.name)
+    }
+}
+
+/// What a job has done so far. It is stored.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobReport {
+    /// The number of accepted commands.
+    pub accepted: u64,
+    /// The number of rejected commands.
+    pub rejected: u64,
+    /// The number of commands that failed, and so have no event.
+    pub failed: u64,
+    /// The first documents whose command was rejected.
+    pub rejected_ids: Vec<EntityId>,
+    /// The first documents whose command failed.
+    pub failed_ids: Vec<EntityId>,
+}
+
+impl JobReport {
+    /// Counts a command with the outcome of its event, or without one if it failed.
+    pub fn count(&mut self, id: &EntityId, outcome: Option<EventOutcome>) {
+        let (count, ids) = match outcome {
+            Some(EventOutcome::Accepted) => return self.accepted += 1,
+            Some(EventOutcome::Rejected) => (&mut self.rejected, &mut self.rejected_ids),
+            None => (&mut self.failed, &mut self.failed_ids),
+        };
+        *count += 1;
+        ids.extend((ids.len() < EXAMPLES_MAX).then(|| id.clone()));
+    }
+
+    /// The request of `then`. A flag is present only if it is set.
+    pub fn request(&self, is_cancelled: bool, is_repeated: bool) -> Json {
+        let JobReport { accepted, rejected, failed, .. } = self;
+        let cancelled = if is_cancelled { r#","cancelled":true"# } else { "" };
+        let repeated = if is_repeated { r#","repeated":true"# } else { "" };
+        Json::trusted(format!(
+            r#"{{"accepted":{accepted}{cancelled},"failed":{failed},"rejected":{rejected}{repeated}}}"#
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_mistake_in_the_options_widens_a_job() {
+        let parse = |more: &str| {
+            JobOptions::parse(&Json::trusted(format!(r#"{{"run":"pay","type":"vendor"{more}}}"#)))
+        };
+        assert_eq!(parse("").unwrap().filter, None);
+        for wrong in [r#","where":null"#, r#","where":"a=1""#, r#","filter":{}"#, r#","in":5"#] {
+            assert!(parse(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn an_id_has_one_written_form() {
+        for text in ["sale", "shop/main/payouts-7"] {
+            assert_eq!(JobId::parse(text).unwrap().to_string(), text);
+        }
+        for text in ["", "a b", "shop/main", "a/b/c/d", "quokka_jobs/all/sale"] {
+            assert_eq!(JobId::parse(text), None, "{text}");
+        }
+    }
+}

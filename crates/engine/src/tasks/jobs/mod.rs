@@ -1,0 +1,16 @@
+//! Jobs: one command for every matching document of a type.
+//!
+//! A job walks the ids of the event table in order, so it depends on no index. All its commands
+//! have the same command id, and the unique key alone ensures that a document gets at most one.
+//! The stored progress only saves work: any node may repeat any part, and counts what it finds.
+
+mod dry_run;
+mod operate;
+mod selection;
+mod slices;
+mod window;
+
+pub use dry_run::{DryRun, Sample, SampleChange};
+pub use operate::{JobError, JobState, JobStatus};
+pub use slices::CLIENTS_PATH;
+pub(super) use slices::Jobs;

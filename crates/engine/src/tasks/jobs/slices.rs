@@ -1,0 +1,188 @@
+//! Runs the task of a job for a moment, stores its progress, and makes the task due again.
+//!
+//! A node runs one slice at a time, so its jobs take turns.
+
+use super::selection::Selection;
+use super::window::Window;
+use crate::failures::Kind;
+use crate::tasks::poller::Work;
+use crate::tasks::runner::Tasks;
+use async_trait::async_trait;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use quokka_core::ShardId;
+use quokka_core::tasks::{Cause, JobId, JobOptions};
+use quokka_platform::clock::now_micros;
+use quokka_storage::store::tasks::jobs::{self, Job, Progress};
+use quokka_storage::store::tasks::{self, Retry, Row};
+use quokka_storage::store::{StoreError, deliveries, scan};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The path at which a node says whether clients are sending it commands.
+pub const CLIENTS_PATH: &str = "/v1/cluster/clients";
+const CLIENTS_TIMEOUT: Duration = Duration::from_millis(200);
+/// No window begins after a slice has taken this long.
+const SLICE: Duration = Duration::from_millis(500);
+/// After this many milliseconds, another node may take over a slice.
+const CLAIM: i64 = 5000;
+/// The pause after an error grows by the first with each attempt, in milliseconds.
+const RETRY_STEP: i64 = 500;
+const RETRY_MAX: i64 = 10_000;
+/// The maximum size of the requests of a window.
+const REQUESTS_BYTES_MAX: usize = 4 << 20;
+
+/// How hard a job works.
+struct Pace {
+    /// The most documents in a window.
+    window_max: usize,
+    /// A window that takes longer shrinks.
+    window_time: Duration,
+    /// The pause after a window, as a multiple of its duration.
+    rest: u32,
+}
+
+const ALONE: Pace = Pace { window_max: 2000, window_time: Duration::from_millis(400), rest: 0 };
+const WITH_CLIENTS: Pace =
+    Pace { window_max: 32, window_time: Duration::from_millis(100), rest: 2 };
+
+pub(in crate::tasks) struct Jobs(pub Tasks);
+
+#[async_trait]
+impl Work for Jobs {
+    async fn concurrency(&self) -> Result<usize, StoreError> {
+        Ok(usize::from(!self.0.0.calling.is_closed()))
+    }
+
+    async fn begin(&self, row: Row) -> BoxFuture<'static, Result<(), StoreError>> {
+        let tasks = self.0.clone();
+        let slice = async move {
+            match tasks.run_slice(&row).await {
+                Err(error) => tasks.continue_later(&row, Some(error.to_string())).await,
+                done => done,
+            }
+        };
+        slice.boxed()
+    }
+}
+
+impl Tasks {
+    async fn run_slice(&self, row: &Row) -> Result<(), StoreError> {
+        let (store, id) = (self.store(), JobId(row.task.clone()));
+        let mut job = jobs::ensure(store, &Job::new(id, row.options.clone(), row.now)).await?;
+        let deadline = Instant::now() + Duration::from_millis(CLAIM as u64);
+        if !tasks::take(store, row, CLAIM).await? {
+            // Its entity may have been erased since the task was read.
+            let is_gone = self.find(&row.task).await?.is_none();
+            return if is_gone { jobs::discard(store, &job.id).await } else { Ok(()) };
+        }
+        if job.ended_at.is_none() {
+            let options = JobOptions::parse(&job.options).map_err(StoreError::Corrupt)?;
+            let reason = match job.is_cancelled {
+                true => None,
+                false => self.advance(&job.id, &options, &mut job.progress, deadline).await.err(),
+            };
+            job.progress.task_version = row.version;
+            if job.is_cancelled || job.progress.is_complete {
+                job.ended_at = Some(now_micros() / 1000);
+                if job.id.owner().is_some() {
+                    job.options = options.summary();
+                }
+            }
+            if !jobs::save(store, &job).await? || job.ended_at.is_none() {
+                return self.continue_later(row, reason).await;
+            }
+        }
+        self.report(row, &job).await
+    }
+
+    async fn continue_later(&self, row: &Row, reason: Option<String>) -> Result<(), StoreError> {
+        let attempts = if reason.is_some() { row.attempts.saturating_add(1) } else { 0 };
+        if attempts == 1 {
+            tracing::warn!(job = %JobId(row.task.clone()), reason, "a job cannot continue; will retry");
+        }
+        let after = Some((RETRY_STEP * i64::from(attempts)).min(RETRY_MAX));
+        let next = Retry { after, attempts, reason: reason.as_deref(), answer: None };
+        tasks::retry(self.store(), row, next).await.map(drop)
+    }
+
+    /// Runs windows. The progress covers those that are complete, even after an error.
+    async fn advance(
+        &self,
+        id: &JobId,
+        options: &JobOptions,
+        progress: &mut Progress,
+        deadline: Instant,
+    ) -> Result<(), String> {
+        let (selection, text) = (Selection::new(self, options)?, |it: StoreError| it.to_string());
+        self.check_servers(progress).await.map_err(text)?;
+        let last = match progress.last.clone() {
+            Some(last) => last,
+            None => scan::last_id(self.store(), &options.entity_type).await.map_err(text)?,
+        };
+        progress.last = Some(last.clone());
+        let room = self.partitions().spare_places().min(REQUESTS_BYTES_MAX / options.request.len());
+        let (others_have_clients, end) = (self.have_others_clients().await, Instant::now() + SLICE);
+        while Instant::now() < end {
+            let has_clients = others_have_clients || self.alarms().has_clients();
+            let (pace, began) = (if has_clients { WITH_CLIENTS } else { ALONE }, Instant::now());
+            let size = progress.window.min(pace.window_max).min(room).max(1);
+            let ids = selection.ids(progress.after.as_ref(), &last, size).await.map_err(text)?;
+            let (count, Some(after)) = (ids.len(), ids.last().cloned()) else {
+                progress.is_complete = true;
+                return self.check_servers(progress).await.map_err(text);
+            };
+            progress.window = size / 2;
+            let (command_id, report) = (id.command_id(), progress.report.clone());
+            progress.report =
+                Window { selection: &selection, command_id, report, deadline }.run(ids).await?;
+            (progress.after, progress.examined) = (Some(after), progress.examined + count as u64);
+            if began.elapsed() < pace.window_time {
+                progress.window = size * 2;
+            }
+            sleep((began.elapsed() * pace.rest).min(SLICE * 2)).await;
+        }
+        Ok(())
+    }
+
+    /// Starts over if a database shard may have lost events while another kept the progress.
+    async fn check_servers(&self, progress: &mut Progress) -> Result<(), StoreError> {
+        let (store, is_complete) = (self.store(), std::mem::take(&mut progress.is_complete));
+        let server_of = |shard| store.server_of(ShardId(shard));
+        let servers = match (0..store.shards().get()).all(|it| server_of(it) == server_of(0)) {
+            true => String::new(),
+            false => deliveries::servers(store).await?,
+        };
+        progress.is_complete = is_complete;
+        if servers != progress.servers {
+            *progress = Progress { servers, last: progress.last.take(), ..Progress::default() };
+        }
+        Ok(())
+    }
+
+    async fn have_others_clients(&self) -> bool {
+        let (cluster, nodes) = (&self.0.cluster, self.0.cluster.others());
+        let ask = |node| timeout(CLIENTS_TIMEOUT, cluster.ask::<_, bool>(node, CLIENTS_PATH, &()));
+        join_all(nodes.iter().map(ask)).await.into_iter().any(|it| it == Ok(Some(true)))
+    }
+
+    /// Ends the task of a job that has ended, with its `then` if it has one.
+    async fn report(&self, row: &Row, Job { id, progress, .. }: &Job) -> Result<(), StoreError> {
+        let options = JobOptions::parse(&row.options).map_err(StoreError::Corrupt)?;
+        let is_repeated = progress.task_version != row.version;
+        if let Some(owner) = id.owner().filter(|_| is_repeated) {
+            let command = format!("{}.{}", options.entity_type, options.run);
+            let (sender, cause) = ("job".into(), "job-name-reused".into());
+            let message = format!("the job {id} has already run: give each run its own name");
+            let kind = Kind { command, sender, cause, ..Kind::default() };
+            self.partitions().failures().record(kind, &message, vec![owner.clone()]);
+        }
+        let Some(then) = options.then else {
+            return tasks::remove(self.store(), row).await.map(drop);
+        };
+        let request = progress.report.request(!progress.is_complete, is_repeated);
+        let (firing, owner) = (row.firing(Cause::Due), &row.task.entity);
+        let sent = self.send(&firing, owner, then, request.clone(), None).await;
+        self.settle(row, sent, Some(&request)).await
+    }
+}

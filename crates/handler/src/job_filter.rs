@@ -1,0 +1,23 @@
+//! The interface of the `where` of a job. The crates that know queries implement it.
+
+use crate::Handlers;
+use quokka_core::{EntityId, Json, Version};
+
+/// A document as a filter sees it.
+#[derive(Debug, Clone, Copy)]
+pub struct Subject<'s> {
+    /// Its id.
+    pub id: &'s EntityId,
+    /// Its version.
+    pub version: Version,
+    /// The commit time of that version, in microseconds since 1970.
+    pub committed_at: i64,
+    /// Its state, in the schema version of the code.
+    pub state: &'s Json,
+}
+
+/// Returns whether a document matches, or `None` if that takes too much work to decide.
+pub type JobFilter = Box<dyn Fn(Subject<'_>) -> Option<bool> + Send + Sync>;
+
+/// Compiles a filter for the documents of a type. The error is a message for the developer.
+pub type CompileFilter = fn(&dyn Handlers, &Json) -> Result<JobFilter, String>;

@@ -1,0 +1,281 @@
+//! Jobs. The torture test runs them under failovers, erasure and archiving.
+
+use crate::archive::rows;
+use crate::documents::*;
+use crate::lifetime::copied;
+use crate::operations::assert_output;
+use crate::store::until;
+use crate::support::cluster::Nodes;
+use crate::support::test_db::on_each_engine;
+use futures_util::future::join_all;
+
+const VENDOR: &str = r#"
+const pay = (state) => {
+  if (state.fault === "reject") throw reject("frozen", "the account is frozen");
+  if (state.fault) throw new Error("a bug");
+  (state.paid ??= []).push(state.balance);
+  state.balance = 0;
+};
+export const commands = {
+  set: { creates: "if-missing", handle: (state, request) => void Object.assign(state, request) },
+  flip: { handle(state) { state.balance = state.balance ? 0 : 1; } },
+  remove: { handle: (state, _, context) => context.delete() },
+  pay: { handle: pay },
+  transfer: { internal: true, uses: ["user.add"], handle(state, _, context) {
+    context.run("user", "u0", "add");
+    pay(state);
+  } },
+};"#;
+const SHOP: &str = r#"
+export const commands = {
+  start: { creates: "if-missing", handle(state, { name, where }, context) {
+    context.each(name, { type: "vendor", where, run: "transfer", then: "finished" });
+  } },
+  stop: { handle: (state, name, context) => context.cancel(name) },
+  finished: { internal: true, handle(state, report) { (state.reports ??= []).push(report); } },
+};"#;
+const POSITIVE: &str = r#"{"balance":{"$gt":0}}"#;
+
+fn code() -> Code {
+    let code = Code::new("");
+    code.write("entities/vendor.js", VENDOR);
+    code.write("entities/shop.js", SHOP);
+    code
+}
+
+fn positive() -> Value {
+    serde_json::from_str(POSITIVE).unwrap()
+}
+
+/// Creates the vendors `v0`, `v1` …, of which those with an odd number have a balance.
+async fn fill(node: &Api, count: usize) {
+    node.make_users(1).await;
+    let make = |it| line(&format!("vendor/v{it}/set"), "", json!({"balance": it % 2}));
+    assert!(node.stream((0..count).map(make)).await.iter().all(|it| it["status"] == 200));
+}
+
+async fn start(node: &Api, name: &str, run: &str) {
+    let options = json!({"type": "vendor", "where": positive(), "run": run});
+    has(&node.post(&format!("admin/jobs/{name}?internal=true"), options).await, 200, "running");
+}
+
+async fn ended(node: &Api, name: &str) -> Value {
+    node.until(&format!("admin/jobs/{name}"), |it| it["ended_at"].is_string()).await
+}
+
+async fn reports(node: &Api, count: usize) -> Value {
+    let shop = node.until("entities/shop/s", |it| it["state"]["reports"][count - 1].is_object());
+    shop.await["state"]["reports"][count - 1].clone()
+}
+
+on_each_engine!(an_operator_tries_runs_and_retries_a_job, by_operator, on_vitess);
+async fn by_operator(db: TestDb) {
+    let code = code();
+    let server = code.on(&db).start();
+    let (node, cli) = (Api::at(&server.base), code.on(&db).env("QUOKKA_URL", &server.base));
+    let each = |more: &str| {
+        let arguments = ["each", "vendor", "pay", "--where", POSITIVE].into_iter();
+        cli.run(&Vec::from_iter(arguments.chain(more.split(' '))))
+    };
+    assert_output(each("--name empty"), true, &["finished: 0 examined"]);
+    fill(&node, 100).await;
+    node.ok("vendor/v11/set", json!({"fault": "reject"})).await;
+    node.ok("vendor/v13/set", json!({"fault": "throw"})).await;
+    node.ok("vendor/v15/remove", Value::Null).await;
+    let sample = ["/balance: was 1, becomes 0", "v11: rejected", "a bug", "49 matching"];
+    assert_output(each("--dry-run"), true, &sample);
+    assert_eq!(rows(&db, "vendor").await, 103);
+
+    let counts = ["47 accepted, 1 rejected, 1 failed", "first failed: vendor/v13"];
+    assert_output(each("--name may"), false, &counts);
+    assert_output(cli.run(&["failures"]), true, &["vendor.pay (job): rejected: frozen", "a bug"]);
+    for id in ["v1", "v11", "v13"] {
+        node.ok(&format!("vendor/{id}/set"), json!({"fault": null, "balance": 5})).await;
+    }
+    assert_output(each("--name may"), false, &["does not run again", counts[0]]);
+    assert_output(each("--name may 7"), false, &["other options"]);
+    assert_output(each("--name may --retry"), true, &["48 accepted, 1 rejected, 0 failed"]);
+    assert_eq!(rows(&db, "vendor").await, 103 + 3 + 49);
+
+    // Without a filter too, a deleted document is not created again.
+    assert_output(
+        cli.run(&["each", "vendor", "set", "{}", "--name", "all"]),
+        true,
+        &["99 accepted"],
+    );
+    assert_output(cli.run(&["each", "vendor", "transfer", "--name", "x"]), false, &["--internal"]);
+    assert_output(cli.run(&["jobs", "list"]), true, &["all (vendor.set", "may (vendor.pay"]);
+    assert_output(cli.run(&["verify"]), true, &[]);
+}
+
+#[tokio::test]
+async fn a_handler_starts_a_job_once_and_gets_its_report() {
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    fill(&node, 40).await;
+    for wrong in [json!({"name": "a"}), json!({"name": "a", "where": {"a": {"$regex": "b"}}})] {
+        has(&node.command("shop/s/start", "", wrong).await, 500, "handler-failed");
+    }
+    let job = json!({"name": "may", "where": positive()});
+    node.ok("shop/s/start", job.clone()).await;
+    assert_eq!(reports(&node, 1).await, json!({"accepted": 20, "rejected": 0, "failed": 0}));
+    node.ok("vendor/v0/flip", Value::Null).await;
+
+    // A copy of the database knows the name too.
+    let copy = copied(&code, &code.on(&db));
+    let second = code.on(&copy).start();
+    for node in [&node, &Api::at(&second.base)] {
+        node.ok("shop/s/start", job.clone()).await;
+        assert_eq!(reports(node, 2).await["repeated"], true);
+        has(&node.get("entities/user/u0").await, 200, r#""euros":21"#);
+        has(&node.get("admin/failures?entity=shop/s").await, 200, "job-name-reused");
+    }
+    assert_output(code.on(&db).run(&["verify"]), true, &[]);
+    node.erase("shop/s").await;
+    assert_eq!(rows(&db, "quokka_jobs").await, 0);
+}
+
+#[tokio::test]
+async fn an_unfinished_job_waits_for_its_code_and_can_be_cancelled_or_exported() {
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let setup = code.on(&db).set("handlers.deploy", "true");
+    let server = setup.start();
+    let (node, cli) = (Api::at(&server.base), setup.clone().env("QUOKKA_URL", &server.base));
+    fill(&node, 10).await;
+    let hold = "CREATE TRIGGER hold BEFORE UPDATE ON quokka_tasks BEGIN SELECT RAISE(IGNORE); END";
+    assert!(execute(&db, hold).await);
+    start(&node, "may", "transfer").await;
+    code.write("entities/vendor.js", &VENDOR.replace("transfer", "renamed"));
+    assert_output(cli.run(&["deploy", "--dry-run"]), false, &["may", "--allow tasks"]);
+    for name in ["cancelled", "stopped"] {
+        node.ok("shop/s/start", json!({"name": name, "where": positive()})).await;
+    }
+    has(&node.reload().await, 200, "");
+    assert!(execute(&db, "DROP TRIGGER hold").await);
+    node.until("tasks?state=failing", |it| it["tasks"][1]["kind"] == "job").await;
+    node.until("admin/jobs/may", |it| it["reason"].to_string().contains("no command")).await;
+    node.ok("shop/s/stop", json!("stopped")).await;
+    assert_output(cli.run(&["jobs", "show", "shop/s/stopped"]), true, &["): stopped"]);
+    assert_output(cli.run(&["jobs", "cancel", "shop/s/cancelled"]), true, &["): cancelled"]);
+    assert_eq!(reports(&node, 1).await["cancelled"], true);
+
+    let copy = copied(&code, &setup);
+    code.write("entities/vendor.js", VENDOR);
+    has(&node.reload().await, 200, "");
+    let second = code.on(&copy).start();
+    for node in [&node, &Api::at(&second.base)] {
+        assert_eq!(ended(node, "may").await["accepted"], 5);
+    }
+}
+
+#[tokio::test]
+async fn the_filter_holds_for_the_state_that_the_command_gets_on_a_hot_entity() {
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    fill(&node, 2).await;
+    // One vendor matches at every other version, and one at all.
+    let change =
+        |it: usize| line(["vendor/v0/flip", "vendor/v1/set"][it % 2], "", json!({"n": it}));
+    let load = async || loop {
+        node.stream((0..202).map(change)).await;
+    };
+    let jobs = async {
+        for (at, run) in ["pay", "transfer"].repeat(4).into_iter().enumerate() {
+            node.ok("vendor/v1/set", json!({"balance": 1})).await;
+            start(&node, &format!("j{at}"), run).await;
+            ended(&node, &format!("j{at}")).await;
+        }
+    };
+    tokio::select! { _ = join_all([load(), load(), load()]) => {}, () = jobs => {} }
+    let vendors = node.all("vendor").await;
+    assert!(!vendors[0]["state"]["paid"].to_string().contains('0'), "{vendors:?}");
+    assert_eq!(vendors[1]["state"]["paid"], json!(vec![1; 8]));
+}
+
+#[tokio::test]
+async fn keys_decide_that_each_document_gets_one_command_while_nodes_are_killed() {
+    let Some(db) = TestDb::on(crate::support::server::Engine::MariaDb).await else { return };
+    let (code, matching) =
+        (code(), if std::env::var("TEST_LONG").is_ok() { 100_000 } else { 3000 });
+    let mut nodes = Nodes::static_pair(code.on(&db)).await;
+    let apis = Vec::from_iter(nodes.bases().iter().map(|base| Api::at(base)));
+    for first in (0..matching).step_by(1000) {
+        let make = |it| line(&format!("vendor/v{it}/set"), "", json!({"balance": 1}));
+        apis[0].stream((first..first + 1000).map(make)).await;
+    }
+    let clients = async {
+        for count in 0.. {
+            let (Api(client, base), id) = (&apis[count % 2], count * 7919 % matching);
+            let _ = post(client, base, &format!("vendor/v{id}/set"), "", r#"{"changed":1}"#).await;
+        }
+    };
+    let kills = async {
+        start(&apis[0], "may", "pay").await;
+        for step in 0..20 {
+            let wanted = (step * matching / 20) as u64;
+            let paid = async || rows(&db, "vendor WHERE command_name = 'pay'").await;
+            until("the job advances", async || paid().await > wanted).await;
+            if step % 5 == 0 {
+                nodes.kill(step % 2);
+                nodes.restart(step % 2).await;
+            }
+        }
+        ended(&apis[0], "may").await
+    };
+    let job = tokio::select! { () = clients => unreachable!(), job = kills => job };
+    assert_eq!((&job["accepted"], &job["failed"]), (&json!(matching), &json!(0)));
+    let vendors = apis[0].all("vendor").await;
+    assert_eq!(vendors.iter().filter(|it| it["state"]["paid"] == json!([1])).count(), matching);
+}
+
+#[tokio::test]
+async fn a_filter_selects_what_a_query_finds_in_the_newest_schema_version() {
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(""));
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    let state = |it: usize| {
+        let at = format!("2027-01-0{}T00:30:00+01:00", 1 + it % 3);
+        json!({"euros": it, "at": at, "tags": ([it % 2, it % 5]), "lines": [{"n": it % 4}]})
+    };
+    node.stream((0..30).map(|it| line(&format!("user/u{it}/make"), "", state(it)))).await;
+    let query = "export const query = { columns: { at: 'time' }, indexes: [['at']], copy: false };";
+    code.export(&format!("{query}{}", in_cents()));
+    has(&node.reload().await, 200, "");
+    for (filter, count) in [
+        (json!({"cents": {"$gte": 2500}}), 5),
+        (json!({"at": {"$lt": "2027-01-02T00:00:00Z"}}), 20),
+        (json!({"$or": [{"tags": 4}, {"entity_id": "u1"}]}), 7),
+        (json!({"lines": {"$elemMatch": {"n": {"$ne": 0}}}, "version": {"$gt": 0}}), 22),
+    ] {
+        let job = json!({"type": "user", "run": "add", "where": filter});
+        assert_eq!(node.post("admin/jobs/x?dry_run=true", job).await.json()["matching"], count);
+        let find =
+            async || node.post("find", json!({"type": "user", "where": filter})).await.json();
+        until("a query agrees", async || {
+            find().await["entities"].as_array().map(Vec::len) == Some(count)
+        })
+        .await;
+    }
+}
+
+#[test]
+fn jobs_run_in_tests() {
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let test = r#"import { advance, entity, test } from "quokka:test";
+      test("payouts", () => {
+        entity("user", "u0").make({ euros: 0 });
+        [{ balance: 0 }, {}, { fault: "reject" }, { fault: "throw" }].forEach((state, at) =>
+          entity("vendor", `v${at}`).set({ balance: 2, ...state }));
+        for (const _ of [1, 2]) {
+          entity("shop", "s").start({ name: "may", where: { balance: { $gt: 0 } } });
+          advance(0);
+        }
+        const report = { accepted: 1, rejected: 1, failed: 1 };
+        entity("shop", "s").is({ reports: [report, { ...report, repeated: true }] });
+        entity("user", "u0").is({ euros: 1 });
+      });"#;
+    code.write("entities/tests/shop.js", test);
+    assert_output(code.on(&db).run(&["test"]), true, &["fails on vendor/v3", "has already run"]);
+}
