@@ -42,7 +42,7 @@ async fn failure(node: &Api, id: &str) -> Value {
     node.until(&path, |it| it["failures"][0].is_object()).await["failures"][0].clone()
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_shows_the_failures_and_the_handler_times_of_all() {
     let (Some(db), code) = (TestDb::on(Engine::MariaDb).await, code()) else { return };
     let setup = with_hook(code.on(&db)).set("handlers.time_limit", "1s");
@@ -105,7 +105,7 @@ async fn every_node_shows_the_failures_and_the_handler_times_of_all() {
 async fn a_command_that_times_out_in_its_queue_is_listed() {
     let (db, code) = (TestDb::sqlite().unwrap(), code());
     let setup = code.on(&db).set("commands.timeout", "1s").set("commands.bundle_timeout", "1s");
-    let server = setup.start();
+    let server = setup.set("storage.retry_for", "1s").start();
     let node = Api::at(&server.base);
     let lock = rusqlite::Connection::open(db.url().trim_start_matches("sqlite:")).unwrap();
     lock.execute_batch("BEGIN IMMEDIATE").unwrap();

@@ -194,7 +194,7 @@ async fn the_filter_holds_for_the_state_that_the_command_gets_on_a_hot_entity() 
     assert_eq!(vendors[1]["state"]["paid"], json!(vec![1; 8]));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_decide_that_each_document_gets_one_command_while_nodes_are_killed() {
     let Some(db) = TestDb::on(crate::support::server::Engine::MariaDb).await else { return };
     let (code, matching) =
@@ -247,7 +247,7 @@ async fn a_filter_selects_what_a_query_finds_in_the_newest_schema_version() {
         (json!({"cents": {"$gte": 2500}}), 5),
         (json!({"at": {"$lt": "2027-01-02T00:00:00Z"}}), 20),
         (json!({"$or": [{"tags": 4}, {"entity_id": "u1"}]}), 7),
-        (json!({"lines": {"$elemMatch": {"n": {"$ne": 0}}}, "version": {"$gt": 0}}), 22),
+        (json!({"lines": {"$elemMatch": {"n": {"$ne": 0}}}, "entity_version": {"$gt": 0}}), 22),
     ] {
         let job = json!({"type": "user", "run": "add", "where": filter});
         assert_eq!(node.post("admin/jobs/x?dry_run=true", job).await.json()["matching"], count);

@@ -301,12 +301,14 @@ async fn calls_need_no_name_and_deleting_can_cancel_all_tasks() {
 }
 
 #[tokio::test]
-async fn cron_timers_and_http_options_are_recorded_as_in_javascript() {
+async fn cron_timers_jobs_and_http_options_are_recorded_as_in_javascript() {
     fn start(_: (), _: &mut Balance, context: &Context<'_>) -> Result<(), Rejection> {
         context.schedule("start", Timer::cron("0 0 1 * *", "UTC"));
         let call = Call::to("bank").method("PUT").query(json!({"a": 1})).form(json!({"b": 2}));
         let call = call.headers([("x-a", "1")]).expose(["location"]);
         context.call("pay", call.retry([409]).final_statuses([303]));
+        let job = Job::new("account", "start").filter(json!({"a": 1})).request(2);
+        context.each("all", job.then("start"));
         Ok(())
     }
     let entity = account().command("start", start);
@@ -314,6 +316,8 @@ async fn cron_timers_and_http_options_are_recorded_as_in_javascript() {
     let tasks = outcomes[0].strip_prefix("tasks ").unwrap();
     let pay = json!({"to": "bank", "method": "PUT", "query": {"a": 1}, "form": {"b": 2},
         "headers": {"x-a": "1"}, "expose": ["location"], "retry": [409], "final": [303]});
-    let expected = json!({"start": {"cron": "0 0 1 * *", "zone": "UTC"}, "pay": pay});
+    let all =
+        json!({"type": "account", "run": "start", "where": {"a": 1}, "request": 2, "then": "start"});
+    let expected = json!({"start": {"cron": "0 0 1 * *", "zone": "UTC"}, "pay": pay, "all": all});
     assert_eq!(tasks.parse::<serde_json::Value>().unwrap(), expected);
 }
