@@ -19,7 +19,7 @@ export function statistics({ nodes, missing_nodes, commands, intervals, interval
     h("div.charts",
       of("Commands per second", rate, "commands"),
       of("Failures per second", rate, "failed"),
-      of("Latency: p99 and median", duration, "p99_seconds", "p50_seconds")),
+      of("Latency: p99 over median", duration, "p99_seconds", "p50_seconds")),
     commandTable(commands),
     loadTable(nodes),
   ];
@@ -68,11 +68,13 @@ function commandTable(commands) {
     it.failed
       ? h("td.number", h("a", { href: "#/failures" }, badge("bad", count(it.failed))))
       : countCell(0),
+    countCell(it.runs),
     ...[perRun(it), it.cpu_seconds, it.mean_seconds].map(timeCell),
     it.mean_seconds && !it.p99_seconds ? h("td.number", "over 10 s") : timeCell(it.p99_seconds),
   ]);
-  const times = ["CPU per run", "CPU total", "mean latency", "p99 (at most)"];
-  return card("Commands", h("span.dim", "on all nodes, since each started"), rows.length
+  const times = ["runs", "CPU per run", "CPU total", "mean latency", "p99 (at most)"];
+  const note = "on all nodes, since each started; a transaction that rolls back counts at its root";
+  return card("Commands", h("span.dim", note), rows.length
     ? table(["command", ...OUTCOMES, "failed", ...times], rows)
     : empty("No commands yet."));
 }

@@ -85,11 +85,14 @@ pub(super) async fn run(args: EachArgs) -> anyhow::Result<()> {
         let DryRun { examined, matching, .. } = &tried;
         let text =
             format!("{samples}{examined} examined, {matching} matching; nothing was changed");
-        return print_response(server.json, &tried, text);
+        print_response(server.json, &tried, text)?;
+        let has_run = |it: &Sample| matches!(&*it.outcome, "accepted" | "rejected");
+        ensure!(tried.samples.iter().all(has_run), "the command fails on a sample");
+        return Ok(());
     }
     let mut job: JobStatus = client.post(&path, &options).await?;
     if job.state != JobState::Running {
-        eprintln!("a job of this name has already ended, and does not run again");
+        eprintln!("a job of this name has already ended, and does not run again without --retry");
     } else if !args.detach {
         job = follow(&client, job).await?;
     }

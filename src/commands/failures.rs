@@ -31,7 +31,8 @@ pub(super) async fn run(FailuresArgs { entity, server }: FailuresArgs) -> anyhow
     let client = server.trust.client(&server.url)?;
     let list: FailureList = client.get(&format!("/v1/admin/failures{query}")).await?;
     let mut parts = Vec::from_iter(list.failures.iter().map(describe));
-    parts.extend(parts.is_empty().then(|| "no recent failures".into()));
+    let hint = if query.is_empty() { "" } else { "; also check the entities that it waits for" };
+    parts.extend(parts.is_empty().then(|| format!("no recent failures{hint}")));
     parts.extend(list.missing_nodes.iter().map(|it| format!("warning: node {it} did not respond")));
     print_response(server.json, &list, parts.join("\n\n"))
 }

@@ -103,6 +103,7 @@ pub(super) fn describe(job: &JobStatus) -> String {
     let state = format!("{state:?}").to_lowercase();
     let mut text =
         format!("{name} ({entity_type}.{run}, {started_at:.19}Z): {state}: {}", progress(job));
+    text.extend(job.options.iter().map(|options| format!("\n  {options}")));
     for (what, ids) in [("rejected", &report.rejected_ids), ("failed", &report.failed_ids)] {
         if !ids.is_empty() {
             text += &format!("\n  first {what}:");

@@ -94,6 +94,8 @@ pub(super) async fn run(args: RunArgs) -> anyhow::Result<()> {
         );
     } else if headers.contains_key("idempotency-replayed") {
         eprintln!("the command had already run, as version {version}");
+    } else {
+        eprintln!("{name}/{id} is at version {version}");
     }
     print(if args.server.json { &text } else { response.get() })
 }

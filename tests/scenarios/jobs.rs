@@ -31,6 +31,11 @@ export const commands = {
   start: { creates: "if-missing", handle(state, { name, where }, context) {
     context.each(name, { type: "vendor", where, run: "transfer", then: "finished" });
   } },
+  lossy: { creates: "if-missing", handle(state, at, context) {
+    const where = [() => false, { a: () => 1 }, { a: Symbol() }, { a: { toJSON() {} } }, new Map(),
+      { $or: [{ a: undefined }] }, { a: { $ne: /b/ } }][at];
+    context.each("a", { type: "vendor", where, run: "pay" });
+  } },
   stop: { handle: (state, name, context) => context.cancel(name) },
   finished: { internal: true, handle(state, report) { (state.reports ??= []).push(report); } },
 };"#;
@@ -83,7 +88,7 @@ async fn by_operator(db: TestDb) {
     node.ok("vendor/v13/set", json!({"fault": "throw"})).await;
     node.ok("vendor/v15/remove", Value::Null).await;
     let sample = ["/balance: was 1, becomes 0", "v11: rejected", "a bug", "49 matching"];
-    assert_output(each("--dry-run"), true, &sample);
+    assert_output(each("--dry-run"), false, &sample);
     assert_eq!(rows(&db, "vendor").await, 103);
 
     let counts = ["47 accepted, 1 rejected, 1 failed", "first failed: vendor/v13"];
@@ -94,6 +99,8 @@ async fn by_operator(db: TestDb) {
     }
     assert_output(each("--name may"), false, &["does not run again", counts[0]]);
     assert_output(each("--name may 7"), false, &["other options"]);
+    assert_output(cli.run(&["jobs", "show", "may"]), true, &[POSITIVE]);
+    assert_output(each("--name mai --retry"), false, &["no job mai"]);
     assert_output(each("--name may --retry"), true, &["48 accepted, 1 rejected, 0 failed"]);
     assert_eq!(rows(&db, "vendor").await, 103 + 3 + 49);
 
@@ -116,6 +123,9 @@ async fn a_handler_starts_a_job_once_and_gets_its_report() {
     fill(&node, 40).await;
     for wrong in [json!({"name": "a"}), json!({"name": "a", "where": {"a": {"$regex": "b"}}})] {
         has(&node.command("shop/s/start", "", wrong).await, 500, "handler-failed");
+    }
+    for at in 0..7 {
+        has(&node.command("shop/s/lossy", "", json!(at)).await, 500, "handler-failed");
     }
     let job = json!({"name": "may", "where": positive()});
     node.ok("shop/s/start", job.clone()).await;
@@ -157,6 +167,9 @@ async fn an_unfinished_job_waits_for_its_code_and_can_be_cancelled_or_exported()
     node.until("admin/jobs/may", |it| it["reason"].to_string().contains("no command")).await;
     node.ok("shop/s/stop", json!("stopped")).await;
     assert_output(cli.run(&["jobs", "show", "shop/s/stopped"]), true, &["): stopped"]);
+    assert_output(cli.run(&["jobs", "cancel", "shop/s/stopped"]), true, &["): cancelled"]);
+    ended(&node, "shop%2Fs%2Fstopped").await;
+    node.until("admin/failures", |it| it["failures"][0]["cause"] == "job-blocked").await;
     assert_output(cli.run(&["jobs", "cancel", "shop/s/cancelled"]), true, &["): cancelled"]);
     assert_eq!(reports(&node, 1).await["cancelled"], true);
 
@@ -203,7 +216,8 @@ async fn keys_decide_that_each_document_gets_one_command_while_nodes_are_killed(
     let apis = Vec::from_iter(nodes.bases().iter().map(|base| Api::at(base)));
     for first in (0..matching).step_by(1000) {
         let make = |it| line(&format!("vendor/v{it}/set"), "", json!({"balance": 1}));
-        apis[0].stream((first..first + 1000).map(make)).await;
+        let made = apis[0].stream((first..first + 1000).map(make)).await;
+        assert_eq!(made.iter().find(|it| it["status"] != 200), None);
     }
     let clients = async {
         for count in 0.. {

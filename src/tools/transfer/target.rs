@@ -222,6 +222,7 @@ impl Target {
                 }
                 let entity = EntityKey { entity_type: entity_type.clone(), entity_id: id.clone() };
                 tasks::erase(&*self.store, &entity).await?;
+                jobs::erase(&*self.store, &entity).await?;
             }
         }
         let mut tables = self.store.tables().await?;

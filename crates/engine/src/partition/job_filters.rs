@@ -7,7 +7,7 @@
 use super::handlers::ActiveHandlers;
 use super::shared::Shared;
 use quokka_core::tasks::{JobId, JobOptions};
-use quokka_core::{Invocation, LoadedEntity, Origin, Precondition, State, Work};
+use quokka_core::{Invocation, LoadedEntity, Origin, Outcome, Precondition, State, Work};
 use quokka_handler::job_filter::Subject;
 use quokka_handler::{Handlers, Ran};
 use quokka_platform::clock::now_micros;
@@ -56,6 +56,10 @@ impl Shared {
             if !work.tasks.is_empty() {
                 let ran = Box::pin(handlers.run(work.clone())).await?;
                 ran.outcomes.iter().for_each(|outcome| drop(work.record(outcome.clone())));
+                // Handlers also count resident states. No command may overtake a deferred one.
+                if matches!(ran.outcomes.last(), Some(Outcome::NoRoom)) {
+                    work.bytes_left = 0;
+                }
                 outcomes.extend(ran.outcomes);
                 for (entity, state) in work.entities.iter_mut().zip(ran.states) {
                     (entity.state, entity.seen) = (state.map(State::Whole), None);

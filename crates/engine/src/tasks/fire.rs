@@ -56,7 +56,7 @@ impl From<CommandError> for Unrecorded {
             error => return Unrecorded::Transient(error.to_string()),
         };
         let quoting = |code: &str, location: &str, text: &str| Unrecorded::Quoting {
-            summary: format!("{code}: {location}the server log has the message"),
+            summary: format!("{code}: {location}the list of failures has the message"),
             detail: format!("{code}: {text}"),
         };
         Unrecorded::Fault(match failure {

@@ -316,8 +316,7 @@ async fn cron_timers_jobs_and_http_options_are_recorded_as_in_javascript() {
     let tasks = outcomes[0].strip_prefix("tasks ").unwrap();
     let pay = json!({"to": "bank", "method": "PUT", "query": {"a": 1}, "form": {"b": 2},
         "headers": {"x-a": "1"}, "expose": ["location"], "retry": [409], "final": [303]});
-    let all =
-        json!({"type": "account", "run": "start", "where": {"a": 1}, "request": 2, "then": "start"});
+    let all = json!({"type": "account", "run": "start", "where": {"a": 1}, "request": 2, "then": "start"});
     let expected = json!({"start": {"cron": "0 0 1 * *", "zone": "UTC"}, "pay": pay, "all": all});
     assert_eq!(tasks.parse::<serde_json::Value>().unwrap(), expected);
 }

@@ -86,7 +86,7 @@ def stats(history, events):
 
 @plants("job-filter")
 def document_that_did_not_match(history):
-    next(event for event in history.lives if event.entity == OWNER).state.until = 1
+    next(event for event in history.lives if event.entity == STEADY[1]).state.until = 1
 
 
 @plants("job-missed")

@@ -171,14 +171,14 @@ def restarted_entity(history):
 
 @plants("reused-id")
 def repeated_command(history):
-    first, second = of(history, "visit/lasting")
+    first, second, *_ = of(history, "visit/lasting")
     second.id = first.id
 
 
 @plants("wrong-life")
 @plants("wrong-touch")
 def lost_state(history):
-    of(history, "visit/lasting")[1].response = 1
+    of(history, "cart/lasting")[1].response = 1
 
 
 @plants("early-expiry")

@@ -11,6 +11,7 @@ use quokka_storage::store::tasks::Row;
 use quokka_storage::store::tasks::jobs::{self, Job};
 use quokka_storage::store::{ServerPin, StoreError};
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 /// Why a job was not started or tried.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +48,8 @@ pub struct JobStatus {
     pub entity_type: EntityType,
     /// Its command.
     pub run: CommandName,
+    /// The options of an operator's job. A list omits them.
+    pub options: Option<Box<RawValue>>,
     /// Its state.
     pub state: JobState,
     /// Why it cannot continue at the moment.
@@ -77,14 +80,17 @@ impl Tasks {
         Selection::new(self, &parsed).map_err(JobError::Invalid)?;
         let (store, new) = (self.store(), Job::new(id, options, now_micros() / 1000));
         let start = async {
+            if retry && jobs::of(store, &new.id).await?.is_none() {
+                return Err(JobError::Invalid(format!("there is no job {} to retry", new.id)));
+            }
             let mut job = jobs::ensure(store, &new).await?;
             if JobOptions::parse(&job.options).as_ref() != Ok(&parsed) {
                 let reason =
-                    format!("the job {} exists with other options: use a new name", job.id);
+                    format!("the job {} exists with other options: see `quokka jobs show`", job.id);
                 return Err(JobError::Invalid(reason));
             }
-            if retry && job.ended_at.is_some() {
-                self.check_remembered(&parsed.entity_type, &job).await?;
+            if retry && (job.ended_at.is_some() || job.is_cancelled) {
+                self.check_remembered(&parsed, job.started_at).await?;
                 jobs::reopen(store, &job.id).await?;
                 job = jobs::ensure(store, &new).await?;
             }
@@ -99,15 +105,19 @@ impl Tasks {
     }
 
     /// Fails if retention may have dropped the events that show which documents a job has reached.
-    async fn check_remembered(&self, entity_type: &EntityType, job: &Job) -> Result<(), JobError> {
+    pub(super) async fn check_remembered(
+        &self,
+        JobOptions { entity_type, .. }: &JobOptions,
+        started_at: i64,
+    ) -> Result<(), JobError> {
         let (log, handlers) = (self.partitions().log(), self.partitions().handlers());
         log.refresh_catalog().await?;
         let period = handlers.get(entity_type).and_then(|code| code.lifetime().history);
-        let age = u128::try_from(now_micros() / 1000 - job.started_at).unwrap_or(0);
+        let age = u128::try_from(now_micros() / 1000 - started_at).unwrap_or(0);
         // The retry itself takes time, and an earlier period may have been shorter.
         let is_old = period.is_some_and(|it| age > it.as_millis() / 2)
             || (log.catalog().has_dropped(entity_type) && age > RETENTION_MIN.as_millis() / 2);
-        let reason = "the job is too old for a retry: retention may drop its command ids";
+        let reason = "the job is too old to start over: retention may drop its command ids";
         if is_old { Err(JobError::Invalid(reason.into())) } else { Ok(()) }
     }
 
@@ -128,7 +138,7 @@ impl Tasks {
     pub async fn jobs(&self) -> Result<Vec<JobStatus>, StoreError> {
         let mut all = Vec::new();
         for job in jobs::newest(self.store()).await? {
-            all.push(self.status(job).await?);
+            all.push(JobStatus { options: None, ..self.status(job).await? });
         }
         Ok(all)
     }
@@ -138,6 +148,14 @@ impl Tasks {
         let Some(job) = self.stored_or_pending(id).await? else { return Ok(None) };
         jobs::ensure(self.store(), &job).await?;
         jobs::cancel(self.store(), id).await?;
+        // No slice would end a stopped job, though its last one may still be saving its progress.
+        while self.find(&id.0).await?.is_none_or(|row| row.address != JOBS)
+            && let Some(mut job @ Job { ended_at: None, is_cancelled: true, .. }) =
+                jobs::of(self.store(), id).await?
+        {
+            job.end(now_micros() / 1000);
+            jobs::save(self.store(), &job).await?;
+        }
         self.job(id).await
     }
 
@@ -161,6 +179,7 @@ impl JobStatus {
             name: job.id.to_string(),
             entity_type: options.entity_type,
             run: options.run,
+            options: job.options.parse().ok().filter(|_| job.id.owner().is_none()),
             state: match task {
                 Some(_) => JobState::Running,
                 None if job.progress.is_complete => JobState::Finished,

@@ -13,6 +13,7 @@ use futures_util::future::{BoxFuture, join_all};
 use quokka_core::ShardId;
 use quokka_core::tasks::{Cause, JobId, JobOptions};
 use quokka_platform::clock::now_micros;
+use quokka_platform::metrics::count_failed_task_command;
 use quokka_storage::store::tasks::jobs::{self, Job, Progress};
 use quokka_storage::store::tasks::{self, Retry, Row};
 use quokka_storage::store::{StoreError, deliveries, scan};
@@ -29,6 +30,8 @@ const CLAIM: i64 = 5000;
 /// The pause after an error grows by the first with each attempt, in milliseconds.
 const RETRY_STEP: i64 = 500;
 const RETRY_MAX: i64 = 10_000;
+/// This many errors in a row count as a failure.
+const REPORTED_FROM: u32 = 3;
 /// The maximum size of the requests of a window.
 const REQUESTS_BYTES_MAX: usize = 4 << 20;
 
@@ -80,14 +83,11 @@ impl Tasks {
             let options = JobOptions::parse(&job.options).map_err(StoreError::Corrupt)?;
             let reason = match job.is_cancelled {
                 true => None,
-                false => self.advance(&job.id, &options, &mut job.progress, deadline).await.err(),
+                false => self.advance(&mut job, &options, deadline).await.err(),
             };
-            job.progress.task_version = row.version;
+            job.progress.task = (row.version, row.first_at);
             if job.is_cancelled || job.progress.is_complete {
-                job.ended_at = Some(now_micros() / 1000);
-                if job.id.owner().is_some() {
-                    job.options = options.summary();
-                }
+                job.end(now_micros() / 1000);
             }
             if !jobs::save(store, &job).await? || job.ended_at.is_none() {
                 return self.continue_later(row, reason).await;
@@ -101,21 +101,34 @@ impl Tasks {
         if attempts == 1 {
             tracing::warn!(job = %JobId(row.task.clone()), reason, "a job cannot continue; will retry");
         }
+        if attempts >= REPORTED_FROM {
+            count_failed_task_command();
+            self.record_failure(row, "job-blocked", "cannot continue: its status has the reason");
+        }
         let after = Some((RETRY_STEP * i64::from(attempts)).min(RETRY_MAX));
         let next = Retry { after, attempts, reason: reason.as_deref(), answer: None };
         tasks::retry(self.store(), row, next).await.map(drop)
     }
 
+    fn record_failure(&self, row: &Row, cause: &str, message: &str) {
+        let Ok(JobOptions { entity_type, run, .. }) = JobOptions::parse(&row.options) else {
+            return;
+        };
+        let (id, command) = (JobId(row.task.clone()), format!("{entity_type}.{run}"));
+        let kind = Kind { command, sender: "job".into(), cause: cause.into(), ..Kind::default() };
+        let owner = Vec::from_iter(id.owner().cloned());
+        self.partitions().failures().record(kind, &format!("the job {id} {message}"), owner);
+    }
+
     /// Runs windows. The progress covers those that are complete, even after an error.
     async fn advance(
         &self,
-        id: &JobId,
+        Job { id, progress, started_at, .. }: &mut Job,
         options: &JobOptions,
-        progress: &mut Progress,
         deadline: Instant,
     ) -> Result<(), String> {
         let (selection, text) = (Selection::new(self, options)?, |it: StoreError| it.to_string());
-        self.check_servers(progress).await.map_err(text)?;
+        self.check_servers(options, *started_at, progress).await?;
         let last = match progress.last.clone() {
             Some(last) => last,
             None => scan::last_id(self.store(), &options.entity_type).await.map_err(text)?,
@@ -130,7 +143,7 @@ impl Tasks {
             let ids = selection.ids(progress.after.as_ref(), &last, size).await.map_err(text)?;
             let (count, Some(after)) = (ids.len(), ids.last().cloned()) else {
                 progress.is_complete = true;
-                return self.check_servers(progress).await.map_err(text);
+                return self.check_servers(options, *started_at, progress).await;
             };
             progress.window = size / 2;
             let (command_id, report) = (id.command_id(), progress.report.clone());
@@ -146,13 +159,21 @@ impl Tasks {
     }
 
     /// Starts over if a database shard may have lost events while another kept the progress.
-    async fn check_servers(&self, progress: &mut Progress) -> Result<(), StoreError> {
+    async fn check_servers(
+        &self,
+        options: &JobOptions,
+        started_at: i64,
+        progress: &mut Progress,
+    ) -> Result<(), String> {
         let (store, is_complete) = (self.store(), std::mem::take(&mut progress.is_complete));
         let server_of = |shard| store.server_of(ShardId(shard));
         let servers = match (0..store.shards().get()).all(|it| server_of(it) == server_of(0)) {
             true => String::new(),
-            false => deliveries::servers(store).await?,
+            false => deliveries::servers(store).await.map_err(|it| it.to_string())?,
         };
+        if servers != progress.servers && progress.after.is_some() {
+            self.check_remembered(options, started_at).await.map_err(|it| it.to_string())?;
+        }
         progress.is_complete = is_complete;
         if servers != progress.servers {
             *progress = Progress { servers, last: progress.last.take(), ..Progress::default() };
@@ -169,13 +190,13 @@ impl Tasks {
     /// Ends the task of a job that has ended, with its `then` if it has one.
     async fn report(&self, row: &Row, Job { id, progress, .. }: &Job) -> Result<(), StoreError> {
         let options = JobOptions::parse(&row.options).map_err(StoreError::Corrupt)?;
-        let is_repeated = progress.task_version != row.version;
-        if let Some(owner) = id.owner().filter(|_| is_repeated) {
-            let command = format!("{}.{}", options.entity_type, options.run);
-            let (sender, cause) = ("job".into(), "job-name-reused".into());
-            let message = format!("the job {id} has already run: give each run its own name");
-            let kind = Kind { command, sender, cause, ..Kind::default() };
-            self.partitions().failures().record(kind, &message, vec![owner.clone()]);
+        let is_repeated = progress.task != (row.version, row.first_at);
+        if is_repeated && id.owner().is_some() {
+            self.record_failure(
+                row,
+                "job-name-reused",
+                "has already run: give each run its own name",
+            );
         }
         let Some(then) = options.then else {
             return tasks::remove(self.store(), row).await.map(drop);

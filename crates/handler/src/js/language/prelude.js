@@ -257,7 +257,15 @@
     (tasks ??= {})[name] = copy(options);
   };
   // JSON would omit such a condition, and the job would cover more documents.
-  const hasUndefined = (value) => value === undefined || (isObject(value) && ownKeys(value).some((key) => hasUndefined(value[key])));
+  const isLost = (value) => {
+    if (!isObject(value)) {
+      return value === undefined || typeof value === "symbol";
+    }
+    if (typeof value.toJSON === "function") {
+      return isLost(value.toJSON());
+    }
+    return ![Object.prototype, Array.prototype, null].includes(getPrototypeOf(value)) || Object.values(value).some(isLost);
+  };
   const { schedule, call, each, cancel } = {
     schedule(name, options) {
       if (typeof name === "string" && (!isObject(options) || options.to !== undefined || options.type !== undefined)) {
@@ -281,8 +289,8 @@
       if (typeof name === "string" && (options?.type === undefined || options.to !== undefined)) {
         throw new TypeError('each takes a name, a type and a command: ("payouts", { type: "vendor", run: "pay_out" })');
       }
-      if (isObject(options) && "where" in options && hasUndefined(options.where)) {
-        throw new TypeError("each: where is or contains undefined");
+      if (isObject(options) && "where" in options && isLost(options.where)) {
+        throw new TypeError("each: where must be plain JSON, without undefined, functions or patterns");
       }
       changeTask("each", name, options);
     },

@@ -1,6 +1,6 @@
 //! Starts, tries, lists and cancels jobs.
 //!
-//! A job lets its caller do nothing that it could not do with single requests.
+//! Starting a job needs the rules that single requests would. Its commands have no caller, though.
 
 use crate::http::protocol::{
     Code, HttpResult, Media, Problem, RequestBody, json, request, uncached,
@@ -24,10 +24,14 @@ fn allows_on_all(access: &Access, right: Right<'_>) -> bool {
     access.reach(right) == Reach::Everything
 }
 
-/// Removes the ids of documents that the caller may not read.
+/// Removes the ids and the requests that the caller may not read.
 fn visible(access: &Access, mut job: JobStatus) -> JobStatus {
     if !allows_on_all(access, Right::Read(job.entity_type.as_str())) {
         (job.position, job.report.rejected_ids, job.report.failed_ids) = Default::default();
+        job.reason = job.reason.map(|_| format!("the reason needs read:{}", job.entity_type));
+    }
+    if !allows_on_all(access, Right::History(job.entity_type.as_str())) {
+        job.options = None;
     }
     job
 }

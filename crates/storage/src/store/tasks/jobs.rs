@@ -5,7 +5,7 @@ use super::transfer::put;
 use crate::store::scan::Reader;
 use crate::store::table::{self, IfExists, number, text};
 use crate::store::{Cells, Sql, SqlStore, Store, StoreError};
-use quokka_core::tasks::{First, JOBS, JobId, JobReport, NewTask};
+use quokka_core::tasks::{First, JOBS, JobId, JobOptions, JobReport, NewTask};
 use quokka_core::{EntityId, EntityKey, Json, Version};
 use sea_query::Value;
 use serde::{Deserialize, Serialize};
@@ -55,8 +55,9 @@ pub struct Progress {
     pub window: usize,
     /// The [servers](crate::store::deliveries::servers) that have its events, if there are several.
     pub servers: String,
-    /// The version of the task that last worked on it.
-    pub task_version: Version,
+    /// The version and the first time of the task that last worked on it. A version alone can recur
+    /// after retention.
+    pub task: (Version, i64),
 }
 
 impl Job {
@@ -64,6 +65,14 @@ impl Job {
     pub fn new(id: JobId, options: Json, started_at: i64) -> Job {
         let progress = Progress::default();
         Job { id, options, progress, revision: 0, is_cancelled: false, started_at, ended_at: None }
+    }
+
+    /// Ends the job. That of an entity has no retry, and so no more use for its filter and request.
+    pub fn end(&mut self, now: i64) {
+        self.ended_at = Some(now);
+        if let (Some(_), Ok(options)) = (self.id.owner(), JobOptions::parse(&self.options)) {
+            self.options = options.summary();
+        }
     }
 
     fn read(cells: Cells) -> Result<Job, StoreError> {
@@ -155,10 +164,10 @@ pub async fn cancel(store: &dyn SqlStore, id: &JobId) -> Result<(), StoreError> 
     change(store, id, "UPDATE quokka_jobs SET is_cancelled = 1 WHERE ended_at IS NULL").await
 }
 
-/// Makes a job that has ended begin at the first id again.
+/// Makes a job that has ended, or is about to, begin at the first id again.
 pub async fn reopen(store: &dyn SqlStore, id: &JobId) -> Result<(), StoreError> {
     let update = "UPDATE quokka_jobs SET progress = '{}', is_cancelled = 0, ended_at = NULL, \
-                  revision = revision + 1 WHERE ended_at IS NOT NULL";
+                  revision = revision + 1 WHERE (ended_at IS NOT NULL OR is_cancelled = 1)";
     change(store, id, update).await
 }
 

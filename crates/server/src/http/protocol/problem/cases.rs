@@ -228,7 +228,8 @@ impl Problem {
             Failure::HandlerFailed(fault) => {
                 let detail = match fault.kind {
                     HandlerFaultKind::Exception => {
-                        "the handler threw an exception; nothing was changed; see the server log"
+                        "the handler threw an exception; nothing was changed; see the server log, \
+                         or `quokka failures`"
                     }
                     HandlerFaultKind::TimeLimit => {
                         "the handler exceeded its time limit; nothing was changed"
