@@ -2,8 +2,7 @@
 
 use mimalloc::MiMalloc;
 use mimalloc::sys::{mi_option_arena_purge_immediate_size, mi_option_purge_delay};
-use rusqlite::ffi::{SQLITE_CONFIG_LOOKASIDE, SQLITE_CONFIG_PAGECACHE, sqlite3_config};
-use std::ffi::{c_long, c_void};
+use std::ffi::c_long;
 
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
@@ -21,19 +20,7 @@ fn main() -> std::process::ExitCode {
     #[cfg(target_env = "gnu")]
     use_one_malloc_arena();
     quokka::Quokka::run_worker_if_asked();
-    use_no_sqlite_reserves();
     quokka::commands::main()
-}
-
-/// SQLite would reserve 20 pages and a pool of small blocks for each connection, even an idle one.
-#[allow(unsafe_code, reason = "rusqlite does not wrap these options")]
-fn use_no_sqlite_reserves() {
-    // SAFETY: this is the only thread, SQLite is not in use yet, and the arguments have the
-    // documented types.
-    unsafe {
-        sqlite3_config(SQLITE_CONFIG_PAGECACHE, std::ptr::null_mut::<c_void>(), 0, 0);
-        sqlite3_config(SQLITE_CONFIG_LOOKASIDE, 0, 0);
-    }
 }
 
 /// SQLite is the main user of `malloc`, and calls it under a global lock. An arena for each thread

@@ -340,6 +340,21 @@ async fn a_view_recovers_after_a_failover(db: TestDb) {
 
 on_each_engine!(lost_generations, a_view_recovers_after_a_failover);
 
+/// It would be updated forever, and an erasure could wait for its replacement.
+#[tokio::test]
+async fn a_replaced_generation_that_made_itself_current_is_replaced_again() {
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    module(directory.path(), PICKY);
+    let server = with_views(db.setup(), directory.path()).start();
+    until(&server, "/v1/views", |found| found["views"][0]["status"] == "running").await;
+    let second = "INSERT INTO quokka_views (view, generation, version, status, definition, code) \
+                  SELECT view, 2, version, status, definition, code FROM quokka_views";
+    assert!(crate::archive::execute(&db, second).await > 0);
+    let first = "quokka_views WHERE generation = 1 AND status = 'current'";
+    crate::store::until("it is replaced", async || crate::archive::rows(&db, first).await == 0)
+        .await;
+}
+
 /// A partition with a gap cannot be followed. After a restart, the view reports its real lag, not
 /// the time since 1970.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

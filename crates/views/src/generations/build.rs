@@ -286,7 +286,10 @@ impl Builder {
             let count = if is_paused { 0 } else { self.step(&mut updater).await? };
             self.report(&updater, is_paused);
             let (events, age) = updater.lag();
-            if *self.status.borrow() == GenerationStatus::Current {
+            let status = *self.status.borrow();
+            if status == GenerationStatus::Old {
+                break;
+            } else if status == GenerationStatus::Current {
                 self.set_reason(reason, None).await;
                 self.metrics.set(events, age, updater.dead_letters());
                 publication = self.show(&**sink, publication).await;

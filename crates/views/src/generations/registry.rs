@@ -210,6 +210,11 @@ impl Views {
                 }
                 continue;
             };
+            // An updater that had not noticed its replacement may have made itself current too.
+            let mut earlier = generations.iter().filter(|it| it.number < current.number);
+            if earlier.any(|it| it.status != GenerationStatus::Old) {
+                self.0.catalog.make_current(view, current.number).await?;
+            }
             let building = newest_with(GenerationStatus::Building);
             if self.0.parts.owners.is_own(view) || without_updater.contains(view) {
                 // If several are being built, only the newest will ever become current.

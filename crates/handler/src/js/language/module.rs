@@ -116,8 +116,6 @@ impl Module {
             Ok((exports, SavedPrelude::new(&ctx, prelude), namespace, scratch, functions, forms))
         });
         let (exports, prelude, namespace, scratch, functions, forms) = loaded?;
-        // An idle module would keep the garbage of its loading for good.
-        runtime.run_gc();
         let Exports {
             commands,
             state_schema,
