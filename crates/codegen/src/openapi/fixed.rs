@@ -230,10 +230,12 @@ fn add_for_debugging(draft: &mut Draft<'_>) {
     draft.add("GET /v1/admin/statistics", "admin_statistics", |it, _| {
         it.about("admin", "Summarize the metrics of all nodes").returns(named("AdminStatistics"))
     });
-    draft.add("POST /v1/admin/entities/{type}/{id}/{name}", "admin_run_command", |it, _| {
+    draft.add("POST /v1/admin/entities/{type}/{id}/{command}", "admin_run_command", |it, _| {
+        let mut command = name_in_path();
+        command["name"] = "command".into();
         it.about("admin", "Send a command, which may be internal")
             .parameters(&["TypeOfTask", "IdOfTask", "OptionalKey"])
-            .parameter(name_in_path())
+            .parameter(command)
             .takes(JSON, json!({}))
             .returns(named("Answer"))
             .problems(&[404, 409, 410, 412, 422, 504])

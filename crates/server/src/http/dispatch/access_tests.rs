@@ -109,7 +109,7 @@ async fn every_route_admits_only_authorized_callers() {
         ("DELETE /v1/admin/jobs/sale", "admin"),
         ("POST /v1/admin/entities/account/alice/deposit", "admin"),
         ("GET /v1/admin/failures", "admin"),
-        ("GET /v1/admin/statistics", "admin"),
+        ("GET /v1/admin/statistics", "admin monitor"),
         ("GET /v1/admin/deliveries", "admin"),
         ("POST /v1/admin/deliveries/copy/reset", "admin"),
         ("GET /v1/cluster", "admin"),
