@@ -11,8 +11,7 @@ macro_rules! import {
 
 // The paths of the versions up to 0.7.0.
 import! {
-    quokka => Call Config Context Entity Fired Job Quokka Rejection Timer access api archive bench
-        calls
+    quokka => Call Config Context Entity Fired Quokka Rejection Timer access api archive bench calls
         cli cluster config core develop erasure examples feed handler http log log_conformance
         logging metrics partition program rules send server sink_conformance store store_conformance
         tasks tls transfer verify view;
@@ -225,7 +224,7 @@ import! {
 
 // Added to the stable API since then.
 import! {
-    quokka => commands time;
+    quokka => Job commands time;
     quokka::commands => main;
     quokka::config => Delivery DeliveryFormat Extended Hook Start Verify load_extended;
     quokka::server => RereadExtended;
