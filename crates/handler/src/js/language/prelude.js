@@ -256,17 +256,7 @@
     }
     (tasks ??= {})[name] = copy(options);
   };
-  // JSON would omit such a condition, and the job would cover more documents.
-  const isLost = (value) => {
-    if (!isObject(value)) {
-      return value === undefined || typeof value === "symbol";
-    }
-    if (typeof value.toJSON === "function") {
-      return isLost(value.toJSON());
-    }
-    return ![Object.prototype, Array.prototype, null].includes(getPrototypeOf(value)) || Object.values(value).some(isLost);
-  };
-  const { schedule, call, each, cancel } = {
+  const { schedule, call, cancel } = {
     schedule(name, options) {
       if (typeof name === "string" && (!isObject(options) || options.to !== undefined || options.type !== undefined)) {
         throw new TypeError('schedule takes a name and says when: ("release", { in: "10m" })');
@@ -285,20 +275,11 @@
         changeTask("call", name, options);
       }
     },
-    each(name, options) {
-      if (typeof name === "string" && (options?.type === undefined || options.to !== undefined)) {
-        throw new TypeError('each takes a name, a type and a command: ("payouts", { type: "vendor", run: "pay_out" })');
-      }
-      if (isObject(options) && "where" in options && isLost(options.where)) {
-        throw new TypeError("each: where must be plain JSON, without undefined, functions or patterns");
-      }
-      changeTask("each", name, options);
-    },
     cancel(name) {
       changeTask("cancel", name, null);
     },
   };
-  [schedule, call, each, cancel].forEach(harden);
+  [schedule, call, cancel].forEach(harden);
   const notFired = { value: null };
 
   // Runs one command. `Prelude::invoke` in prelude.rs documents the result.
@@ -319,7 +300,6 @@
       random,
       schedule,
       call,
-      each,
       cancel,
       replaceState(value) {
         if (!isRunning) {
@@ -342,7 +322,7 @@
       },
     };
     // Not enumerable, so that a handler that stores its context keeps storing the same fields.
-    defineProperty(context, "task", task ? { value: freeze(task) } : notFired);
+    addHidden(context, task);
     freeze(isTransaction ? withTransaction(context) : context);
     try {
       const response = apply(handle, command, [state, request, context]);
@@ -427,6 +407,33 @@
     const isExtended = extendsDate && prototype === EngineDate.prototype;
     return isExtended ? ownKeys(prototype) : ["constructor", "toString", "bind"];
   }
+
+  function addHidden(context, task) {
+    defineProperty(context, "task", task ? { value: freeze(task) } : notFired);
+    defineProperty(context, "each", eachProperty);
+  }
+
+  // JSON would omit or empty such a condition, and the job would cover more documents.
+  const isLost = (value) => {
+    if (!isObject(value)) {
+      return value === undefined || typeof value === "symbol";
+    }
+    if (typeof value.toJSON === "function") {
+      return isLost(value.toJSON());
+    }
+    return ![Object.prototype, Array.prototype, null].includes(getPrototypeOf(value)) || Object.values(value).some(isLost);
+  };
+  const each = (name, options) => {
+    if (typeof name === "string" && (options?.type === undefined || options.to !== undefined)) {
+      throw new TypeError('each takes a name, a type and a command: ("payouts", { type: "vendor", run: "pay_out" })');
+    }
+    if (isObject(options) && "where" in options && isLost(options.where)) {
+      throw new TypeError("each: where must be plain JSON, without undefined, functions or patterns");
+    }
+    changeTask("each", name, options);
+  };
+  harden(each);
+  const eachProperty = { value: each };
 
   return { renew, invoke, reshape, unique, unbox };
 });
