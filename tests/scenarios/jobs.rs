@@ -227,10 +227,14 @@ async fn keys_decide_that_each_document_gets_one_command_while_nodes_are_killed(
     };
     let kills = async {
         start(&apis[0], "may", "pay").await;
-        for step in 0..20 {
+        for step in 0..=20 {
             let wanted = (step * matching / 20) as u64;
             let paid = async || rows(&db, "vendor WHERE command_name = 'pay'").await;
-            until("the job advances", async || paid().await > wanted).await;
+            let mut before = paid().await;
+            while before < wanted.max(1) {
+                until("the job advances", async || paid().await > before).await;
+                before = paid().await;
+            }
             if step % 5 == 0 {
                 nodes.kill(step % 2);
                 nodes.restart(step % 2).await;
