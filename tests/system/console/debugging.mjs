@@ -25,15 +25,15 @@ const post = (path, body) => server.ask(path,
   { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
 
 onPage("a failure is shown for every entity that it touched", async (page, open) => {
-  await assert.rejects(server.send("part/root/ask", { run: "break" }));
+  await assert.rejects(server.send("part/caller/ask", { run: "break" }));
   await open("failures");
   await sees(page, ".failure", /part\.ask.*in part\.break at part\.js:3.*<b>broken<\/b>/);
   await field(page, "type/id").fill("part/p2");
   await page.keyboard.press("Enter");
   await sees(page, ".empty", "No recent failures");
-  await open("documents/part/root");
+  await open("documents/part/caller");
   await follow(page, "part/p1");
-  await sees(page, ".entity .failure", "part/root");
+  await sees(page, ".entity .failure", "part/caller");
 });
 
 onPage("failing tasks can be listed alone", async (page, open) => {
@@ -43,7 +43,7 @@ onPage("failing tasks can be listed alone", async (page, open) => {
 });
 
 onPage("health charts the load, and names a slow callee", async (page, open) => {
-  await server.send("part/root/ask", { run: "spin" });
+  await server.send("part/caller/ask", { run: "spin" });
   await open("health");
   await sees(page, "tbody tr:first-child", /^part\.spin10000.*s––$/);
   for (const series of ["commands", "failed", "p99_seconds"]) {
