@@ -170,6 +170,20 @@ async fn a_page_of_elements_or_alternatives_reads_few_rows(database: Database) {
     let mut admin = database.admin().await;
     // The server does this by itself, some seconds after a table has grown.
     admin.query_drop("ANALYZE TABLE quokka_v1__item, quokka_x0_1__item").await.unwrap();
+    assert_pages_read_few_rows(&node, &proxy, &mut admin).await;
+    // The estimate comes from a sample, and may be too low.
+    for rows in [1400, 1] {
+        let underestimate = format!(
+            "UPDATE mysql.innodb_table_stats SET n_rows = {rows}, clustered_index_size = 1 \
+             WHERE database_name = DATABASE() AND table_name = 'quokka_v1__item'"
+        );
+        admin.query_drop(underestimate).await.unwrap();
+        admin.query_drop("FLUSH TABLES quokka_v1__item").await.unwrap();
+        assert_pages_read_few_rows(&node, &proxy, &mut admin).await;
+    }
+}
+
+async fn assert_pages_read_few_rows(node: &Api, proxy: &Proxy, admin: &mut mysql_async::Conn) {
     for (filter, order) in [
         (json!({"tags": "a"}), "n"),
         (json!({"tags": "a", "n": 1}), "-key"),

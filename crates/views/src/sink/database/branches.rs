@@ -1,7 +1,7 @@
 //! Finds rows through several indexes, or through an index of elements, in one statement: the keys
 //! of each [`Branch`] are united, and then joined with the rows.
 
-use super::{DELETED, Database};
+use super::{DELETED, Database, REVISION};
 use crate::sink::query::{Branch, Field, Index, Query, Test};
 use quokka_storage::store::table::name;
 use quokka_storage::store::{Dialect, Sql};
@@ -27,10 +27,14 @@ impl Database {
         }
         let (union, table, key) =
             (parts.join(" UNION "), self.quoted(&self.table), self.quoted(self.key));
-        // These fix the order of the tables.
-        let join =
-            if self.store.dialect() == Dialect::Sqlite { "CROSS JOIN" } else { "STRAIGHT_JOIN" };
-        let joined = format!(" FROM ({union}) AS _branches {join} {table} ON {key} = _found");
+        // These fix the plan, whatever the statistics say.
+        let join = match self.store.dialect() {
+            Dialect::Sqlite => format!("CROSS JOIN {table}"),
+            Dialect::MySql | Dialect::MariaDb => {
+                format!("STRAIGHT_JOIN {table} FORCE INDEX (PRIMARY)")
+            }
+        };
+        let joined = format!(" FROM ({union}) AS _branches {join} ON {key} = _found");
         let outer = self.forced(select, None);
         values.extend(outer.values);
         Sql { text: outer.text.replacen(&format!(" FROM {table}"), &joined, 1), values }
@@ -66,6 +70,14 @@ impl Database {
             if tests.map(|(field, _)| *field).chain(order()).all(has) {
                 // DISTINCT allows sorting only by what is selected.
                 select.exprs(order().map(|field| source.column(field)));
+                // If MySQL estimates the table to be smaller than the range after the cursor, it
+                // scans a covering index from its start. No index covers this column.
+                if query.after.is_some()
+                    && elements.is_none()
+                    && self.store.dialect() == Dialect::MySql
+                {
+                    select.column(REVISION);
+                }
                 source.limit_to(&mut select, query);
             }
         }
