@@ -249,19 +249,16 @@ impl Server {
         self.processes().iter().map(|(_, status)| field(status, "VmRSS:") * 1024).sum()
     }
 
-    /// The bytes that the server and its handler processes have allocated. Stacks and the relocated
-    /// pages of files are excluded, because their sizes depend on how the binary was built.
+    /// The bytes that the server and its handler processes have allocated. File mappings are
+    /// excluded, including their relocated pages, whose size depends on how the binary was built.
     pub fn anonymous_memory(&self) -> u64 {
-        const THREAD_STACK_KIB: u64 = 2048;
-        let (mut kib, mut is_excluded) = (0, false);
+        let (mut kib, mut is_file) = (0, false);
         for (pid, _) in self.processes() {
             let smaps = std::fs::read_to_string(format!("/proc/{pid}/smaps")).unwrap_or_default();
             for line in smaps.lines() {
                 if !line.split(' ').next().unwrap().ends_with(':') {
-                    is_excluded = line.contains(" /") || line.ends_with("[stack]");
-                } else if line.starts_with("Size:") {
-                    is_excluded |= field(line, "Size:") == THREAD_STACK_KIB;
-                } else if !is_excluded {
+                    is_file = line.contains(" /");
+                } else if !is_file {
                     kib += field(line, "Anonymous:");
                 }
             }

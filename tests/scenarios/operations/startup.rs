@@ -4,13 +4,12 @@ use crate::support::quokka::{client, get, post};
 use crate::support::server::Engine;
 use crate::support::test_db::{TestDb, on_each_engine};
 
-/// The heaps of an idle server and its handler processes together. That leaves 0.5 of 10 MB for the
-/// stacks of a release build. Those of unoptimized code, which users do not run, are four times as
-/// large, and depend on which thread happens to run which task.
-const IDLE_MEMORY_MAX: u64 = 9_500_000;
+/// The anonymous memory of an idle server and its handler processes together. The pages of the
+/// binary are left out: they measure the size of unoptimised code, which users do not run.
+const IDLE_MEMORY_MAX: u64 = 10_000_000;
 
 async fn idle_memory(db: TestDb) {
-    // Each thread has its own heap, so the result would depend on the number of cores.
+    // Each thread has its own stack and heap, so the result would depend on the number of cores.
     let server = db.setup().env("TOKIO_WORKER_THREADS", "2").start();
     let client = client();
     assert_eq!(post(&client, &server.base, "account/a/open", "o", "").await.unwrap().status, 200);

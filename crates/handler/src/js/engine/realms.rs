@@ -6,23 +6,33 @@ use crate::js::language::module::Module;
 use crate::js::language::sources::module_file;
 use crate::js::language::{lints, set_fields};
 use crate::js::process::protocol::{End, Input, Load, Loading, Message, Problem, VIEWS_DIRECTORY};
-use crate::js::process::watchdog::Shared;
+use crate::js::process::watchdog::{Shared, cpu_time};
 use quokka_core::EntityType;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The CPU time limit for loading one module.
 pub(super) const LOAD_TIME_LIMIT: Duration = Duration::from_secs(2);
+/// A module that loads in less CPU time has no realm until its first command, which saves half a
+/// megabyte for each unused type in each process.
+const LAZY_BELOW: Duration = Duration::from_millis(30);
+
+/// The realms of one module.
+struct Realms {
+    entity_type: EntityType,
+    /// Those that no command is running in.
+    idle: RefCell<Vec<Rc<Module>>>,
+    is_unused: Cell<bool>,
+}
 
 /// All modules of a handler process.
 pub(crate) struct Engine {
     pub(super) shared: Arc<Shared>,
     pub(super) load: LoadContext,
     pub(super) schemas: SchemaCache,
-    /// The type of each module, and its realms that no command is running in.
-    modules: Vec<(EntityType, RefCell<Vec<Rc<Module>>>)>,
+    modules: Vec<Realms>,
     input: RefCell<Input>,
 }
 
@@ -45,7 +55,9 @@ impl Engine {
             let file = module_file(&load.files, entity_type.as_str());
             shared.begin_file(&file);
             shared.begin();
+            let began = cpu_time();
             let loaded = Module::load(entity_type, &engine.load);
+            let is_lazy = load.modules.len() > 1 && cpu_time() < began + LAZY_BELOW;
             let is_overrun = shared.is_overrun();
             shared.idle();
             let (module, report) = match loaded {
@@ -57,12 +69,16 @@ impl Engine {
                         let source = engine.load.files().get(&view);
                         manifest.set_fields = set_fields::find(source.map_or("", String::as_str));
                     }
-                    (Some(module), Ok(manifest))
+                    ((!is_lazy).then_some(module), Ok(manifest))
                 }
                 Err(_) if is_overrun => (None, Err(vec![too_slow(file)])),
                 Err(problems) => (None, Err(problems)),
             };
-            engine.modules.push((entity_type.clone(), Vec::from_iter(module.map(Rc::new)).into()));
+            engine.modules.push(Realms {
+                entity_type: entity_type.clone(),
+                idle: Vec::from_iter(module.map(Rc::new)).into(),
+                is_unused: Cell::new(true),
+            });
             shared.output().push(&Loading::Ends(Box::new(report)))?;
         }
         shared.limit(load.time_limit);
@@ -76,12 +92,18 @@ impl Engine {
     }
 
     pub(super) fn module_of(&self, entity_type: &EntityType) -> Option<usize> {
-        self.modules.iter().position(|(name, _)| name == entity_type)
+        self.modules.iter().position(|it| it.entity_type == *entity_type)
+    }
+
+    /// Whether no realm of a module has been taken yet.
+    pub(super) fn is_unused(&self, module: usize) -> bool {
+        self.modules[module].is_unused.get()
     }
 
     /// Takes the realm of a module that was used last, or creates one. Returns `None` on failure.
     pub(super) fn take_realm(&self, module: usize) -> Option<Rc<Module>> {
-        let (entity_type, idle) = self.modules.get(module)?;
+        let Realms { entity_type, idle, is_unused } = self.modules.get(module)?;
+        is_unused.set(false);
         let realm = idle.borrow_mut().pop();
         realm.or_else(|| {
             self.shared.idle();
@@ -91,12 +113,12 @@ impl Engine {
 
     /// Keeps a realm for the module's next command.
     pub(super) fn keep_realm(&self, module: usize, realm: Rc<Module>) {
-        self.modules[module].1.borrow_mut().push(realm);
+        self.modules[module].idle.borrow_mut().push(realm);
     }
 
     /// Evicts the resident states that the server cannot refer to.
     pub(super) fn forget_unnamed(&self) {
-        for (_, idle) in &self.modules {
+        for Realms { idle, .. } in &self.modules {
             idle.borrow().iter().for_each(|realm| realm.residents().forget_unnamed());
         }
     }

@@ -60,7 +60,9 @@ impl Host for InProcess {
     fn run(&self, transaction: &Transaction) -> Result<Outcome, Halt> {
         let Step { entity, stamp, next_stamp } = transaction.step();
         let module = self.engine.module_of(&entity.entity_type).ok_or(Failure::UnknownCommand)?;
-        let realm = self.engine.take_realm(module);
+        let take = || self.engine.take_realm(module);
+        let realm =
+            if self.engine.is_unused(module) { self.stopwatch.without(take) } else { take() };
         let realm = realm.ok_or_else(|| self.abort(End::NeedsNewProcess))?;
         if self.limits.resident_min == usize::MAX {
             realm.residents().clear();
