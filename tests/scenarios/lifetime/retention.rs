@@ -203,6 +203,9 @@ async fn a_run_that_died_while_forgetting_entities_is_completed() {
     until_dropped(&server, 3).await;
     to_each(&node, "remove", 1..3).await;
     to_each(&node, "add", 0..1).await;
+    let stop = "CREATE TRIGGER stop BEFORE DELETE ON user WHEN old.event_id > 3 \
+        BEGIN SELECT RAISE(FAIL, 'stopped'); END";
+    execute(&db, stop).await;
     for statement in [
         "DELETE FROM user WHERE event_id <= 3",
         "INSERT INTO quokka_archive_files VALUES ('user', 0, 4, 6, '', 0, 5, '')",
@@ -216,6 +219,14 @@ async fn a_run_that_died_while_forgetting_entities_is_completed() {
         attempt().await
     };
     let url = |path| format!("{}/v1/entities/user/{path}", node.1);
+    // An entry that cannot be completed delays the partition once, not once for each command.
+    for _ in 0..2 {
+        let create = node.command("user/u2/make", "k", json!({}));
+        let (erased, created) = tokio::join!(send(node.0.delete(url("u1"))), create);
+        has(&erased.unwrap(), 503, "");
+        has(&created, 503, "");
+    }
+    execute(&db, "DROP TRIGGER stop").await;
     let (erased, created) = tokio::join!(
         settled(node.0.delete(url("u1"))),
         settled(node.0.post(url("u2/make")).header("idempotency-key", "k").json(&json!({}))),
@@ -241,6 +252,11 @@ async fn a_shared_row_keeps_the_current_values_of_its_other_entities() {
 
 #[tokio::test]
 async fn dropped_events_do_not_excuse_a_recent_bundle_that_is_incomplete() {
+    // The last dropped event, or the first that remains, shows that the bundle is more recent.
+    tokio::join!(incomplete_bundle_after(2), incomplete_bundle_after(3));
+}
+
+async fn incomplete_bundle_after(old_event: u64) {
     let (db, code) = (TestDb::sqlite().unwrap(), Code::new(AT_ONCE));
     let setup = on(&code, &db).set("storage.shards", "1");
     let server = setup.start();
@@ -251,9 +267,11 @@ async fn dropped_events_do_not_excuse_a_recent_bundle_that_is_incomplete() {
     let both = ["user/u0/add", "user/u1/add"].map(|it| line(it, "k", Value::Null));
     has(&node.bundle(&both).await, 200, "");
     server.stop();
-    let earlier = "UPDATE user SET committed_at = committed_at - 60000000 WHERE event_id = 3";
+    let earlier = format!(
+        "UPDATE user SET committed_at = committed_at - 60000000 WHERE event_id = {old_event}"
+    );
     assert!(
-        execute(&db, earlier).await == 1
+        execute(&db, &earlier).await == 1
             && execute(&db, "DELETE FROM user WHERE event_id = 5").await == 1
     );
     code.export("");

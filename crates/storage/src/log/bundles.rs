@@ -5,7 +5,7 @@
 //! takes a few reads per partition, and may miss events if the database's clock was set back.
 
 use super::Log;
-use crate::store::StoreError;
+use crate::store::{StoreError, summaries};
 use quokka_core::{BundleId, CommandName, EntityKey, EntityType, Partition, ShardId, Version};
 use std::ops::RangeInclusive;
 
@@ -66,6 +66,14 @@ impl Log {
         time: i64,
     ) -> Result<bool, StoreError> {
         let dropped @ 1.. = self.catalog().dropped(partition) else { return Ok(false) };
+        // The last dropped event usually still has its row.
+        if let Some(archive) = self.store().archive() {
+            let last =
+                summaries::in_range(&*archive.store, partition, dropped..=dropped, 1).await?;
+            if last.iter().any(|it| it.committed_at < time - SKEW_MAX) {
+                return Ok(false);
+            }
+        }
         match self.store().read(partition, dropped, 1, 1).await {
             Err(error) if error.is_dropped() => Ok(true),
             oldest => Ok(oldest?.first().is_none_or(|it| it.committed_at >= time - SKEW_MAX)),

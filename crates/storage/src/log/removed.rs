@@ -4,7 +4,7 @@
 //! catalog may be stale, but an append that relies on it then fails the fence.
 
 use super::archive::Archive;
-use super::archive::list::{Changes, Stage};
+use super::archive::list::{Changes, File, Stage};
 use super::catalog::Catalog;
 use super::durable::Log;
 use super::filter::Key;
@@ -25,6 +25,17 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// A result for each entity. One that needs an unavailable file does not fail the others.
 type Each<T> = Vec<Result<Option<T>, StoreError>>;
+
+/// The time since a writer first waited for this entry. If each had its own limit, an abandoned
+/// entry would delay every batch of the partition.
+fn waited_for(archive: &Archive, entry: &File) -> Duration {
+    let (mut awaited, now) = (archive.awaited.lock(), (entry.last, Instant::now()));
+    let first = awaited.entry(entry.partition.clone()).or_insert(now);
+    if first.0 != entry.last {
+        *first = now;
+    }
+    first.1.elapsed()
+}
 
 impl Log {
     /// Reads the newest event of each entity, in the order given, and how its state is stored. The
@@ -75,7 +86,7 @@ impl Log {
         ids: &[EntityId],
         read: impl Fn() -> F,
     ) -> Result<Each<Newest>, StoreError> {
-        let began = Instant::now();
+        let (began, mut may_wait) = (Instant::now(), true);
         loop {
             let archived = |stored| (stored, StateRows::ARCHIVED);
             let (mut found, known) = self.or_archived(entity_type, ids, &read, archived).await?;
@@ -97,8 +108,12 @@ impl Log {
                 }
             }
             match self.store().archive() {
-                Some(archive) if !waiting.is_empty() && began.elapsed() < WAIT_MAX => {
-                    sleep(PAUSE).await;
+                Some(archive) if !waiting.is_empty() && may_wait => {
+                    may_wait = began.elapsed() < WAIT_MAX
+                        && waiting.iter().any(|it| waited_for(archive, it) < WAIT_MAX);
+                    if may_wait {
+                        sleep(PAUSE).await;
+                    }
                     archive.reload(Changes::of(waiting)).await?;
                 }
                 _ => return Ok(found),

@@ -11,9 +11,11 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use quokka_core::{Partition, StoredEvent};
 use quokka_platform::metrics::ArchiveMetrics;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 /// The number of bytes first read from the end of a file to find its index.
 const END_BYTES: u64 = 256 << 10;
@@ -55,6 +57,9 @@ pub struct Archive {
     pub(super) known: ArcSwap<Catalog>,
     /// Held while the catalog is read.
     pub(super) reading: Mutex<()>,
+    /// For each partition, the last event of the latest entry that a writer has waited for, and
+    /// when that began.
+    pub(in crate::log) awaited: parking_lot::Mutex<HashMap<Partition, (u64, Instant)>>,
     /// The size of the cached filters, and its limit.
     pub(super) filter_bytes: Arc<AtomicU64>,
     pub(super) filter_bytes_max: u64,
@@ -72,6 +77,7 @@ impl Archive {
             folder: directory,
             known: ArcSwap::default(),
             reading: Mutex::default(),
+            awaited: Default::default(),
             filter_bytes: Arc::default(),
             filter_bytes_max: u64::MAX,
             parts: Cache::with_weighter(CACHE_PARTS, CACHE_BYTES_MAX, Weigh),
