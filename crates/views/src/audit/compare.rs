@@ -47,8 +47,7 @@ impl Audit<'_> {
     pub async fn run(&self) -> Result<Outcome, Stopped> {
         let (mut outcome, progress) = (Outcome::default(), self.progress().await?);
         if progress.offsets.is_empty() {
-            // Its table may not even exist yet.
-            outcome.faults.extend(self.sink.wrong_totals().await.unwrap_or_default());
+            self.check_totals(&mut outcome).await;
             outcome.notes.push("it has no offsets yet, so its rows were not checked".into());
             return Ok(outcome);
         }
@@ -73,11 +72,7 @@ impl Audit<'_> {
         if has_failures || !suspects.is_empty() {
             self.confirm(&suspects, &mut outcome).await?;
         }
-        match self.sink.wrong_totals().await {
-            Ok(faults) => outcome.faults.extend(faults),
-            // The query may time out on a large view.
-            Err(error) => outcome.notes.push(format!("its totals were not checked: {error}")),
-        }
+        self.check_totals(&mut outcome).await;
         if behind > 0 {
             outcome.notes.push(format!("events beyond its offsets were not checked: {behind}"));
         }
@@ -91,6 +86,14 @@ impl Audit<'_> {
             outcome.notes.push(note.into());
         }
         Ok(outcome)
+    }
+
+    async fn check_totals(&self, outcome: &mut Outcome) {
+        match self.sink.wrong_totals().await {
+            Ok(faults) => outcome.faults.extend(faults),
+            // The query may time out on a large view, and a new one may have no table yet.
+            Err(error) => outcome.notes.push(format!("its totals were not checked: {error}")),
+        }
     }
 
     async fn progress(&self) -> Result<Progress, Stopped> {
