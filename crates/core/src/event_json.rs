@@ -50,3 +50,10 @@ pub fn write_time(out: &mut String, microseconds: i64) {
     let limit = if microseconds < 0 { Timestamp::MIN } else { Timestamp::MAX };
     let _ = write!(out, "{:.6}", Timestamp::from_microsecond(microseconds).unwrap_or(limit));
 }
+
+/// Returns what [`write_time`] appends.
+pub fn time_text(microseconds: i64) -> String {
+    let mut text = String::new();
+    write_time(&mut text, microseconds);
+    text
+}

@@ -7,7 +7,7 @@
 //! An example is shown only if no erasure has happened since its entities were known to be intact.
 
 use parking_lot::Mutex;
-use quokka_core::event_json::write_time;
+use quokka_core::event_json::time_text;
 use quokka_core::{EntityId, EntityKey, EntityType};
 use quokka_platform::clock::now_micros;
 use quokka_storage::log::Log;
@@ -113,7 +113,7 @@ impl Entry {
     fn example(&self) -> Example {
         let first = self.entities.iter().take(LISTED_ENTITIES_MAX);
         Example {
-            at: time(self.seen.last),
+            at: time_text(self.seen.last),
             message: self.message.clone(),
             entities: first.map(ToString::to_string).collect(),
             types: self.entities.iter().map(|it| it.entity_type.clone()).collect(),
@@ -132,12 +132,6 @@ struct Entries {
 pub struct Failures {
     groups: Mutex<BTreeMap<Kind, Entries>>,
     sweeping: tokio::sync::Mutex<()>,
-}
-
-fn time(micros: i64) -> String {
-    let mut text = String::new();
-    write_time(&mut text, micros);
-    text
 }
 
 /// Shortens untrusted text, and makes it safe for a terminal.
@@ -192,7 +186,7 @@ impl Failures {
                 None => group.seen,
             };
             let examples = shown.take(LISTED_EXAMPLES_MAX).map(Entry::example).collect();
-            let (first_at, last_at) = (time(first), time(last));
+            let (first_at, last_at) = (time_text(first), time_text(last));
             Some(Group { kind: kind.clone(), count, first_at, last_at, examples })
         };
         self.groups.lock().iter().filter_map(list).collect()

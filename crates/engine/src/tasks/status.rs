@@ -1,7 +1,7 @@
 //! The task list for operators, as JSON and as a table.
 
 use quokka_core::Version;
-use quokka_core::event_json::write_time;
+use quokka_core::event_json::time_text;
 use quokka_storage::store::tasks::{Row, State};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -52,9 +52,7 @@ pub struct ListedTask {
 }
 
 pub(super) fn time(milliseconds: i64) -> String {
-    let mut out = String::new();
-    write_time(&mut out, milliseconds.saturating_mul(1000));
-    out
+    time_text(milliseconds.saturating_mul(1000))
 }
 
 impl From<Row> for ListedTask {

@@ -6,7 +6,7 @@ use crate::http::state::{App, Shared};
 use humantime_serde::re::humantime::parse_duration;
 use hyper::http::request::Parts;
 use quokka_core::Json;
-use quokka_core::event_json::write_time;
+use quokka_core::event_json::time_text;
 use quokka_engine::feed::{Rejected, Scope, Selection, Since};
 use quokka_platform::clock;
 use serde::Deserialize;
@@ -27,7 +27,7 @@ enum Move {
 /// `GET /v1/admin/clock`.
 pub(crate) fn show(query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
-    Ok(uncached(body::response(format!(r#"{{"now":"{}"}}"#, shown(clock::now_micros())))))
+    Ok(uncached(body::response(format!(r#"{{"now":"{}"}}"#, time_text(clock::now_micros())))))
 }
 
 /// `POST /v1/admin/clock`.
@@ -48,7 +48,7 @@ pub(crate) async fn change(shared: &Shared, parts: &Parts, body: impl RequestBod
                 return Err(Problem::invalid_request(format!(
                     "the clock must be later than the newest event ({}), because ?at= and views \
                      rely on increasing event times; use a later time, or advance the clock",
-                    shown(newest)
+                    time_text(newest)
                 )));
             }
             clock::set(time);
@@ -73,7 +73,10 @@ pub(crate) async fn catch_up(app: &App) {
         && newest >= clock::now_micros()
     {
         clock::set(newest + 1000);
-        tracing::warn!(now = shown(newest), "the clock was set to the time of the newest event");
+        tracing::warn!(
+            now = time_text(newest),
+            "the clock was set to the time of the newest event"
+        );
     }
 }
 
@@ -90,10 +93,4 @@ async fn newest_event(app: &App) -> Result<Option<i64>, Problem> {
     let selection = Selection { rejected: Rejected::Shown, entities: None };
     let page = app.feed.back(all, &Since::Now, selection, 1).await.map_err(Problem::feed)?;
     Ok(page.events.first().map(|newest| newest.entry.stored.committed_at))
-}
-
-fn shown(time: i64) -> String {
-    let mut out = String::new();
-    write_time(&mut out, time);
-    out
 }

@@ -5,7 +5,7 @@ use super::manifest::Manifest;
 use super::switch::Serving;
 use crate::http::releases::{ListedRelease, Releases};
 use quokka_core::EntityType;
-use quokka_core::event_json::write_time;
+use quokka_core::event_json::time_text;
 use quokka_engine::rules::unique_builds;
 use quokka_storage::store::releases::{self, Pointer, Release};
 use quokka_storage::store::{StoreError, rules};
@@ -23,8 +23,7 @@ impl Serving {
         for release in releases::by_numbers(store, first..=pointer.number).await? {
             let manifest = Manifest::stored(&release)?;
             let Release { number, digest, created_at: micros, caller, note, allowed, .. } = release;
-            let (number, mut created_at) = (number.unwrap_or_default(), String::new());
-            write_time(&mut created_at, micros);
+            let (number, created_at) = (number.unwrap_or_default(), time_text(micros));
             let changes = manifest.changes(&before);
             listed.push(ListedRelease {
                 number,
