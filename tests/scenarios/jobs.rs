@@ -278,6 +278,27 @@ async fn a_filter_selects_what_a_query_finds_in_the_newest_schema_version() {
     }
 }
 
+on_each_engine!(a_filter_sees_the_newest_version_however_it_is_stored, newest_versions, on_vitess);
+async fn newest_versions(db: TestDb) {
+    let code = code();
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    // Pages end inside of these histories. Only the last version differs in whether it matches.
+    for (id, versions) in [9, 40, 2, 1, 300, 2, 17, 1, 70, 2, 3, 8].into_iter().enumerate() {
+        let text = "x".repeat([0, 0, 20_000][id % 3]);
+        let set = |state| line(&format!("vendor/v{id:02}/set"), "", state);
+        let earlier = (0..versions).map(|n| json!({"n": n, "balance": id % 2}));
+        let states = [json!({"text": text})].into_iter().chain(earlier);
+        node.stream(states.chain([json!({"balance": 1 - id % 2})]).map(set)).await;
+    }
+    node.erase("vendor/v06").await;
+    start(&node, "may", "pay").await;
+    assert_eq!(ended(&node, "may").await["examined"], 12);
+    let paid = node.all("vendor").await.into_iter().filter(|it| it["state"]["paid"].is_array());
+    let ids = Vec::from_iter(paid.map(|it| it["entity_id"].clone()));
+    assert_eq!(ids, ["v00", "v02", "v04", "v08", "v10"]);
+}
+
 #[test]
 fn jobs_run_in_tests() {
     let (db, code) = (TestDb::sqlite().unwrap(), code());

@@ -23,6 +23,7 @@ pub struct Alarms {
     changes: AtomicU64,
     /// When the last command that was not fired by a task committed.
     last_client: Mutex<Option<Instant>>,
+    client_commands: AtomicU64,
 }
 
 impl Alarms {
@@ -54,12 +55,18 @@ impl Alarms {
         self.last_client.lock().is_some_and(|last| last.elapsed() < Duration::from_secs(1))
     }
 
+    /// The number of such commands so far.
+    pub(crate) fn client_commands(&self) -> u64 {
+        self.client_commands.load(Ordering::Relaxed)
+    }
+
     /// Called after these events have committed.
     pub(super) fn note_events(&self, partition: &Partition, events: &[Event]) {
         if tracing::enabled!(target: "quokka::fired", tracing::Level::DEBUG) {
             events.iter().for_each(|event| log_fired(partition, event));
         }
-        if events.iter().any(|event| !event.command_id.is_from_task()) {
+        if let count @ 1.. = events.iter().filter(|it| !it.command_id.is_from_task()).count() {
+            self.client_commands.fetch_add(count as u64, Ordering::Relaxed);
             *self.last_client.lock() = Some(Instant::now());
         }
         self.expect_tasks(partition, events);

@@ -7,7 +7,8 @@ use super::catalog::Catalog;
 use super::durable::{Log, ReadStart};
 use super::sequence::Sequence;
 use super::states::{Keep, reconstruct, reconstruct_newest};
-use crate::store::{Content, Heads, Listing, StoreError, WithChain, unique};
+use crate::store::scan::{self, NewestState};
+use crate::store::{Content, Heads, Listing, SqlStore, StoreError, WithChain, unique};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
 use quokka_core::{
     CommandId, EntityId, EntityKey, EntityType, Event, EventPosition, Head, Partition, StateRows,
@@ -178,6 +179,23 @@ impl Log {
                 found => return Ok(found?.into_iter().map(|newest| Some(newest?.0)).collect()),
             }
         }
+    }
+
+    /// Like [`scan::ids_after`], with the durable states that are cheap to read along with the ids.
+    /// [`Log::entities`] finds the others.
+    pub async fn states_after(
+        &self,
+        store: &dyn SqlStore,
+        entity_type: &EntityType,
+        after: &EntityId,
+        limit: usize,
+    ) -> Result<Vec<(EntityId, Option<NewestState>)>, StoreError> {
+        let is_durable = |(id, newest): &(EntityId, Option<NewestState>)| {
+            let partition = self.store().partition(entity_type, id);
+            newest.iter().all(|it| self.published().is_durable(&partition, it.position.event_id))
+        };
+        let read = || scan::states_after(store, entity_type, after, limit);
+        self.durably(read, |found| found.iter().all(is_durable)).await
     }
 
     /// Returns the entities that hold these unique values.

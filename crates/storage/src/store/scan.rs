@@ -5,8 +5,8 @@ use super::{
     ADDED_COLUMNS, Cells, Dialect, EVENT_COLUMNS, KeptState, Sql, SqlStore, StoreError, Whereabouts,
 };
 use quokka_core::{
-    BundlePart, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion,
-    Json, Needs, Partition, ShardCount, ShardId, StoredEvent,
+    BundlePart, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, EventPosition,
+    HandlerVersion, Json, Needs, Partition, ShardCount, ShardId, StoredEvent,
 };
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -16,6 +16,9 @@ use std::str::FromStr;
 const BYTES_MAX: usize = 8 << 20;
 /// The number of index entries scanned per requested id.
 const ROWS_PER_ID: usize = 8;
+/// A row's commit time in microseconds, on MySQL and MariaDB.
+pub(super) const COMMIT_MICROS: &str =
+    "TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)";
 
 /// The event id of a row, and its event or the decoding error.
 pub type Row = (u64, Result<StoredEvent, StoreError>);
@@ -44,8 +47,7 @@ impl Table {
         columns.extend(ADDED_COLUMNS.map(|column| if has(column) { column } else { "NULL" }));
         let mut columns = columns.join(", ");
         if !is_sqlite {
-            let time = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)";
-            columns = columns.replace("committed_at", time);
+            columns = columns.replace("committed_at", COMMIT_MICROS);
         }
         Ok(Table { name, columns, is_outdated: !ADDED_COLUMNS.into_iter().all(has) })
     }
@@ -114,21 +116,87 @@ pub async fn ids_after(
     after: &EntityId,
     limit: usize,
 ) -> Result<Vec<EntityId>, StoreError> {
-    let (name, rows) = (of_events(store.dialect(), entity_type), limit * ROWS_PER_ID);
-    let by = if store.dialect() == Dialect::Sqlite { "" } else { "FORCE INDEX (unique_version)" };
+    let (table, rows) = (by_version(store.dialect(), entity_type), limit * ROWS_PER_ID);
     let text = format!(
-        "SELECT DISTINCT entity_id FROM (SELECT entity_id FROM `{name}` {by} WHERE entity_id > ? \
+        "SELECT DISTINCT entity_id FROM (SELECT entity_id FROM {table} WHERE entity_id > ? \
          ORDER BY entity_id LIMIT {rows}) AS part ORDER BY entity_id LIMIT {limit}"
     );
     let select = Sql { text, values: vec![after.as_str().into()] };
     let pages = store.select_everywhere(select, usize::MAX).await?;
+    Ok(merged(pages, limit).iter().flatten().flatten().map(|id| EntityId::trusted(id)).collect())
+}
+
+/// The newest row of an entity, which holds its full state.
+#[derive(Debug, Clone)]
+pub struct NewestState {
+    /// Its position.
+    pub position: EventPosition,
+    /// The schema version of the state.
+    pub shape: u32,
+    /// The state.
+    pub state: Json,
+}
+
+/// Like [`ids_after`], with those states that one more index lookup finds. That is several times
+/// cheaper than reading them by id, which the caller must do for the others: patched, large and
+/// absent ones. Needs the current table format.
+pub(crate) async fn states_after(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    after: &EntityId,
+    limit: usize,
+) -> Result<Vec<(EntityId, Option<NewestState>)>, StoreError> {
+    let (table, rows) = (by_version(store.dialect(), entity_type), limit * ROWS_PER_ID);
+    let (join, time) = match store.dialect() {
+        Dialect::Sqlite => ("CROSS JOIN", "committed_at"),
+        Dialect::MySql | Dialect::MariaDb => ("STRAIGHT_JOIN", COMMIT_MICROS),
+    };
+    let state_max = BYTES_MAX / 2 / limit.max(1);
+    let text = format!(
+        "SELECT entity_id, CASE WHEN state_base IS NULL AND OCTET_LENGTH(state) <= {state_max} \
+         THEN state END, version, event_id, {time}, shape \
+         FROM (SELECT entity_id AS id, MAX(version) AS high FROM (SELECT entity_id, version \
+         FROM {table} WHERE entity_id > ? ORDER BY entity_id, version LIMIT {rows}) AS part \
+         GROUP BY entity_id ORDER BY entity_id LIMIT {limit}) AS latest \
+         {join} {table} ON entity_id = latest.id AND version = latest.high"
+    );
+    let select = Sql { text, values: vec![after.as_str().into()] };
+    let mut pages = store.select_everywhere(select, usize::MAX).await?;
+    for page in &mut pages {
+        page.sort_unstable();
+        // The limit may have cut off the later versions of the last id.
+        page.last_mut().into_iter().for_each(|last| last.truncate(1));
+    }
+    let read = |cells: Cells| {
+        let mut cells = Reader(cells.into_iter());
+        let id = EntityId::trusted(&cells.text("entity_id")?);
+        let Some(state) = cells.document() else { return Ok((id, None)) };
+        let position = EventPosition {
+            version: cells.number("version")?,
+            event_id: cells.number("event_id")?,
+            committed_at: cells.number("committed_at")?,
+        };
+        let shape = cells.optional("shape")?.unwrap_or(0);
+        Ok((id, Some(NewestState { position, shape, state })))
+    };
+    merged(pages, limit).into_iter().map(read).collect()
+}
+
+/// A type's table, with a hint for its index of ids and versions.
+fn by_version(dialect: Dialect, entity_type: &EntityType) -> String {
+    let hint = if dialect == Dialect::Sqlite { "" } else { "FORCE INDEX (unique_version)" };
+    format!("`{}` {hint}", of_events(dialect, entity_type))
+}
+
+/// Merges the pages of several servers, which are sorted by the id in their first column.
+fn merged(pages: Vec<Vec<Cells>>, limit: usize) -> Vec<Cells> {
     // A server may have more ids after the last one that it returned.
-    let end = pages.iter().filter_map(|page| page.last()).min();
-    let rows = pages.iter().flatten().filter(|row| Some(*row) <= end);
-    let mut ids: Vec<EntityId> = rows.flatten().flatten().map(|id| EntityId::trusted(id)).collect();
-    ids.sort();
-    ids.truncate(limit);
-    Ok(ids)
+    let end = pages.iter().filter_map(|page| page.last()?.first()).min().cloned();
+    let mut rows =
+        Vec::from_iter(pages.into_iter().flatten().filter(|row| row.first() <= end.as_ref()));
+    rows.sort();
+    rows.truncate(limit);
+    rows
 }
 
 /// The highest entity id that has a row, or the empty one.

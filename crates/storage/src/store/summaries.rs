@@ -1,6 +1,6 @@
 //! Reads what decides whether a row of an event table can be removed, without its documents.
 
-use super::scan::Reader;
+use super::scan::{COMMIT_MICROS, Reader};
 use super::table::{of_events, text};
 use super::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
 use quokka_core::event::ERASED;
@@ -73,10 +73,7 @@ async fn select(
     let table = of_events(store.dialect(), &partition.entity_type);
     let (time, by) = match store.dialect() {
         Dialect::Sqlite => ("committed_at", String::new()),
-        Dialect::MySql | Dialect::MariaDb => (
-            "TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)",
-            format!("FORCE INDEX ({index})"),
-        ),
+        Dialect::MySql | Dialect::MariaDb => (COMMIT_MICROS, format!("FORCE INDEX ({index})")),
     };
     let text = format!(
         "SELECT event_id, entity_id, version, {time}, CASE WHEN state_base IS NOT NULL THEN 0 \

@@ -116,10 +116,11 @@ impl Tasks {
         let (mut run, end) =
             (DryRun { next: after, ..DryRun::default() }, Instant::now() + TIME_MAX);
         loop {
-            let (began, ids) =
-                (Instant::now(), selection.ids(run.next.as_ref(), &last, PAGE).await?);
-            (run.next, run.examined) = (ids.last().cloned(), run.examined + ids.len() as u64);
-            for (verdict, entity_id) in selection.test(&ids).await?.into_iter().zip(ids) {
+            let (began, page) =
+                (Instant::now(), selection.page(run.next.as_ref(), &last, PAGE).await?);
+            (run.next, run.examined) =
+                (page.last().map(|it| it.0.clone()), run.examined + page.len() as u64);
+            for (entity_id, verdict) in selection.decide(page).await? {
                 run.matching += u64::from(matches!(verdict, Verdict::Matches(_)));
                 if verdict != Verdict::Excluded && run.samples.len() < SAMPLES_MAX {
                     run.samples.push(self.sample(id, options, entity_id).await?);

@@ -6,6 +6,7 @@
 
 mod dry_run;
 mod operate;
+mod pace;
 mod selection;
 mod slices;
 mod window;

@@ -2,10 +2,11 @@
 
 use crate::tasks::runner::Tasks;
 use quokka_core::tasks::JobOptions;
-use quokka_core::{EntityId, StoredEvent, SystemCommand, Version};
+use quokka_core::{EntityId, EventPosition, Json, StoredEvent, SystemCommand, Version};
 use quokka_handler::job_filter::{JobFilter, Subject};
 use quokka_handler::{Handlers, Targets, system_commands};
-use quokka_storage::store::{StoreError, scan};
+use quokka_storage::store::StoreError;
+use quokka_storage::store::scan::{self, NewestState};
 use std::sync::Arc;
 
 /// The maximum size of the states that are read at once.
@@ -21,6 +22,9 @@ pub(super) enum Verdict {
     /// Its migration fails, or it is too large for the filter.
     Undecidable,
 }
+
+/// An id, with its verdict if it has been tested.
+pub(super) type Candidate = (EntityId, Option<Verdict>);
 
 /// A job under the active code.
 pub(super) struct Selection<'s> {
@@ -45,33 +49,60 @@ impl<'s> Selection<'s> {
     }
 
     /// Some of the next ids up to `last`, and at least one if any is left.
-    pub(super) async fn ids(
+    pub(super) async fn page(
         &self,
         after: Option<&EntityId>,
         last: &EntityId,
         limit: usize,
-    ) -> Result<Vec<EntityId>, StoreError> {
+    ) -> Result<Vec<Candidate>, StoreError> {
         let after = after.cloned().unwrap_or_else(|| EntityId::trusted(""));
-        let mut ids =
-            scan::ids_after(self.tasks.store(), &self.options.entity_type, &after, limit).await?;
-        ids.retain(|id| id <= last);
-        Ok(ids)
+        let (store, entity_type) = (self.tasks.store(), &self.options.entity_type);
+        let Some(filter) = self.filter.clone() else {
+            let ids = scan::ids_after(store, entity_type, &after, limit).await?;
+            return Ok(ids.into_iter().filter(|id| id <= last).map(|id| (id, None)).collect());
+        };
+        let (log, shape) = (self.tasks.partitions().log(), self.code.description().shape);
+        let mut found = log.states_after(store, entity_type, &after, limit).await?;
+        found.retain(|(id, _)| id <= last);
+        let test = move |(id, newest): (EntityId, Option<NewestState>)| {
+            let current = newest.filter(|it| it.shape == shape);
+            let verdict = current.map(|it| verdict(Some(&filter), &id, it.position, &it.state));
+            (id, verdict)
+        };
+        let page = self.decide(map_blocking(found, test).await?).await?;
+        Ok(page.into_iter().map(|(id, verdict)| (id, Some(verdict))).collect())
     }
 
-    /// Tests the current state of each entity.
-    pub(super) async fn test(&self, ids: &[EntityId]) -> Result<Vec<Verdict>, StoreError> {
+    /// Tests the current state of each candidate that has no verdict.
+    pub(super) async fn decide(
+        &self,
+        candidates: Vec<Candidate>,
+    ) -> Result<Vec<(EntityId, Verdict)>, StoreError> {
+        let untested = candidates.iter().filter(|(_, verdict)| verdict.is_none());
+        let ids = Vec::from_iter(untested.map(|(id, _)| id.clone()));
+        let mut verdicts = self.test(&ids).await?.into_iter();
+        let decided = |(id, known): Candidate| Some((id, known.or_else(|| verdicts.next())?));
+        Ok(candidates.into_iter().filter_map(decided).collect())
+    }
+
+    async fn test(&self, ids: &[EntityId]) -> Result<Vec<Verdict>, StoreError> {
         let (log, mut verdicts) = (self.tasks.partitions().log(), Vec::new());
         while verdicts.len() < ids.len() {
             let rest = &ids[verdicts.len()..];
             let mut found = log.entities(&self.options.entity_type, rest, BYTES_MAX).await?;
             self.migrate(&mut found).await?;
             let (filter, shape) = (self.filter.clone(), self.code.description().shape);
-            let test = move |it: Option<StoredEvent>| {
-                it.map_or(Verdict::Excluded, |it| verdict(filter.as_deref(), shape, &it))
+            let test = move |stored: Option<StoredEvent>| {
+                let Some(it) = stored else { return Verdict::Excluded };
+                match &it.event.state {
+                    None => Verdict::Excluded,
+                    Some(_) if it.event.shape != shape => Verdict::Undecidable,
+                    Some(state) => {
+                        verdict(filter.as_deref(), &it.event.entity_id, it.place(), state)
+                    }
+                }
             };
-            let tested =
-                tokio::task::spawn_blocking(|| Vec::from_iter(found.into_iter().map(test)));
-            verdicts.extend(tested.await.map_err(|it| StoreError::Unavailable(it.to_string()))?);
+            verdicts.extend(map_blocking(found, test).await?);
         }
         Ok(verdicts)
     }
@@ -96,12 +127,18 @@ impl<'s> Selection<'s> {
     }
 }
 
-fn verdict(filter: Option<&JobFilter>, shape: u32, stored: &StoredEvent) -> Verdict {
-    let (event, committed_at) = (&stored.event, stored.committed_at);
-    let Some(state) = &event.state else { return Verdict::Excluded };
-    let subject = Subject { id: &event.entity_id, version: event.version, committed_at, state };
-    match filter.map_or(Some(true), |filter| filter(subject)).filter(|_| event.shape == shape) {
-        Some(true) => Verdict::Matches(event.version),
+async fn map_blocking<T: Send + 'static, U: Send + 'static>(
+    items: Vec<T>,
+    map: impl Fn(T) -> U + Send + 'static,
+) -> Result<Vec<U>, StoreError> {
+    let mapped = tokio::task::spawn_blocking(|| items.into_iter().map(map).collect());
+    mapped.await.map_err(|it| StoreError::Unavailable(it.to_string()))
+}
+
+fn verdict(filter: Option<&JobFilter>, id: &EntityId, at: EventPosition, state: &Json) -> Verdict {
+    let subject = Subject { id, version: at.version, committed_at: at.committed_at, state };
+    match filter.map_or(Some(true), |filter| filter(subject)) {
+        Some(true) => Verdict::Matches(at.version),
         Some(false) => Verdict::Excluded,
         None => Verdict::Undecidable,
     }

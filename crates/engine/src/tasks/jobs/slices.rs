@@ -2,6 +2,7 @@
 //!
 //! A node runs one slice at a time, so its jobs take turns.
 
+use super::pace::{ALONE, WITH_CLIENTS};
 use super::selection::Selection;
 use super::window::Window;
 use crate::failures::Kind;
@@ -9,7 +10,7 @@ use crate::tasks::poller::Work;
 use crate::tasks::runner::Tasks;
 use async_trait::async_trait;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join, join_all};
 use quokka_core::ShardId;
 use quokka_core::tasks::{Cause, JobId, JobOptions};
 use quokka_platform::clock::now_micros;
@@ -34,20 +35,6 @@ const RETRY_MAX: i64 = 10_000;
 const REPORTED_FROM: u32 = 3;
 /// The maximum size of the requests of a window.
 const REQUESTS_BYTES_MAX: usize = 4 << 20;
-
-/// How hard a job works.
-struct Pace {
-    /// The most documents in a window.
-    window_max: usize,
-    /// A window that takes longer shrinks.
-    window_time: Duration,
-    /// The pause after a window, as a multiple of its duration.
-    rest: u32,
-}
-
-const ALONE: Pace = Pace { window_max: 2000, window_time: Duration::from_millis(400), rest: 0 };
-const WITH_CLIENTS: Pace =
-    Pace { window_max: 32, window_time: Duration::from_millis(100), rest: 2 };
 
 pub(in crate::tasks) struct Jobs(pub Tasks);
 
@@ -136,23 +123,38 @@ impl Tasks {
         progress.last = Some(last.clone());
         let room = self.partitions().spare_places().min(REQUESTS_BYTES_MAX / options.request.len());
         let (others_have_clients, end) = (self.have_others_clients().await, Instant::now() + SLICE);
+        // The documents after `progress.after` that have been read.
+        let mut ahead = Vec::new();
         while Instant::now() < end {
             let has_clients = others_have_clients || self.alarms().has_clients();
             let (pace, began) = (if has_clients { WITH_CLIENTS } else { ALONE }, Instant::now());
-            let size = progress.window.min(pace.window_max).min(room).max(1);
-            let ids = selection.ids(progress.after.as_ref(), &last, size).await.map_err(text)?;
-            let (count, Some(after)) = (ids.len(), ids.last().cloned()) else {
+            let (size, clients) =
+                (pace.limit(progress.window.min(room)), self.alarms().client_commands());
+            if ahead.is_empty() {
+                ahead = selection
+                    .page(progress.after.as_ref(), &last, pace.page(size))
+                    .await
+                    .map_err(text)?;
+            }
+            let count = size.min(ahead.len());
+            let candidates = Vec::from_iter(ahead.drain(..count));
+            let Some((after, _)) = candidates.last().cloned() else {
                 progress.is_complete = true;
                 return self.check_servers(options, *started_at, progress).await;
             };
             progress.window = size / 2;
             let (command_id, report) = (id.command_id(), progress.report.clone());
-            progress.report =
-                Window { selection: &selection, command_id, report, deadline }.run(ids).await?;
+            let window = Window { selection: &selection, command_id, report, deadline };
+            let read_ahead = async {
+                if ahead.is_empty() && !has_clients {
+                    // After an error, the next window reads again, and reports it.
+                    ahead = selection.page(Some(&after), &last, size).await.unwrap_or_default();
+                }
+            };
+            progress.report = join(read_ahead, window.run(candidates)).await.1?;
             (progress.after, progress.examined) = (Some(after), progress.examined + count as u64);
-            if began.elapsed() < pace.window_time {
-                progress.window = size * 2;
-            }
+            progress.window =
+                pace.next(size, began.elapsed(), self.alarms().client_commands() - clients);
             sleep((began.elapsed() * pace.rest).min(SLICE * 2)).await;
         }
         Ok(())

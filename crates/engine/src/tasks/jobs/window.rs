@@ -1,6 +1,6 @@
 //! Sends a job's command to some documents at once, and counts the results.
 
-use super::selection::{Selection, Verdict};
+use super::selection::{Candidate, Selection, Verdict};
 use crate::cluster::RequestSender;
 use crate::partition::{Command, CommandError, IF_MATCHING, WhenFull};
 use quokka_core::tasks::JobReport;
@@ -26,28 +26,31 @@ pub(super) struct Window<'w> {
 
 impl Window<'_> {
     /// Returns the report once every document is decided. An error is the reason to try again.
-    pub(super) async fn run(mut self, mut ids: Vec<EntityId>) -> Result<JobReport, String> {
+    pub(super) async fn run(mut self, mut left: Vec<Candidate>) -> Result<JobReport, String> {
         for attempt in 0..ATTEMPTS_MAX {
-            let selected = self.select(ids, attempt).await.map_err(|it| it.to_string())?;
-            ids = self.send(selected).await?;
-            if ids.is_empty() {
+            let selected = self.select(left, attempt).await.map_err(|it| it.to_string())?;
+            left = self.send(selected).await?.into_iter().map(|id| (id, None)).collect();
+            if left.is_empty() {
                 return Ok(self.report);
             }
         }
-        Err(format!("{}/{} keeps changing", self.selection.options.entity_type, ids[0]))
+        Err(format!("{}/{} keeps changing", self.selection.options.entity_type, left[0].0))
     }
 
     /// The documents that need the command, each with its precondition.
     async fn select(
         &mut self,
-        ids: Vec<EntityId>,
+        candidates: Vec<Candidate>,
         attempt: usize,
     ) -> Result<Vec<(EntityId, Option<Precondition>)>, StoreError> {
         if self.selection.options.filter.is_none() {
-            return Ok(ids.into_iter().map(|id| (id, Some(Precondition::Exists))).collect());
+            return Ok(candidates
+                .into_iter()
+                .map(|(id, _)| (id, Some(Precondition::Exists)))
+                .collect());
         }
         let (mut selected, mut excluded, mut undecidable) = (Vec::new(), Vec::new(), Vec::new());
-        for (verdict, id) in self.selection.test(&ids).await?.into_iter().zip(ids) {
+        for (id, verdict) in self.selection.decide(candidates).await? {
             match verdict {
                 Verdict::Matches(_) if attempt >= HOT_FROM => selected.push((id, IF_MATCHING)),
                 Verdict::Matches(at) => selected.push((id, Some(Precondition::Version(at)))),
