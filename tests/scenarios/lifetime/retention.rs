@@ -213,23 +213,24 @@ async fn a_run_that_died_while_forgetting_entities_is_completed() {
     ] {
         assert!(execute(&db, statement).await > 0, "{statement}");
     }
-    let settled = async |request: reqwest::RequestBuilder| {
-        let attempt = async || send(request.try_clone().unwrap()).await.unwrap();
-        until("the entity is forgotten", async || attempt().await.status != 503).await;
-        attempt().await
-    };
-    let url = |path| format!("{}/v1/entities/user/{path}", node.1);
-    // An entry that cannot be completed delays the partition once, not once for each command.
-    for _ in 0..2 {
-        let create = node.command("user/u2/make", "k", json!({}));
-        let (erased, created) = tokio::join!(send(node.0.delete(url("u1"))), create);
-        has(&erased.unwrap(), 503, "");
-        has(&created, 503, "");
-    }
+    let url = format!("{}/v1/entities/user/u1", node.1);
+    let erase = async || send(node.0.delete(&url)).await.unwrap();
+    let create = async |key| node.command("user/u2/make", key, json!({})).await;
+    has(&erase().await, 503, "storage-unavailable");
+    has(&create("").await, 503, "storage-unavailable");
+    // An earlier attempt with this id may be among the events that cannot be read.
+    has(&create("k").await, 504, "outcome-unknown");
+
     execute(&db, "DROP TRIGGER stop").await;
     let (erased, created) = tokio::join!(
-        settled(node.0.delete(url("u1"))),
-        settled(node.0.post(url("u2/make")).header("idempotency-key", "k").json(&json!({}))),
+        async {
+            until("u1 is forgotten", async || erase().await.status != 503).await;
+            erase().await
+        },
+        async {
+            until("u2 is forgotten", async || create("k").await.status != 504).await;
+            create("k").await
+        },
     );
     has(&erased, 404, "entity-not-found");
     has(&created, 200, r#""version":1,"#);

@@ -4,6 +4,7 @@ use super::directory::{Directory, DirectoryError};
 use super::file::{Compressed, Damage, Index, read_line};
 use super::list::{Extent, File, List};
 use crate::log::catalog::Catalog;
+use crate::log::removed::Waits;
 use crate::store::{Store, StoreError};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -11,11 +12,9 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use quokka_core::{Partition, StoredEvent};
 use quokka_platform::metrics::ArchiveMetrics;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Mutex;
-use tokio::time::Instant;
 
 /// The number of bytes first read from the end of a file to find its index.
 const END_BYTES: u64 = 256 << 10;
@@ -57,9 +56,7 @@ pub struct Archive {
     pub(super) known: ArcSwap<Catalog>,
     /// Held while the catalog is read.
     pub(super) reading: Mutex<()>,
-    /// For each partition, the last event of the latest entry that a writer has waited for, and
-    /// when that began.
-    pub(in crate::log) awaited: parking_lot::Mutex<HashMap<Partition, (u64, Instant)>>,
+    pub(in crate::log) waits: Waits,
     /// The size of the cached filters, and its limit.
     pub(super) filter_bytes: Arc<AtomicU64>,
     pub(super) filter_bytes_max: u64,
@@ -77,7 +74,7 @@ impl Archive {
             folder: directory,
             known: ArcSwap::default(),
             reading: Mutex::default(),
-            awaited: Default::default(),
+            waits: Waits::default(),
             filter_bytes: Arc::default(),
             filter_bytes_max: u64::MAX,
             parts: Cache::with_weighter(CACHE_PARTS, CACHE_BYTES_MAX, Weigh),
