@@ -229,7 +229,11 @@ async fn keys_decide_that_each_document_gets_one_command_while_nodes_are_killed(
         start(&apis[0], "may", "pay").await;
         for step in 0..=20 {
             let wanted = (step * matching / 20) as u64;
-            let paid = async || rows(&db, "vendor WHERE command_name = 'pay'").await;
+            let paid = async || {
+                // Each count scans the table.
+                tokio::time::sleep(std::time::Duration::from_micros(matching as u64 * 10)).await;
+                rows(&db, "vendor WHERE command_name = 'pay'").await
+            };
             let mut before = paid().await;
             while before < wanted.max(1) {
                 until("the job advances", async || paid().await > before).await;

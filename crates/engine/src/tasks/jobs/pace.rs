@@ -6,8 +6,7 @@ use std::time::Duration;
 pub(super) struct Pace {
     /// The most documents in a window.
     window_max: usize,
-    /// Above this size, a window has no more commands than clients committed during the last one.
-    /// A few clients have a latency that a larger window would multiply; many wait for each other.
+    /// A window grows beyond this only up to [`unnoticed`].
     window_free: usize,
     /// A window that takes longer shrinks.
     window_time: Duration,
@@ -26,9 +25,9 @@ pub(super) const ALONE: Pace = Pace {
 };
 pub(super) const WITH_CLIENTS: Pace = Pace {
     window_max: 32,
-    window_free: 4,
+    window_free: 2,
     window_time: Duration::from_millis(100),
-    page_windows: 8,
+    page_windows: 16,
     rest: 2,
 };
 
@@ -44,10 +43,16 @@ impl Pace {
     }
 
     /// The size of the window after one that took `time`.
-    pub(super) fn next(&self, size: usize, time: Duration, client_commands: u64) -> usize {
+    pub(super) fn next(&self, size: usize, time: Duration, unnoticed: usize) -> usize {
         let wanted = if time < self.window_time { size * 2 } else { size / 2 };
-        self.limit(wanted.min(self.window_free.max(client_commands as usize)))
+        self.limit(wanted.min(self.window_free.max(unnoticed)))
     }
+}
+
+/// How many documents add little to what clients wait anyway: for each other, as their commands
+/// during the last window show, or for a commit.
+pub(super) fn unnoticed(client_commands: u64, commit_time: Duration) -> usize {
+    (client_commands as usize / 2).max(commit_time.as_millis() as usize * 2)
 }
 
 #[cfg(test)]
@@ -55,12 +60,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_follows_its_duration_and_the_load_of_clients() {
-        let settled = |pace: Pace, millis, commands| {
-            (0..20).fold(16, |size, _| pace.next(size, Duration::from_millis(millis), commands))
-        };
-        assert_eq!([10, 500].map(|millis| settled(ALONE, millis, 0)), [2000, 1]);
-        assert_eq!([0, 20, 900].map(|commands| settled(WITH_CLIENTS, 10, commands)), [4, 20, 32]);
-        assert_eq!(settled(WITH_CLIENTS, 200, 900), 1);
+    fn a_window_follows_its_duration_the_clients_and_the_database() {
+        for (pace, window_millis, commands, commit_millis, expected) in [
+            (ALONE, 10, 0, 0, 2000),
+            (ALONE, 500, 0, 0, 1),
+            (WITH_CLIENTS, 10, 3, 0, 2),
+            (WITH_CLIENTS, 10, 3, 5, 10),
+            (WITH_CLIENTS, 10, 40, 0, 20),
+            (WITH_CLIENTS, 10, 900, 0, 32),
+            (WITH_CLIENTS, 200, 900, 0, 1),
+        ] {
+            let unnoticed = unnoticed(commands, Duration::from_millis(commit_millis));
+            let next = |size, _| pace.next(size, Duration::from_millis(window_millis), unnoticed);
+            assert_eq!((0..20).fold(16, next), expected);
+        }
     }
 }

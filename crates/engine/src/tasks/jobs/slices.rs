@@ -2,7 +2,7 @@
 //!
 //! A node runs one slice at a time, so its jobs take turns.
 
-use super::pace::{ALONE, WITH_CLIENTS};
+use super::pace::{ALONE, WITH_CLIENTS, unnoticed};
 use super::selection::Selection;
 use super::window::Window;
 use crate::failures::Kind;
@@ -60,7 +60,7 @@ impl Tasks {
     async fn run_slice(&self, row: &Row) -> Result<(), StoreError> {
         let (store, id) = (self.store(), JobId(row.task.clone()));
         let mut job = jobs::ensure(store, &Job::new(id, row.options.clone(), row.now)).await?;
-        let deadline = Instant::now() + Duration::from_millis(CLAIM as u64);
+        let claimed = Instant::now();
         if !tasks::take(store, row, CLAIM).await? {
             // Its entity may have been erased since the task was read.
             let is_gone = self.find(&row.task).await?.is_none();
@@ -70,7 +70,7 @@ impl Tasks {
             let options = JobOptions::parse(&job.options).map_err(StoreError::Corrupt)?;
             let reason = match job.is_cancelled {
                 true => None,
-                false => self.advance(&mut job, &options, deadline).await.err(),
+                false => self.advance(&mut job, &options, claimed).await.err(),
             };
             job.progress.task = (row.version, row.first_at);
             if job.is_cancelled || job.progress.is_complete {
@@ -108,12 +108,15 @@ impl Tasks {
     }
 
     /// Runs windows. The progress covers those that are complete, even after an error.
+    /// `claimed` is when the statement began that has just claimed the task.
     async fn advance(
         &self,
         Job { id, progress, started_at, .. }: &mut Job,
         options: &JobOptions,
-        deadline: Instant,
+        claimed: Instant,
     ) -> Result<(), String> {
+        let (commit_time, deadline) =
+            (claimed.elapsed(), claimed + Duration::from_millis(CLAIM as u64));
         let (selection, text) = (Selection::new(self, options)?, |it: StoreError| it.to_string());
         self.check_servers(options, *started_at, progress).await?;
         let last = match progress.last.clone() {
@@ -153,8 +156,8 @@ impl Tasks {
             };
             progress.report = join(read_ahead, window.run(candidates)).await.1?;
             (progress.after, progress.examined) = (Some(after), progress.examined + count as u64);
-            progress.window =
-                pace.next(size, began.elapsed(), self.alarms().client_commands() - clients);
+            let unnoticed = unnoticed(self.alarms().client_commands() - clients, commit_time);
+            progress.window = pace.next(size, began.elapsed(), unnoticed);
             sleep((began.elapsed() * pace.rest).min(SLICE * 2)).await;
         }
         Ok(())
