@@ -48,7 +48,8 @@ impl<'s> Selection<'s> {
         Ok(Selection { tasks, options, code, filter: filter.map(Arc::new) })
     }
 
-    /// Some of the next ids up to `last`, and at least one if any is left.
+    /// Some of the next ids up to `last`, and at least one if any is left. Only documents that are
+    /// cheap to read come with a verdict.
     pub(super) async fn page(
         &self,
         after: Option<&EntityId>,
@@ -69,8 +70,7 @@ impl<'s> Selection<'s> {
             let verdict = current.map(|it| verdict(Some(&filter), &id, it.position, &it.state));
             (id, verdict)
         };
-        let page = self.decide(map_blocking(found, test).await?).await?;
-        Ok(page.into_iter().map(|(id, verdict)| (id, Some(verdict))).collect())
+        map_blocking(found, test).await
     }
 
     /// Tests the current state of each candidate that has no verdict.

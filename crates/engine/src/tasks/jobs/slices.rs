@@ -133,6 +133,7 @@ impl Tasks {
             let (pace, began) = (if has_clients { WITH_CLIENTS } else { ALONE }, Instant::now());
             let (size, clients) =
                 (pace.limit(progress.window.min(room)), self.alarms().client_commands());
+            progress.window = size / 2;
             if ahead.is_empty() {
                 ahead = selection
                     .page(progress.after.as_ref(), &last, pace.page(size))
@@ -145,7 +146,6 @@ impl Tasks {
                 progress.is_complete = true;
                 return self.check_servers(options, *started_at, progress).await;
             };
-            progress.window = size / 2;
             let (command_id, report) = (id.command_id(), progress.report.clone());
             let window = Window { selection: &selection, command_id, report, deadline };
             let read_ahead = async {
