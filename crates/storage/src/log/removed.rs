@@ -4,17 +4,16 @@
 //! catalog may be stale, but an append that relies on it then fails the fence.
 
 use super::archive::Archive;
-use super::archive::list::{Changes, File, Stage};
+use super::archive::list::{Changes, Stage};
 use super::catalog::Catalog;
 use super::durable::Log;
 use super::filter::Key;
 use super::reading::Newest;
 use crate::store::StoreError;
-use parking_lot::Mutex;
 use quokka_core::{
     EntityId, EntityKey, EntityType, EventPosition, Partition, StateRows, StoredEvent,
 };
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -26,22 +25,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// A result for each entity. One that needs an unavailable file does not fail the others.
 type Each<T> = Vec<Result<Option<T>, StoreError>>;
-
-/// For each partition, the last event of the entry that writers wait for, and since when. If each
-/// had its own limit, an abandoned entry would delay every batch of the partition.
-#[derive(Default)]
-pub(super) struct Waits(Mutex<HashMap<Partition, (u64, Instant)>>);
-
-impl Waits {
-    fn has_time_left(&self, entry: &File, now: Instant) -> bool {
-        let mut waits = self.0.lock();
-        let (last, since) = waits.entry(entry.partition.clone()).or_insert((entry.last, now));
-        if *last != entry.last {
-            (*last, *since) = (entry.last, now);
-        }
-        now < *since + WAIT_MAX
-    }
-}
 
 impl Log {
     /// Reads the newest event of each entity, in the order given, and how its state is stored. The
@@ -116,7 +99,9 @@ impl Log {
             match self.store().archive() {
                 Some(archive) if !waiting.is_empty() && may_wait => {
                     may_wait = began.elapsed() < WAIT_MAX
-                        && waiting.iter().any(|it| archive.waits.has_time_left(it, Instant::now()));
+                        && waiting
+                            .iter()
+                            .any(|it| archive.waits.elapsed(it, Instant::now()) < WAIT_MAX);
                     if may_wait {
                         sleep(PAUSE).await;
                     }
@@ -221,23 +206,4 @@ async fn last_events(
         found.push((at, last));
     }
     Ok(found)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use quokka_core::ShardId;
-
-    #[test]
-    fn writers_wait_once_for_each_entry() {
-        let (waits, began) = (Waits::default(), Instant::now());
-        let may_wait = |(shard, last, seconds)| {
-            let partition =
-                Partition { entity_type: EntityType::trusted("user"), shard: ShardId(shard) };
-            let entry = File::without_contents(&partition, (1, last), Stage::Forgetting);
-            waits.has_time_left(&entry, began + Duration::from_secs(seconds))
-        };
-        let reads = [(0, 6, 0), (0, 6, 2), (0, 6, 3), (1, 6, 4), (0, 6, 5), (0, 9, 6)];
-        assert_eq!(reads.map(may_wait), [true, true, false, true, false, true]);
-    }
 }

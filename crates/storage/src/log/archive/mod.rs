@@ -23,5 +23,6 @@ mod merged;
 mod reader;
 mod refresh;
 mod stages;
+mod waits;
 
 pub use reader::Archive;

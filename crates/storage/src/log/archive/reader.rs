@@ -3,8 +3,8 @@
 use super::directory::{Directory, DirectoryError};
 use super::file::{Compressed, Damage, Index, read_line};
 use super::list::{Extent, File, List};
+use super::waits::Waits;
 use crate::log::catalog::Catalog;
-use crate::log::removed::Waits;
 use crate::store::{Store, StoreError};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
