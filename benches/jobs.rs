@@ -18,6 +18,7 @@ use server::Server;
 use std::time::{Duration, Instant};
 
 const PRODUCT: &str = "export const commands = { discount: { creates: 'if-missing', handle(state) {
+  state.lot ??= Math.floor(Math.random() * 100);
   Object.assign(state, { name: 'Desk lamp', tags: ['eco', 'new'], price: (state.price ?? 1e6) - 1 });
 } } };";
 const ROUNDS: usize = 5;
@@ -64,9 +65,9 @@ impl Bench {
     }
 
     /// Starts a job, and returns its path.
-    async fn start(&self, tag: Option<&str>) -> String {
+    async fn start(&self, filter: Option<&Value>) -> String {
         let mut options = json!({"type": "product", "run": "discount"});
-        tag.inspect(|tag| options["where"] = json!({"tags": tag}));
+        filter.inspect(|filter| options["where"] = json!(filter));
         let path = format!("admin/jobs/{}", xid::new());
         self.send(Method::POST, &path, options.to_string()).await;
         path
@@ -117,15 +118,16 @@ async fn main() {
     let server = Server::start(&args.url, &["--entities", directory.path().to_str().unwrap()]);
     let bench = Bench { client: reqwest::Client::new(), server, documents: args.documents };
     bench.bulk("create").await;
-    let cases = [("no filter", None), ("all match", Some("eco")), ("none matches", Some("old"))];
+    let (all, few, none) = (json!({"tags": "eco"}), json!({"lot": 0}), json!({"tags": "old"}));
+    let cases = [("no filter", None), ("all match", Some(&all)), ("none matches", Some(&none))];
     let mut rounds = cases.map(|_| Vec::new());
     for round in 0..ROUNDS {
         let bulk = bench.bulk(&format!("bulk-{round}")).await;
         // Until then, a job yields to the sender of that request.
         tokio::time::sleep(Duration::from_secs(1)).await;
-        for ((_, tag), rounds) in cases.iter().zip(&mut rounds) {
+        for ((_, filter), rounds) in cases.iter().zip(&mut rounds) {
             let began = Instant::now();
-            let rate = bench.rate(&bench.start(*tag).await, began).await;
+            let rate = bench.rate(&bench.start(*filter).await, began).await;
             rounds.push([rate, rate / bulk]);
         }
     }
@@ -133,18 +135,21 @@ async fn main() {
         let [rate, ratio] = medians(&rounds);
         println!("{name}: {rate:.0} documents/s, {ratio:.2} of a bulk request");
     }
-    for clients in [1, 4, 32] {
+    for (clients, share, filter) in
+        [(1, "all", &all), (4, "all", &all), (32, "all", &all), (1, "1%", &few)]
+    {
         let mut rounds = Vec::new();
         for _ in 0..ROUNDS {
             let (alone, began) = (bench.p99(clients).await, Instant::now());
-            let path = bench.start(Some("eco")).await;
+            let path = bench.start(Some(filter)).await;
             let with_job = bench.p99(clients).await;
             bench.send(Method::DELETE, &path, String::new()).await;
             rounds.push([alone, with_job / alone, bench.rate(&path, began).await]);
         }
         let [alone, ratio, rate] = medians(&rounds);
         println!(
-            "{clients} clients: p99 {alone:.1} ms, {ratio:.2} times that at {rate:.0} documents/s"
+            "{clients} clients, {share} match: p99 {alone:.1} ms, \
+             {ratio:.2} times that at {rate:.0} documents/s"
         );
     }
 }

@@ -116,13 +116,14 @@ impl Tasks {
         let (mut run, end) =
             (DryRun { next: after, ..DryRun::default() }, Instant::now() + TIME_MAX);
         loop {
-            let (began, page) =
+            let (began, mut page) =
                 (Instant::now(), selection.page(run.next.as_ref(), &last, PAGE).await?);
             (run.next, run.examined) =
                 (page.last().map(|it| it.0.clone()), run.examined + page.len() as u64);
-            for (entity_id, verdict) in selection.decide(page).await? {
-                run.matching += u64::from(matches!(verdict, Verdict::Matches(_)));
-                if verdict != Verdict::Excluded && run.samples.len() < SAMPLES_MAX {
+            selection.decide(&mut page).await?;
+            for (entity_id, verdict) in page {
+                run.matching += u64::from(matches!(verdict, Some(Verdict::Matches(_))));
+                if verdict != Some(Verdict::Excluded) && run.samples.len() < SAMPLES_MAX {
                     run.samples.push(self.sample(id, options, entity_id).await?);
                 }
             }

@@ -74,15 +74,13 @@ impl<'s> Selection<'s> {
     }
 
     /// Tests the current state of each candidate that has no verdict.
-    pub(super) async fn decide(
-        &self,
-        candidates: Vec<Candidate>,
-    ) -> Result<Vec<(EntityId, Verdict)>, StoreError> {
-        let untested = candidates.iter().filter(|(_, verdict)| verdict.is_none());
-        let ids = Vec::from_iter(untested.map(|(id, _)| id.clone()));
-        let mut verdicts = self.test(&ids).await?.into_iter();
-        let decided = |(id, known): Candidate| Some((id, known.or_else(|| verdicts.next())?));
-        Ok(candidates.into_iter().filter_map(decided).collect())
+    pub(super) async fn decide(&self, candidates: &mut [Candidate]) -> Result<(), StoreError> {
+        let untested = candidates.iter_mut().filter(|(_, verdict)| verdict.is_none());
+        let (ids, slots): (Vec<_>, Vec<_>) = untested.map(|(id, slot)| (id.clone(), slot)).unzip();
+        for (verdict, slot) in self.test(&ids).await?.into_iter().zip(slots) {
+            *slot = Some(verdict);
+        }
+        Ok(())
     }
 
     async fn test(&self, ids: &[EntityId]) -> Result<Vec<Verdict>, StoreError> {

@@ -2,7 +2,7 @@
 //!
 //! A node runs one slice at a time, so its jobs take turns.
 
-use super::pace::{ALONE, WITH_CLIENTS, unnoticed};
+use super::pace::{ALONE, WITH_CLIENTS, cutoff, unnoticed};
 use super::selection::Selection;
 use super::window::Window;
 use crate::failures::Kind;
@@ -128,19 +128,27 @@ impl Tasks {
         let (others_have_clients, end) = (self.have_others_clients().await, Instant::now() + SLICE);
         // The documents after `progress.after` that have been read.
         let mut ahead = Vec::new();
+        // The number of client commands during the last window.
+        let mut concurrent = 0;
         while Instant::now() < end {
             let has_clients = others_have_clients || self.alarms().has_clients();
             let (pace, began) = (if has_clients { WITH_CLIENTS } else { ALONE }, Instant::now());
             let (size, clients) =
                 (pace.limit(progress.window.min(room)), self.alarms().client_commands());
+            let commands = pace.commands(size, unnoticed(concurrent, commit_time));
             progress.window = size / 2;
             if ahead.is_empty() {
                 ahead = selection
-                    .page(progress.after.as_ref(), &last, pace.page(size))
+                    .page(progress.after.as_ref(), &last, pace.page(size, commands))
                     .await
                     .map_err(text)?;
             }
-            let count = size.min(ahead.len());
+            let available = size.min(ahead.len());
+            if options.filter.is_some() {
+                selection.decide(&mut ahead[..available]).await.map_err(text)?;
+            }
+            let cutoff = cutoff(&ahead[..available], commands);
+            let count = cutoff.unwrap_or(available);
             let candidates = Vec::from_iter(ahead.drain(..count));
             let Some((after, _)) = candidates.last().cloned() else {
                 progress.is_complete = true;
@@ -156,8 +164,8 @@ impl Tasks {
             };
             progress.report = join(read_ahead, window.run(candidates)).await.1?;
             (progress.after, progress.examined) = (Some(after), progress.examined + count as u64);
-            let unnoticed = unnoticed(self.alarms().client_commands() - clients, commit_time);
-            progress.window = pace.next(size, began.elapsed(), unnoticed);
+            concurrent = self.alarms().client_commands() - clients;
+            progress.window = pace.next(cutoff.unwrap_or(size), began.elapsed());
             sleep((began.elapsed() * pace.rest).min(SLICE * 2)).await;
         }
         Ok(())

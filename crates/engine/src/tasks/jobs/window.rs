@@ -40,7 +40,7 @@ impl Window<'_> {
     /// The documents that need the command, each with its precondition.
     async fn select(
         &mut self,
-        candidates: Vec<Candidate>,
+        mut candidates: Vec<Candidate>,
         attempt: usize,
     ) -> Result<Vec<(EntityId, Option<Precondition>)>, StoreError> {
         if self.selection.options.filter.is_none() {
@@ -50,8 +50,9 @@ impl Window<'_> {
                 .collect());
         }
         let (mut selected, mut excluded, mut undecidable) = (Vec::new(), Vec::new(), Vec::new());
-        for (id, verdict) in self.selection.decide(candidates).await? {
-            match verdict {
+        self.selection.decide(&mut candidates).await?;
+        for (id, verdict) in candidates {
+            match verdict.unwrap_or(Verdict::Undecidable) {
                 Verdict::Matches(_) if attempt >= HOT_FROM => selected.push((id, IF_MATCHING)),
                 Verdict::Matches(at) => selected.push((id, Some(Precondition::Version(at)))),
                 Verdict::Excluded => excluded.push(id),
