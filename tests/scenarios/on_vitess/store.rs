@@ -204,6 +204,32 @@ async fn more_is_read_and_deleted_than_vitess_allows_by_default() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_vindex_that_was_stored_but_not_published_is_published() {
+    let Some(keyspace) = Keyspace::of_two_shards().await else { return };
+    let (store, mut gateway) = (store(keyspace.url()).await, keyspace.gateway().await);
+    let store_only = async |change: &str| {
+        let sql = format!("--sql=ALTER VSCHEMA {change}");
+        keyspace.tool("control", &["ApplyVSchema", "--skip-rebuild", &sql, "quokka"]).await;
+    };
+    for (table, repair_was_interrupted) in [("unpublished", false), ("unrepaired", true)] {
+        store_only(&format!("ON {table} ADD VINDEX quokka_shard (shard)")).await;
+        if repair_was_interrupted {
+            store_only("CREATE VINDEX quokka_refresh USING `null`").await;
+        }
+        let show = format!("SHOW VSCHEMA VINDEXES ON {table}");
+        assert!(gateway.query_drop(&show).await.is_err());
+        store.create_type(&EntityType::new(table).unwrap()).await.unwrap();
+        until("vtgate has the vindex, and no other new one", async || {
+            let name = |row: mysql_async::Row| row.get::<String, _>("Name").unwrap();
+            let all = gateway.query_map("SHOW VSCHEMA VINDEXES", name).await.unwrap();
+            gateway.query_map(&show, name).await.is_ok_and(|it| it == ["quokka_shard"])
+                && !all.contains(&"quokka_refresh".into())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsupported_setups_fail_with_a_clear_message() {
     let Some(keyspace) = Keyspace::of_two_shards().await else { return };
     for (end, expected) in [

@@ -25,6 +25,8 @@ const OWN_TABLES: &str = "SELECT TABLE_NAME, COLUMN_NAME FROM information_schema
 /// How long to wait for vtgate to show a change, and the polling interval.
 const VSCHEMA_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
+/// A change that vtgate does not show after this time is published again.
+const REPUBLISH_AFTER: Duration = Duration::from_secs(1);
 /// The error that vtgate returns to a user who is not in `--vschema-ddl-authorized-users`.
 const NOT_ALLOWED: &str = "not authorized";
 
@@ -91,6 +93,7 @@ async fn give(gateway: &Pool, table: &str, wanted: &Vindex) -> Result<(), StoreE
     let Vindex { name, kind, column } = wanted;
     let add = format!("ALTER VSCHEMA ON `{table}` ADD VINDEX {name} (`{column}`) USING `{kind}`");
     let (gives_up, mut refusal) = (Instant::now() + VSCHEMA_TIMEOUT, None);
+    let mut published = Instant::now();
     while Instant::now() < gives_up {
         // This fails for a table that vtgate does not know yet.
         let shown = rows(gateway, &format!("SHOW VSCHEMA VINDEXES ON `{table}`")).await;
@@ -113,11 +116,26 @@ async fn give(gateway: &Pool, table: &str, wanted: &Vindex) -> Result<(), StoreE
             }
             outcome => refusal = outcome.err().map(setup_error),
         }
+        if refusal.is_some() && published.elapsed() >= REPUBLISH_AFTER {
+            republish(gateway).await;
+            published = Instant::now();
+        }
         sleep(PAUSE).await;
     }
     Err(refusal.unwrap_or_else(|| {
         StoreError::Unavailable(format!("vtgate does not show the vindex of table {table}"))
     }))
+}
+
+/// Makes vtgate serve the stored VSchema, by a change that has no effect.
+///
+/// Vitess stores a change, and then publishes it without comparing versions. After concurrent or
+/// interrupted changes, vtgate may lack a vindex that it refuses to add, until the next change.
+async fn republish(gateway: &Pool) {
+    // Either is enough. One fails if another process does the same, or has died between the two.
+    for change in ["CREATE VINDEX quokka_refresh USING `null`", "DROP VINDEX quokka_refresh"] {
+        let _ = gateway.query(format!("ALTER VSCHEMA {change}").as_bytes()).await;
+    }
 }
 
 async fn rows(pool: &Pool, statement: &str) -> Result<Vec<Vec<String>>, StoreError> {
