@@ -241,6 +241,7 @@ async fn keys_decide_that_each_document_gets_one_command_while_nodes_are_killed(
             }
             if step % 5 == 0 {
                 nodes.kill(step % 2);
+                assert!(step > 0 || paid().await < matching as u64, "no kill interrupted the job");
                 nodes.restart(step % 2).await;
             }
         }
@@ -301,6 +302,25 @@ async fn newest_versions(db: TestDb) {
     let paid = node.all("vendor").await.into_iter().filter(|it| it["state"]["paid"].is_array());
     let ids = Vec::from_iter(paid.map(|it| it["entity_id"].clone()));
     assert_eq!(ids, ["v00", "v02", "v04", "v08", "v10"]);
+}
+
+#[tokio::test]
+async fn a_page_omits_states_that_would_make_it_too_large() {
+    use quokka_storage::store::conformance::{account, event, id, options, partition, store};
+    let db = TestDb::sqlite().unwrap();
+    let store = store(db.url()).await;
+    // The limit counts bytes, not characters.
+    for (name, text) in [("a", "x"), ("b", "€"), ("c", "x")] {
+        let partition = partition(options("").shards.shard_of(&id(name)).0);
+        let mut event = event(store.head(&partition).await.unwrap() + 1, name, 1, "k");
+        event.state = Some(quokka_core::Json::trusted(json!([text.repeat(2000)]).to_string()));
+        store.append(&partition, &[event]).await.unwrap();
+    }
+    let log = quokka_storage::log::Log::new(store.clone());
+    for (limit, expected) in [(100, [true, true]), (1000, [true, false])] {
+        let page = log.states_after(&*store, &account(), &id("0"), limit).await.unwrap();
+        assert_eq!([0, 1].map(|at| page[at].1.is_some()), expected);
+    }
 }
 
 #[test]

@@ -191,6 +191,9 @@ async fn served(db: TestDb) {
     execute(&db, "UPDATE quokka_t0_1__sale SET shop = 'other'").await;
     execute(&db, "DELETE FROM quokka_t0_2_ledger WHERE kind IS NULL").await;
     faults(&[&differs("_sale", 2), &differs("ledger", 2)]);
+    execute(&db, "DROP TABLE quokka_t0_2_ledger").await;
+    let (_, printed) = setup.clone().set("storage.shards", "1").run(&["verify", "--views"]);
+    assert!(printed.contains("its totals were not checked"), "{printed}");
     // Versions without totals find no such sink.
     assert_eq!(rows(&db, r#"quokka_views WHERE definition LIKE '%"sink":"database"%'"#).await, 0);
 }

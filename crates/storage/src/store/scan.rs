@@ -1,4 +1,5 @@
-//! Reads an event table directly. Accepts any table format, and continues past unreadable rows.
+//! Reads an event table directly. [`Table`] accepts any table format, and continues past unreadable
+//! rows.
 
 use super::table::of_events;
 use super::{
