@@ -173,6 +173,13 @@ async fn always_authorized_operators_need_the_rules_for_the_data_too() {
     let tried = r#"each order pass "throw" --dry-run"#;
     assert_output(ops(tried), false, &["403"]);
     assert!(!assert_output(app(tried), true, &["1 matching"]).contains("secret"));
+
+    assert_output(all(r#"each order pass "throw" --name j"#), false, &["1 failed"]);
+    for (caller, expected) in [(&all, [true, true]), (&app, [true, false]), (&ops, [false, false])]
+    {
+        let shown = assert_output(caller("jobs show j"), true, &["1 failed"]);
+        assert_eq!(["order/a", "throw"].map(|it| shown.contains(it)), expected, "{shown}");
+    }
 }
 
 #[tokio::test]

@@ -308,7 +308,7 @@ async fn newest_versions(db: TestDb) {
 async fn a_page_omits_states_that_would_make_it_too_large() {
     use quokka_storage::store::conformance::{account, event, id, options, partition, store};
     let db = TestDb::sqlite().unwrap();
-    let store = store(db.url()).await;
+    let store = store(&db.url()).await;
     // The limit counts bytes, not characters.
     for (name, text) in [("a", "x"), ("b", "€"), ("c", "x")] {
         let partition = partition(options("").shards.shard_of(&id(name)).0);

@@ -238,6 +238,18 @@ async fn a_run_that_died_while_forgetting_entities_is_completed() {
 }
 
 #[tokio::test]
+async fn a_job_is_not_retried_after_its_command_ids_were_dropped() {
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(AT_ONCE));
+    let server = on(&code, &db).start();
+    let (node, job) = (Api::at(&server.base), json!({"type": "user", "run": "add"}));
+    node.make_users(2).await;
+    has(&node.post("admin/jobs/j", job.clone()).await, 200, "");
+    node.until("admin/jobs/j", |it| it["ended_at"].is_string()).await;
+    until_dropped(&server, 4).await;
+    has(&node.post("admin/jobs/j?retry=true", job).await, 400, "too old to start over");
+}
+
+#[tokio::test]
 async fn a_shared_row_keeps_the_current_values_of_its_other_entities() {
     let (db, code) = (TestDb::sqlite().unwrap(), Code::new(AT_ONCE));
     code.write("views/names.js", &names(""));
