@@ -53,6 +53,18 @@ async fn expiring(db: TestDb) {
 }
 
 #[tokio::test]
+async fn the_sample_continues_after_a_page_without_documents() {
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(""));
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    node.make_users(1000).await;
+    to_each(&node, "remove", 0..1000).await;
+    node.ok("user/z/make", json!({"until": PAST})).await;
+    code.export(EXPIRES);
+    has(&node.reload().await, 200, "expires deletes 1 of 1 sampled documents");
+}
+
+#[tokio::test]
 async fn a_changed_function_applies_to_stored_documents() {
     let (db, code) = (TestDb::sqlite().unwrap(), Code::new(EXPIRES));
     let server = code.on(&db).start();

@@ -1,7 +1,7 @@
 //! Tests code on stored documents without writing anything (a dry run).
 
 use super::error::{RulesError, refuse_misfits};
-use super::stored::{Stored, run};
+use super::stored::{PAGE, Stored, run};
 use quokka_core::unique::{Holders, UniqueValue};
 use quokka_core::{EntityId, Json, SystemCommand};
 use quokka_handler::{Handlers, system_commands};
@@ -12,6 +12,9 @@ use std::collections::BTreeMap;
 
 /// The maximum number of incompatible documents listed per type.
 const NAMED_MAX: usize = 100;
+/// The maximum number of pages that a sample reads. A page can have few documents or none, because
+/// of long histories, deleted entities or several database shards.
+const SAMPLE_PAGES_MAX: usize = 20;
 
 /// The result of checking all documents of a type.
 #[derive(Debug, Default)]
@@ -96,7 +99,7 @@ pub async fn newest_states(
     Ok(each.filter_map(|(event, made)| Some((event.entity_id, made.ok()?.state))).collect())
 }
 
-/// Tries `expires` on a page of documents in the order of their ids, and returns warnings. Recently
+/// Tries `expires` on the first documents in the order of their ids, and returns warnings. Recently
 /// changed ones would be the least likely to expire.
 pub async fn expiry(
     store: &dyn Store,
@@ -104,19 +107,27 @@ pub async fn expiry(
     handlers: &dyn Handlers,
 ) -> Result<Vec<String>, StoreError> {
     let stored = Stored { store, log, entity_type: handlers.entity_type() };
-    let (ids, _) = stored.ids_after(&EntityId::trusted("")).await?;
-    let events = stored.read(&mut ids.as_slice()).await?;
-    let times = system_commands::expiry_times(handlers, &Vec::from_iter(&events)).await;
-    let times = times.map_err(|error| StoreError::Unavailable(error.to_string()))?;
+    let (mut times, mut next) = (BTreeMap::new(), Stored::beginning());
+    for _ in 0..SAMPLE_PAGES_MAX {
+        let Some(after) = next else { break };
+        let (ids, last) = stored.ids_after(&after).await?;
+        let mut unread = ids.as_slice();
+        let mut events = stored.read(&mut unread).await?;
+        events.truncate(PAGE - times.len());
+        let found = system_commands::expiry_times(handlers, &Vec::from_iter(&events)).await;
+        let found = found.map_err(|error| StoreError::Unavailable(error.to_string()))?;
+        times.extend(events.into_iter().map(|event| event.entity_id).zip(found));
+        // A read that reaches its size limit also ends the sample.
+        next = last.filter(|_| unread.is_empty() && times.len() < PAGE);
+    }
     let (name, tried, now) = (stored.entity_type, times.len(), now_micros() / 1000);
     let mut warnings = Vec::new();
-    if let due @ 1.. = times.iter().flatten().flatten().filter(|time| **time <= now).count() {
+    if let due @ 1.. = times.values().flatten().flatten().filter(|time| **time <= now).count() {
         warnings
             .push(format!("{name}: expires deletes {due} of {tried} sampled documents at once"));
     }
-    let mut failed = events.iter().zip(times).filter_map(|(it, time)| Some((it, time.err()?)));
-    if let Some((event, reason)) = failed.next() {
-        warnings.push(format!("{name}/{} cannot expire: {reason}", event.entity_id));
+    if let Some((id, reason)) = times.into_iter().find_map(|(id, time)| Some((id, time.err()?))) {
+        warnings.push(format!("{name}/{id} cannot expire: {reason}"));
     }
     Ok(warnings)
 }
