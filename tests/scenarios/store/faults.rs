@@ -5,7 +5,7 @@ use super::{until, waiting_inserts};
 use crate::support::proxy::{Fault, Proxy};
 use crate::support::server::Database;
 use mysql_async::prelude::Queryable;
-use quokka_core::{Event, Json};
+use quokka_core::{EntityType, Event, Json, Partition};
 use quokka_storage::store::conformance::{account, command, event, id, options, partition, store};
 use quokka_storage::store::{AppendError, Options, Store, StoreError, open};
 use std::sync::Arc;
@@ -25,6 +25,7 @@ super::on_both_servers! { database:
     a_slow_disk_gets_fewer_statements
     a_killed_query_is_not_committed
     a_killed_connection_is_unknown
+    a_transaction_that_an_error_leaves_open_is_never_committed
 }
 
 const INSERT: &str = "INSERT INTO `account`";
@@ -293,4 +294,22 @@ async fn a_killed_connection_is_unknown(database: Database) {
         "{outcome:?}"
     );
     store.append(&partition(7), &[event(1, "a", 1, "k")]).await.unwrap();
+}
+
+async fn a_transaction_that_an_error_leaves_open_is_never_committed(database: Database) {
+    let (store, mut admin) = (store(database.url()).await, database.admin().await);
+    let wallets = Partition { entity_type: EntityType::trusted("wallet"), ..partition(7) };
+    store.create_type(&wallets.entity_type).await.unwrap();
+    // An error of this class bypasses the handler that rolls back, as a well-timed KILL QUERY does.
+    let trigger = "CREATE TRIGGER fail BEFORE INSERT ON wallet FOR EACH ROW \
+        IF NEW.entity_id = 'half' THEN SIGNAL SQLSTATE '02000' SET MYSQL_ERRNO = 1062, \
+        MESSAGE_TEXT = 'Duplicate entry ''7-1'' for key ''PRIMARY'''; END IF";
+    admin.query_drop(trigger).await.unwrap();
+    let both = |name| [partition(7), wallets.clone()].map(|it| (it, vec![event(1, name, 1, "k")]));
+    let outcome = store.append_all(&both("half")).await;
+    assert!(matches!(outcome, Err(AppendError::PositionTaken)), "{outcome:?}");
+    let next = store.append_all(&both("whole")).await;
+    let select = "SELECT entity_id FROM account UNION ALL SELECT entity_id FROM wallet";
+    assert_eq!(admin.query::<String, _>(select).await.unwrap(), ["whole", "whole"]);
+    next.unwrap();
 }

@@ -2,9 +2,9 @@
 //!
 //! For one entity type, this is a single INSERT. Several tables, guards and tasks need a
 //! transaction. If that were sent statement by statement, a frozen sender would hold its locks
-//! indefinitely. So it is sent as one compound statement that begins the transaction and always
-//! ends it. MariaDB runs this directly. MySQL needs a stored procedure, which is created on first
-//! use.
+//! indefinitely. So it is sent as one compound statement that begins the transaction and ends it.
+//! MariaDB runs this directly. MySQL needs a stored procedure, which is created on first use. If
+//! the statement is killed, the pool ends the transaction.
 
 use super::failures::{append_error, append_error_by, read_error};
 use super::pool::{Failure, LockWait, Pool};

@@ -388,7 +388,7 @@ impl Pool {
             }
             Ok(Err(error)) => {
                 if mysql_is_duplicate_key(&error) && !is_kill_sent.load(Ordering::Relaxed) {
-                    borrowed.give_back();
+                    Box::pin(borrowed.give_back_after_conflict(statement)).await;
                 }
                 self.note_error(&error);
                 Err(Failure::Sent(error))

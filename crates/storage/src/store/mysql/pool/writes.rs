@@ -10,6 +10,22 @@ pub(super) fn writes_max(size: usize) -> usize {
     (size - size / 4).max(1)
 }
 
+impl Borrowed {
+    /// Keeps the connection after a duplicate key, once it is certain to have no transaction.
+    ///
+    /// `KILL QUERY` can skip the handler that rolls back a compound statement, and the server still
+    /// reports the duplicate key. The next `START TRANSACTION` would commit the earlier rows.
+    pub(super) async fn give_back_after_conflict(mut self, statement: &[u8]) {
+        let Some(conn) = &mut self.conn else { return };
+        let is_autocommit = statement.starts_with(b"INSERT ");
+        let limit = self.pool.statement_timeout;
+        if is_autocommit || matches!(timeout(limit, conn.query_drop("ROLLBACK")).await, Ok(Ok(())))
+        {
+            self.give_back();
+        }
+    }
+}
+
 impl Pool {
     /// How many appends may be in flight.
     pub(in crate::store::mysql) fn writes_max(&self) -> usize {

@@ -299,7 +299,7 @@ fn if_versions_before_are_there<'s>(
     statement
 }
 
-/// Wraps statements in a MariaDB compound statement whose transaction always ends with it.
+/// Wraps statements in a MariaDB compound statement whose transaction ends with it, unless killed.
 pub(in crate::store::mysql) fn transaction(statements: &[&Statement]) -> Statement {
     let mut block = Statement::new(
         "BEGIN NOT ATOMIC DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END; START TRANSACTION; ",
