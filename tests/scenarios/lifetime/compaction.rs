@@ -1,7 +1,8 @@
 //! Deleted entities whose events are all archived, and merged files.
 
 use super::*;
-use crate::archive::archive;
+use crate::archive::{archive, execute};
+use futures_util::future::join_all;
 
 on_each_engine!(a_deleted_entity_leaves_no_row_and_loses_nothing, no_row, on_vitess);
 async fn no_row(db: TestDb) {
@@ -122,4 +123,35 @@ async fn a_deleted_entity_whose_file_is_missing_is_not_new_and_blocks_no_other()
         }
     };
     tokio::select! { () = retries => {}, () = others => {} }
+}
+
+/// A batch confirms its failures while the next one reads the archive. Both need the catalog.
+#[tokio::test]
+async fn failures_and_deleted_entities_share_a_changing_catalog() {
+    let (db, code, files) =
+        (TestDb::sqlite().unwrap(), Code::new(""), tempfile::tempdir().unwrap());
+    let setup = with_archive(code.on(&db), files.path()).set("storage.shards", "1");
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    node.make_users(101).await;
+    to_each(&node, "remove", 0..100).await;
+    to_each(&node, "add", 100..101).await;
+    shrinks_to(&server, &db, 1).await;
+    server.stop();
+
+    let server = setup.start();
+    let node = &Api::at(&server.base);
+    let client = async |first: usize| {
+        for number in (first..100).step_by(4) {
+            // Unlike a new fence, this lets the appends in flight commit.
+            execute(&db, "UPDATE quokka_log SET erased = erased + 1").await;
+            // JavaScript cannot add to this value.
+            let request = json!({"euros": {"toString": null}});
+            let command = |name| line(&format!("user/u{number}/{name}"), "", request.clone());
+            let results = node.stream(["set", "add"].map(command).into_iter()).await;
+            assert_eq!(results[0]["version"], 3, "{results:?}");
+            assert_eq!(results[1]["code"], "handler-failed", "{results:?}");
+        }
+    };
+    join_all((0..4).map(client)).await;
 }

@@ -6,12 +6,11 @@ use super::queue::{LookUp, Request};
 use super::run::{FinishedChunk, PendingChunk, Run};
 use super::shared::{Options, PartitionContext};
 use super::snapshot::Snapshot;
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use quokka_core::{EntityId, LoadedEntity};
 use quokka_storage::log::Catalog;
 use std::collections::HashMap;
 use std::sync::Arc;
+use tokio_util::task::AbortOnDropHandle;
 
 /// A batch before its commit.
 #[derive(Default)]
@@ -21,8 +20,9 @@ pub(super) struct Prepared {
     /// The outcomes so far, based on the states that the previous batch writes. `None` if no
     /// handlers have run.
     pub run: Option<Run>,
-    /// The chunk that is currently running.
-    running: Option<BoxFuture<'static, Result<FinishedChunk, CommandError>>>,
+    /// The chunk that is currently running. It is a task of its own, because it may hold a lock or
+    /// a connection that the worker needs to finish the previous batch.
+    running: Option<AbortOnDropHandle<Result<FinishedChunk, CommandError>>>,
     /// Whether running ahead failed, so that the whole batch must run again.
     must_rerun: bool,
     /// The total size of its requests.
@@ -87,7 +87,8 @@ impl Prepared {
             run.bytes_left(context.shared.options.batch_bytes_max),
             known,
         );
-        self.running = Some(chunk.execute(context.clone(), handlers, false).boxed());
+        let task = tokio::spawn(chunk.execute(context.clone(), handlers, false));
+        self.running = Some(AbortOnDropHandle::new(task));
     }
 
     /// Waits for the running handlers. This method is cancel safe.
@@ -96,12 +97,12 @@ impl Prepared {
         let executed = running.await;
         self.running = None;
         match executed {
-            Ok(executed) => {
+            Ok(Ok(executed)) => {
                 if let Some(run) = &mut self.run {
                     run.take(executed);
                 }
             }
-            Err(_) => (self.run, self.must_rerun) = (None, true),
+            Ok(Err(_)) | Err(_) => (self.run, self.must_rerun) = (None, true),
         }
     }
 

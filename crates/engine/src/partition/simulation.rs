@@ -335,9 +335,11 @@ pub(super) async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) 
         let amount = rng.random_range(-3..5).to_string();
         let line = match (id.as_str(), rng.random_range(0..12)) {
             ("shared", _) => "add 1".to_owned(),
-            (_, 0) => "break".to_owned(),
+            (_, 0 | 1) => "break".to_owned(),
             _ => format!("add {amount}"),
         };
+        // A new entity is not cached, so a batch that runs ahead must read it.
+        let entity = if line == "break" && rng.random() { &id } else { entity };
         let mut is_doubtful = id == "shared";
         loop {
             match run(&nodes[rng.random_range(0..2)], command(entity, &id, &line)).await {
@@ -370,6 +372,8 @@ pub(super) async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) 
 
 /// Checks the log's invariants once all clients have their responses.
 pub(super) fn check_log(seed: u64, store: &MemoryStore, all: &Observed) {
+    let suspensions = store.suspensions.load(Ordering::Relaxed);
+    assert_eq!(suspensions, 0, "seed {seed}: database operations are polled until they end");
     let rows = store.rows();
     let mut events: Vec<&Event> = rows.iter().map(|row| &row.event).collect();
     events.sort_by_key(|event| event.event_id);

@@ -5,7 +5,10 @@
 //! commits that are not durable yet.
 #![allow(clippy::unwrap_used, reason = "only tests use it, and they fail by panicking")]
 
+mod faults;
 mod tables;
+
+pub use faults::{Faults, MANY_FAULTS, NO_FAULTS};
 
 use super::{
     AppendError, Cells, Content, Dialect, End, EventStore, Heads, KeptState, Lease, LeaseStore,
@@ -28,46 +31,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tables::{Tables, page, without_state};
 use tokio::time::Instant;
-
-/// The rate of each kind of failure, per thousand appends.
-#[derive(Debug, Clone, Copy)]
-pub struct Faults {
-    /// A deadlock. The append does not commit.
-    pub interrupted: u32,
-    /// The database is read-only. The append does not commit.
-    pub unavailable: u32,
-    /// The outcome is unknown, and the append does not commit.
-    pub lost_before: u32,
-    /// The outcome is unknown, and the append commits.
-    pub lost_after: u32,
-    /// The outcome is unknown, and the append commits later.
-    pub lands_late: u32,
-    /// The outcome is unknown, the append commits, and reads then fail for a while.
-    pub lost_and_away: u32,
-    /// The database crashes right after the append, and is back a moment later.
-    pub crashed: u32,
-}
-
-/// A database that never fails.
-pub const NO_FAULTS: Faults = Faults {
-    interrupted: 0,
-    unavailable: 0,
-    lost_before: 0,
-    lost_after: 0,
-    lands_late: 0,
-    lost_and_away: 0,
-    crashed: 0,
-};
-/// A database that fails often.
-pub const MANY_FAULTS: Faults = Faults {
-    interrupted: 50,
-    unavailable: 30,
-    lost_before: 60,
-    lost_after: 60,
-    lands_late: 60,
-    lost_and_away: 30,
-    crashed: 60,
-};
 
 /// A database shared by all nodes of a test.
 pub struct MemoryStore {
@@ -96,6 +59,9 @@ pub struct MemoryStore {
     pub barriers: AtomicUsize,
     /// The number of upcoming barriers that hit a crash which undoes the newest event.
     pub barriers_crash: AtomicUsize,
+    /// With a paused clock, the number of operations that their caller stopped polling for a while.
+    /// A real one keeps its connection and locks meanwhile, which can deadlock the node.
+    pub suspensions: AtomicUsize,
 }
 
 /// The databases opened by URL.
@@ -134,6 +100,7 @@ impl MemoryStore {
             repeats_appends: AtomicBool::new(false),
             barriers: AtomicUsize::new(0),
             barriers_crash: AtomicUsize::new(0),
+            suspensions: AtomicUsize::new(0),
         })
     }
 
@@ -174,8 +141,11 @@ impl MemoryStore {
 
     async fn pause(&self) {
         if self.rng.is_some() {
-            let wait = u64::from(self.draw(0..4));
-            tokio::time::sleep(Duration::from_millis(wait)).await;
+            let end = Instant::now() + Duration::from_millis(self.draw(0..4).into());
+            tokio::time::sleep_until(end).await;
+            // Timers round up to a millisecond.
+            let is_late = end.elapsed() > Duration::from_millis(1);
+            self.suspensions.fetch_add(is_late.into(), Ordering::Relaxed);
         }
     }
 
