@@ -1,9 +1,11 @@
 //! What a worker does while its batch commits.
 
-use super::simulation::{account, command, node_with};
+use super::simulation::{Counter, account, command, node_with, run_to_string};
 use super::{Partitions, Pending, WhenFull};
+use async_trait::async_trait;
+use quokka_core::Work;
 use quokka_handler::native::{Context, Entity, Rejection};
-use quokka_handler::{HandlerSet, RandomKey};
+use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, RandomKey};
 use quokka_storage::store::EventStore;
 use quokka_storage::store::memory::{MemoryStore, NO_FAULTS};
 use serde_json::Value;
@@ -51,6 +53,35 @@ async fn commands_run_ahead_once_enough_have_arrived() {
         pending.answer().await.unwrap();
     }
     assert_eq!(runs.load(Ordering::Relaxed), 12);
+}
+
+/// Handlers whose second chunk panics.
+struct PanicsOnce(Arc<dyn Handlers>, AtomicUsize);
+
+#[async_trait]
+impl Handlers for PanicsOnce {
+    fn description(&self) -> &Description {
+        self.0.description()
+    }
+
+    async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
+        assert_ne!(self.1.fetch_add(1, Ordering::Relaxed), 1, "an intended panic");
+        self.0.run(work).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_while_running_ahead_fails_neither_batch() {
+    let store = MemoryStore::simulated(1, 1, NO_FAULTS);
+    *store.append_takes.lock() = COMMIT;
+    let code = Arc::new(PanicsOnce(Counter::set()[&account()].clone(), AtomicUsize::new(0)));
+    let node = node_with(&store, HandlerSet::from([(account(), code.clone() as _)]), |_| {});
+    let (first, second) = tokio::join!(run_to_string(&node, "a", "1", "add 1"), async {
+        sleep(COMMIT / 8).await;
+        run_to_string(&node, "a", "2", "add 2").await
+    });
+    assert_eq!([first, second], ["v1 1 First", "v2 3 First"]);
+    assert_eq!(code.1.load(Ordering::Relaxed), 3);
 }
 
 /// Retries count towards the size of the next batch without joining it. A worker that kept trying
