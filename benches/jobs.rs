@@ -100,6 +100,27 @@ impl Bench {
         };
         percentile(join_all((0..clients).map(client)).await.concat(), 99)
     }
+
+    /// Prints the effect of jobs with these filters on the clients' latency.
+    async fn compare_latencies(&self, all: &Value, few: &Value) {
+        for (clients, share, filter) in
+            [(1, "all", all), (1, "1%", few), (4, "all", all), (32, "all", all)]
+        {
+            let mut rounds = Vec::new();
+            for _ in 0..ROUNDS {
+                let (alone, began) = (self.p99(clients).await, Instant::now());
+                let path = self.start(Some(filter)).await;
+                let with_job = self.p99(clients).await;
+                self.send(Method::DELETE, &path, String::new()).await;
+                rounds.push([alone, with_job / alone, self.rate(&path, began).await]);
+            }
+            let [alone, ratio, rate] = medians(&rounds);
+            println!(
+                "  {clients} clients, {share} match: p99 {alone:.1} ms, \
+                 {ratio:.2} times that at {rate:.0} documents/s"
+            );
+        }
+    }
 }
 
 fn percentile(mut values: Vec<f64>, percent: usize) -> f64 {
@@ -119,6 +140,8 @@ async fn main() {
     let bench = Bench { client: reqwest::Client::new(), server, documents: args.documents };
     bench.bulk("create").await;
     let (all, few, none) = (json!({"tags": "eco"}), json!({"lot": 0}), json!({"tags": "old"}));
+    println!("New documents");
+    bench.compare_latencies(&all, &few).await;
     let cases = [("no filter", None), ("all match", Some(&all)), ("none matches", Some(&none))];
     let mut rounds = cases.map(|_| Vec::new());
     for round in 0..ROUNDS {
@@ -135,21 +158,6 @@ async fn main() {
         let [rate, ratio] = medians(&rounds);
         println!("{name}: {rate:.0} documents/s, {ratio:.2} of a bulk request");
     }
-    for (clients, share, filter) in
-        [(1, "all", &all), (4, "all", &all), (32, "all", &all), (1, "1%", &few)]
-    {
-        let mut rounds = Vec::new();
-        for _ in 0..ROUNDS {
-            let (alone, began) = (bench.p99(clients).await, Instant::now());
-            let path = bench.start(Some(filter)).await;
-            let with_job = bench.p99(clients).await;
-            bench.send(Method::DELETE, &path, String::new()).await;
-            rounds.push([alone, with_job / alone, bench.rate(&path, began).await]);
-        }
-        let [alone, ratio, rate] = medians(&rounds);
-        println!(
-            "{clients} clients, {share} match: p99 {alone:.1} ms, \
-             {ratio:.2} times that at {rate:.0} documents/s"
-        );
-    }
+    println!("Documents with {} versions or more", 1 + 3 * ROUNDS);
+    bench.compare_latencies(&all, &few).await;
 }

@@ -1,35 +1,49 @@
-//! How hard a job works: the size of its windows, and the pauses between them.
+//! How hard a job works: the size of its pages and windows, and the pauses between them.
+//!
+//! A job's commands mostly wait for their commits, but its reads keep a core of the database busy.
+//! A client's command that meets such a read can take several times as long as usual, so reads get
+//! a much smaller share of the time.
 
 use super::selection::{Candidate, Verdict};
 use std::time::Duration;
+
+/// The longest pause. It must leave enough of a slice's claim for its windows.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A page asks for at most this many ids for each that the last one returned. Few ids mean long
+/// histories, which a small page skips sooner.
+const PAGE_GROWTH: usize = 16;
 
 /// The limits of a job in one situation.
 pub(super) struct Pace {
     /// The most documents in a window.
     window_max: usize,
-    /// A window has more commands than this only up to [`unnoticed`].
+    /// A window has more commands than this only up to [`Throttle::headroom`].
     commands_free: usize,
     /// A window that takes longer shrinks.
     window_time: Duration,
-    /// The number of windows whose documents are read at once, if all of them match.
-    page_windows: usize,
+    /// How many documents are read at once for windows that are smaller.
+    page: usize,
     /// The pause after a window, as a multiple of its duration.
-    pub rest: u32,
+    rest: u32,
+    /// The time between pages, as a multiple of the time by which their reads exceed a commit.
+    read_rest: u32,
 }
 
 pub(super) const ALONE: Pace = Pace {
     window_max: 2000,
     commands_free: 2000,
     window_time: Duration::from_millis(400),
-    page_windows: 1,
+    page: 0,
     rest: 0,
+    read_rest: 0,
 };
 pub(super) const WITH_CLIENTS: Pace = Pace {
     window_max: 32,
-    commands_free: 2,
+    commands_free: 1,
     window_time: Duration::from_millis(100),
-    page_windows: 16,
+    page: 128,
     rest: 2,
+    read_rest: 40,
 };
 
 impl Pace {
@@ -39,13 +53,13 @@ impl Pace {
     }
 
     /// The most commands in a window of this size.
-    pub(super) fn commands(&self, size: usize, unnoticed: usize) -> usize {
-        size.min(self.commands_free.max(unnoticed))
+    pub(super) fn commands(&self, size: usize, headroom: usize) -> usize {
+        size.min(self.commands_free.max(headroom))
     }
 
-    /// How many documents to read for such windows.
-    pub(super) fn page(&self, size: usize, commands: usize) -> usize {
-        size.max(commands * self.page_windows)
+    /// How many documents to read for windows of this size, given the length of the last page.
+    pub(super) fn page(&self, size: usize, last: Option<usize>) -> usize {
+        size.max(last.map_or(self.page, |last| self.page.min(last * PAGE_GROWTH)))
     }
 
     /// The size of the window after one that took `time`.
@@ -59,31 +73,122 @@ pub(super) fn cutoff(candidates: &[Candidate], commands: usize) -> Option<usize>
     (0..candidates.len()).filter(|at| candidates[*at].1 != Some(Verdict::Excluded)).nth(commands)
 }
 
-/// How many commands add little to what clients wait anyway: for each other, as their commands
-/// during the last window show, or for a commit.
-pub(super) fn unnoticed(client_commands: u64, commit_time: Duration) -> usize {
-    (client_commands as usize / 2).max(commit_time.as_millis() as usize * 2)
+/// The measurements of one window.
+pub(super) struct WindowStats {
+    /// The time to read and filter documents.
+    pub read: Duration,
+    /// The time to send commands and count their results.
+    pub run: Duration,
+    pub has_commands: bool,
+    /// The number of client commands during `run`.
+    pub client_commands: u64,
+    /// Whether the next window must read a page.
+    pub ends_page: bool,
+}
+
+/// Adapts the windows of one slice to the clients and the database.
+pub(super) struct Throttle {
+    /// The fastest commit so far, since any one of them may be an outlier.
+    commit_time: Duration,
+    client_commands: u64,
+    /// The time that must pass before the next page.
+    read_delay: Duration,
+}
+
+impl Throttle {
+    pub(super) fn new(commit_time: Duration) -> Throttle {
+        Throttle { commit_time, client_commands: 0, read_delay: Duration::ZERO }
+    }
+
+    /// How many commands add little to what clients wait anyway: for each other, as their commands
+    /// during the last window show, or for a commit. It is at least 1.
+    pub(super) fn headroom(&self) -> usize {
+        let slow_millis = (self.commit_time.as_millis() as usize).saturating_sub(1);
+        (self.client_commands as usize / 2).max(slow_millis * 2).max(1)
+    }
+
+    /// Records a window, and returns the pause after it.
+    pub(super) fn pause(&mut self, pace: &Pace, window: WindowStats) -> Duration {
+        if window.has_commands {
+            self.commit_time = self.commit_time.min(window.run);
+        }
+        self.client_commands = window.client_commands;
+        let added = window.read.saturating_sub(self.commit_time) * pace.read_rest;
+        let delay = (self.read_delay + added / self.headroom() as u32).saturating_sub(window.run);
+        let rest = (window.read + window.run) * pace.rest;
+        let pause = if window.ends_page { rest.max(delay) } else { rest };
+        self.read_delay = delay.saturating_sub(pause);
+        pause.min(PAUSE_MAX)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const MILLI: Duration = Duration::from_millis(1);
+
+    fn window(read_millis: u32, run_millis: u32, client_commands: u64) -> WindowStats {
+        let (read, run) = (MILLI * read_millis, MILLI * run_millis);
+        WindowStats { read, run, has_commands: true, client_commands, ends_page: false }
+    }
+
     #[test]
     fn a_window_follows_its_duration_the_clients_and_the_database() {
         for (pace, window_millis, commands, commit_millis, expected) in [
             (ALONE, 10, 0, 0, 2000),
             (ALONE, 500, 0, 0, 1),
-            (WITH_CLIENTS, 10, 3, 0, 2),
-            (WITH_CLIENTS, 10, 3, 5, 10),
+            (WITH_CLIENTS, 10, 3, 0, 1),
+            (WITH_CLIENTS, 10, 3, 1, 1),
+            (WITH_CLIENTS, 10, 3, 5, 8),
+            // The first commit was an outlier.
+            (WITH_CLIENTS, 1, 3, 5, 1),
             (WITH_CLIENTS, 10, 40, 0, 20),
             (WITH_CLIENTS, 10, 900, 0, 32),
             (WITH_CLIENTS, 200, 900, 0, 1),
         ] {
-            let unnoticed = unnoticed(commands, Duration::from_millis(commit_millis));
-            let next = |size, _| pace.next(size, Duration::from_millis(window_millis));
-            assert_eq!(pace.commands((0..20).fold(16, next), unnoticed), expected);
+            let mut throttle = Throttle::new(MILLI * commit_millis);
+            throttle.pause(&pace, window(0, window_millis, commands));
+            let next = |size, _| pace.next(size, MILLI * window_millis);
+            assert_eq!(pace.commands((0..20).fold(16, next), throttle.headroom()), expected);
         }
+    }
+
+    #[test]
+    fn a_window_without_commands_does_not_measure_a_commit() {
+        let mut throttle = Throttle::new(MILLI * 5);
+        throttle.pause(&WITH_CLIENTS, WindowStats { has_commands: false, ..window(0, 1, 0) });
+        assert_eq!(throttle.headroom(), 8);
+    }
+
+    #[test]
+    fn long_reads_delay_the_next_page_if_clients_would_notice_them() {
+        // The reads of a page's windows, a commit and the whole page are in milliseconds.
+        for (case, pace, reads, commit, clients, expected) in [
+            ("no clients", ALONE, vec![6], 1, 0, 7),
+            ("few match", WITH_CLIENTS, vec![6, 0, 0, 0], 1, 1, 6 + 5 * 40),
+            ("reads by id", WITH_CLIENTS, vec![6, 3, 3, 3], 1, 1, 15 + 11 * 40),
+            ("all match", WITH_CLIENTS, [vec![6], vec![0; 127]].concat(), 1, 1, (6 + 128) * 3),
+            ("a short read", WITH_CLIENTS, vec![1], 1, 1, 2 * 3),
+            ("many clients", WITH_CLIENTS, vec![6, 0, 0, 0], 1, 40, 10 * 3),
+            ("a distant database", WITH_CLIENTS, vec![15, 0, 0, 0], 10, 1, 55 * 3),
+            ("a stalled read", WITH_CLIENTS, vec![900], 1, 1, 901 + 1000),
+        ] {
+            let (mut throttle, mut time) = (Throttle::new(MILLI * commit), Duration::ZERO);
+            for (at, read) in reads.iter().enumerate() {
+                let ends_page = at + 1 == reads.len();
+                let window = WindowStats { ends_page, ..window(*read, commit, clients) };
+                time += window.read + window.run + throttle.pause(&pace, window);
+            }
+            assert_eq!((time, throttle.read_delay), (MILLI * expected, Duration::ZERO), "{case}");
+        }
+    }
+
+    #[test]
+    fn pages_shrink_over_long_histories() {
+        let lengths = [None, Some(128), Some(8), Some(1)];
+        assert_eq!(lengths.map(|last| WITH_CLIENTS.page(2, last)), [128, 128, 128, 16]);
+        assert_eq!(lengths.map(|last| ALONE.page(500, last)), [500; 4]);
     }
 
     #[test]

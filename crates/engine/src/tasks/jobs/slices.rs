@@ -2,8 +2,8 @@
 //!
 //! A node runs one slice at a time, so its jobs take turns.
 
-use super::pace::{ALONE, WITH_CLIENTS, cutoff, unnoticed};
-use super::selection::Selection;
+use super::pace::{ALONE, Throttle, WITH_CLIENTS, WindowStats, cutoff};
+use super::selection::{Selection, Verdict};
 use super::window::Window;
 use crate::failures::Kind;
 use crate::tasks::poller::Work;
@@ -115,8 +115,8 @@ impl Tasks {
         options: &JobOptions,
         claimed: Instant,
     ) -> Result<(), String> {
-        let (commit_time, deadline) =
-            (claimed.elapsed(), claimed + Duration::from_millis(CLAIM as u64));
+        let mut throttle = Throttle::new(claimed.elapsed());
+        let deadline = claimed + Duration::from_millis(CLAIM as u64);
         let (selection, text) = (Selection::new(self, options)?, |it: StoreError| it.to_string());
         self.check_servers(options, *started_at, progress).await?;
         let last = match progress.last.clone() {
@@ -128,20 +128,19 @@ impl Tasks {
         let (others_have_clients, end) = (self.have_others_clients().await, Instant::now() + SLICE);
         // The documents after `progress.after` that have been read.
         let mut ahead = Vec::new();
-        // The number of client commands during the last window.
-        let mut concurrent = 0;
+        let mut page_length = None;
         while Instant::now() < end {
             let has_clients = others_have_clients || self.alarms().has_clients();
             let (pace, began) = (if has_clients { WITH_CLIENTS } else { ALONE }, Instant::now());
-            let (size, clients) =
-                (pace.limit(progress.window.min(room)), self.alarms().client_commands());
-            let commands = pace.commands(size, unnoticed(concurrent, commit_time));
+            let size = pace.limit(progress.window.min(room));
+            let commands = pace.commands(size, throttle.headroom());
             progress.window = size / 2;
             if ahead.is_empty() {
                 ahead = selection
-                    .page(progress.after.as_ref(), &last, pace.page(size, commands))
+                    .page(progress.after.as_ref(), &last, pace.page(size, page_length))
                     .await
                     .map_err(text)?;
+                page_length = Some(ahead.len());
             }
             let available = size.min(ahead.len());
             if options.filter.is_some() {
@@ -162,11 +161,19 @@ impl Tasks {
                     ahead = selection.page(Some(&after), &last, size).await.unwrap_or_default();
                 }
             };
+            let has_commands = candidates.iter().any(|it| it.1 != Some(Verdict::Excluded));
+            let (read, clients) = (began.elapsed(), self.alarms().client_commands());
             progress.report = join(read_ahead, window.run(candidates)).await.1?;
             (progress.after, progress.examined) = (Some(after), progress.examined + count as u64);
-            concurrent = self.alarms().client_commands() - clients;
             progress.window = pace.next(cutoff.unwrap_or(size), began.elapsed());
-            sleep((began.elapsed() * pace.rest).min(SLICE * 2)).await;
+            let stats = WindowStats {
+                read,
+                run: began.elapsed() - read,
+                has_commands,
+                client_commands: self.alarms().client_commands() - clients,
+                ends_page: ahead.is_empty(),
+            };
+            sleep(throttle.pause(&pace, stats)).await;
         }
         Ok(())
     }
