@@ -7,7 +7,7 @@
 use super::selection::{Candidate, Verdict};
 use std::time::Duration;
 
-/// The longest pause. It must leave enough of a slice's claim for its windows.
+/// The longest pause. A slice may end with two of them, which its claim must outlast.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A page asks for at most this many ids for each that the last one returned. Few ids mean long
 /// histories, which a small page skips sooner.
@@ -120,6 +120,11 @@ impl Throttle {
         self.read_delay = delay.saturating_sub(pause);
         pause.min(PAUSE_MAX)
     }
+
+    /// The pause at the end of the slice. The next one reads a page even if this one has some left.
+    pub(super) fn finish(self) -> Duration {
+        self.read_delay.min(PAUSE_MAX)
+    }
 }
 
 #[cfg(test)]
@@ -180,7 +185,16 @@ mod tests {
                 let window = WindowStats { ends_page, ..window(*read, commit, clients) };
                 time += window.read + window.run + throttle.pause(&pace, window);
             }
-            assert_eq!((time, throttle.read_delay), (MILLI * expected, Duration::ZERO), "{case}");
+            assert_eq!((time, throttle.finish()), (MILLI * expected, Duration::ZERO), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_slice_that_ends_within_a_page_still_delays_the_next_page() {
+        for (read, expected) in [(1, 0), (21, 20 * 40 - 1 - 22 * 2), (100, 1000)] {
+            let mut throttle = Throttle::new(MILLI);
+            throttle.pause(&WITH_CLIENTS, window(read, 1, 1));
+            assert_eq!(throttle.finish(), MILLI * expected);
         }
     }
 

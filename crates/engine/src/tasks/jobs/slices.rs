@@ -175,6 +175,7 @@ impl Tasks {
             };
             sleep(throttle.pause(&pace, stats)).await;
         }
+        sleep(throttle.finish()).await;
         Ok(())
     }
 
