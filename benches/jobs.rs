@@ -1,7 +1,7 @@
 //! The throughput of a job against that of a bulk request, and its effect on other commands.
 //!
 //! ```text
-//! cargo bench --bench jobs -- [--documents N] STORAGE_URL
+//! cargo bench --bench jobs -- [--documents N] [--padding BYTES] [--versions N] STORAGE_URL
 //! ```
 //!
 //! Use an empty database.
@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 const PRODUCT: &str = "export const commands = { discount: { creates: 'if-missing', handle(state) {
   state.lot ??= Math.floor(Math.random() * 100);
+  if (PADDING) state.description ??= 'x'.repeat(PADDING);
   Object.assign(state, { name: 'Desk lamp', tags: ['eco', 'new'], price: (state.price ?? 1e6) - 1 });
 } } };";
 const ROUNDS: usize = 5;
@@ -32,6 +33,12 @@ struct Args {
     /// The number of documents.
     #[arg(long, default_value_t = 100_000)]
     documents: usize,
+    /// The bytes of text that are added to each document.
+    #[arg(long, default_value_t = 0)]
+    padding: usize,
+    /// The number of versions that each document starts with.
+    #[arg(long, default_value_t = 1)]
+    versions: usize,
     /// Passed by cargo.
     #[arg(long, hide = true)]
     bench: bool,
@@ -73,10 +80,14 @@ impl Bench {
         path
     }
 
+    async fn status(&self, path: &str) -> Value {
+        self.send(Method::GET, path, String::new()).await.parse().unwrap()
+    }
+
     /// Waits for the end of a job, and returns the documents that it has examined per second.
     async fn rate(&self, path: &str, began: Instant) -> f64 {
         loop {
-            let job: Value = self.send(Method::GET, path, String::new()).await.parse().unwrap();
+            let job = self.status(path).await;
             if job["state"] != "running" {
                 assert_eq!(job["failed"], 0);
                 return job["examined"].as_f64().unwrap() / began.elapsed().as_secs_f64();
@@ -111,6 +122,7 @@ impl Bench {
                 let (alone, began) = (self.p99(clients).await, Instant::now());
                 let path = self.start(Some(filter)).await;
                 let with_job = self.p99(clients).await;
+                assert_eq!(self.status(&path).await["state"], "running", "too few documents");
                 self.send(Method::DELETE, &path, String::new()).await;
                 rounds.push([alone, with_job / alone, self.rate(&path, began).await]);
             }
@@ -135,12 +147,15 @@ fn medians<const N: usize>(rounds: &[[f64; N]]) -> [f64; N] {
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let (args, directory) = (Args::parse(), tempfile::tempdir().unwrap());
-    std::fs::write(directory.path().join("product.js"), PRODUCT).unwrap();
+    let code = PRODUCT.replace("PADDING", &args.padding.to_string());
+    std::fs::write(directory.path().join("product.js"), code).unwrap();
     let server = Server::start(&args.url, &["--entities", directory.path().to_str().unwrap()]);
     let bench = Bench { client: reqwest::Client::new(), server, documents: args.documents };
-    bench.bulk("create").await;
+    for version in 0..args.versions {
+        bench.bulk(&format!("version-{version}")).await;
+    }
     let (all, few, none) = (json!({"tags": "eco"}), json!({"lot": 0}), json!({"tags": "old"}));
-    println!("New documents");
+    println!("Documents at version {} or later", args.versions);
     bench.compare_latencies(&all, &few).await;
     let cases = [("no filter", None), ("all match", Some(&all)), ("none matches", Some(&none))];
     let mut rounds = cases.map(|_| Vec::new());
@@ -158,6 +173,6 @@ async fn main() {
         let [rate, ratio] = medians(&rounds);
         println!("{name}: {rate:.0} documents/s, {ratio:.2} of a bulk request");
     }
-    println!("Documents with {} versions or more", 1 + 3 * ROUNDS);
+    println!("Documents at version {} or later", args.versions + 3 * ROUNDS);
     bench.compare_latencies(&all, &few).await;
 }
