@@ -305,9 +305,29 @@ async fn newest_versions(db: TestDb) {
 }
 
 #[tokio::test]
-async fn a_page_omits_states_that_would_make_it_too_large() {
+async fn a_filter_sees_current_states_whether_they_are_cached_stale_or_cold() {
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let (server, other_server) = (code.on(&db).start(), code.on(&db).start());
+    let (node, other) = (Api::at(&server.base), Api::at(&other_server.base));
+    // The second version is a patch, and reverses the verdict.
+    for (kind, writers) in [[&node, &node], [&node, &other], [&other, &other]].iter().enumerate() {
+        for (step, writer) in writers.iter().enumerate() {
+            let state = |it| json!({"text": "x".repeat(3000), "balance": (it + step) % 2});
+            let set = |it| line(&format!("vendor/v{it:03}-{kind}/set"), "", state(it));
+            assert!(writer.stream((0..200).map(set)).await.iter().all(|it| it["status"] == 200));
+        }
+    }
+    drop(other_server);
+    assert_eq!(rows(&db, "vendor WHERE state_base IS NOT NULL").await, 600);
+    start(&node, "may", "pay").await;
+    assert_eq!(ended(&node, "may").await["accepted"], 300);
+    let vendors = node.all("vendor").await;
+    assert_eq!(vendors.iter().filter(|it| it["state"]["paid"] == json!([1])).count(), 300);
+}
+
+on_each_engine!(a_page_leaves_large_states_to_the_cache, large_states);
+async fn large_states(db: TestDb) {
     use quokka_storage::store::conformance::{account, event, id, options, partition, store};
-    let db = TestDb::sqlite().unwrap();
     let store = store(&db.url()).await;
     // The limit counts bytes, not characters.
     for (name, text) in [("a", "x"), ("b", "€"), ("c", "x")] {
@@ -321,6 +341,13 @@ async fn a_page_omits_states_that_would_make_it_too_large() {
         let page = log.states_after(&*store, &account(), &id("0"), limit).await.unwrap();
         assert_eq!([0, 1].map(|at| page[at].1.is_some()), expected);
     }
+    let stored = log.entities(&account(), &[id("b")], 1).await.unwrap().remove(0).unwrap();
+    let cache = |event: &quokka_core::Head, time| {
+        assert_eq!((event, time), (&(&stored.event).into(), stored.committed_at));
+        stored.event.state.clone()
+    };
+    let page = log.states_after_cached(&*store, &account(), &id("0"), 1000, &cache).await.unwrap();
+    assert_eq!(page[1].1.as_ref().map(|it| &it.state), stored.event.state.as_ref());
 }
 
 #[test]

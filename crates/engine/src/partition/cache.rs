@@ -140,6 +140,15 @@ impl Caches {
         self.states.get(&(partition.entity_type.clone(), id.clone()))
     }
 
+    /// For scans: the entry does not count as used.
+    pub(super) fn peek_state(
+        &self,
+        entity_type: &EntityType,
+        id: &EntityId,
+    ) -> Option<CachedState> {
+        self.states.peek(&(entity_type.clone(), id.clone()))
+    }
+
     pub(super) fn cache_state(&self, partition: &Partition, id: &EntityId, cached: CachedState) {
         self.states.insert((partition.entity_type.clone(), id.clone()), cached);
     }

@@ -3,7 +3,7 @@
 
 use super::cache::CachedState;
 use super::shared::Shared;
-use quokka_core::{EntityId, EntityType, Json, Partition, Version};
+use quokka_core::{EntityId, EntityType, Head, Json, Partition, Version};
 use quokka_storage::store::StoreError;
 
 /// A document as it was at some moment during the read. It is durable.
@@ -23,6 +23,17 @@ pub struct CachedDocument {
 }
 
 impl Shared {
+    /// See [`super::Partitions::cached_state`].
+    pub(super) fn cached_state(
+        &self,
+        entity_type: &EntityType,
+        event: &Head,
+        committed_at: i64,
+    ) -> Option<Json> {
+        let cached = self.caches.peek_state(entity_type, &event.entity_id)?;
+        cached.is_after(event, committed_at).then_some(cached.state)?
+    }
+
     /// See [`super::Partitions::read_cached`].
     pub(super) async fn read_cached(
         &self,

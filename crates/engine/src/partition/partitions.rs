@@ -15,7 +15,7 @@ use super::trace::{Sampled, Trace};
 use crate::failures::Failures;
 use quokka_core::transaction::Limits;
 use quokka_core::{
-    CommandId, CommandName, CommandResponse, EntityId, EntityKey, EntityType, ShardId,
+    CommandId, CommandName, CommandResponse, EntityId, EntityKey, EntityType, Head, Json, ShardId,
 };
 use quokka_handler::job_filter::CompileFilter;
 use quokka_handler::{HandlerSet, Handlers};
@@ -277,6 +277,16 @@ impl Partitions {
     ) -> Result<Vec<CachedDocument>, StoreError> {
         let shape = self.handlers().get(entity_type).map_or(0, |code| code.description().shape);
         self.0.shared.read_cached(entity_type, ids, shape, bytes_max).await
+    }
+
+    /// The cached state of an entity, if it is the one after this event.
+    pub(crate) fn cached_state(
+        &self,
+        entity_type: &EntityType,
+        event: &Head,
+        committed_at: i64,
+    ) -> Option<Json> {
+        self.0.shared.cached_state(entity_type, event, committed_at)
     }
 
     /// Attaches a trace to a sampled command. Called only once it has a queue slot, because a full

@@ -2,6 +2,7 @@
 
 use super::archive::Archive;
 use super::catalog::Catalog;
+use super::prefix::PrefixReader;
 use super::published::Published;
 use super::rollback_state::Memory;
 use super::rows::Rows;
@@ -23,6 +24,7 @@ pub(super) struct Inner {
     pub rows: Rows,
     pub published: Published,
     pub memory: Memory,
+    pub prefixes: PrefixReader,
 }
 
 /// Marks the start of a read. See [`Log::is_durable_since`] and [`Log::no_rollback_since`].
@@ -51,6 +53,7 @@ impl Log {
             rows: Rows::new(store, archive),
             published: Published::default(),
             memory,
+            prefixes: PrefixReader::default(),
         }))
     }
 

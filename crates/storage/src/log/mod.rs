@@ -26,6 +26,7 @@ mod durable;
 mod entry;
 mod filter;
 mod own_commit;
+mod prefix;
 mod published;
 mod reading;
 mod recent;

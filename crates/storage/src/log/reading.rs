@@ -7,7 +7,7 @@ use super::catalog::Catalog;
 use super::durable::{Log, ReadStart};
 use super::sequence::Sequence;
 use super::states::{Keep, reconstruct, reconstruct_newest};
-use crate::store::scan::{self, NewestState};
+use crate::store::scan::{self, NewestState, StateLookup};
 use crate::store::{Content, Heads, Listing, SqlStore, StoreError, WithChain, unique};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
 use quokka_core::{
@@ -170,15 +170,12 @@ impl Log {
     pub async fn entities_seen(
         &self,
         entity_type: &EntityType,
-        mut ids: &[EntityId],
+        ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        loop {
-            match self.retry_if_corrupt(|| self.find_newest(entity_type, ids, bytes_max)).await {
-                Err(StoreError::TooLarge) if ids.len() > 1 => ids = &ids[..ids.len().div_ceil(4)],
-                found => return Ok(found?.into_iter().map(|newest| Some(newest?.0)).collect()),
-            }
-        }
+        let read =
+            |ids| self.retry_if_corrupt(move || self.find_newest(entity_type, ids, bytes_max));
+        self.0.prefixes.read(entity_type, ids, bytes_max, read).await
     }
 
     /// Like [`scan::ids_after`], with the durable states that are cheap to read along with the ids.
@@ -190,11 +187,23 @@ impl Log {
         after: &EntityId,
         limit: usize,
     ) -> Result<Vec<(EntityId, Option<NewestState>)>, StoreError> {
+        self.states_after_cached(store, entity_type, after, limit, &|_, _| None).await
+    }
+
+    /// Like [`Log::states_after`], with those of the other states that are in a cache.
+    pub async fn states_after_cached(
+        &self,
+        store: &dyn SqlStore,
+        entity_type: &EntityType,
+        after: &EntityId,
+        limit: usize,
+        cache: &StateLookup<'_>,
+    ) -> Result<Vec<(EntityId, Option<NewestState>)>, StoreError> {
         let is_durable = |(id, newest): &(EntityId, Option<NewestState>)| {
             let partition = self.store().partition(entity_type, id);
             newest.iter().all(|it| self.published().is_durable(&partition, it.position.event_id))
         };
-        let read = || scan::states_after(store, entity_type, after, limit);
+        let read = || scan::states_after(store, entity_type, after, limit, cache);
         self.durably(read, |found| found.iter().all(is_durable)).await
     }
 

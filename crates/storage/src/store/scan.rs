@@ -7,7 +7,7 @@ use super::{
 };
 use quokka_core::{
     BundlePart, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, EventPosition,
-    HandlerVersion, Json, Needs, Partition, ShardCount, ShardId, StoredEvent,
+    HandlerVersion, Head, Json, Needs, Partition, ShardCount, ShardId, StoredEvent,
 };
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -127,7 +127,7 @@ pub async fn ids_after(
     Ok(merged(pages, limit).iter().flatten().flatten().map(|id| EntityId::trusted(id)).collect())
 }
 
-/// The newest row of an entity, which holds its full state.
+/// The newest row of an entity, with its full state.
 #[derive(Debug, Clone)]
 pub struct NewestState {
     /// Its position.
@@ -138,14 +138,18 @@ pub struct NewestState {
     pub state: Json,
 }
 
+/// Finds the state after an event that was committed at this time, without a read.
+pub type StateLookup<'c> = dyn Fn(&Head, i64) -> Option<Json> + Sync + 'c;
+
 /// Like [`ids_after`], with those states that one more index lookup finds. That is several times
-/// cheaper than reading them by id, which the caller must do for the others: patched, large and
-/// absent ones. Needs the current table format.
+/// cheaper than reading them by id, which the caller must do for absent states, and for patched or
+/// large ones that are not in the cache. Needs the current table format.
 pub(crate) async fn states_after(
     store: &dyn SqlStore,
     entity_type: &EntityType,
     after: &EntityId,
     limit: usize,
+    cache: &StateLookup<'_>,
 ) -> Result<Vec<(EntityId, Option<NewestState>)>, StoreError> {
     let (table, rows) = (by_version(store.dialect(), entity_type), limit * ROWS_PER_ID);
     let (join, time) = match store.dialect() {
@@ -155,7 +159,7 @@ pub(crate) async fn states_after(
     let state_max = BYTES_MAX / 2 / limit.max(1);
     let text = format!(
         "SELECT entity_id, CASE WHEN state_base IS NULL AND OCTET_LENGTH(state) <= {state_max} \
-         THEN state END, version, event_id, {time}, shape \
+         THEN state END, version, event_id, {time}, shape, handled_at, command_id \
          FROM (SELECT entity_id AS id, MAX(version) AS high FROM (SELECT entity_id, version \
          FROM {table} WHERE entity_id > ? ORDER BY entity_id, version LIMIT {rows}) AS part \
          GROUP BY entity_id ORDER BY entity_id LIMIT {limit}) AS latest \
@@ -171,14 +175,25 @@ pub(crate) async fn states_after(
     let read = |cells: Cells| {
         let mut cells = Reader(cells.into_iter());
         let id = EntityId::trusted(&cells.text("entity_id")?);
-        let Some(state) = cells.document() else { return Ok((id, None)) };
+        if cells.0.len() == 0 {
+            return Ok((id, None));
+        }
+        let state = cells.document();
         let position = EventPosition {
             version: cells.number("version")?,
             event_id: cells.number("event_id")?,
             committed_at: cells.number("committed_at")?,
         };
         let shape = cells.optional("shape")?.unwrap_or(0);
-        Ok((id, Some(NewestState { position, shape, state })))
+        let head = Head {
+            event_id: position.event_id,
+            entity_id: id,
+            version: position.version,
+            handled_at: cells.number("handled_at")?,
+            command_id: CommandId::trusted(&cells.text("command_id")?),
+        };
+        let state = state.or_else(|| cache(&head, position.committed_at));
+        Ok((head.entity_id, state.map(|state| NewestState { position, shape, state })))
     };
     merged(pages, limit).into_iter().map(read).collect()
 }

@@ -97,9 +97,11 @@ async fn events_of(
     let (mut events, mut bytes) = (Vec::new(), 0);
     while events.len() < rows.len() {
         let (ids, rows) = (&ids[events.len()..], &rows[events.len()..]);
+        // The minimum avoids many small reads at the end of a page.
+        let bytes_max = (BYTES_MAX - bytes).max(BYTES_MAX / 8);
         // They need no barrier, because a view applies only durable events.
         let newest =
-            log.entities_seen(entity_type, &ids[..ids.len().min(IDS_MAX)], BYTES_MAX).await?;
+            log.entities_seen(entity_type, &ids[..ids.len().min(IDS_MAX)], bytes_max).await?;
         for (rows, newest) in rows.chunks(READS).zip(newest.chunks(READS)) {
             let reads = Vec::from_iter(rows.iter().zip(newest).map(&event_of));
             for event in try_join_all(reads).await? {

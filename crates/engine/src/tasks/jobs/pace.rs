@@ -6,7 +6,10 @@
 
 use super::selection::{Candidate, Verdict};
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
+/// No window begins after a slice has taken this long.
+const SLICE: Duration = Duration::from_millis(500);
 /// The longest pause. A slice may end with two of them, which its claim must outlast.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A page asks for at most this many ids for each that the last one returned. Few ids mean long
@@ -88,6 +91,9 @@ pub(super) struct WindowStats {
 
 /// Adapts the windows of one slice to the clients and the database.
 pub(super) struct Throttle {
+    began: Instant,
+    /// How long the commands of the last window took.
+    last_run: Duration,
     /// The fastest commit so far, since any one of them may be an outlier.
     commit_time: Duration,
     client_commands: u64,
@@ -97,7 +103,23 @@ pub(super) struct Throttle {
 
 impl Throttle {
     pub(super) fn new(commit_time: Duration) -> Throttle {
-        Throttle { commit_time, client_commands: 0, read_delay: Duration::ZERO }
+        let (began, [last_run, read_delay]) = (Instant::now(), [Duration::ZERO; 2]);
+        Throttle { began, last_run, commit_time, client_commands: 0, read_delay }
+    }
+
+    /// Whether the slice has time for another window. If not, it waits until a page may be read,
+    /// because the next slice starts with one.
+    pub(super) async fn admit_window(&self) -> bool {
+        let has_time = self.began.elapsed() < SLICE;
+        if !has_time {
+            sleep(self.read_delay.min(PAUSE_MAX)).await;
+        }
+        has_time
+    }
+
+    /// Whether another window is likely to follow one whose commands are sent now.
+    pub(super) fn expects_next_window(&self) -> bool {
+        self.began.elapsed() + self.last_run < SLICE
     }
 
     /// How many commands add little to what clients wait anyway: for each other, as their commands
@@ -107,8 +129,9 @@ impl Throttle {
         (self.client_commands as usize / 2).max(slow_millis * 2).max(1)
     }
 
-    /// Records a window, and returns the pause after it.
-    pub(super) fn pause(&mut self, pace: &Pace, window: WindowStats) -> Duration {
+    /// Records a window, and pauses after it.
+    pub(super) async fn pause(&mut self, pace: &Pace, window: WindowStats) {
+        self.last_run = window.run;
         if window.has_commands {
             self.commit_time = self.commit_time.min(window.run);
         }
@@ -118,12 +141,7 @@ impl Throttle {
         let rest = (window.read + window.run) * pace.rest;
         let pause = if window.ends_page { rest.max(delay) } else { rest };
         self.read_delay = delay.saturating_sub(pause);
-        pause.min(PAUSE_MAX)
-    }
-
-    /// The pause at the end of the slice. The next one reads a page even if this one has some left.
-    pub(super) fn finish(self) -> Duration {
-        self.read_delay.min(PAUSE_MAX)
+        sleep(pause.min(PAUSE_MAX)).await;
     }
 }
 
@@ -138,8 +156,8 @@ mod tests {
         WindowStats { read, run, has_commands: true, client_commands, ends_page: false }
     }
 
-    #[test]
-    fn a_window_follows_its_duration_the_clients_and_the_database() {
+    #[tokio::test(start_paused = true)]
+    async fn a_window_follows_its_duration_the_clients_and_the_database() {
         for (pace, window_millis, commands, commit_millis, expected) in [
             (ALONE, 10, 0, 0, 2000),
             (ALONE, 500, 0, 0, 1),
@@ -153,21 +171,21 @@ mod tests {
             (WITH_CLIENTS, 200, 900, 0, 1),
         ] {
             let mut throttle = Throttle::new(MILLI * commit_millis);
-            throttle.pause(&pace, window(0, window_millis, commands));
+            throttle.pause(&pace, window(0, window_millis, commands)).await;
             let next = |size, _| pace.next(size, MILLI * window_millis);
             assert_eq!(pace.commands((0..20).fold(16, next), throttle.headroom()), expected);
         }
     }
 
-    #[test]
-    fn a_window_without_commands_does_not_measure_a_commit() {
+    #[tokio::test(start_paused = true)]
+    async fn a_window_without_commands_does_not_measure_a_commit() {
         let mut throttle = Throttle::new(MILLI * 5);
-        throttle.pause(&WITH_CLIENTS, WindowStats { has_commands: false, ..window(0, 1, 0) });
+        throttle.pause(&WITH_CLIENTS, WindowStats { has_commands: false, ..window(0, 1, 0) }).await;
         assert_eq!(throttle.headroom(), 8);
     }
 
-    #[test]
-    fn long_reads_delay_the_next_page_if_clients_would_notice_them() {
+    #[tokio::test(start_paused = true)]
+    async fn long_reads_delay_the_next_page_if_clients_would_notice_them() {
         // The reads of a page's windows, a commit and the whole page are in milliseconds.
         for (case, pace, reads, commit, clients, expected) in [
             ("no clients", ALONE, vec![6], 1, 0, 7),
@@ -179,22 +197,27 @@ mod tests {
             ("a distant database", WITH_CLIENTS, vec![15, 0, 0, 0], 10, 1, 55 * 3),
             ("a stalled read", WITH_CLIENTS, vec![900], 1, 1, 901 + 1000),
         ] {
-            let (mut throttle, mut time) = (Throttle::new(MILLI * commit), Duration::ZERO);
+            let (mut throttle, began) = (Throttle::new(MILLI * commit), Instant::now());
             for (at, read) in reads.iter().enumerate() {
                 let ends_page = at + 1 == reads.len();
                 let window = WindowStats { ends_page, ..window(*read, commit, clients) };
-                time += window.read + window.run + throttle.pause(&pace, window);
+                sleep(window.read + window.run).await;
+                throttle.pause(&pace, window).await;
             }
-            assert_eq!((time, throttle.finish()), (MILLI * expected, Duration::ZERO), "{case}");
+            assert_eq!(began.elapsed(), MILLI * expected, "{case}");
+            assert_eq!(throttle.read_delay, Duration::ZERO, "{case}");
         }
     }
 
-    #[test]
-    fn a_slice_that_ends_within_a_page_still_delays_the_next_page() {
+    #[tokio::test(start_paused = true)]
+    async fn a_slice_that_ends_within_a_page_still_delays_the_next_page() {
         for (read, expected) in [(1, 0), (21, 20 * 40 - 1 - 22 * 2), (100, 1000)] {
             let mut throttle = Throttle::new(MILLI);
-            throttle.pause(&WITH_CLIENTS, window(read, 1, 1));
-            assert_eq!(throttle.finish(), MILLI * expected);
+            throttle.pause(&WITH_CLIENTS, window(read, 1, 1)).await;
+            sleep(SLICE).await;
+            let ended = Instant::now();
+            assert!(!throttle.admit_window().await);
+            assert_eq!(ended.elapsed(), MILLI * expected);
         }
     }
 
@@ -203,6 +226,17 @@ mod tests {
         let lengths = [None, Some(128), Some(8), Some(1)];
         assert_eq!(lengths.map(|last| WITH_CLIENTS.page(2, last)), [128, 128, 128, 16]);
         assert_eq!(lengths.map(|last| ALONE.page(500, last)), [500; 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_window_of_a_slice_does_not_read_ahead() {
+        let (mut throttle, mut reads_ahead) = (Throttle::new(MILLI), Vec::new());
+        while throttle.admit_window().await {
+            reads_ahead.push(throttle.expects_next_window());
+            sleep(MILLI * 200).await;
+            throttle.pause(&ALONE, window(0, 200, 0)).await;
+        }
+        assert_eq!(reads_ahead, [true, true, false]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use crate::tasks::runner::Tasks;
 use quokka_core::tasks::JobOptions;
-use quokka_core::{EntityId, EventPosition, Json, StoredEvent, SystemCommand, Version};
+use quokka_core::{EntityId, EventPosition, Head, Json, StoredEvent, SystemCommand, Version};
 use quokka_handler::job_filter::{JobFilter, Subject};
 use quokka_handler::{Handlers, Targets, system_commands};
 use quokka_storage::store::StoreError;
@@ -49,7 +49,7 @@ impl<'s> Selection<'s> {
     }
 
     /// Some of the next ids up to `last`, and at least one if any is left. Only documents that are
-    /// cheap to read come with a verdict.
+    /// cached or cheap to read come with a verdict.
     pub(super) async fn page(
         &self,
         after: Option<&EntityId>,
@@ -63,7 +63,9 @@ impl<'s> Selection<'s> {
             return Ok(ids.into_iter().filter(|id| id <= last).map(|id| (id, None)).collect());
         };
         let (log, shape) = (self.tasks.partitions().log(), self.code.description().shape);
-        let mut found = log.states_after(store, entity_type, &after, limit).await?;
+        let cache =
+            |event: &Head, time| self.tasks.partitions().cached_state(entity_type, event, time);
+        let mut found = log.states_after_cached(store, entity_type, &after, limit, &cache).await?;
         found.retain(|(id, _)| id <= last);
         let test = move |(id, newest): (EntityId, Option<NewestState>)| {
             let current = newest.filter(|it| it.shape == shape);

@@ -10,7 +10,7 @@ use crate::tasks::poller::Work;
 use crate::tasks::runner::Tasks;
 use async_trait::async_trait;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join, join_all};
+use futures_util::future::{BoxFuture, join, join_all, try_join_all};
 use quokka_core::ShardId;
 use quokka_core::tasks::{Cause, JobId, JobOptions};
 use quokka_platform::clock::now_micros;
@@ -19,13 +19,11 @@ use quokka_storage::store::tasks::jobs::{self, Job, Progress};
 use quokka_storage::store::tasks::{self, Retry, Row};
 use quokka_storage::store::{StoreError, deliveries, scan};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 /// The path at which a node says whether clients are sending it commands.
 pub const CLIENTS_PATH: &str = "/v1/cluster/clients";
 const CLIENTS_TIMEOUT: Duration = Duration::from_millis(200);
-/// No window begins after a slice has taken this long.
-const SLICE: Duration = Duration::from_millis(500);
 /// After this many milliseconds, another node may take over a slice.
 const CLAIM: i64 = 5000;
 /// The pause after an error grows by the first with each attempt, in milliseconds.
@@ -35,6 +33,9 @@ const RETRY_MAX: i64 = 10_000;
 const REPORTED_FROM: u32 = 3;
 /// The maximum size of the requests of a window.
 const REQUESTS_BYTES_MAX: usize = 4 << 20;
+/// A window is read in at most this many concurrent parts, each of at least that many documents.
+const READS_MAX: usize = 4;
+const READ_MIN: usize = 32;
 
 pub(in crate::tasks) struct Jobs(pub Tasks);
 
@@ -115,7 +116,7 @@ impl Tasks {
         options: &JobOptions,
         claimed: Instant,
     ) -> Result<(), String> {
-        let mut throttle = Throttle::new(claimed.elapsed());
+        let commit_time = claimed.elapsed();
         let deadline = claimed + Duration::from_millis(CLAIM as u64);
         let (selection, text) = (Selection::new(self, options)?, |it: StoreError| it.to_string());
         self.check_servers(options, *started_at, progress).await?;
@@ -125,11 +126,11 @@ impl Tasks {
         };
         progress.last = Some(last.clone());
         let room = self.partitions().spare_places().min(REQUESTS_BYTES_MAX / options.request.len());
-        let (others_have_clients, end) = (self.have_others_clients().await, Instant::now() + SLICE);
+        let others_have_clients = self.have_others_clients().await;
         // The documents after `progress.after` that have been read.
         let mut ahead = Vec::new();
-        let mut page_length = None;
-        while Instant::now() < end {
+        let (mut throttle, mut page_length) = (Throttle::new(commit_time), None);
+        while throttle.admit_window().await {
             let has_clients = others_have_clients || self.alarms().has_clients();
             let (pace, began) = (if has_clients { WITH_CLIENTS } else { ALONE }, Instant::now());
             let size = pace.limit(progress.window.min(room));
@@ -144,7 +145,10 @@ impl Tasks {
             }
             let available = size.min(ahead.len());
             if options.filter.is_some() {
-                selection.decide(&mut ahead[..available]).await.map_err(text)?;
+                let parts =
+                    ahead[..available].chunks_mut(available.div_ceil(READS_MAX).max(READ_MIN));
+                let reads = Vec::from_iter(parts.map(|part| selection.decide(part)));
+                try_join_all(reads).await.map_err(text)?;
             }
             let cutoff = cutoff(&ahead[..available], commands);
             let count = cutoff.unwrap_or(available);
@@ -156,7 +160,7 @@ impl Tasks {
             let (command_id, report) = (id.command_id(), progress.report.clone());
             let window = Window { selection: &selection, command_id, report, deadline };
             let read_ahead = async {
-                if ahead.is_empty() && !has_clients {
+                if ahead.is_empty() && !has_clients && throttle.expects_next_window() {
                     // After an error, the next window reads again, and reports it.
                     ahead = selection.page(Some(&after), &last, size).await.unwrap_or_default();
                 }
@@ -173,9 +177,8 @@ impl Tasks {
                 client_commands: self.alarms().client_commands() - clients,
                 ends_page: ahead.is_empty(),
             };
-            sleep(throttle.pause(&pace, stats)).await;
+            throttle.pause(&pace, stats).await;
         }
-        sleep(throttle.finish()).await;
         Ok(())
     }
 

@@ -119,12 +119,13 @@ impl Document {
     }
 }
 
-/// Reads about a page of the documents, including the first one.
+/// Reads about `bytes_max` of the documents, including the first one.
 async fn read_some(
     app: &App,
     source: &Source,
     entity_type: &EntityType,
     mut ids: Vec<EntityId>,
+    bytes_max: usize,
 ) -> Result<HashMap<EntityId, Document>, StoreError> {
     let mut found = HashMap::new();
     if source.is_primary() {
@@ -133,7 +134,7 @@ async fn read_some(
         ids.retain(|id| !found.contains_key(id));
     }
     if !ids.is_empty() {
-        let stored = newest(app, source, entity_type, &ids, PAGE_BYTES).await?;
+        let stored = newest(app, source, entity_type, &ids, bytes_max).await?;
         found.extend(
             ids.into_iter().zip(stored.into_iter().map(|it| Document::Stored(it.map(Box::new)))),
         );
@@ -171,8 +172,8 @@ pub(crate) async fn many(
             let mut distinct = HashSet::new();
             rest.retain(|other| distinct.insert(*other));
             let ids: Vec<EntityId> = rest.iter().map(|other| other.entity_id.clone()).collect();
-            let read = read_some(app, &source, entity_type, ids).await.map_err(Problem::store)?;
-            for (entity_id, document) in read {
+            let read = read_some(app, &source, entity_type, ids, PAGE_BYTES - bytes).await;
+            for (entity_id, document) in read.map_err(Problem::store)? {
                 bytes += document.weight();
                 found.insert(EntityKey { entity_type: entity_type.clone(), entity_id }, document);
             }

@@ -76,16 +76,8 @@ impl Source {
         bytes_max: usize,
     ) -> Option<Vec<Option<StoredEvent>>> {
         self.query_replica(|log| async move {
-            let mut ids = ids;
-            let found = loop {
-                match log.find_newest(entity_type, ids, bytes_max).await {
-                    Err(StoreError::TooLarge) if ids.len() > 1 => {
-                        ids = &ids[..ids.len().div_ceil(4)];
-                    }
-                    found => break found?,
-                }
-            };
-            let found: Vec<_> = found.into_iter().map(|newest| Some(newest?.0)).collect();
+            let read = |ids| log.find_newest(entity_type, ids, bytes_max);
+            let found = log.0.prefixes.read(entity_type, ids, bytes_max, read).await?;
             let mut events = found.iter().flatten().map(|stored| &stored.event);
             let is_behind = events.any(|event| event.state.is_some() && event.shape < shape);
             Ok((!is_behind).then_some(found))
