@@ -1,7 +1,7 @@
 //! The throughput of a job against that of a bulk request, and its effect on other commands.
 //!
 //! ```text
-//! cargo bench --bench jobs -- [--documents N] [--padding BYTES] [--versions N] STORAGE_URL
+//! cargo bench --bench jobs -- [--documents N] [--padding BYTES] [--versions N] [--cold] URL
 //! ```
 //!
 //! Use an empty database.
@@ -39,6 +39,9 @@ struct Args {
     /// The number of versions that each document starts with.
     #[arg(long, default_value_t = 1)]
     versions: usize,
+    /// Empties the node's cache with a restart before each measurement of throughput.
+    #[arg(long)]
+    cold: bool,
     /// Passed by cargo.
     #[arg(long, hide = true)]
     bench: bool,
@@ -149,8 +152,16 @@ async fn main() {
     let (args, directory) = (Args::parse(), tempfile::tempdir().unwrap());
     let code = PRODUCT.replace("PADDING", &args.padding.to_string());
     std::fs::write(directory.path().join("product.js"), code).unwrap();
-    let server = Server::start(&args.url, &["--entities", directory.path().to_str().unwrap()]);
-    let bench = Bench { client: reqwest::Client::new(), server, documents: args.documents };
+    let start = || Server::start(&args.url, &["--entities", directory.path().to_str().unwrap()]);
+    let mut bench =
+        Bench { client: reqwest::Client::new(), server: start(), documents: args.documents };
+    let prepare = async |bench: &mut Bench| {
+        if args.cold {
+            bench.server = start();
+        }
+        // Until then, a job yields to the sender of the last request.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    };
     for version in 0..args.versions {
         bench.bulk(&format!("version-{version}")).await;
     }
@@ -160,10 +171,10 @@ async fn main() {
     let cases = [("no filter", None), ("all match", Some(&all)), ("none matches", Some(&none))];
     let mut rounds = cases.map(|_| Vec::new());
     for round in 0..ROUNDS {
+        prepare(&mut bench).await;
         let bulk = bench.bulk(&format!("bulk-{round}")).await;
-        // Until then, a job yields to the sender of that request.
-        tokio::time::sleep(Duration::from_secs(1)).await;
         for ((_, filter), rounds) in cases.iter().zip(&mut rounds) {
+            prepare(&mut bench).await;
             let began = Instant::now();
             let rate = bench.rate(&bench.start(*filter).await, began).await;
             rounds.push([rate, rate / bulk]);

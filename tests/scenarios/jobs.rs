@@ -325,6 +325,31 @@ async fn a_filter_sees_current_states_whether_they_are_cached_stale_or_cold() {
     assert_eq!(vendors.iter().filter(|it| it["state"]["paid"] == json!([1])).count(), 300);
 }
 
+#[tokio::test]
+async fn a_job_on_cold_documents_continues_their_patches_and_migrates_them_once() {
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let text = "x".repeat(3000);
+    let migration = "export const reshape = [(state) => { state.balance *= 100; }];";
+    for (name, exports, paid) in [("may", "", json!([1])), ("june", migration, json!([1, 100]))] {
+        let server = code.on(&db).start();
+        for state in [json!({"text": text}), json!({"balance": 1})] {
+            let set = |it| line(&format!("vendor/v{it}/set"), "", state.clone());
+            Api::at(&server.base).stream((0..20).map(set)).await;
+        }
+        drop(server);
+        code.write("entities/vendor.js", &format!("{exports}{VENDOR}"));
+        let server = code.on(&db).start();
+        start(&Api::at(&server.base), name, "pay").await;
+        assert_eq!(ended(&Api::at(&server.base), name).await["accepted"], 20);
+        let reader = code.on(&db).start();
+        let stored = Api::at(&reader.base).all("vendor").await;
+        let expected = json!({"text": text, "balance": 0, "paid": paid});
+        assert_eq!(stored.iter().filter(|it| it["state"] == expected).count(), 20, "{name}");
+    }
+    assert_eq!(rows(&db, "vendor WHERE version = 3 AND state_base = 1").await, 20);
+    assert_output(code.on(&db).run(&["verify"]), true, &[]);
+}
+
 on_each_engine!(a_page_leaves_large_states_to_the_cache, large_states);
 async fn large_states(db: TestDb) {
     use quokka_storage::store::conformance::{account, event, id, options, partition, store};

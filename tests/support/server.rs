@@ -12,8 +12,9 @@
 //!
 //! `TEST_MARIADB_URL` and `TEST_MYSQL_URL` select existing servers instead. Each URL needs a user
 //! who can create databases and users, and no database name. These servers keep their settings, so
-//! tests run on them only once. If a server is not available, tests that need it are skipped with a
-//! message on stderr. With `TEST_REQUIRE_SERVERS=1`, they fail.
+//! tests run on them only once. Some tests need a `max_allowed_packet` of 4 MiB. If a server is not
+//! available, tests that need it are skipped with a message on stderr. With
+//! `TEST_REQUIRE_SERVERS=1`, they fail.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder};

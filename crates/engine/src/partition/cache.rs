@@ -71,6 +71,11 @@ impl CachedState {
         CachedState { version, state, shape, seen, fingerprint: None, rows, archived, beginning }
     }
 
+    /// The approximate size of its entry in bytes.
+    pub(super) fn weight(&self) -> u64 {
+        ENTRY_OVERHEAD + self.state.as_ref().map_or(0, Json::len) as u64
+    }
+
     /// Whether this is the state after an event that was committed at this time.
     pub(super) fn is_after(&self, event: &Head, committed_at: i64) -> bool {
         self.version == event.version
@@ -111,7 +116,7 @@ struct Weigh;
 
 impl Weighter<StateKey, CachedState> for Weigh {
     fn weight(&self, _: &StateKey, cached: &CachedState) -> u64 {
-        ENTRY_OVERHEAD + cached.state.as_ref().map_or(0, Json::len) as u64
+        cached.weight()
     }
 }
 

@@ -29,6 +29,9 @@ mod failed;
 #[cfg(test)]
 mod fired_tests;
 mod handlers;
+mod handoff;
+#[cfg(test)]
+mod handoff_tests;
 mod in_flight;
 mod inbox;
 mod job_filters;
@@ -66,6 +69,7 @@ pub use command::{
 };
 pub(crate) use failed::describe;
 pub use handlers::keeps;
+pub(crate) use handoff::Handoff;
 pub(crate) use job_filters::IF_MATCHING;
 pub use partitions::Partitions;
 pub use queue::{HeldUntilResponse, Pending};

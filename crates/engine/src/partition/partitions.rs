@@ -7,6 +7,7 @@ use super::cache::Caches;
 use super::cached_reads::CachedDocument;
 use super::command::{BundleResult, Bundled, Command, CommandError, WhenFull};
 use super::handlers::keeps;
+use super::handoff::{Handoff, OfferedStates};
 use super::in_flight::UnderWay;
 use super::queue::{self, Envelope, HeldUntilResponse, Pending, Request};
 use super::registry::{Queue, Registry};
@@ -66,6 +67,7 @@ impl Partitions {
     ) -> Partitions {
         let caches = Caches::new(options.cache_bytes_max);
         let shared = Shared {
+            offered: OfferedStates::default(),
             options,
             log,
             store,
@@ -287,6 +289,11 @@ impl Partitions {
         committed_at: i64,
     ) -> Option<Json> {
         self.0.shared.cached_state(entity_type, event, committed_at)
+    }
+
+    /// Begins to pass states to the batches of this node.
+    pub(crate) fn handoff(&self) -> Handoff<'_> {
+        Handoff::new(&self.0.shared.offered, self.log())
     }
 
     /// Attaches a trace to a sampled command. Called only once it has a queue slot, because a full

@@ -32,7 +32,7 @@ impl PartitionContext {
             batch,
             batch.undecided(),
             self.shared.options.batch_bytes_max,
-            |id| self.shared.cached(&self.partition, id, &run.snapshot),
+            |id| self.known(id, &run.snapshot),
         );
         run.take(chunk.execute(self.clone(), handlers.clone(), true).await?);
         Ok(run)

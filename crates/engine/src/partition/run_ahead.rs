@@ -78,7 +78,7 @@ impl Prepared {
             run.after(id)
                 .or_else(|| ahead.get(id).copied())
                 .cloned()
-                .or_else(|| context.shared.cached(&context.partition, id, &run.snapshot))
+                .or_else(|| context.known(id, &run.snapshot))
         };
         let indices = (from..self.batch.first_attempts.len()).collect();
         let chunk = PendingChunk::new(

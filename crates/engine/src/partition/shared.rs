@@ -5,6 +5,7 @@ use super::cache::{CachedState, Caches};
 use super::cause::CODE_DIFFERS;
 use super::command::CommandError;
 use super::handlers::{ActiveHandlers, keeps};
+use super::handoff::OfferedStates;
 use super::in_flight::UnderWay;
 use super::queue::{Arrivals, Envelope, WaitsForStorage};
 use super::snapshot::Snapshot;
@@ -75,6 +76,7 @@ pub(super) struct Shared {
     /// For appends.
     pub store: Arc<dyn EventStore>,
     pub caches: Caches,
+    pub offered: OfferedStates,
     pub metrics: BatchMetrics,
     pub under_way: UnderWay,
     /// The memory budget of [`STATES_BYTES_MAX`], in KiB. A state is in memory several times until
@@ -175,6 +177,14 @@ pub(super) struct PartitionContext {
 }
 
 impl PartitionContext {
+    /// The entity, if a batch with this snapshot can build on it without a read.
+    pub(super) fn known(&self, id: &EntityId, snapshot: &Snapshot) -> Option<LoadedEntity> {
+        let PartitionContext { shared, partition, .. } = self;
+        shared.cached(partition, id, snapshot).or_else(|| {
+            shared.offered.take(&partition.entity_type, id)?.loaded(partition, id, snapshot)
+        })
+    }
+
     /// Reads the newest events of entities. They may not be durable, so events that build on them
     /// must name them ([`quokka_core::Needs`]). Returns `None` if they exceed the limit of a batch.
     pub(super) async fn read_newest(

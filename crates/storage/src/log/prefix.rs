@@ -11,6 +11,11 @@ use std::collections::HashMap;
 /// The newest event of an entity and how its state is stored, if it has one.
 type Found = Option<(StoredEvent, StateRows)>;
 
+/// Keeps only the events.
+pub(super) fn events(found: Vec<Found>) -> Vec<Option<StoredEvent>> {
+    found.into_iter().map(|newest| Some(newest?.0)).collect()
+}
+
 /// Remembers the mean size of the entities in each type's last read.
 #[derive(Default)]
 pub(super) struct PrefixReader(Mutex<HashMap<EntityType, usize>>);
@@ -24,7 +29,7 @@ impl PrefixReader {
         ids: &'i [EntityId],
         bytes_max: usize,
         read: impl Fn(&'i [EntityId]) -> F,
-    ) -> Result<Vec<Option<StoredEvent>>, StoreError>
+    ) -> Result<Vec<Found>, StoreError>
     where
         F: Future<Output = Result<Vec<Found>, StoreError>>,
     {
@@ -47,7 +52,7 @@ impl PrefixReader {
             for newest in part {
                 bytes += weight(&newest);
                 if bytes <= bytes_max || found.is_empty() {
-                    found.push(newest.map(|(stored, _)| stored));
+                    found.push(newest);
                 }
             }
         }
@@ -90,7 +95,7 @@ mod tests {
             })
         };
         while !rest.is_empty() {
-            let page = reader.read(&account(), rest, BYTES_MAX, read).await.unwrap();
+            let page = events(reader.read(&account(), rest, BYTES_MAX, read).await.unwrap());
             let count = (1..=rest.len()).take_while(|count| fit(&rest[..*count])).count();
             assert_eq!(page, Vec::from_iter(rest[..count].iter().map(stored)), "{sizes:?}");
             rest = &rest[count..];

@@ -5,6 +5,7 @@
 
 use super::catalog::Catalog;
 use super::durable::{Log, ReadStart};
+use super::prefix;
 use super::sequence::Sequence;
 use super::states::{Keep, reconstruct, reconstruct_newest};
 use crate::store::scan::{self, NewestState, StateLookup};
@@ -157,12 +158,22 @@ impl Log {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        let is_durable = |StoredEvent { event, .. }: &StoredEvent| {
+        self.entities_with_rows(entity_type, ids, bytes_max).await.map(prefix::events)
+    }
+
+    /// Like [`Log::entities`], with how each state is stored.
+    pub async fn entities_with_rows(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<Newest>>, StoreError> {
+        let is_durable = |(StoredEvent { event, .. }, _): &Newest| {
             let shard = self.shards().shard_of(&event.entity_id);
             self.published()
                 .is_durable(&Partition { entity_type: entity_type.clone(), shard }, event.event_id)
         };
-        let read = || self.entities_seen(entity_type, ids, bytes_max);
+        let read = || self.find_prefix(entity_type, ids, bytes_max);
         self.durably(read, |found| found.iter().flatten().all(is_durable)).await
     }
 
@@ -173,6 +184,15 @@ impl Log {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        self.find_prefix(entity_type, ids, bytes_max).await.map(prefix::events)
+    }
+
+    async fn find_prefix(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<Newest>>, StoreError> {
         let read =
             |ids| self.retry_if_corrupt(move || self.find_newest(entity_type, ids, bytes_max));
         self.0.prefixes.read(entity_type, ids, bytes_max, read).await

@@ -1,8 +1,11 @@
 //! Finds the documents that a job covers.
 
+use crate::partition::Handoff;
 use crate::tasks::runner::Tasks;
 use quokka_core::tasks::JobOptions;
-use quokka_core::{EntityId, EventPosition, Head, Json, StoredEvent, SystemCommand, Version};
+use quokka_core::{
+    EntityId, EventPosition, Head, Json, LoadedEntity, StoredEvent, SystemCommand, Version,
+};
 use quokka_handler::job_filter::{JobFilter, Subject};
 use quokka_handler::{Handlers, Targets, system_commands};
 use quokka_storage::store::StoreError;
@@ -32,6 +35,7 @@ pub(super) struct Selection<'s> {
     pub options: &'s JobOptions,
     code: Arc<dyn Handlers>,
     filter: Option<Arc<JobFilter>>,
+    handoff: Option<Handoff<'s>>,
 }
 
 impl<'s> Selection<'s> {
@@ -45,7 +49,12 @@ impl<'s> Selection<'s> {
             Some(filter) => Some(compile.ok_or("this server has no filters")?(&*code, filter)?),
             None => None,
         };
-        Ok(Selection { tasks, options, code, filter: filter.map(Arc::new) })
+        Ok(Selection { tasks, options, code, filter: filter.map(Arc::new), handoff: None })
+    }
+
+    /// Passes the matching states that it reads by id on to the commands that follow.
+    pub(super) fn with_handoff(self) -> Selection<'s> {
+        Selection { handoff: Some(self.tasks.partitions().handoff()), ..self }
     }
 
     /// Some of the next ids up to `last`, and at least one if any is left. Only documents that are
@@ -87,9 +96,11 @@ impl<'s> Selection<'s> {
 
     async fn test(&self, ids: &[EntityId]) -> Result<Vec<Verdict>, StoreError> {
         let (log, mut verdicts) = (self.tasks.partitions().log(), Vec::new());
+        let entity_type = &self.options.entity_type;
         while verdicts.len() < ids.len() {
             let rest = &ids[verdicts.len()..];
-            let mut found = log.entities(&self.options.entity_type, rest, BYTES_MAX).await?;
+            let stored = log.entities_with_rows(entity_type, rest, BYTES_MAX).await?;
+            let mut found = Vec::from_iter(stored.iter().map(|it| Some(it.as_ref()?.0.clone())));
             self.migrate(&mut found).await?;
             let (filter, shape) = (self.filter.clone(), self.code.description().shape);
             let test = move |stored: Option<StoredEvent>| {
@@ -102,7 +113,13 @@ impl<'s> Selection<'s> {
                     }
                 }
             };
-            verdicts.extend(map_blocking(found, test).await?);
+            let tested = map_blocking(found, test).await?;
+            for ((id, newest), verdict) in rest.iter().zip(stored).zip(&tested) {
+                if let (Some(handoff), Verdict::Matches(_)) = (&self.handoff, verdict) {
+                    handoff.offer(entity_type, &LoadedEntity::read(id.clone(), newest));
+                }
+            }
+            verdicts.extend(tested);
         }
         Ok(verdicts)
     }

@@ -118,7 +118,8 @@ impl Tasks {
     ) -> Result<(), String> {
         let commit_time = claimed.elapsed();
         let deadline = claimed + Duration::from_millis(CLAIM as u64);
-        let (selection, text) = (Selection::new(self, options)?, |it: StoreError| it.to_string());
+        let selection = Selection::new(self, options)?.with_handoff();
+        let text = |it: StoreError| it.to_string();
         self.check_servers(options, *started_at, progress).await?;
         let last = match progress.last.clone() {
             Some(last) => last,

@@ -3,6 +3,7 @@
 //! They need no barrier, because a replica has only what the primary has committed.
 
 use super::cooldown::Replica;
+use crate::log::prefix;
 use crate::log::{History, Log, Order, VersionLookup, When};
 use crate::store::{Content, Listing, StoreError};
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version};
@@ -77,7 +78,8 @@ impl Source {
     ) -> Option<Vec<Option<StoredEvent>>> {
         self.query_replica(|log| async move {
             let read = |ids| log.find_newest(entity_type, ids, bytes_max);
-            let found = log.0.prefixes.read(entity_type, ids, bytes_max, read).await?;
+            let found =
+                prefix::events(log.0.prefixes.read(entity_type, ids, bytes_max, read).await?);
             let mut events = found.iter().flatten().map(|stored| &stored.event);
             let is_behind = events.any(|event| event.state.is_some() && event.shape < shape);
             Ok((!is_behind).then_some(found))
