@@ -15,7 +15,7 @@ timed_test() {
         echo "${BASH_REMATCH[3]} ${BASH_REMATCH[2]}" >>target/test-durations
       fi
       printf '%s\n' "$line"
-    done
+    done | tee -a "$place/results"
 }
 
 stage_format() { cargo fmt --all --check; }
