@@ -3,7 +3,7 @@
 use super::*;
 use crate::store::on_both_servers;
 use crate::support::proxy::{Fault, Proxy};
-use crate::support::server::Database;
+use crate::support::server::{Database, Engine};
 use mysql_async::prelude::Queryable;
 
 const QUERY: &str = "export const query = {};";
@@ -156,6 +156,8 @@ async fn unchanged_types_and_partitions_cost_few_statements(database: Database) 
 }
 
 async fn a_page_of_elements_or_alternatives_reads_few_rows(database: Database) {
+    const ROWS: &str = "quokka_v1__item";
+    const ELEMENTS: &str = "quokka_x0_1__item";
     let code = items(
         "export const query = { columns: { 'tags[]': 'string', s: 'string', n: 'integer' },
            indexes: [['tags[]', 'n'], ['s', 'n']] };",
@@ -169,18 +171,30 @@ async fn a_page_of_elements_or_alternatives_reads_few_rows(database: Database) {
     .await;
     let mut admin = database.admin().await;
     // The server does this by itself, some seconds after a table has grown.
-    admin.query_drop("ANALYZE TABLE quokka_v1__item, quokka_x0_1__item").await.unwrap();
+    admin.query_drop(format!("ANALYZE TABLE {ROWS}, {ELEMENTS}")).await.unwrap();
     assert_pages_read_few_rows(&node, &proxy, &mut admin).await;
     // The estimate comes from a sample, and may be too low.
-    for rows in [1400, 1] {
-        let underestimate = format!(
-            "UPDATE mysql.innodb_table_stats SET n_rows = {rows}, clustered_index_size = 1 \
-             WHERE database_name = DATABASE() AND table_name = 'quokka_v1__item'"
-        );
-        admin.query_drop(underestimate).await.unwrap();
-        admin.query_drop("FLUSH TABLES quokka_v1__item").await.unwrap();
+    for (table, rows) in [(ROWS, 1400), (ELEMENTS, 1400), (ROWS, 1)] {
+        set_estimate(&database, table, rows).await;
         assert_pages_read_few_rows(&node, &proxy, &mut admin).await;
     }
+}
+
+/// Makes the optimizer believe that a table has this many rows.
+async fn set_estimate(database: &Database, table: &str, rows: u64) {
+    let update = match database.server().engine() {
+        Engine::MySql => format!(
+            "UPDATE mysql.innodb_table_stats SET n_rows = {rows}, clustered_index_size = 1 \
+             WHERE database_name = DATABASE() AND table_name = '{table}'"
+        ),
+        // FLUSH does not reload InnoDB's statistics here.
+        Engine::MariaDb => {
+            format!("REPLACE INTO mysql.table_stats VALUES (DATABASE(), '{table}', {rows})")
+        }
+    };
+    let mut admin = database.admin().await;
+    admin.query_drop(update).await.unwrap();
+    admin.query_drop(format!("FLUSH TABLES {table}")).await.unwrap();
 }
 
 async fn assert_pages_read_few_rows(node: &Api, proxy: &Proxy, admin: &mut mysql_async::Conn) {
@@ -195,7 +209,9 @@ async fn assert_pages_read_few_rows(node: &Api, proxy: &Proxy, admin: &mut mysql
         body["limit"] = 5.into();
         let statements = proxy.record(async { drop(node.find(body.clone()).await) }).await;
         let select = statements.iter().find(|it| it.contains("_branches")).unwrap();
-        let read = "SHOW SESSION STATUS LIKE 'Handler_read%'";
+        // Rows that index condition pushdown rejects do not count as reads.
+        let read = "SHOW SESSION STATUS WHERE Variable_name LIKE 'Handler_read%' \
+            OR Variable_name = 'Handler_icp_attempts'";
         let mut counts = Vec::new();
         for statement in ["DO 0", &select[select.find("SELECT").unwrap()..]] {
             admin.query_drop(statement).await.unwrap();

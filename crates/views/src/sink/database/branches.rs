@@ -70,11 +70,11 @@ impl Database {
             if tests.map(|(field, _)| *field).chain(order()).all(has) {
                 // DISTINCT allows sorting only by what is selected.
                 select.exprs(order().map(|field| source.column(field)));
-                // If MySQL estimates the table to be smaller than the range after the cursor, it
-                // scans a covering index from its start. No index covers this column.
+                // If a server estimates the table to be smaller than the range after the cursor, it
+                // does not seek to the cursor in a covering index. No index covers this column.
                 if query.after.is_some()
                     && elements.is_none()
-                    && self.store.dialect() == Dialect::MySql
+                    && self.store.dialect() != Dialect::Sqlite
                 {
                     select.column(REVISION);
                 }
