@@ -174,10 +174,16 @@ async fn a_page_of_elements_or_alternatives_reads_few_rows(database: Database) {
     admin.query_drop(format!("ANALYZE TABLE {ROWS}, {ELEMENTS}")).await.unwrap();
     assert_pages_read_few_rows(&node, &proxy, &mut admin).await;
     // The estimate comes from a sample, and may be too low.
-    for (table, rows) in [(ROWS, 1400), (ELEMENTS, 1400), (ROWS, 1)] {
+    for (table, rows) in [(ROWS, 1400), (ELEMENTS, 1400), (ROWS, 1), (ELEMENTS, 1)] {
         set_estimate(&database, table, rows).await;
         assert_pages_read_few_rows(&node, &proxy, &mut admin).await;
     }
+
+    // A table from before 0.26.4 can still be written and read.
+    admin.query_drop(format!("ALTER TABLE {ELEMENTS} DROP COLUMN _unindexed")).await.unwrap();
+    node.put_items([("new".into(), json!({"tags": ["a"], "n": 2}))]).await;
+    let found = node.pages("entities/item?tags=a&order=n&limit=1000").await;
+    assert_eq!(ids(&found)[1999..], ["i999", "new"]);
 }
 
 /// Makes the optimizer believe that a table has this many rows.

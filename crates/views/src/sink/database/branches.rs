@@ -5,7 +5,7 @@ use super::{DELETED, Database, REVISION};
 use crate::sink::query::{Branch, Field, Index, Query, Test};
 use quokka_storage::store::table::name;
 use quokka_storage::store::{Dialect, Sql};
-use sea_query::{Condition, Expr, ExprTrait, Query as Statement, SelectStatement};
+use sea_query::{Asterisk, Condition, Expr, ExprTrait, Query as Statement, SelectStatement};
 
 impl Database {
     /// A query of the table that reads only the rows of the branches, or else uses `index`. `page`
@@ -48,16 +48,16 @@ impl Database {
         let mut select = Statement::select();
         select.from(name(&source.table)).expr_as(source.column(Field::Key), "_found");
         select.cond_where(source.passes(tests));
-        match &elements {
-            None => _ = select.cond_where(Condition::all().add(Expr::col(DELETED).eq(false))),
-            Some(elements) => {
-                let is_one = |(field, test): &(Field, Test)| {
-                    *field == Field::Column(elements.array) && matches!(test, Test::Equal(_))
-                };
-                if !tests.iter().any(is_one) {
-                    select.distinct();
-                }
-            }
+        if elements.is_none() {
+            select.cond_where(Condition::all().add(Expr::col(DELETED).eq(false)));
+        }
+        let can_repeat_keys = elements.as_ref().is_some_and(|elements| {
+            !tests.iter().any(|(field, test)| {
+                *field == Field::Column(elements.array) && matches!(test, Test::Equal(_))
+            })
+        });
+        if can_repeat_keys {
+            select.distinct();
         }
         let has = |field: Field| match (field, &elements) {
             (Field::Column(column), Some(elements)) => elements.columns.contains(&column),
@@ -68,15 +68,16 @@ impl Database {
                 query.filter.tests.iter().chain(self.restrictions.iter().flatten().flatten());
             let order = || query.plan.order.iter().map(|ordering| ordering.field);
             if tests.map(|(field, _)| *field).chain(order()).all(has) {
-                // DISTINCT allows sorting only by what is selected.
-                select.exprs(order().map(|field| source.column(field)));
-                // If a server estimates the table to be smaller than the range after the cursor, it
-                // does not seek to the cursor in a covering index. No index covers this column.
-                if query.after.is_some()
-                    && elements.is_none()
-                    && self.store.dialect() != Dialect::Sqlite
-                {
-                    select.column(REVISION);
+                if can_repeat_keys {
+                    // DISTINCT allows sorting only by what is selected.
+                    select.exprs(order().map(|field| source.column(field)));
+                } else if query.after.is_some() && self.store.dialect() != Dialect::Sqlite {
+                    // If a server estimates the rest after the cursor to be as large as the table,
+                    // it scans a covering index instead of seeking. These columns are not covered.
+                    match &elements {
+                        None => select.column(REVISION),
+                        Some(_) => select.column((name(&source.table), Asterisk)),
+                    };
                 }
                 source.limit_to(&mut select, query);
             }

@@ -22,6 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const ROW_KEY: &str = "_key";
 const HASH: &str = "_hash";
+/// Always null. It keeps the index from covering `SELECT *`, which fixes the plan of a page. Tables
+/// from before 0.26.4 lack it, so no query may name it.
+const UNINDEXED: &str = "_unindexed";
 /// How many rows are compared with their entries at once.
 const COMPARED_MAX: usize = 100;
 
@@ -137,6 +140,7 @@ impl ElementTable {
             let index = dialect.schema(index.table(name(&self.sql.table)).if_not_exists());
             return vec![dialect.schema(table.extra("WITHOUT ROWID")), index];
         }
+        table.col(ColumnDef::new(UNINDEXED).boolean().null());
         vec![dialect.schema(table.index(&mut index).extra("ENGINE=InnoDB ROW_FORMAT=DYNAMIC"))]
     }
 
