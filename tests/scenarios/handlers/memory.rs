@@ -201,6 +201,19 @@ async fn nothing_that_commands_share_can_be_changed() {
 }
 
 #[tokio::test]
+async fn the_context_is_a_frozen_plain_object() {
+    let body = "const names = Reflect.ownKeys(context);
+        return [
+            Object.isFrozen(context) && Object.getPrototypeOf(context) === Object.prototype,
+            Object.keys(context).join(' '),
+            names.filter((name) => !context.propertyIsEnumerable(name)).join(' '),
+        ];";
+    let keys =
+        "entityId version commandId now caller random schedule call cancel replaceState delete";
+    assert_eq!(run_body(body, "{}", "0").await, format!(r#"[true,"{keys}","task each"] {{}}"#));
+}
+
+#[tokio::test]
 async fn error_locations_refer_to_the_source_files() {
     let directory = Directory::new(&[
         (

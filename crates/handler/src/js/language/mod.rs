@@ -17,6 +17,7 @@ mod migration_names;
 pub(super) mod module;
 mod nullable;
 pub(super) mod prelude;
+mod read_only;
 pub(super) mod runtime;
 mod scratch;
 mod script;

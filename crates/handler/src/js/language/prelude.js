@@ -2,10 +2,10 @@
 // commands share, disables code generation from strings, and makes time and randomness per-command.
 //
 // Handlers can catch errors from this file and store them. Do not change their text or position.
-(function (random, log, isDev, requestOf, scratch, extendsDate, isLibraryLoading) {
+(function (random, log, isDev, requestOf, scratch, extendsDate, isLibraryLoading, readOnlyFactory) {
   "use strict";
   const { apply, construct, defineProperty, deleteProperty, getOwnPropertyDescriptor, getPrototypeOf, ownKeys } = Reflect;
-  const { freeze } = Object;
+  const { freeze, preventExtensions } = Object;
 
   // Remove what could observe other threads, the garbage collector or the job queue.
   for (const name of [
@@ -280,7 +280,16 @@
     },
   };
   [schedule, call, cancel].forEach(harden);
-  const notFired = { value: null };
+
+  // Creates a context from the values of these fields.
+  const newContext = readOnlyFactory(
+    [
+      "entityId", "version", "commandId", "now", "caller",
+      "random", "schedule", "call", "cancel", "replaceState", "delete",
+    ],
+    // Not enumerable, so that a handler that stores its context keeps storing the same fields.
+    ["task", "each"],
+  );
 
   // Runs one command. `Prelude::invoke` in prelude.rs documents the result.
   const invoke = (handle, command, state, request, entityId, version, commandId, commandTime, caller, task, isTransaction) => {
@@ -291,16 +300,7 @@
     let isRunning = true;
     let isDeleted = false;
     let cancelsAll = false;
-    const context = {
-      entityId,
-      version,
-      commandId,
-      now: commandTime,
-      caller: freezeDocument(caller),
-      random,
-      schedule,
-      call,
-      cancel,
+    const own = {
       replaceState(value) {
         if (!isRunning) {
           throw new TypeError("replaceState: the command is over");
@@ -321,9 +321,9 @@
         isDeleted = true;
       },
     };
-    // Not enumerable, so that a handler that stores its context keeps storing the same fields.
-    addHidden(context, task);
-    freeze(isTransaction ? withTransaction(context) : context);
+    const context = newContext(entityId, version, commandId, commandTime, freezeDocument(caller),
+      random, schedule, call, cancel, own.replaceState, own.delete, task && freeze(task), each);
+    finishContext(context, isTransaction);
     try {
       const response = apply(handle, command, [state, request, context]);
       isRunning = false;
@@ -408,9 +408,9 @@
     return isExtended ? ownKeys(prototype) : ["constructor", "toString", "bind"];
   }
 
-  function addHidden(context, task) {
-    defineProperty(context, "task", task ? { value: freeze(task) } : notFired);
-    defineProperty(context, "each", eachProperty);
+  // Its fields are already read-only, so this freezes the context.
+  function finishContext(context, isTransaction) {
+    preventExtensions(isTransaction ? withTransaction(context) : context);
   }
 
   // JSON would omit or empty such a condition, and the job would cover more documents.
@@ -433,7 +433,6 @@
     changeTask("each", name, options);
   };
   harden(each);
-  const eachProperty = { value: each };
 
   return { renew, invoke, reshape, unique, unbox };
 });

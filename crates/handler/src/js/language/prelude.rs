@@ -2,8 +2,9 @@
 //! and defines the functions that call handlers.
 
 use super::host::Host;
-use super::locale;
 use super::scratch::Scratch;
+use super::{locale, read_only};
+use rquickjs::function::Rest;
 use rquickjs::{Array, Atom, Ctx, Error, Exception, Function, Object, Persistent};
 use std::rc::Rc;
 
@@ -79,7 +80,7 @@ impl<'js> Prelude<'js> {
             request,
             scratch.0.clone(),
             extends_date,
-            is_loading,
+            Rest(vec![is_loading, Function::new(ctx.clone(), read_only::factory)?]),
         ))?;
         let plain = ctx.globals().get::<_, Object<'js>>("Object")?.get("prototype")?;
         Ok(Prelude {
