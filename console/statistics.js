@@ -19,7 +19,7 @@ export function statistics({ nodes, missing_nodes, commands, intervals, interval
     h("div.charts",
       of("Commands per second", rate, "commands"),
       of("Failures per second", rate, "failed"),
-      of("Latency: p99 over median", duration, "p99_seconds", "p50_seconds")),
+      of("Latency: p99 and median", duration, "p99_seconds", "p50_seconds")),
     commandTable(commands),
     loadTable(nodes),
   ];
