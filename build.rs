@@ -1,4 +1,4 @@
-//! Passes the Git commit to the binary, for `quokka --version`.
+//! Passes the Git commit to the binary, for `quokka --version`, and whether it is optimized.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,6 +9,10 @@ fn main() {
     let given = std::env::var("SOURCE_COMMIT").ok().filter(|commit| !commit.is_empty());
     let commit = given.or_else(checked_out).unwrap_or_else(|| "unknown".into());
     println!("cargo::rustc-env=BUILT_FROM={commit:.7}");
+    println!("cargo::rustc-check-cfg=cfg(unoptimized)");
+    if std::env::var("OPT_LEVEL").is_ok_and(|level| level == "0") {
+        println!("cargo::rustc-cfg=unoptimized");
+    }
 }
 
 fn checked_out() -> Option<String> {

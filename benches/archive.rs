@@ -22,6 +22,7 @@ use quokka_core::{
     CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json, Needs,
     Partition, ShardCount,
 };
+use quokka_platform::xid;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::store::{self, Store};
 use serde_json::Value;

@@ -13,6 +13,7 @@ mod server;
 
 use futures_util::{StreamExt, stream};
 use quokka_core::{EntityId, EntityType, ShardCount};
+use quokka_platform::xid;
 use quokka_storage::store::{self, KeptState};
 use serde_json::{Value, json};
 use server::Server;

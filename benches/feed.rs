@@ -19,6 +19,7 @@ mod server;
 use clap::Parser;
 use futures_util::StreamExt;
 use mysql_async::prelude::Queryable;
+use quokka_platform::xid;
 use serde_json::Value;
 use server::Server;
 use std::collections::HashMap;

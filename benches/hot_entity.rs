@@ -22,6 +22,7 @@ use quokka_core::{
     CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json,
     Partition, ShardCount, ShardId,
 };
+use quokka_platform::xid;
 use quokka_storage::store;
 use serde::Serialize;
 use server::Server;

@@ -12,6 +12,7 @@ mod server;
 
 use clap::Parser;
 use futures_util::future::join_all;
+use quokka_platform::xid;
 use reqwest::Method;
 use serde_json::{Value, json};
 use server::Server;

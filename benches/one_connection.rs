@@ -17,6 +17,7 @@ use quokka_core::{
     CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json,
     Partition, ShardCount, ShardId,
 };
+use quokka_platform::xid;
 use quokka_storage::store::{self, Store};
 use server::Server;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -101,6 +101,9 @@ pub mod time {
 }
 
 use quokka_handler::js;
+use quokka_platform::program::Build;
+
+const BUILD: Build = Build { commit: env!("BUILT_FROM"), is_optimized: !cfg!(unoptimized) };
 
 /// The entry point of a server whose handlers are written in Rust.
 pub struct Quokka;
@@ -108,7 +111,7 @@ pub struct Quokka;
 impl Quokka {
     /// Returns a builder for a server that has no entity types yet.
     pub fn builder() -> server::Builder {
-        quokka_platform::program::set_commit(env!("BUILT_FROM"));
+        quokka_platform::program::set_build(BUILD);
         server::Builder::default()
     }
 
@@ -119,7 +122,7 @@ impl Quokka {
     /// JavaScript views from `views.path`, call this first in `main`, before you start a runtime
     /// or parse arguments.
     pub fn run_worker_if_asked() {
-        quokka_platform::program::set_commit(env!("BUILT_FROM"));
+        quokka_platform::program::set_build(BUILD);
         js::run_if_worker();
     }
 }

@@ -3,6 +3,7 @@
 
 use super::server::Server;
 use super::{Bench, Measurement, measurement, median, with_suffix};
+use quokka_platform::xid;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};

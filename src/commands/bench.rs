@@ -4,6 +4,7 @@ use crate::tools::bench;
 use crate::tools::client::Trust;
 use crate::tools::terminal::print_response;
 use clap::Args;
+use serde::Serialize;
 use std::time::Duration;
 
 pub(super) const EXAMPLES: &str = "\
@@ -85,9 +86,27 @@ impl BenchArgs {
     }
 }
 
+/// What `--json` prints.
+#[derive(Serialize)]
+struct Results<'a> {
+    #[serde(flatten)]
+    report: &'a bench::Report,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    not_optimized: &'a [&'a str],
+}
+
 pub(super) fn run(args: &BenchArgs) -> anyhow::Result<()> {
-    let outcome = bench::run(&args.options())?;
-    print_response(args.json, &outcome.report, &outcome)?;
+    let options = args.options();
+    let outcome = bench::run(&options)?;
+    let not_optimized = &bench::unoptimized(&options);
+    let mut summary = outcome.to_string();
+    if !not_optimized.is_empty() {
+        summary += &format!(
+            "\nbuild        not optimized: the {}. Measure with --release",
+            not_optimized.join(" and the ")
+        );
+    }
+    print_response(args.json, &Results { report: &outcome.report, not_optimized }, summary)?;
     outcome.failure().map_or(Ok(()), |failure| Err(anyhow::anyhow!(failure)))
 }
 

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::tools::settings::ServerFlags;
 use clap::{Parser, Subcommand};
+use std::pin::Pin;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 use tokio::runtime::Runtime;
@@ -186,6 +187,8 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
 }
 
 fn block_on<T>(subcommand: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    // The runtime's code is compiled for each type of future.
+    let subcommand: Pin<Box<dyn Future<Output = _>>> = Box::pin(subcommand);
     Runtime::new()?.block_on(subcommand)
 }
 

@@ -8,6 +8,7 @@ use anyhow::bail;
 use clap::Args;
 use hyper::Method;
 use quokka_core::{CommandId, Json};
+use quokka_platform::xid;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 

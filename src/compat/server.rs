@@ -71,7 +71,7 @@ impl Builder {
             (None, None) => None,
         };
         let startup = Startup { compiled: Some(self.compiled), reread, ..Startup::default() };
-        Ok(Box::pin(internal::serve(self.extended.join(config), startup)).await?)
+        Ok(internal::serve(self.extended.join(config), startup).await?)
     }
 }
 
@@ -90,7 +90,7 @@ pub async fn serve(config: Config) -> Result<(), ServeError> {
 
 pub async fn serve_again(config: Config, reread: Option<Reread>) -> Result<(), ServeError> {
     let reread = reread.map(|reread| keeping(Extended::default(), reread));
-    Ok(Box::pin(internal::serve(config.into(), Startup { reread, ..Startup::default() })).await?)
+    Ok(internal::serve(config.into(), Startup { reread, ..Startup::default() }).await?)
 }
 
 pub async fn check(config: Config) -> Result<String, ServeError> {

@@ -20,6 +20,7 @@ pub use report::Report;
 pub use verify::Disagreement;
 
 use crate::tools::terminal::progress_bar;
+use quokka_platform::program;
 use report::Tally;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -235,6 +236,16 @@ pub fn run(options: &Options) -> Result<Outcome, BenchError> {
         checked: checked.checked,
         disagreements: checked.disagreements,
     })
+}
+
+/// Names the programs in a load test that are not optimized, and therefore lower its results.
+pub(crate) fn unoptimized(options: &Options) -> Vec<&'static str> {
+    let server = Target::new(options).is_ok_and(|target| verify::is_unoptimized(&target));
+    let programs = [("server", server), ("load generator", !program::is_optimized())];
+    programs
+        .into_iter()
+        .filter_map(|(name, is_unoptimized)| is_unoptimized.then_some(name))
+        .collect()
 }
 
 /// Spreads the connections over a few threads, each with its own runtime, and waits for all.

@@ -10,8 +10,9 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "platform",
         &[
-            &["backoff", "clock", "metrics", "logging", "program", "proxy", "text_file", "tls"],
-            &["jobs"],
+            &["backoff", "clock", "program", "proxy", "task", "text_file"],
+            &["logging", "metrics", "xid"],
+            &["jobs", "tls"],
             &["access", "calls", "http_client", "traces"],
             &["hooks"],
         ],
@@ -154,10 +155,7 @@ impl UsedPaths<'_> {
 /// Whether an item is compiled only for tests.
 fn is_for_tests(attributes: &[syn::Attribute]) -> bool {
     let lists = attributes.iter().filter_map(|attribute| attribute.meta.require_list().ok());
-    lists.filter(|list| list.path.is_ident("cfg")).any(|list| {
-        let condition = list.tokens.to_string().replace(' ', "");
-        condition == "test" || condition == r#"any(test,feature="testing")"#
-    })
+    lists.filter(|list| list.path.is_ident("cfg")).any(|list| list.tokens.to_string() == "test")
 }
 
 impl<'ast> syn::visit::Visit<'ast> for UsedPaths<'_> {

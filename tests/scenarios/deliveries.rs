@@ -9,6 +9,7 @@ use crate::support::cluster::Nodes;
 use crate::support::quokka::{Server, Setup, client, get, post};
 use crate::support::test_db::{TestDb, on_each_engine};
 use axum::http::StatusCode;
+use quokka_platform::task;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio_util::task::AbortOnDropHandle;
@@ -168,7 +169,7 @@ async fn every_node_reports_the_lag() {
     }
     server.stop();
     let nodes = Nodes::static_pair(setup.clone().set("deliveries.all", ALL)).await;
-    let _failing = AbortOnDropHandle::new(tokio::spawn(async move {
+    let _failing = AbortOnDropHandle::new(task::run(async move {
         loop {
             receiver.next().await.respond(500, "");
         }

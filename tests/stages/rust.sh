@@ -20,14 +20,25 @@ timed_test() {
 
 stage_format() { cargo fmt --all --check; }
 
-stage_lint() {
-  cargo clippy --workspace --all-targets "${features[@]}" -- -D warnings
-  [ -z "$quick" ] || return 0
-  # What users build: no etcd, and none of the features that only tests enable.
-  cargo check -p quokka
-  cargo tree --workspace --prefix none >"$place/dependencies"
-  ! grep -q '^etcd-client ' "$place/dependencies" ||
+# packages CARGO_ARGUMENT...: prints the packages of a build, each with its features.
+packages() {
+  cargo tree "$@" --prefix none --format '{p} {f}' | sed 's/ (\*)$//' | sort -u
+}
+
+check_dependencies() {
+  packages --package quokka --edges normal,no-proc-macro >"$place/product"
+  packages --workspace --edges normal,dev,no-proc-macro >"$place/tests"
+  ! grep -q '^etcd-client ' "$place/tests" ||
     fail "etcd-client needs protoc, so only the feature etcd may depend on it"
+  ! grep -vxFf "$place/tests" "$place/product" ||
+    fail "the tests would compile these packages again: enable the same features in Cargo.toml"
+}
+
+stage_lint() {
+  check_dependencies
+  enable_etcd
+  cargo clippy --workspace --all-targets "${features[@]}" -- -D warnings
+  [ $mode != quick ] || return 0
   python3 -m pip --version >/dev/null 2>&1 || tests/tools/packages pip3:python3-pip
   tests/checks/lint-python
   if has go && printf '%s\n' go1.25 "$(go env GOVERSION)" | sort -CV; then
@@ -43,16 +54,23 @@ stage_lint() {
   fi
 }
 
+unit_targets=(--lib --test checks --test compat)
+
 stage_build() {
   local targets=()
-  [ "$(selected ${phases[*]})" != "unit " ] || targets=(--lib --bins --test checks --test compat)
+  if ! follows_basic_suite; then
+    [ -z "$(selected unit)" ] || targets+=("${unit_targets[@]}")
+    mkdir -p target
+    : >target/test-durations
+  fi
+  [ "$(selected ${phases[*]})" = "unit " ] || targets+=(--test scenarios)
   cargo_test --no-run "${targets[@]}"
-  : >target/test-durations
+  [ -z "${needs_servers:-}" ] || cargo build --workspace "${features[@]}" --examples
 }
 
 stage_unit() {
-  timed_test --lib --bins --test checks --test compat
-  [ -n "$quick" ] || cargo_test --doc
+  follows_basic_suite || timed_test "${unit_targets[@]}"
+  [[ $mode =~ basic|quick ]] || cargo_test --doc
 }
 
 # Prints a pattern for the names of tests that are named after an invariant of ARCHITECTURE.md.
@@ -69,20 +87,25 @@ invariant_modules() {
 
 # Filters the names of the scenarios. One that exists for several engines runs on SQLite and MySQL.
 # It also runs on MariaDB and Vitess with --long, or if it is named after an invariant (except
-# `bounded`, which does not depend on the engine).
+# `bounded`, which does not depend on the engine). The basic suite has those on SQLite, and on
+# MariaDB the conformance suites and those that are named after an invariant.
 choose_scenarios() {
   local invariants
   invariants=$(invariant_names | sed 's/|::bounded//')
-  awk -v quick="$quick" -v long="${TEST_LONG:-}" -v keep="$invariants" '
+  awk -v mode=$mode -v passed="$scratch/passed" -v long="${TEST_LONG:-}" -v keep="$invariants" '
+    BEGIN { while ((getline name <passed) > 0) has_passed[name] }
     sub(/: test$/, "") { names[++count] = $0; exists[$0] }
     END {
       for (i = 1; i <= count; i++) {
         name = twin = names[i]
         repeats = sub(/::(mariadb|on_vitess)$/, "::mysql", twin) && twin in exists
         is_main = name ~ /^(store|commands|bundles|feed|documents|queries|releases|views)::/
-        if (quick) runs = is_main && name ~ /::sqlite($|::)/ && name !~ /::bounded/
+        on_sqlite = name ~ /::sqlite($|::)/
+        on_mariadb = name ~ /^store::mariadb::/ || name ~ /::mariadb($|::)/ && name ~ keep
+        if (mode == "quick") runs = is_main && on_sqlite && name !~ /::bounded/
+        else if (mode == "basic") runs = on_sqlite || on_mariadb
         else runs = long || !repeats || name ~ keep
-        if (runs) print name
+        if (runs && !(name in has_passed)) print name
       }
     }'
 }

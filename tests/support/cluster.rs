@@ -6,6 +6,7 @@ use super::test_db::TestDb;
 use super::wire::Wire;
 use quokka_core::{EntityId, ShardCount};
 use quokka_engine::cluster::Status;
+use quokka_platform::task;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -121,14 +122,14 @@ impl Nodes {
     pub async fn stop(&mut self, number: usize) -> (std::process::ExitStatus, Duration) {
         let server = self.nodes[number].server.take().unwrap();
         let since = Instant::now();
-        let status = tokio::task::spawn_blocking(move || server.stop()).await.unwrap();
+        let status = task::run_blocking(move || server.stop()).await.unwrap();
         (status, since.elapsed())
     }
 
     /// Restarts a node on its port.
     pub async fn restart(&mut self, number: usize) {
         let setup = self.nodes[number].setup.clone();
-        let server = tokio::task::spawn_blocking(move || setup.start()).await.unwrap();
+        let server = task::run_blocking(move || setup.start()).await.unwrap();
         let node = &mut self.nodes[number];
         (node.base, node.server) = (server.base.clone(), Some(server));
     }

@@ -8,6 +8,7 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Valu
 use opentelemetry_proto::tonic::trace::v1::{span::SpanKind, status};
 use parking_lot::Mutex;
 use prost::Message;
+use quokka_platform::task;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -60,7 +61,7 @@ impl Collector {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let router = axum::Router::new().route("/v1/traces", axum::routing::post(take));
-        let serving = tokio::spawn(axum::serve(listener, router).into_future());
+        let serving = task::run(axum::serve(listener, router).into_future());
         Collector { url, requests, response: reply, _task: AbortOnDropHandle::new(serving) }
     }
 

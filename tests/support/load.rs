@@ -2,6 +2,7 @@
 //! final state.
 
 use crate::support::quokka::{Reply, client_builder, get, post};
+use quokka_platform::task;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -37,7 +38,7 @@ impl Load {
         let start = |number: usize| {
             let (name, targets, stop, responded) =
                 (name.to_owned(), targets.clone(), stop.clone(), responded.clone());
-            tokio::spawn(async move {
+            task::run(async move {
                 run_client(number, &name, &targets, entities, &stop, &responded).await
             })
         };

@@ -1,6 +1,7 @@
 //! A TCP proxy for MySQL and MariaDB. It parses their packets, so it can break a connection at a
 //! chosen point of a chosen statement. It runs in the test's runtime, and ends with it.
 
+use quokka_platform::task;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -65,7 +66,7 @@ impl Proxy {
             recorded: Mutex::default(),
         });
         let stop = CancellationToken::new();
-        tokio::spawn(stop.clone().run_until_cancelled_owned(accept(
+        task::run(stop.clone().run_until_cancelled_owned(accept(
             listener,
             shared.clone(),
             stop.clone(),
@@ -131,7 +132,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, stop: CancellationTo
         }
         let shared = shared.clone();
         let closed = stop.child_token();
-        tokio::spawn(async move {
+        task::run(async move {
             let Ok(server) = TcpStream::connect(shared.target).await else { return };
             let _ = (client.set_nodelay(true), server.set_nodelay(true));
             let (from_client, to_client) = client.into_split();

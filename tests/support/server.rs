@@ -97,13 +97,16 @@ pub enum Settings {
     Defaults,
 }
 
-static MARIADB: OnceCell<Option<Server>> = OnceCell::const_new();
-static MYSQL: OnceCell<Option<Server>> = OnceCell::const_new();
+/// Why there is no server.
+type Unavailable = &'static str;
+
+static MARIADB: OnceCell<Result<Server, Unavailable>> = OnceCell::const_new();
+static MYSQL: OnceCell<Result<Server, Unavailable>> = OnceCell::const_new();
 /// Tests that need a whole server take turns on these, so that they wait for no other test.
-static MARIADB_EXCLUSIVE: OnceCell<Option<Server>> = OnceCell::const_new();
-static MYSQL_EXCLUSIVE: OnceCell<Option<Server>> = OnceCell::const_new();
-static MARIADB_WITH_DEFAULTS: OnceCell<Option<Server>> = OnceCell::const_new();
-static MYSQL_WITH_DEFAULTS: OnceCell<Option<Server>> = OnceCell::const_new();
+static MARIADB_EXCLUSIVE: OnceCell<Result<Server, Unavailable>> = OnceCell::const_new();
+static MYSQL_EXCLUSIVE: OnceCell<Result<Server, Unavailable>> = OnceCell::const_new();
+static MARIADB_WITH_DEFAULTS: OnceCell<Result<Server, Unavailable>> = OnceCell::const_new();
+static MYSQL_WITH_DEFAULTS: OnceCell<Result<Server, Unavailable>> = OnceCell::const_new();
 
 impl Engine {
     /// The shared server of this engine, or `None` if it is not installed.
@@ -114,7 +117,11 @@ impl Engine {
             (Engine::MariaDb, Settings::Defaults) => &MARIADB_WITH_DEFAULTS,
             (Engine::MySql, Settings::Defaults) => &MYSQL_WITH_DEFAULTS,
         };
-        cell.get_or_init(|| Server::find(self, settings)).await.as_ref()
+        self.or_skip(cell.get_or_init(|| Server::find(self, settings)).await.as_ref())
+    }
+
+    fn or_skip<T>(self, server: Result<T, impl AsRef<str>>) -> Option<T> {
+        server.map_or_else(|why| missing(self, why.as_ref()), Some)
     }
 
     /// A fresh database on the shared server.
@@ -130,7 +137,7 @@ impl Engine {
 
     /// A fresh database on a new server that no other test uses.
     pub async fn database_on_new_server(self) -> Option<Database> {
-        let server = Server::find(self, Settings::Hostile).await?;
+        let server = self.or_skip(Server::find(self, Settings::Hostile).await)?;
         if server.own.is_none() {
             return missing(self, "is external, but the test needs a new server");
         }
@@ -139,7 +146,7 @@ impl Engine {
 
     /// Starts a private server with additional options. It stops when it is dropped.
     pub async fn new_server_with(self, options: &[&str]) -> Option<Server> {
-        let mut server = Server::find(self, Settings::Hostile).await?;
+        let mut server = self.or_skip(Server::find(self, Settings::Hostile).await)?;
         let Some(own) = &mut server.own else {
             return missing(self, "is external, but the test needs a new server");
         };
@@ -158,7 +165,8 @@ impl Engine {
             Engine::MariaDb => &MARIADB_EXCLUSIVE,
             Engine::MySql => &MYSQL_EXCLUSIVE,
         };
-        let server = cell.get_or_init(|| Server::find(self, Settings::Hostile)).await.as_ref()?;
+        let server = self
+            .or_skip(cell.get_or_init(|| Server::find(self, Settings::Hostile)).await.as_ref())?;
         if server.own.is_none() {
             return missing(self, "is external, so the test cannot stop or reconfigure it");
         }
@@ -292,17 +300,17 @@ impl Server {
         }
     }
 
-    async fn find(engine: Engine, settings: Settings) -> Option<Server> {
+    async fn find(engine: Engine, settings: Settings) -> Result<Server, Unavailable> {
         let variable = match engine {
             Engine::MariaDb => "TEST_MARIADB_URL",
             Engine::MySql => "TEST_MYSQL_URL",
         };
         if let Ok(url) = std::env::var(variable) {
             if settings == Settings::Defaults {
-                return missing(engine, "is external, so its settings cannot be chosen");
+                return Err("is external, so its settings cannot be chosen");
             }
             let admin = Opts::from_url(&url).unwrap();
-            return Some(Server {
+            return Ok(Server {
                 engine,
                 port: admin.tcp_port(),
                 admin,
@@ -318,7 +326,7 @@ impl Server {
             Engine::MySql => mysql(&dir),
         }) else {
             std::fs::remove_dir_all(&dir).unwrap();
-            return missing(engine, "is not installed");
+            return Err("is not installed");
         };
         let mut command: Vec<String> = command;
         command.push(format!("--port={port}"));
@@ -345,7 +353,7 @@ impl Server {
             turn: Default::default(),
         };
         server.start().await;
-        Some(server)
+        Ok(server)
     }
 }
 

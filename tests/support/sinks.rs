@@ -55,8 +55,7 @@ impl SinkServer {
     pub fn opensearch() -> Option<Arc<SinkServer>> {
         static RUNNING: Mutex<Weak<SinkServer>> = Mutex::new(Weak::new());
         if !is_installed("SEARCH_NODE_HOME", "search-node", "installed") {
-            eprintln!("not tested: OpenSearch is not installed (tests/tools/opensearch install)");
-            return None;
+            return super::missing::optional("OpenSearch (tests/tools/opensearch install)");
         }
         let mut running = RUNNING.lock();
         let start = || Arc::new(SinkServer::start(Kind::OpenSearch));

@@ -6,6 +6,7 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
+use quokka_platform::task;
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -57,7 +58,7 @@ impl Vitess {
     pub async fn tool(&self, command: &str, arguments: &[&str]) {
         let mut tool = Command::new(TOOL);
         tool.arg(command).arg(&self.directory).args(arguments);
-        let output = tokio::task::spawn_blocking(move || tool.output()).await.unwrap().unwrap();
+        let output = task::run_blocking(move || tool.output()).await.unwrap().unwrap();
         assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
     }
 

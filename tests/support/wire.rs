@@ -1,6 +1,7 @@
 //! A protocol-agnostic TCP proxy that simulates network partitions between two processes. It ends
 //! with the test's runtime.
 
+use quokka_platform::task;
 use std::net::{Ipv4Addr, SocketAddr};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -50,9 +51,9 @@ impl Wire {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let (network, receiver) = watch::channel(Network::Connected);
-        tokio::spawn(async move {
+        task::run(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(carry(client, (Ipv4Addr::LOCALHOST, target).into(), receiver.clone()));
+                task::run(carry(client, (Ipv4Addr::LOCALHOST, target).into(), receiver.clone()));
             }
         });
         Wire { port, network }

@@ -11,6 +11,7 @@ use crate::sequence::{STUCK_AFTER, Stopwatch};
 use crate::{HandlerSet, Handlers, HandlersUnavailable};
 use quokka_core::transaction::{Fetched, Finished, Halt, Host, Transaction, Wanted};
 use quokka_core::{Failure, Outcome};
+use quokka_platform::task;
 use std::any::Any;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -80,7 +81,7 @@ pub async fn run_in_server(
         // It waits for the database, whose driver may need the pool of blocking threads.
         std::thread::Builder::new().spawn(drive).map_err(|error| unavailable(&error))?;
     } else {
-        tokio::task::spawn_blocking(drive);
+        task::run_blocking(drive);
     }
     result.await.map_err(|error| unavailable(&error))?
 }

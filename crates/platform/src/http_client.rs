@@ -3,6 +3,7 @@
 //! Nothing here retries or times out. Callers do that, because only they know whether a request may
 //! be sent twice.
 
+use crate::task::{self, Task};
 use crate::tls::{Address, Connector};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::{TrySendError, http1};
@@ -12,7 +13,6 @@ use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use std::error::Error;
 use std::io;
-use tokio::task::JoinHandle;
 use url::{Position, Url};
 
 /// The base URL of a server.
@@ -47,7 +47,7 @@ impl Endpoint {
 /// One connection. It closes once it and the body of its last response are dropped.
 pub struct Connection<B> {
     sender: http1::SendRequest<B>,
-    driver: JoinHandle<hyper::Result<()>>,
+    driver: Task<hyper::Result<()>>,
 }
 
 impl<B> Connection<B>
@@ -58,7 +58,7 @@ where
     pub async fn open(connector: &Connector, endpoint: &Endpoint) -> io::Result<Connection<B>> {
         let stream = TokioIo::new(connector.connect(&endpoint.address).await?);
         let (sender, driver) = http1::handshake(stream).await.map_err(io::Error::other)?;
-        Ok(Connection { sender, driver: tokio::spawn(driver) })
+        Ok(Connection { sender, driver: task::run(driver) })
     }
 
     /// Waits until the connection can take another request. Returns false if it has closed.

@@ -7,11 +7,11 @@
 
 use crate::backoff::Backoff;
 use crate::metrics;
+use crate::task::{self, BoxFuture};
 use parking_lot::Mutex;
 use std::any::Any;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
@@ -98,7 +98,7 @@ impl Job {
     }
 
     /// Runs the future that `start` returns, and another one after each panic, until one finishes.
-    pub async fn run<F: Future<Output = ()>>(self, mut start: impl FnMut() -> F) {
+    pub async fn run<F: Future<Output = ()> + Send>(self, mut start: impl FnMut() -> F) {
         let mut supervisor = Supervisor::new(self);
         while supervisor.attempt(start()).await.is_err() {}
     }
@@ -110,7 +110,7 @@ impl Job {
         S: Clone + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        AbortOnDropHandle::new(tokio::spawn(self.run(move || start(state.clone()))))
+        AbortOnDropHandle::new(task::spawn(self.run(move || start(state.clone()))))
     }
 }
 
@@ -161,15 +161,15 @@ impl Supervisor {
     }
 
     /// Runs the job once.
-    pub fn attempt(
-        &mut self,
-        job: impl Future<Output = ()>,
-    ) -> impl Future<Output = Result<(), Panicked>> {
-        // Boxed, or each nested future would hold another copy of the job's state.
-        self.supervise(Box::pin(job))
+    pub fn attempt<'job>(
+        &'job mut self,
+        job: impl Future<Output = ()> + Send + 'job,
+    ) -> BoxFuture<'job, Result<(), Panicked>> {
+        // Boxed, so that the supervision is compiled once, and holds no copy of the job's state.
+        Box::pin(self.supervise(Box::pin(job)))
     }
 
-    async fn supervise(&mut self, job: impl Future<Output = ()> + Unpin) -> Result<(), Panicked> {
+    async fn supervise(&mut self, job: BoxFuture<'_, ()>) -> Result<(), Panicked> {
         let Err(message) = self.catch(job).await else { return Ok(()) };
         let panics = self.failure.as_ref().map_or(1, |failure| failure.panics.saturating_add(1));
         tracing::error!(job = self.job.name(), message, "a background job panicked; restarting it");
@@ -186,9 +186,9 @@ impl Supervisor {
     }
 
     /// Runs the job, and notices when it has recovered. Returns the message of a panic.
-    async fn catch(&mut self, mut job: impl Future<Output = ()> + Unpin) -> Result<(), String> {
+    async fn catch(&mut self, mut job: BoxFuture<'_, ()>) -> Result<(), String> {
         let mut caught = poll_fn(|context| {
-            match catch_unwind(AssertUnwindSafe(|| Pin::new(&mut job).poll(context))) {
+            match catch_unwind(AssertUnwindSafe(|| job.as_mut().poll(context))) {
                 Ok(poll) => poll.map(Ok),
                 Err(panic) => Poll::Ready(Err(message_of(&*panic))),
             }

@@ -5,7 +5,8 @@
 //! - [`calls`]: one attempt of an outgoing HTTP call, and incoming webhooks.
 //! - [`http_client`]: connections to a quokka server.
 //! - [`backoff`]: delays between retries.
-//! - [`jobs`]: the supervisor of background jobs.
+//! - [`task`], [`jobs`]: spawning tasks, and the supervisor of background jobs.
+//! - [`xid`]: unique ids.
 //! - [`metrics`], [`logging`], [`traces`]: telemetry.
 //! - [`clock`], [`program`], [`proxy`], [`text_file`]: the time, the version of this build, proxy
 //!   settings, and decoding of text files.
@@ -21,6 +22,8 @@ pub mod logging;
 pub mod metrics;
 pub mod program;
 pub mod proxy;
+pub mod task;
 pub mod text_file;
 pub mod tls;
 pub mod traces;
+pub mod xid;

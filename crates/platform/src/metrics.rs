@@ -10,6 +10,7 @@ mod commands;
 mod followers;
 mod names;
 pub mod node;
+mod process;
 mod replica;
 mod requests;
 mod spans;
@@ -55,6 +56,7 @@ fn builder() -> Result<PrometheusBuilder, BuildError> {
 fn describe() {
     describe_all();
     node::describe();
+    process::describe();
     tasks::start_at_zero();
     followers::start_at_zero();
 }

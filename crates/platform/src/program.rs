@@ -10,12 +10,25 @@ pub const SCHEMA: u32 = 6;
 /// [`Program::this`] as a string.
 pub static IN_WORDS: LazyLock<String> = LazyLock::new(|| Program::this().to_string());
 
-static COMMIT: OnceLock<&str> = OnceLock::new();
+static BUILD: OnceLock<Build> = OnceLock::new();
 
-/// Records the commit of this build. The `quokka` crate passes it in at startup, so that a new
+/// How this binary was built.
+pub struct Build {
+    /// The commit, or `unknown`.
+    pub commit: &'static str,
+    /// Whether the compiler optimized it.
+    pub is_optimized: bool,
+}
+
+/// Records how this binary was built. The `quokka` crate passes it in at startup, so that a new
 /// commit does not rebuild the crates below it.
-pub fn set_commit(commit: &'static str) {
-    COMMIT.get_or_init(|| commit);
+pub fn set_build(build: Build) {
+    BUILD.get_or_init(|| build);
+}
+
+/// Whether this binary is fast enough for load tests and production.
+pub fn is_optimized() -> bool {
+    BUILD.get().is_none_or(|build| build.is_optimized)
 }
 
 /// A build of quokka.
@@ -33,7 +46,7 @@ pub struct Program {
 impl Program {
     /// The running build.
     pub fn this() -> Program {
-        let commit = COMMIT.get().copied().unwrap_or("unknown").into();
+        let commit = BUILD.get().map_or("unknown", |build| build.commit).into();
         Program { version: env!("CARGO_PKG_VERSION").into(), commit, schema: SCHEMA }
     }
 }

@@ -10,6 +10,7 @@ use super::updating::updater::types_of;
 use super::views::{LiveView, Views};
 use quokka_core::{EntityType, Partition, ShardId};
 use quokka_platform::jobs::Job;
+use quokka_platform::task;
 use std::collections::hash_map::Entry;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -50,7 +51,7 @@ impl Views {
             Entry::Vacant(first) => {
                 first.insert(vec![(relevance, sender)]);
                 let (views, name) = (self.clone(), name.clone());
-                tokio::spawn(
+                task::spawn(
                     Job::Views.run(move || views.clone().notify_while_watched(name.clone())),
                 );
             }

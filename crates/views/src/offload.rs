@@ -30,6 +30,7 @@ pub async fn offload<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quokka_platform::task;
     use std::sync::mpsc::channel;
     use std::time::Duration;
 
@@ -37,9 +38,9 @@ mod tests {
     async fn other_tasks_run_during_large_work() {
         let (sender, receiver) = channel();
         let work = move || {
-            tokio::spawn(async move { sender.send(()) });
+            task::run(async move { sender.send(()) });
             receiver.recv_timeout(Duration::from_secs(60))
         };
-        assert_eq!(tokio::spawn(offload(BYTES_MIN, work)).await.unwrap(), Ok(()));
+        assert_eq!(task::run(offload(BYTES_MIN, work)).await.unwrap(), Ok(()));
     }
 }

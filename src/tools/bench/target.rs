@@ -4,6 +4,7 @@ use super::{BenchError, CONNECTIONS_MAX, ENTITIES_MAX, Options};
 use quokka_core::{CommandName, EntityType, Json};
 use quokka_platform::http_client::Endpoint;
 use quokka_platform::tls::{Address, Connector};
+use quokka_platform::xid;
 use std::io::Write;
 
 /// The length of an xid.

@@ -65,6 +65,14 @@ pub(super) fn reach(target: &Target, url: &str) -> Result<(), BenchError> {
         .map_err(|error| BenchError::Unreachable { url: url.into(), reason: reason(&error) })
 }
 
+/// Whether the server says that it is not optimized. Versions up to 0.26.5 do not say.
+pub(super) fn is_unoptimized(target: &Target) -> bool {
+    let request = get(target, "/");
+    let index = runtime().map(|runtime| runtime.block_on(read(target, &mut None, &request)));
+    let Ok(Ok((200, body))) = index else { return false };
+    serde_json::from_slice::<serde_json::Value>(&body).is_ok_and(|it| it["optimized"] == false)
+}
+
 fn reason(error: &Error) -> String {
     match error.kind() {
         ErrorKind::ConnectionRefused => "connection refused".into(),

@@ -5,6 +5,7 @@ use crate::support::proxy::{Fault, Proxy};
 use crate::support::quokka::{Reply, Server, Setup, client, client_builder, get, send};
 use crate::support::server::{Database, Engine};
 use crate::support::test_db::{TestDb, alone_on_both, on_each_engine};
+use quokka_platform::task;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -214,7 +215,7 @@ async fn transfers(db: TestDb) {
         .map(|worker| {
             let (client, base, deposited) =
                 (client.clone(), servers[worker % 2].base.clone(), deposited.clone());
-            tokio::spawn(async move {
+            task::run(async move {
                 for round in 0..20 {
                     let (from, to) =
                         (names[(worker + round) % 5], names[(worker * 3 + round * 2 + 1) % 5]);
@@ -273,7 +274,7 @@ impl Movers {
         let (stop, moved) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let start = |number: usize| {
             let (base, stop, moved) = (base.to_owned(), stop.clone(), moved.clone());
-            tokio::spawn(async move {
+            task::run(async move {
                 let client = client_builder().timeout(Duration::from_secs(15)).build().unwrap();
                 let mut responded = Vec::new();
                 for step in 0.. {
@@ -537,7 +538,7 @@ async fn with_an_external_lock(engine: Engine) {
     mysql_async::prelude::Queryable::query_drop(&mut stranger, held).await.unwrap();
     let waiting = {
         let (client, base) = (client.clone(), server.base.clone());
-        tokio::spawn(async move {
+        task::run(async move {
             bundle(
                 &client,
                 &base,

@@ -3,6 +3,7 @@
 
 use crate::support::quokka::{Reply, client, get, post, send};
 use crate::support::test_db::{TestDb, on_each_engine, on_sqlite};
+use quokka_platform::task;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -62,7 +63,7 @@ async fn too_slow(db: TestDb) {
         "{}",
         reply.body
     );
-    let running = tokio::spawn({
+    let running = task::run({
         let (client, base) = (client.clone(), base.clone());
         async move { bundle(&client, &base, &slow).await }
     });
@@ -123,7 +124,7 @@ async fn many_slow(db: TestDb) {
                 )
             })
             .collect();
-        tokio::spawn(async move { bundle(&client, &base, &slow).await })
+        task::run(async move { bundle(&client, &base, &slow).await })
     };
     let running: Vec<_> = (0..4).map(start).collect();
     for number in 0..2 {

@@ -5,6 +5,7 @@ use crate::support::load::history;
 use crate::support::quokka::{Reply, client, get, post, send};
 use crate::support::server::Engine;
 use crate::support::test_db::TestDb;
+use quokka_platform::task;
 use quokka_storage::store::conformance::options;
 use quokka_storage::store::open;
 use serde_json::Value;
@@ -236,7 +237,7 @@ async fn bulk_lines_are_split_by_owner_and_results_stay_in_order() {
         .post(format!("{}/v1/commands", nodes.bases()[0]))
         .header("content-type", "application/x-ndjson")
         .body(reqwest::Body::wrap_stream(body));
-    let responded = tokio::spawn(send(request));
+    let responded = task::run(send(request));
     for number in 0..lines {
         chunks.send(Ok(line(number))).await.unwrap();
         if number == lines / 2 {

@@ -7,6 +7,7 @@ use crate::support::quokka::{Server, Setup, client, post};
 use crate::support::server::Engine;
 use crate::support::test_db::TestDb;
 use crate::support::wire::{Network, Wire};
+use quokka_platform::task;
 use std::process::Command;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -27,7 +28,7 @@ fn hasty(db: &TestDb, name: &str) -> Setup {
 }
 
 async fn start(setup: Setup) -> Result<Server, String> {
-    tokio::task::spawn_blocking(move || setup.try_start()).await.unwrap()
+    task::run_blocking(move || setup.try_start()).await.unwrap()
 }
 
 /// Expects the node to fail at startup or soon after, and returns its last error message.
@@ -269,7 +270,7 @@ async fn a_node_waits_for_its_address_to_become_reachable() {
     let setup = newcomer(&db, "n0")
         .set("cluster.heartbeat", "1s")
         .set("cluster.advertise", &format!("http://127.0.0.1:{}", wire.port()));
-    let started = tokio::spawn(start(Setup { listen: format!("127.0.0.1:{port}"), ..setup }));
+    let started = task::run(start(Setup { listen: format!("127.0.0.1:{port}"), ..setup }));
     // The node serves in the meantime, so that readiness probes succeed.
     let (client, base, deadline) =
         (client(), format!("http://127.0.0.1:{port}"), Instant::now() + Duration::from_secs(30));

@@ -3,6 +3,7 @@
 
 use crate::support::load::Deposit;
 use crate::support::quokka::{client_builder, post};
+use quokka_platform::task;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -38,9 +39,7 @@ impl Clients {
         let start = |number: usize| {
             let (name, bases, stop, responded) =
                 (name.to_owned(), bases.to_vec(), stop.clone(), responded.clone());
-            tokio::spawn(
-                async move { run(number, &name, &bases, entities, &stop, &responded).await },
-            )
+            task::run(async move { run(number, &name, &bases, entities, &stop, &responded).await })
         };
         Clients { clients: (0..clients).map(start).collect(), stop, completed: responded }
     }

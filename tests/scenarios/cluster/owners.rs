@@ -7,6 +7,7 @@ use crate::support::quokka::{Setup, client, get, post};
 use crate::support::server::Engine;
 use crate::support::test_db::{TestDb, on_each_engine, on_sqlite};
 use quokka_core::{EntityId, ShardCount};
+use quokka_platform::task;
 use rustix::process::Signal;
 use serde_json::Value;
 use std::time::Duration;
@@ -66,7 +67,7 @@ async fn one_entity(nodes: &Nodes, entity: &str) {
     let clients: Vec<_> = (0..64)
         .map(|number| {
             let (client, bases, path) = (client.clone(), nodes.bases(), format!("{path}/deposit"));
-            tokio::spawn(async move {
+            task::run(async move {
                 for step in 0..each {
                     let base = &bases[(number + step) % 2];
                     let reply =

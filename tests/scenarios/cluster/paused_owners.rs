@@ -5,6 +5,7 @@ use crate::support::load::history;
 use crate::support::quokka::{client, post, send};
 use crate::support::server::Engine;
 use crate::support::test_db::TestDb;
+use quokka_platform::task;
 use rustix::process::Signal;
 use serde_json::Value;
 use std::time::Duration;
@@ -32,7 +33,7 @@ async fn a_stream(db: TestDb) {
         .post(format!("{here}/v1/commands"))
         .header("content-type", "application/x-ndjson")
         .body(reqwest::Body::wrap_stream(body));
-    let responded = tokio::spawn(send(request));
+    let responded = task::run(send(request));
     let handed_back = nodes.metric(1 - owner, "quokka_forward_fallbacks_total").await;
     for number in 0..lines {
         chunks.send(Ok(line(number))).await.unwrap();

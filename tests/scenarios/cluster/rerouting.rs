@@ -6,6 +6,7 @@ use crate::support::load::history;
 use crate::support::quokka::{client, post};
 use crate::support::server::Engine;
 use crate::support::test_db::TestDb;
+use quokka_platform::task;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -73,7 +74,7 @@ async fn a_client_that_does_not_read_blocks_no_others_when_an_owner_dies() {
     );
     // The server stops reading a chunked body while its results are unread. With Content-Length, it
     // would buffer the results instead.
-    let sending = tokio::spawn(async move {
+    let sending = task::run(async move {
         writer.write_all(head.as_bytes()).await.unwrap();
         let _ = writer.write_all(body.as_bytes()).await;
         std::future::pending::<()>().await;

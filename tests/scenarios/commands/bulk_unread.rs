@@ -3,6 +3,7 @@
 
 use crate::support::quokka::{Server, client, get};
 use crate::support::test_db::TestDb;
+use quokka_platform::task;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
@@ -53,8 +54,7 @@ fn deposits(numbers: std::ops::Range<usize>) -> String {
 
 /// Runs a client to completion and returns the response body.
 async fn run(mut command: Command) -> String {
-    let output =
-        tokio::task::spawn_blocking(move || command.stderr(Stdio::inherit()).output().unwrap());
+    let output = task::run_blocking(move || command.stderr(Stdio::inherit()).output().unwrap());
     let output = tokio::time::timeout(HANG, output).await.expect("the client hangs").unwrap();
     assert!(output.status.success(), "{}", output.status);
     String::from_utf8(output.stdout).unwrap()
@@ -274,7 +274,7 @@ async fn bounded_a_chunked_client_that_does_not_read_is_slowed_down() {
         db => [&chunk[db..], b"0\r\n\r\n"].concat(),
     };
     let count = 100 * sent.div_ceil(chunk.len());
-    let writing = tokio::spawn(async move { writer.write_all(&rest).await.map(|()| writer) });
+    let writing = task::run(async move { writer.write_all(&rest).await.map(|()| writer) });
     let mut response = Vec::new();
     tokio::time::timeout(HANG, reader.read_to_end(&mut response))
         .await
@@ -309,7 +309,7 @@ async fn send_over_http2(
     let stream =
         tokio::net::TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
     let (requests, connection) = h2::client::handshake(stream).await.unwrap();
-    tokio::spawn(connection);
+    task::run(connection);
     let mut request = hyper::Request::post(format!("{}/v1/commands", server.base))
         .header("content-type", "application/x-ndjson");
     if let Some(length) = content_length {
@@ -356,7 +356,7 @@ async fn bounded_http2_throttles_a_stream_and_reads_all_of_a_body_of_known_lengt
     assert!(sent < full / 2, "the server accepted {sent} bytes");
     // Finish the partially sent line.
     let last = nonsense(1)[sent % 101..].to_vec();
-    let reading = tokio::spawn(read_over_http2(response));
+    let reading = task::run(read_over_http2(response));
     sending.send_data(last.into(), true).unwrap();
     check_nonsense(&reading.await.unwrap(), sent / 101 + 1);
     let (sent, response, _sending) = send_over_http2(&server, 80_000, Some(full)).await;

@@ -3,6 +3,7 @@
 
 use crate::support::quokka::{client, get, post};
 use crate::support::test_db::{TestDb, on_sqlite};
+use quokka_platform::task;
 use std::io::Write;
 use std::net::TcpStream;
 
@@ -13,7 +14,7 @@ async fn hang_up(db: TestDb) {
     let server = db.setup().start();
     let client = client();
     let address = server.base.trim_start_matches("http://").to_owned();
-    let steady = tokio::spawn({
+    let steady = task::run({
         let (client, base) = (client.clone(), server.base.clone());
         async move {
             for number in 0..CLIENTS {
@@ -30,7 +31,7 @@ async fn hang_up(db: TestDb) {
             }
         }
     });
-    tokio::task::spawn_blocking(move || {
+    task::run_blocking(move || {
         for number in 0..CLIENTS {
             let mut stream = TcpStream::connect(&address).unwrap();
             let body = r#"{"amount":1}"#;

@@ -2,6 +2,7 @@
 
 use crate::support::quokka::{client, get, post};
 use crate::support::test_db::TestDb;
+use quokka_platform::task;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
@@ -32,7 +33,7 @@ async fn hanging_commands_do_not_block_their_partition() {
     let hang = |number: usize| {
         let (server, failures, entities, stop) =
             (server.clone(), failures.clone(), entities.clone(), stop.clone());
-        tokio::spawn(async move {
+        task::run(async move {
             for round in 0.. {
                 let reply = post(
                     &client(),

@@ -5,6 +5,7 @@
 use crate::support::proxy::{Fault, Proxy};
 use crate::support::quokka::{Setup, client, get, post};
 use crate::support::server::{Database, Engine};
+use quokka_platform::task;
 
 /// Commands sent under each fault.
 const COMMANDS: usize = 30;
@@ -24,7 +25,7 @@ async fn cut(database: Database) {
             number += 1;
             proxy.set(fault);
             let id = format!("d-{number}");
-            let sent = tokio::spawn({
+            let sent = task::run({
                 let (client, base, id) = (client.clone(), server.base.clone(), id.clone());
                 async move {
                     post(&client, &base, "account/a/deposit", &id, r#"{"amount":1}"#).await.unwrap()

@@ -9,6 +9,7 @@ use crate::support::quokka::{Server, Setup, client, client_builder, get, post};
 use crate::support::server::Database;
 use crate::support::test_db::{TestDb, alone_on_both, on_each_engine};
 use mysql_async::prelude::Queryable;
+use quokka_platform::task;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::sync::Arc;
@@ -36,7 +37,7 @@ impl Readers {
         let stop = Arc::new(AtomicBool::new(false));
         let tasks = [1, 7, 1000, 100].into_iter().enumerate().map(|(number, limit)| {
             let (base, stop) = (targets[number % targets.len()].clone(), stop.clone());
-            tokio::spawn(async move {
+            task::run(async move {
                 let mut chain = Chain::new(
                     &base,
                     &format!("types=account&limit={limit}&rejected=true&timeout=1s"),
@@ -206,7 +207,7 @@ async fn idle_consumers(database: Database) {
             format!("entity=account/a{number}&since={since}")
         };
         let url = format!("{}/v1/feed?{scope}&timeout=4m", server.base);
-        tokio::spawn(async move {
+        task::run(async move {
             client_builder().build().unwrap().get(url).send().await.unwrap().text().await.unwrap()
         })
     };
@@ -298,7 +299,7 @@ async fn external_lock_on_a_partition(database: Database) {
     );
     stranger.query_drop(insert).await.unwrap();
     let (url, waiting) = (base.clone(), client());
-    let held = tokio::spawn(async move {
+    let held = task::run(async move {
         post(&waiting, &url, "account/a/deposit", "d-2", r#"{"amount":1}"#).await.unwrap()
     });
     let free = post(&client(), base, "account/A/deposit", "d-2", r#"{"amount":1}"#).await.unwrap();
@@ -326,7 +327,7 @@ async fn external_lock_on_a_partition(database: Database) {
     let next = page["next_batch"].as_str().unwrap().to_owned();
     let (url, waiting) = (format!("/v1/feed?types=account&since={next}&timeout=4m"), client());
     let at = base.clone();
-    let poll = tokio::spawn(async move { get(&waiting, &at, &url).await.unwrap().json() });
+    let poll = task::run(async move { get(&waiting, &at, &url).await.unwrap().json() });
     stranger.query_drop("ROLLBACK").await.unwrap();
     assert_eq!(held.await.unwrap().status, 200);
     let page = poll.await.unwrap();

@@ -3,6 +3,7 @@
 use crate::support::follow::{Chain, Stream};
 use crate::support::quokka::{Server, client, get, post, send};
 use crate::support::test_db::{TestDb, on_each_engine, on_sqlite};
+use quokka_platform::task;
 use serde_json::Value;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -250,7 +251,7 @@ async fn long_polls_wake_on_commits(db: TestDb) {
     let [first, second] = servers;
     let base = first.base.clone();
     let query = format!("types=account&timeout=4m&since={since}");
-    let waiting = tokio::spawn(async move { page(&base, &query).await });
+    let waiting = task::run(async move { page(&base, &query).await });
     followers(&first, 1.0).await;
     assert_eq!(first.stop().code(), Some(0));
     assert_eq!(token(&waiting.await.unwrap()), since);
@@ -466,7 +467,7 @@ async fn bounded_a_disconnected_http2_consumer_frees_its_slot_immediately() {
             let stream =
                 TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
             let (requests, connection) = h2::client::handshake(stream).await.unwrap();
-            let connection = tokio::spawn(connection);
+            let connection = task::run(connection);
             let request = hyper::Request::get(format!("{}/v1/feed?{query}", server.base))
                 .header("accept", accept)
                 .body(())

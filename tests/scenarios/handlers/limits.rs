@@ -2,6 +2,7 @@
 
 use super::*;
 use HandlerFaultKind::{Exception, MemoryLimit, StackLimit, TimeLimit};
+use quokka_platform::task;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 /// Handler bodies, each with the faults that it may end in.
@@ -160,7 +161,7 @@ async fn hanging_handlers_do_not_starve_healthy_ones() {
     let hang = |number: usize| {
         let (module, batch) = (module.clone(), batch(&format!("bad-{number}"), "add", "1"));
         let (failures, entities) = (failures.clone(), entities.clone());
-        tokio::spawn(async move {
+        task::run(async move {
             for round in 0.. {
                 let outcome = module.handlers.run(batch.clone()).await.unwrap().outcomes.remove(0);
                 assert_eq!(fault_kind(&outcome), Some(TimeLimit));

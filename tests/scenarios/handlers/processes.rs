@@ -1,6 +1,7 @@
 //! Handler processes that die, are stopped, or get many batches concurrently.
 
 use super::*;
+use quokka_platform::task;
 use rustix::process::{Pid, Signal, kill_process};
 
 const ADD: &str = "export const commands = {
@@ -106,7 +107,7 @@ async fn signal_in_a_long_batch(module: &Module, what: Signal) -> [Vec<Pid>; 2] 
     let before = processes(&module.directory);
     let ticks = cpu_ticks(before[0]);
     let handlers = module.handlers.clone();
-    let batch = tokio::spawn(async move { handlers.run(long_batch()).await.unwrap().outcomes });
+    let batch = task::run(async move { handlers.run(long_batch()).await.unwrap().outcomes });
     until_busy(before[0], ticks).await;
     signal(&before, what);
     assert_long_batch(&batch.await.unwrap());
@@ -133,7 +134,7 @@ async fn a_command_that_crashes_its_process_is_identified() {
     let handlers = module.handlers.clone();
     let commands = [("add", "1"), ("add", "1"), ("work", "0"), ("add", "1")];
     let batch =
-        tokio::spawn(async move { handlers.run(work(None, &commands)).await.unwrap().outcomes });
+        task::run(async move { handlers.run(work(None, &commands)).await.unwrap().outcomes });
     while !batch.is_finished() {
         // Far more than loading takes, so the endless command is running.
         let running: Vec<Pid> = processes(&module.directory)
@@ -154,7 +155,7 @@ async fn concurrent_batches_are_isolated() {
     let module = Module::new(ADD).await;
     let batches = (0..64_u64).map(|number| {
         let handlers = module.handlers.clone();
-        tokio::spawn(async move {
+        task::run(async move {
             let request = number.to_string();
             let mut commands = vec![("add", request.as_str()); 20];
             // Some batches get their process killed.

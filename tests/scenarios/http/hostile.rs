@@ -4,6 +4,7 @@
 use super::*;
 use crate::support::quokka::{Server, client, get};
 use crate::support::test_db::TestDb;
+use quokka_platform::task;
 use std::io;
 
 /// A request hidden in a body. If the server ran it, it would deposit to `smuggled`.
@@ -198,7 +199,7 @@ const POST: u8 = 0x83;
 async fn flood(server: &Server, frames: impl Fn(usize) -> Vec<u8> + Send + 'static) -> bool {
     let before = server.memory();
     let (mut reader, mut writer) = connect(&server.base).await.into_split();
-    let reading = tokio::spawn(async move {
+    let reading = task::run(async move {
         let mut read = Vec::new();
         let mut chunk = vec![0; 65_536];
         while let Ok(length @ 1..) = reader.read(&mut chunk).await {
@@ -216,7 +217,7 @@ async fn flood(server: &Server, frames: impl Fn(usize) -> Vec<u8> + Send + 'stat
         }
         false
     });
-    let writing = tokio::spawn(async move {
+    let writing = task::run(async move {
         writer.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await?;
         writer.write_all(&frame(SETTINGS, 0, 0, &[])).await?;
         for number in 0..FLOOD / 100 {

@@ -7,6 +7,7 @@ mod hostile;
 mod served;
 
 use crate::support::quokka::client_builder;
+use quokka_platform::task;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -87,7 +88,7 @@ pub async fn slow_headers_time_out(base: &str) {
     let mut slow = Vec::new();
     for _ in 0..300 {
         let (mut reader, mut writer) = connect(base).await.into_split();
-        slow.push(tokio::spawn(async move {
+        slow.push(task::run(async move {
             let dripping = async {
                 while writer.write_all(b"G").await.is_ok() {
                     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -170,7 +171,7 @@ pub async fn http2_is_supported(base: &str) {
 pub async fn http2_keeps_commands_in_order(base: &str) {
     let stream = connect(base).await;
     let (mut requests, connection) = h2::client::handshake(stream).await.unwrap();
-    tokio::spawn(connection);
+    task::run(connection);
     let mut responses = Vec::new();
     for number in 0..100 {
         requests = requests.ready().await.unwrap();

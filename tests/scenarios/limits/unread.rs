@@ -3,6 +3,7 @@
 
 use crate::support::quokka::{Server, client, get, post};
 use crate::support::test_db::TestDb;
+use quokka_platform::task;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
@@ -116,7 +117,7 @@ type Requests = h2::client::SendRequest<bytes::Bytes>;
 async fn connect(server: &Server) -> (Requests, tokio::task::JoinHandle<Result<(), h2::Error>>) {
     let stream = TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
     let (requests, connection) = h2::client::handshake(stream).await.unwrap();
-    (requests, tokio::spawn(connection))
+    (requests, task::run(connection))
 }
 
 async fn start_request(server: &Server, requests: &mut Requests) -> h2::client::ResponseFuture {

@@ -5,6 +5,7 @@ use crate::support::load::history;
 use crate::support::quokka::{Reply, Server, client, get, post};
 use crate::support::test_db::{TestDb, on_each_engine};
 use quokka_core::ShardId;
+use quokka_platform::task;
 use quokka_storage::store::conformance::options;
 use quokka_storage::store::{Sql, Store, Whereabouts, open};
 use reqwest::Client;
@@ -162,7 +163,7 @@ async fn notice_while_idle(db: TestDb) {
     let copy = Copy::of(&db).await;
     add(&client, &server, "a", "k2").await;
     let now = get(&client, &server.base, "/v1/feed?types=note&since=now").await.unwrap().json()["next_batch"].as_str().unwrap().to_owned();
-    let follower = tokio::spawn({
+    let follower = task::run({
         let (client, path) =
             (client.clone(), format!("{}/v1/feed?types=note&timeout=25s&since={now}", server.base));
         async move { get(&client, &path, "").await.unwrap() }

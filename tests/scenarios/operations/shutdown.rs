@@ -2,6 +2,7 @@
 
 use crate::support::quokka::{Server, client, get, send};
 use crate::support::test_db::TestDb;
+use quokka_platform::task;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -45,7 +46,7 @@ async fn read_until(stream: &mut TcpStream, text: &str) -> String {
 /// Sends SIGTERM and waits for the server to exit.
 async fn stop(server: Server) -> (ExitStatus, Duration) {
     let begun = Instant::now();
-    let status = tokio::task::spawn_blocking(move || server.stop()).await.unwrap();
+    let status = task::run_blocking(move || server.stop()).await.unwrap();
     (status, begun.elapsed())
 }
 
@@ -152,7 +153,7 @@ async fn shutdown_does_not_wait_for_streams_long_polls_or_partial_bodies() {
 async fn send_half_over_http2(server: &Server) -> tokio::task::JoinHandle<(u16, String)> {
     let stream = TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
     let (requests, connection) = h2::client::handshake(stream).await.unwrap();
-    tokio::spawn(connection);
+    task::run(connection);
     let mut requests = requests.ready().await.unwrap();
     let request = hyper::Request::post(format!("{}/v1/entities/account/half/deposit", server.base))
         .header("content-type", "application/json");
@@ -162,7 +163,7 @@ async fn send_half_over_http2(server: &Server) -> tokio::task::JoinHandle<(u16, 
     requests = requests.ready().await.unwrap();
     let live = hyper::Request::get(format!("{}/health/live", server.base)).body(()).unwrap();
     assert_eq!(requests.send_request(live, true).unwrap().0.await.unwrap().status(), 200);
-    tokio::spawn(async move {
+    task::run(async move {
         let _body = body;
         let response = response.await.unwrap();
         let status = response.status().as_u16();

@@ -3,6 +3,7 @@
 use crate::support::quokka::{client, get, post};
 use crate::support::server::Engine;
 use crate::support::test_db::{TestDb, on_each_engine};
+use quokka_platform::task;
 
 /// The anonymous memory of an idle server and its handler processes together. The pages of the
 /// binary are left out: they measure the size of unoptimised code, which users do not run.
@@ -36,7 +37,7 @@ async fn stop_under_load(db: TestDb) {
     let load = crate::support::load::Load::start("busy", &targets, 50, 2);
     load.until(500).await;
     let port = server.port();
-    let status = tokio::task::spawn_blocking(move || server.stop()).await.unwrap();
+    let status = task::run_blocking(move || server.stop()).await.unwrap();
     assert!(status.success(), "{status}");
     let mut setup = db.setup();
     setup.listen = format!("127.0.0.1:{port}");

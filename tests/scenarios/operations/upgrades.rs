@@ -12,6 +12,7 @@ use axum::http::StatusCode;
 use mysql_async::prelude::Queryable;
 use quokka_engine::cluster::link;
 use quokka_platform::program::Program;
+use quokka_platform::task;
 use serde_json::json;
 
 on_both_servers! { database:
@@ -95,7 +96,7 @@ async fn an_upgrade_waits_for_a_dump_without_blocking_writes(database: Database)
     dump.query_drop("ALTER TABLE account DROP COLUMN tasks").await.unwrap();
     dump.query_drop("START TRANSACTION; SELECT * FROM account").await.unwrap();
     assert_output(setup.run(&["verify"]), true, &["read 1 events"]);
-    let starting = tokio::task::spawn_blocking(move || setup.start());
+    let starting = task::run_blocking(move || setup.start());
     let state = "Waiting for table metadata lock";
     let waits = [("db", database.name()), ("Info", "ALTER"), ("State", state)];
     for _ in 0..2 {
@@ -178,7 +179,7 @@ async fn no_link_is_opened_with_a_schema_2_binary() {
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (others, listen) = (listener.local_addr().unwrap(), format!("127.0.0.1:{}", port::free()));
-    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(response)).into_future());
+    task::run(axum::serve(listener, axum::Router::new().fallback(response)).into_future());
     let nodes = format!(
         r#"[{{ id = "new", url = "http://{listen}" }}, {{ id = "old", url = "http://{others}/old" }},
             {{ id = "older", url = "http://{others}/older" }}]"#

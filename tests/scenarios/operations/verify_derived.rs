@@ -7,6 +7,7 @@ use crate::support::quokka::{Server, Setup, client, post, send};
 use crate::support::sinks::SinkServer;
 use crate::support::test_db::{TestDb, on_each_engine};
 use crate::views::served::{admin, command, with_views};
+use quokka_platform::task;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -290,7 +291,7 @@ async fn concurrent_writes(db: TestDb) {
     let beat = json!({ "ring": { "every": 100, "on": ["user", "bob"] } });
     put(&server, "bob", json!({})).await;
     put(&server, "ann", json!({ "tasks": beat })).await;
-    let verifying = tokio::task::spawn_blocking(move || [(); 3].map(|()| setup.run(&VIEWS)));
+    let verifying = task::run_blocking(move || [(); 3].map(|()| setup.run(&VIEWS)));
     for step in (0..).take_while(|_| !verifying.is_finished()) {
         let id = format!("u{}", step % 7);
         let timer = if step % 3 == 0 { Value::Null } else { json!({ "in": step % 50 }) };

@@ -3,6 +3,7 @@
 use super::*;
 use crate::support::quokka::Server;
 use futures_util::future::{join_all, select as first_of};
+use quokka_platform::task;
 use rustix::process::Signal;
 
 /// Sends commands to a node forever. Each must succeed if `must_succeed`.
@@ -147,7 +148,7 @@ async fn older_binary(db: TestDb) {
 async fn a_peer_without_releases_has_unknown_code_and_fails_the_deploy() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (old, own) = (listener.local_addr().unwrap(), crate::support::port::free());
-    tokio::spawn(axum::serve(listener, axum::Router::new()).into_future());
+    task::run(axum::serve(listener, axum::Router::new()).into_future());
     let db = TestDb::sqlite().unwrap();
     let listed =
         format!(r#"[{{id="new",url="http://127.0.0.1:{own}"}},{{id="old",url="http://{old}"}}]"#);

@@ -3,6 +3,7 @@
 use crate::support::server::{Engine, PASSWORD, Server};
 use mysql_async::Row;
 use mysql_async::prelude::Queryable;
+use quokka_platform::task;
 
 /// Both servers have the database `bank`, the user `writer`, and the read-only user `reader`.
 pub struct Pair {
@@ -14,7 +15,7 @@ impl Pair {
     pub async fn start(engine: Engine) -> Option<Pair> {
         let is_mariadb = engine == Engine::MariaDb;
         let options: &[&str] = if is_mariadb { &["--log-bin=binlog"] } else { &[] };
-        let replica = tokio::spawn(engine.new_server_with(&[]));
+        let replica = task::run(engine.new_server_with(&[]));
         let primary = engine.new_server_with(options).await;
         let pair = Pair { primary: primary?, replica: replica.await.unwrap()? };
         let status = if is_mariadb { "SHOW MASTER STATUS" } else { "SHOW BINARY LOG STATUS" };

@@ -6,6 +6,7 @@ use crate::support::proxy::{Fault, Proxy};
 use crate::support::server::Database;
 use mysql_async::prelude::Queryable;
 use quokka_core::{EntityType, Event, Json, Partition};
+use quokka_platform::task;
 use quokka_storage::store::conformance::{account, command, event, id, options, partition, store};
 use quokka_storage::store::{AppendError, Options, Store, StoreError, open};
 use std::sync::Arc;
@@ -138,7 +139,7 @@ async fn one_waiting_append_succeeds_when_the_lock_is_released(database: Databas
     let appends: Vec<_> = (0..3)
         .map(|number| {
             let store = store.clone();
-            tokio::spawn(async move {
+            task::run(async move {
                 store.append(&partition(7), &[event(1, &format!("e{number}"), 1, "k")]).await
             })
         })
@@ -164,7 +165,7 @@ async fn another_clients_lock_blocks_only_its_partition(database: Database) {
     let append = |shard: u16, round: u64| {
         let store = store.clone();
         let event = event(round, &format!("e{shard}"), round, &format!("k{round}"));
-        tokio::spawn(async move { store.append(&partition(shard), &[event]).await })
+        task::run(async move { store.append(&partition(shard), &[event]).await })
     };
     // More appends than run concurrently, so that they share statements. The other client locks the
     // first key of partition 7.
@@ -194,7 +195,7 @@ async fn appends_that_share_a_statement_each_get_their_own_outcome(database: Dat
         .map(|shard| {
             let store = store.clone();
             let event = event(if shard == 5 { 2 } else { 1 }, &format!("e{shard}"), 1, "k2");
-            tokio::spawn(async move { store.append(&partition(shard), &[event]).await })
+            task::run(async move { store.append(&partition(shard), &[event]).await })
         })
         .collect();
     for (shard, append) in appends.into_iter().enumerate() {
@@ -217,7 +218,7 @@ async fn appends_too_large_to_share_a_statement_all_get_their_turn(database: Dat
     };
     let writers = (0..6).map(|shard| {
         let store = store.clone();
-        tokio::spawn(async move {
+        task::run(async move {
             for round in 1..=20 {
                 let append = store.append(&partition(shard), &[large(shard, round)]).await;
                 append.unwrap_or_else(|error| panic!("shard {shard}, round {round}: {error}"));
@@ -239,7 +240,7 @@ async fn a_slow_disk_gets_fewer_statements(database: Database) {
     proxy.set(Fault::Delay(INSERT));
     let writers = (10..30).map(|shard| {
         let store = store.clone();
-        tokio::spawn(async move {
+        task::run(async move {
             for round in 1..=10 {
                 store
                     .append(
@@ -263,7 +264,7 @@ async fn killed(database: &Database, how: &str) -> (Arc<dyn Store>, Result<(), A
     let store = store(database.url()).await;
     let mut admin = database.admin().await;
     let mut other_client = other_client(database).await;
-    let append = tokio::spawn({
+    let append = task::run({
         let store = store.clone();
         async move { store.append(&partition(7), &[event(1, "a", 1, "k")]).await }
     });

@@ -5,6 +5,7 @@ use crate::support::proxy::{Fault, Proxy};
 use crate::support::server::Database;
 use mysql_async::prelude::Queryable;
 use quokka_core::{EntityKey, EntityType, Event, Guards, Partition, Unchanged};
+use quokka_platform::task;
 use quokka_storage::store::conformance::{account, event, id, partition, store};
 use quokka_storage::store::{AppendError, Store};
 use std::sync::Arc;
@@ -62,10 +63,10 @@ async fn blocks_a_later_writer(database: &Database, url: &str) {
             ];
             admin.query_drop("BEGIN").await.unwrap();
             admin.query_drop("UPDATE gate SET version = 2").await.unwrap();
-            let guarded = tokio::spawn(write(store.clone(), 2, (format!("a-{read}"), 1), guards));
+            let guarded = task::run(write(store.clone(), 2, (format!("a-{read}"), 1), guards));
             sleep(Duration::from_millis(200)).await;
             let later =
-                tokio::spawn(write(store.clone(), 1, (read, 1 + u64::from(exists)), Vec::new()));
+                task::run(write(store.clone(), 1, (read, 1 + u64::from(exists)), Vec::new()));
             sleep(Duration::from_millis(200)).await;
             let has_overtaken = later.is_finished();
             admin.query_drop("ROLLBACK").await.unwrap();

@@ -5,6 +5,7 @@ use mysql_async::prelude::Queryable;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 use quokka_core::{EntityType, Event, Json, Partition};
+use quokka_platform::task;
 use quokka_storage::store::conformance::{account, event, id, partition, store};
 use std::cell::Cell;
 
@@ -52,7 +53,7 @@ async fn arbitrary_strings_are_read_back(database: Database) {
             },
         )
     };
-    tokio::task::spawn_blocking(property).await.unwrap().unwrap();
+    task::run_blocking(property).await.unwrap().unwrap();
 }
 
 /// Creates the procedure as an earlier version did, in a mode in which backslashes do not escape.

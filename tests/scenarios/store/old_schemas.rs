@@ -5,6 +5,7 @@ use super::sqlite::File;
 use crate::support::server::{Database, Engine};
 use mysql_async::prelude::Queryable;
 use quokka_core::{BundleId, BundlePart, EntityKey, Event, Json, ShardCount, StatePatch};
+use quokka_platform::task;
 use quokka_storage::log::{Log, Order};
 use quokka_storage::store::conformance::{account, event, id, options, partition, store};
 use quokka_storage::store::{Content, OpenError, Options, Sql, StoreError, open};
@@ -226,7 +227,7 @@ async fn assert_wrong_shard_count_fails(url: &str) {
 async fn assert_upgrade_works(url: &str) {
     let starts: Vec<_> = (0..4)
         .map(|_| {
-            tokio::spawn({
+            task::run({
                 let url = url.to_owned();
                 async move { store(&url).await }
             })

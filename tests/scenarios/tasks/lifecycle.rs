@@ -4,6 +4,7 @@ use super::timed::*;
 use crate::archive::{archive, execute, rows, with_archive};
 use crate::support::quokka::{client, get, post, send};
 use crate::support::test_db::{TestDb, on_each_engine};
+use quokka_platform::task;
 use quokka_storage::store;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -66,7 +67,7 @@ async fn moved(db: TestDb) {
         .await;
     let file = directory.path().join("all.jsonl").to_str().unwrap().to_owned();
     let (setup, to) = (code.on(&old), file.clone());
-    let export = tokio::task::spawn_blocking(move || setup.run(&["export", "--to", &to]));
+    let export = task::run_blocking(move || setup.run(&["export", "--to", &to]));
     for step in (0..).take_while(|_| !export.is_finished()) {
         let tasks = if step / 7 % 2 == 0 { json!({"in": "1h"}) } else { Value::Null };
         bells.ok(&format!("c{}/change", step % 7), json!({"ring": tasks})).await;

@@ -4,6 +4,7 @@
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use data_encoding::BASE64;
+use quokka_platform::task;
 use ring::hmac;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{mpsc, oneshot};
@@ -40,7 +41,7 @@ impl Provider {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/v1", listener.local_addr().unwrap());
         let router = axum::Router::new().fallback(take);
-        let serving = tokio::spawn(axum::serve(listener, router).into_future());
+        let serving = task::run(axum::serve(listener, router).into_future());
         Provider { url, requests, _task: AbortOnDropHandle::new(serving) }
     }
 

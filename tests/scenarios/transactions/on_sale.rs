@@ -4,6 +4,7 @@
 use crate::support::load::history;
 use crate::support::quokka::{Reply, Setup, client, get, post, send};
 use crate::support::test_db::{TestDb, on_each_engine, on_sqlite};
+use quokka_platform::task;
 use serde_json::{Value, json};
 use std::collections::HashSet;
 use std::path::Path;
@@ -73,7 +74,7 @@ async fn sale(db: TestDb) {
     let buyers: Vec<_> = (0..BUYERS)
         .map(|buyer| {
             let (client, base, sold) = (client.clone(), base.clone(), sold.clone());
-            tokio::spawn(async move {
+            task::run(async move {
                 let has_seat = buy(&client, &base, buyer).await;
                 sold.fetch_add(usize::from(has_seat), Ordering::Relaxed);
                 has_seat

@@ -4,6 +4,7 @@ use super::*;
 use crate::archive::{archive, execute, feed, with_archive};
 use crate::support::test_db::on_each_engine;
 use futures_util::future::join_all;
+use quokka_platform::task;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -120,7 +121,7 @@ async fn during_bundles(db: TestDb) {
         let (mut sizes, file) = (Vec::new(), directory.path("all.jsonl"));
         while sizes.len() < 4 {
             let (setup, path) = (setup.clone(), file.clone());
-            let export = tokio::task::spawn_blocking(move || setup.run(&["export", "--to", &path]));
+            let export = task::run_blocking(move || setup.run(&["export", "--to", &path]));
             assert_output(export.await.unwrap(), true, &[]);
             let mut parts: BTreeMap<String, usize> = BTreeMap::new();
             for event in events(&file) {

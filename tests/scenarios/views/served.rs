@@ -4,6 +4,7 @@ use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
 use crate::support::server::Database;
 use crate::support::test_db::{TestDb, alone_on_both, on_each_engine};
 use mysql_async::prelude::Queryable;
+use quokka_platform::task;
 use quokka_storage::store::conformance::options;
 use quokka_storage::store::{Sql, open};
 use serde_json::{Value, json};
@@ -542,7 +543,7 @@ async fn nothing_is_lost_when_servers_are_killed(db: TestDb) {
     let mut server = setup.start();
     for round in 0..4 {
         let base = server.base.clone();
-        let load = tokio::spawn(async move {
+        let load = task::run(async move {
             let client = client();
             for number in 0.. {
                 let path = format!("account/a{}/deposit", number % 30);

@@ -6,6 +6,7 @@ use crate::support::quokka::{Server, Setup, client, get, post};
 use crate::support::server::{Database, Engine};
 use crate::support::sinks::SinkServer;
 use crate::support::test_db::{TestDb, alone_on_both};
+use quokka_platform::task;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::Arc;
@@ -231,7 +232,7 @@ async fn kill_everything(database: Database) {
     let is_over = Arc::new(AtomicBool::new(false));
     let load = |base: String, round: u64| {
         let is_over = is_over.clone();
-        tokio::spawn(async move {
+        task::run(async move {
             let client = client();
             for number in 0.. {
                 // The responses during a database outage do not matter.

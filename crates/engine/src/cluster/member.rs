@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use quokka_core::{Member, ShardMap};
 use quokka_platform::metrics::ClusterMetrics;
 use quokka_platform::program::Program;
+use quokka_platform::xid;
 use quokka_storage::store::Store;
 use std::sync::Arc;
 use std::time::Duration;

@@ -23,6 +23,7 @@ use quokka_core::{EntityId, Member, NodeId, ShardId, ShardMap};
 use quokka_platform::jobs::Job;
 use quokka_platform::metrics::ForwardMetrics;
 use quokka_platform::program::Program;
+use quokka_platform::task;
 use quokka_storage::store::Store;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -88,7 +89,7 @@ impl Cluster {
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         if !is_single {
             let (membership, stop) = (membership.clone(), stop.clone());
-            tasks.spawn(async move {
+            task::spawn_tracked(&tasks, async move {
                 let watch = || membership.clone().watch_storage(store.clone(), stop.clone());
                 let take_part = || take_part(&membership, &topology, stop.clone());
                 tokio::join!(Job::Cluster.run(watch), Job::Cluster.run(take_part));
@@ -98,8 +99,8 @@ impl Cluster {
         let cluster = Cluster(Arc::new(Inner { membership, stop, tasks, closing, is_elected }));
         if !is_single {
             let own = cluster.clone();
-            cluster.0.tasks.spawn(async move {
-                own.0.stop.run_until_cancelled(Job::Cluster.run(|| own.send_hints())).await
+            task::spawn_tracked(&cluster.0.tasks, async move {
+                own.0.stop.run_until_cancelled(Job::Cluster.run(|| own.send_hints())).await;
             });
         }
         cluster

@@ -97,6 +97,7 @@ pub async fn probe(peer: &Peer, url: &str, instance: &str, timeout: Duration) ->
 mod tests {
     use super::*;
     use quokka_core::LogIdentity;
+    use quokka_platform::task;
     use quokka_platform::tls::Connector;
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
@@ -105,11 +106,11 @@ mod tests {
     async fn responding_with(bytes: String) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        tokio::spawn(async move {
+        task::run(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 let _ = stream.write_all(bytes.as_bytes()).await;
                 // Drain the request, so that a reset does not discard the response.
-                tokio::spawn(
+                task::run(
                     async move { tokio::io::copy(&mut stream, &mut tokio::io::sink()).await },
                 );
             }

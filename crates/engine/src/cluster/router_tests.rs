@@ -10,6 +10,7 @@ use super::tests_support::{
 use crate::partition::{BundleError, BundleResult, Bundled, Command, CommandError, WhenFull};
 use futures_util::FutureExt;
 use quokka_core::{Epoch, Member, NodeId, ShardId, ShardMap, Term};
+use quokka_platform::task;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +70,7 @@ impl Net {
             from: Vec::new(),
         });
         let router = self.router.clone();
-        tokio::spawn(async move {
+        task::run(async move {
             let Handled { result, by } = router.run_bundle(commands.into(), CLIENT).await;
             (bundle_outcome_text(&result), by.map(|by| by.to_string()))
         })
@@ -96,9 +97,7 @@ impl Net {
     /// Submits a command in the background.
     fn submit_later(&self, id: &str) -> tokio::task::JoinHandle<Result<Pending, CommandError>> {
         let (router, command): (_, Command) = (self.router.clone(), note("e", id));
-        tokio::spawn(
-            async move { router.submit(&account(), command, WhenFull::Refuse, CLIENT).await },
-        )
+        task::run(async move { router.submit(&account(), command, WhenFull::Refuse, CLIENT).await })
     }
 }
 
@@ -197,7 +196,7 @@ async fn commands_keep_their_order_when_the_link_reconnects() {
     let mut again = net.owner.session().await;
     net.until_linked().await;
     let mut second = net.submit_later("b");
-    let owner = tokio::spawn(async move {
+    let owner = task::run(async move {
         let request = again.command().await;
         again.respond(&request, handle(&there, &request).await).await;
         again
@@ -255,7 +254,7 @@ async fn bounded_waiting_for_a_route_change_times_out() {
     let (net, mut session) = Net::new(Duration::from_millis(400)).await;
     let first = net.submit("a").await;
     session.command().await;
-    let alive = tokio::spawn(session.idle());
+    let alive = task::run(session.idle());
     net.router.follow(&map(&net.owner.member, 2, "here"));
     let second = net.submit_later("b").await.unwrap();
     assert!(matches!(second, Err(CommandError::Overloaded { .. })));
@@ -312,7 +311,7 @@ async fn lookups_go_to_the_owner_and_fall_back_to_the_database() {
     session.respond(&request, handle(&there, &request).await).await;
     assert_eq!(response_of(first).await, is("1 \"a\" First", Some("there")));
     let (router, id) = (net.router.clone(), request.command.command_id.clone());
-    let lookup = tokio::spawn(async move { router.look_up(&entity, &id, CLIENT).await });
+    let lookup = task::run(async move { router.look_up(&entity, &id, CLIENT).await });
     let number = session.look_up().await;
     session.say(&FromOwner::NoStorage).await;
     let found =
@@ -381,7 +380,7 @@ async fn bundles_run_locally_if_the_owner_does_not_respond() {
 #[tokio::test]
 async fn bundles_are_not_forwarded_to_older_owners() {
     let (net, session) = Net::with(LONG, Owner::listen_as("there", &[]).await).await;
-    let alive = tokio::spawn(session.idle());
+    let alive = task::run(session.idle());
     net.make_busy().await;
     assert_eq!(net.bundle_later("e", "note").await.unwrap(), is("First", None));
     alive.abort();
@@ -418,7 +417,7 @@ async fn callers_are_forwarded_with_their_commands() {
     let commands =
         commands.map(|command| Bundled { entity_type: account(), command, from: Vec::new() });
     let router = net.router.clone();
-    let forwarded = tokio::spawn(async move { router.run_bundle(commands.into(), CLIENT).await });
+    let forwarded = task::run(async move { router.run_bundle(commands.into(), CLIENT).await });
     let request = session.bundle().await;
     session.respond_to_bundle(&request, there.run_bundle(request.commands.clone()).await).await;
     assert_eq!(forwarded.await.unwrap().by, Some(NodeId::trusted("there")));
@@ -435,7 +434,7 @@ async fn commands_with_callers_are_not_forwarded_to_older_owners() {
     let first = net.submit("a").await;
     let request = session.command().await;
     let (router, command) = (net.router.clone(), sent_by("alice", note("e", "b")));
-    let mut second = tokio::spawn(async move {
+    let mut second = task::run(async move {
         router.submit(&account(), command, WhenFull::Refuse, CLIENT).await.unwrap()
     });
     assert!(
@@ -443,7 +442,7 @@ async fn commands_with_callers_are_not_forwarded_to_older_owners() {
         "a command overtook one that was forwarded"
     );
     session.respond(&request, handle(&there, &request).await).await;
-    let alive = tokio::spawn(session.idle());
+    let alive = task::run(session.idle());
     assert_eq!(response_of(first).await, is("1 \"a\" First", Some("there")));
     assert_eq!(response_of(second.await.unwrap()).await, is("2 \"ab\" First", None));
     assert_eq!(response_of(net.submit("c").await).await, is("3 \"abc\" First", None));

@@ -18,6 +18,7 @@ use quokka_core::{
 use quokka_handler::native::{Context, Entity, Rejection};
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_platform::metrics::ForwardMetrics;
+use quokka_platform::task;
 use quokka_platform::tls::Connector;
 use quokka_storage::store::{self, Content, Store};
 use serde::{Deserialize, Serialize};
@@ -191,7 +192,7 @@ impl Owner {
             url: format!("http://{}", listener.local_addr().unwrap()),
         };
         let (taken, sessions) = mpsc::channel(16);
-        tokio::spawn(async move {
+        task::run(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let (taken, takes) = (taken.clone(), takes.clone());
                 let serve = service_fn(move |request: Request<Incoming>| {
@@ -213,7 +214,7 @@ impl Owner {
                         )
                     }
                 });
-                tokio::spawn(
+                task::run(
                     hyper::server::conn::http1::Builder::new()
                         .serve_connection(TokioIo::new(stream), serve),
                 );

@@ -8,6 +8,7 @@ use super::queue::{Envelope, LookUp, RETRY_AFTER, Request};
 use super::run_ahead::Prepared;
 use super::shared::PartitionContext;
 use quokka_core::{CommandId, CommandResponse, EntityId};
+use quokka_platform::task;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -200,7 +201,7 @@ impl Inbox {
         }
         for look_up in lookups {
             let context = self.context.clone();
-            self.context.shared.workers.spawn(async move {
+            task::spawn_tracked(&self.context.shared.workers, async move {
                 let found = context.find_response(&look_up.entity_id, &look_up.command_id).await;
                 let _ = look_up.reply.send(found);
             });

@@ -22,6 +22,7 @@ use quokka_handler::job_filter::CompileFilter;
 use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::jobs::Job;
 use quokka_platform::metrics::BatchMetrics;
+use quokka_platform::task;
 use quokka_storage::log::Log;
 use quokka_storage::store::releases::ReleaseId;
 use quokka_storage::store::{EventStore, SqlStore, StoreError};
@@ -86,8 +87,8 @@ impl Partitions {
         };
         // Cached responses are valid only while the log is watched for rollbacks.
         let (log, closing) = (shared.log.clone(), shared.closing.clone());
-        shared.workers.spawn(async move {
-            closing.run_until_cancelled(Job::RollbackCheck.run(|| log.watch())).await
+        task::spawn_tracked(&shared.workers, async move {
+            closing.run_until_cancelled(Job::RollbackCheck.run(|| log.watch())).await;
         });
         let shared = Arc::new(shared);
         let registry = Arc::new(Registry::new(shared.clone()));

@@ -18,6 +18,7 @@ use super::handlers::ActiveHandlers;
 use super::queue::{Envelope, Request};
 use super::shared::PartitionContext;
 use quokka_core::{CommandResponse, EntityId, StoredEvent};
+use quokka_platform::task;
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -93,7 +94,7 @@ impl Quarantine {
             sender: self.ended.clone(),
         };
         let context = context.clone();
-        context.shared.workers.clone().spawn(async move {
+        task::spawn_tracked(&context.shared.workers.clone(), async move {
             let envelope = context.try_alone(&handlers, envelope).await;
             if let Some(ended) = &mut ending.ended {
                 ended.envelope = envelope;
@@ -109,7 +110,7 @@ impl Quarantine {
             sender: self.ended.clone(),
         };
         let context = context.clone();
-        context.shared.workers.clone().spawn(async move {
+        task::spawn_tracked(&context.shared.workers.clone(), async move {
             let envelope = context.respond_from_archive(envelope).await;
             if let Some(ended) = &mut ending.ended {
                 ended.envelope = envelope;

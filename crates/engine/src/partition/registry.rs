@@ -11,6 +11,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use quokka_core::transaction::Uses;
 use quokka_core::{CommandName, EntityType, Partition, ShardId};
 use quokka_handler::{HandlerSet, Targets, uses_graph};
+use quokka_platform::task;
 use quokka_storage::store::releases::ReleaseId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -142,7 +143,7 @@ impl Registry {
             waits_for_storage: Arc::clone(&waits_for_storage),
         };
         let worker = Worker::new(Arc::new(context), requests, Arc::clone(&turn));
-        shared.workers.spawn(worker.run());
+        task::spawn_tracked(&shared.workers, worker.run());
         Queue { requests: sender, arrivals, waits_for_storage, turn }
     }
 }

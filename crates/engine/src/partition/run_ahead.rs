@@ -7,10 +7,10 @@ use super::run::{FinishedChunk, PendingChunk, Run};
 use super::shared::{Options, PartitionContext};
 use super::snapshot::Snapshot;
 use quokka_core::{EntityId, LoadedEntity};
+use quokka_platform::task::{self, Task};
 use quokka_storage::log::Catalog;
 use std::collections::HashMap;
 use std::sync::Arc;
-use tokio_util::task::AbortOnDropHandle;
 
 /// A batch before its commit.
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(super) struct Prepared {
     pub run: Option<Run>,
     /// The chunk that is currently running. It is a task of its own, because it may hold a lock or
     /// a connection that the worker needs to finish the previous batch.
-    running: Option<AbortOnDropHandle<Result<FinishedChunk, CommandError>>>,
+    running: Option<Task<Result<FinishedChunk, CommandError>>>,
     /// Whether running ahead failed, so that the whole batch must run again.
     must_rerun: bool,
     /// The total size of its requests.
@@ -87,8 +87,8 @@ impl Prepared {
             run.bytes_left(context.shared.options.batch_bytes_max),
             known,
         );
-        let task = tokio::spawn(chunk.execute(context.clone(), handlers, false));
-        self.running = Some(AbortOnDropHandle::new(task));
+        let task = task::run(chunk.execute(context.clone(), handlers, false));
+        self.running = Some(task.abort_on_drop());
     }
 
     /// Waits for the running handlers. This method is cancel safe.

@@ -18,6 +18,7 @@ use quokka_core::{CommandId, EntityId, EntityType, Head, LoadedEntity, Partition
 use quokka_handler::job_filter::CompileFilter;
 use quokka_platform::backoff::Backoff;
 use quokka_platform::metrics::BatchMetrics;
+use quokka_platform::task;
 use quokka_storage::log::{Catalog, Log, Newest};
 use quokka_storage::store::{EventStore, SqlStore, StoreError};
 use std::sync::atomic::AtomicUsize;
@@ -279,7 +280,7 @@ impl PartitionContext {
             false => large.try_acquire_many_owned(kib).map_err(|_| Busy)?,
         };
         let is_done = CancellationToken::new();
-        tokio::spawn({
+        task::spawn({
             let is_done = is_done.clone();
             async move {
                 let _ = timeout(SHARE_KEPT_MAX, is_done.cancelled()).await;

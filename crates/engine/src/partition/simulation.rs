@@ -13,6 +13,7 @@ use quokka_core::{
     Event, Failure, HandlerVersion, Json, Outcome, Precondition, Replay, Work,
 };
 use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
+use quokka_platform::task;
 use quokka_storage::store::EventStore;
 use quokka_storage::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
 use rand::rngs::StdRng;
@@ -427,7 +428,7 @@ async fn simulate(seed: u64, faults: Faults) {
     store.repeats_appends.store(seed % 4 == 3, Ordering::Relaxed);
     let nodes = Arc::new([node(&store), node(&store)]);
     let clients: Vec<_> =
-        (0..8).map(|number| tokio::spawn(client(number, seed, nodes.clone()))).collect();
+        (0..8).map(|number| task::run(client(number, seed, nodes.clone()))).collect();
     let mut all = Observed::default();
     for client in clients {
         let observed = client.await.unwrap();
@@ -487,7 +488,7 @@ async fn rollback_safe_the_log_continues_from_the_surviving_events() {
         );
         let nodes = Arc::new([node(&store), node(&store)]);
         let clients: Vec<_> =
-            (0..8).map(|number| tokio::spawn(client(number, seed, nodes.clone()))).collect();
+            (0..8).map(|number| task::run(client(number, seed, nodes.clone()))).collect();
         let mut rng = StdRng::seed_from_u64(seed);
         for _ in 0..5 {
             tokio::time::sleep(Duration::from_millis(rng.random_range(1..60))).await;
@@ -527,7 +528,7 @@ async fn two_owners_both_get_their_commands_through() {
         let until = Instant::now() + Duration::from_secs(3);
         let clients = (0..8).map(|number| {
             let (node, counts) = (nodes[number % 2].clone(), counts.clone());
-            tokio::spawn(async move {
+            task::run(async move {
                 for step in 0.. {
                     run(&node, command("hot", &format!("{number}-{step}"), "add 1")).await.unwrap();
                     if Instant::now() > until {

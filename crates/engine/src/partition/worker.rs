@@ -29,13 +29,13 @@ use super::turns::Turn;
 use futures_util::FutureExt;
 use quokka_core::{EntityId, Event, Head, LoadedEntity};
 use quokka_platform::jobs::{Job, Supervisor};
+use quokka_platform::task::{self, Task};
 use quokka_storage::log::OwnCommit;
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc};
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// The assumed duration of a commit until one was measured.
@@ -305,7 +305,7 @@ impl Worker {
     ) -> Commit {
         let (context, events) = (self.context.clone(), events.clone());
         let deadline = batch.deadline();
-        let mut committing = tokio::spawn(async move {
+        let mut committing = task::run(async move {
             let committed = context.commit(&events, deadline).await;
             step.end(committed.appended());
             committed
@@ -331,7 +331,7 @@ impl Worker {
     /// possible.
     async fn prepare(
         &mut self,
-        committing: &mut JoinHandle<Commit>,
+        committing: &mut Task<Commit>,
         batch: &mut Batch,
         run: &Run,
         next: &mut Prepared,

@@ -6,6 +6,7 @@ use super::runner::Tasks;
 use super::timers::Timers;
 use quokka_core::tasks::JOBS;
 use quokka_platform::jobs::Job;
+use quokka_platform::task;
 use quokka_storage::store::tasks::{self, TIMERS};
 use quokka_storage::store::{ServerPin, StoreError};
 use std::sync::atomic::Ordering;
@@ -39,8 +40,8 @@ impl Tasks {
         }
         let tasks = self.clone();
         let is_widened = self.has_tables() && self.widen_names().await;
-        tokio::spawn(async move {
-            stop.run_until_cancelled(Job::Tasks.run(|| tasks.run(is_widened))).await
+        task::spawn(async move {
+            stop.run_until_cancelled(Job::Tasks.run(|| tasks.run(is_widened))).await;
         });
     }
 

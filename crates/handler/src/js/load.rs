@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use quokka_core::lifetime::Lifetime;
 use quokka_core::transaction::Uses;
 use quokka_core::{CommandName, EntityId, EntityType, HandlerVersion, Json, Work};
+use quokka_platform::task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -150,7 +151,7 @@ async fn start(
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, LoadError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| LoadError::Process(error.to_string()))
+    task::run_blocking(work).await.map_err(|error| LoadError::Process(error.to_string()))
 }
 
 /// Starts the first process. One death may have any cause, but a file at which two processes in a

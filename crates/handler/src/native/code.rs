@@ -16,6 +16,7 @@ use quokka_core::unique::{UniqueChange, UniqueValue};
 use quokka_core::{
     Change, CommandName, Creates, EntityId, EntityType, Failure, Json, Outcome, Work,
 };
+use quokka_platform::task;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cell::Cell;
@@ -279,7 +280,7 @@ impl Handlers for NativeHandlers {
 
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
         let code = self.code.clone();
-        let running = tokio::task::spawn_blocking(move || {
+        let running = task::run_blocking(move || {
             cpu::scope(|| Ran::whole(work, &mut Session { code: &code, transaction: None }))
         });
         running.await.map_err(|error| HandlersUnavailable(error.to_string()))

@@ -11,6 +11,7 @@ use super::prune::ENTITIES_MAX;
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version, caller};
+use quokka_platform::xid;
 use quokka_storage::log::archive::directory::DirectoryError;
 use quokka_storage::log::archive::file::Key;
 use quokka_storage::log::archive::list::{Changes, File, directory_of};

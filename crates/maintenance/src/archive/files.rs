@@ -4,6 +4,8 @@
 use super::archiver::{Archiver, Stopped};
 use bytes::Bytes;
 use quokka_core::{Partition, StoredEvent};
+use quokka_platform::task;
+use quokka_platform::xid;
 use quokka_storage::log::archive::directory::Directory;
 use quokka_storage::log::archive::file::{self, Encoded, Filter};
 use quokka_storage::log::archive::list::directory_of;
@@ -26,10 +28,9 @@ impl Archiver {
         events: Vec<StoredEvent>,
     ) -> Result<(u64, Filter), Stopped> {
         let (directory, of) = (self.directory()?, partition.clone());
-        let encoding = tokio::task::spawn_blocking(move || {
-            file::encode(&of, &events).map(|encoded| (encoded, events))
-        })
-        .await;
+        let encoding =
+            task::run_blocking(move || file::encode(&of, &events).map(|encoded| (encoded, events)))
+                .await;
         let encoded = encoding.map_err(std::io::Error::other).and_then(|encoded| encoded);
         let (Encoded { bytes, filter }, events) =
             encoded.map_err(|error| Stopped::Folder(error.to_string()))?;
@@ -38,10 +39,8 @@ impl Archiver {
         directory.write(name, bytes).await?;
         let read = directory.read_all(name).await?;
         // Compare the decoded events rather than the bytes, because the file will be the only copy.
-        let is_same = tokio::task::spawn_blocking(move || {
-            file::decode(&read).is_ok_and(|read| read == events)
-        })
-        .await;
+        let is_same =
+            task::run_blocking(move || file::decode(&read).is_ok_and(|read| read == events)).await;
         if is_same.unwrap_or(false) {
             Ok((length, filter))
         } else {

@@ -14,6 +14,7 @@ use quokka_core::{
 use quokka_engine::partition::{self, Command, Partitions, WhenFull};
 use quokka_handler::native::{Context, Entity, Rejection};
 use quokka_handler::{HandlerSet, RandomKey};
+use quokka_platform::task;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::directory::Directory;
 use quokka_storage::log::{Log, VersionLookup, When};
@@ -328,7 +329,7 @@ async fn simulate(seed: u64, has_files: bool, has_retention: bool) {
 /// `SEEDS` sets the number of seeds.
 async fn with_each_seed(has_files: bool, has_retention: bool) {
     for seed in 0..std::env::var("SEEDS").map_or(3, |it| it.parse().unwrap()) {
-        let run = tokio::spawn(simulate(seed, has_files, has_retention));
+        let run = task::run(simulate(seed, has_files, has_retention));
         assert!(run.await.is_ok(), "seed {seed}");
     }
 }

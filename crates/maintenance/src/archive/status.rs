@@ -1,6 +1,7 @@
 //! The status of the archive for operators, as JSON and as tables.
 
 use quokka_core::EntityType;
+use quokka_platform::xid;
 use quokka_storage::log::Catalog;
 use quokka_storage::store::sizes::{self, TableSize};
 use quokka_storage::store::{Store, StoreError};

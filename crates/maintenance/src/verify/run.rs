@@ -9,6 +9,7 @@ use super::saved::Saved;
 use super::source::Source;
 use futures_util::{StreamExt, stream};
 use quokka_core::{EntityType, Partition, ShardId};
+use quokka_platform::task;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::directory::Directory;
 use quokka_storage::store::scan::Table;
@@ -17,7 +18,6 @@ use rand::seq::IteratorRandom;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use tokio_util::task::AbortOnDropHandle;
 
 /// How many partitions are read concurrently.
 const AT_ONCE: usize = 4;
@@ -116,7 +116,7 @@ pub(super) async fn read(
         let blocks = is_hashed.then(|| Blocks::new(partition.clone(), log.clone(), earlier.into()));
         let source = source.clone();
         let walking = async move { source.walk(&table, &partition, blocks).await };
-        AbortOnDropHandle::new(tokio::spawn(walking))
+        task::run(walking).abort_on_drop()
     };
     let mut walks = stream::iter(partitions).map(begin).buffered(AT_ONCE);
     let (mut bundles, mut lost, mut is_all_read) =

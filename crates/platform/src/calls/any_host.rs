@@ -7,6 +7,7 @@
 use super::public_addresses::is_public;
 use super::reply::{self, Reply, cause};
 use super::request::Request;
+use crate::task;
 use crate::tls::{Address, Connector};
 use async_trait::async_trait;
 use http_body_util::Full;
@@ -18,7 +19,6 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_util::task::AbortOnDropHandle;
 use url::{Host, Position, Url};
 
 /// The connect timeout for an address, if there is another one to try.
@@ -65,7 +65,7 @@ pub(super) async fn send(
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(wire))
             .await
             .map_err(|error| cause(&error))?;
-        let connection = AbortOnDropHandle::new(tokio::spawn(connection));
+        let connection = task::run(connection).abort_on_drop();
         let host = HeaderValue::from_str(&url[Position::BeforeHost..Position::AfterPort]);
         headers.insert(HOST, host.map_err(|error| cause(&error))?);
         let mut request = hyper::Request::builder()

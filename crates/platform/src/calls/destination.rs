@@ -7,6 +7,7 @@ use super::reply::{self, Reply, cause};
 use super::request::Request;
 use super::signature::Keys;
 use crate::proxy;
+use crate::task;
 use crate::tls::{Connector, pem};
 use bytes::Bytes;
 use humantime_serde::re::humantime::format_duration;
@@ -220,7 +221,7 @@ impl Destination {
     async fn client(&self) -> Result<&Client, String> {
         let make = || async {
             let options = self.options.clone();
-            let made = tokio::task::spawn_blocking(move || Client::new(&options)).await;
+            let made = task::run_blocking(move || Client::new(&options)).await;
             made.map_err(|error| error.to_string())?
         };
         self.client.get_or_try_init(make).await

@@ -3,6 +3,7 @@
 
 use super::any_host::{Network, Wire};
 use super::*;
+use crate::task;
 use crate::tls::issue::{self, Holder};
 use crate::tls::{install_provider, pem};
 use async_trait::async_trait;
@@ -74,7 +75,7 @@ impl World {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("https://{}/hooks", listener.local_addr().unwrap());
         let world = self.clone();
-        tokio::spawn(async move {
+        task::run(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 world.respond(stream);
             }
@@ -85,7 +86,7 @@ impl World {
     fn respond(&self, wire: impl Wire + 'static) {
         let (accepted, requests) = (self.tls.accept(wire), self.requests.clone());
         let Script(beginning, more) = self.script;
-        tokio::spawn(async move {
+        task::run(async move {
             let (mut wire, mut request) = (accepted.await?, String::new());
             while !request.ends_with("\r\n\r\n{}") {
                 request.push(wire.read_u8().await?.into());

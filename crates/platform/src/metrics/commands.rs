@@ -2,6 +2,7 @@
 
 use super::names::{COMMAND_DURATION, COMMAND_SECONDS, COMMANDS_TOTAL};
 use super::timeline;
+use crate::task;
 use metrics::{Counter, Histogram, counter, histogram};
 use parking_lot::Mutex;
 use quokka_core::{CommandName, EntityId, EntityType};
@@ -159,7 +160,7 @@ impl CommandCounters {
         if among == 1
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            runtime.spawn(name_slowest(self.entity_type.clone(), self.slowest.clone()));
+            task::spawn_on(&runtime, name_slowest(self.entity_type.clone(), self.slowest.clone()));
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use super::names::BUILD_INFO;
 use metrics::{describe_gauge, gauge};
-use metrics_process::Collector;
+
+pub use super::process::measure_process;
 
 /// A rarely updated gauge: its name and help text.
 pub struct NodeGauge(&'static str, &'static str);
@@ -64,7 +65,6 @@ pub(super) fn describe() {
         describe_gauge!(gauge.0, gauge.1);
         gauge.set(0.0);
     }
-    Collector::default().describe();
 }
 
 /// Sets `quokka_build_info`.
@@ -81,9 +81,4 @@ pub fn code_info(release: Option<u64>, digest: &str) -> String {
          # TYPE {name} gauge\n{name}{{release=\"{}\",digest=\"{digest}\"}} 1\n",
         release.unwrap_or_default()
     )
-}
-
-/// Updates the `process_*` metrics. They cover the server, without its handler processes.
-pub fn measure_process() {
-    Collector::default().collect();
 }

@@ -8,6 +8,7 @@ use super::connector::{Connector, node_side};
 use super::names::end;
 use super::pem::{self, FileError};
 use super::provider::provider;
+use crate::task;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::sign::CertifiedKey;
@@ -171,7 +172,7 @@ impl Certificates {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let certificates = self.clone();
-            let checked = tokio::task::spawn_blocking(move || {
+            let checked = task::run_blocking(move || {
                 let found = certificates.files.fingerprint();
                 // Wait for two equal polls, because certificate and key are not replaced
                 // atomically.

@@ -3,6 +3,7 @@
 //! Keys are readable only by their owner. No file is ever overwritten.
 
 use super::pem::FileError;
+use crate::xid;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};

@@ -4,6 +4,7 @@ use super::collector;
 use super::span::{Parent, Span};
 use crate::metrics::SpanMetrics;
 use crate::program::Program;
+use crate::task;
 use opentelemetry::{Key, KeyValue};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
@@ -105,7 +106,7 @@ impl Tracer {
     /// Flushes the queue, for at most [`FLUSH_MAX`]. Later spans are dropped.
     pub async fn shut_down(&'static self) {
         let flush = || self.processor.shutdown_with_timeout(FLUSH_MAX);
-        if !matches!(tokio::task::spawn_blocking(flush).await, Ok(Ok(()))) {
+        if !matches!(task::run_blocking(flush).await, Ok(Ok(()))) {
             tracing::warn!("timed out exporting the last spans");
         }
     }

@@ -246,11 +246,9 @@ fn environment_layers(
                 _ if is_number(&path.join("."))
                     || matches!(section_rule(&path), Some(Rule::Count(..) | Rule::Switch)) =>
                 {
-                    value.trim().parse::<Value>().unwrap_or_else(|never| match never {})
+                    scalar(value.trim())
                 }
-                Some(Value::Bool(..)) => {
-                    value.trim().parse::<Value>().unwrap_or_else(|never| match never {})
-                }
+                Some(Value::Bool(..)) => scalar(value.trim()),
                 _ => Value::from(value),
             };
             let settings = path
@@ -274,6 +272,17 @@ fn section_rule(path: &[String]) -> Option<&'static Rule> {
     let [section, _, key] = path else { return None };
     let (_, rules) = SECTION_RULES.iter().find(|(known, _)| known == section)?;
     rules.iter().find(|(known, _)| known == key).map(|(_, rule)| rule)
+}
+
+/// Parses a boolean or a number in a variable. Anything else stays a string, which its rule rejects.
+fn scalar(text: &str) -> Value {
+    let number = || match text.contains('.') {
+        true => text.parse::<f64>().ok().map(Value::from),
+        false => {
+            text.parse::<usize>().map(Value::from).or(text.parse::<isize>().map(Value::from)).ok()
+        }
+    };
+    text.parse::<bool>().ok().map(Value::from).or_else(number).unwrap_or_else(|| Value::from(text))
 }
 
 /// Parses a list in a variable: a TOML array, or comma-separated strings.

@@ -10,6 +10,7 @@ use crate::http::state::{App, Shared};
 use crate::http::transport::{connections_within, listener, raise_open_files, stop_linger};
 use quokka_platform::jobs::Job;
 use quokka_platform::metrics;
+use quokka_platform::task;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +37,7 @@ pub async fn serve(
     metrics::node::CONNECTIONS_MAX.set(connections_max as f64);
     let _upkeep = Job::Upkeep.spawn(app.metrics.clone(), metrics::upkeep);
     let (stop, stop_reading) = (CancellationToken::new(), CancellationToken::new());
-    let _stop_reading = AbortOnDropHandle::new(tokio::spawn(cancel_after(
+    let _stop_reading = AbortOnDropHandle::new(task::spawn(cancel_after(
         stop.clone(),
         stop_linger(options.grace),
         stop_reading.clone(),

@@ -5,6 +5,7 @@ use super::storage::{retry_within, store_options};
 use crate::config::{ConfigError, Settings};
 use quokka_platform::access::settings::Auth;
 use quokka_platform::access::{self, Callers};
+use quokka_platform::task;
 use quokka_storage::store;
 use std::sync::Arc;
 
@@ -67,7 +68,7 @@ pub(super) fn announce(auth: &Auth) {
 /// Keeps the JWT signing keys up to date.
 pub(super) fn follow_keys(callers: &Callers) {
     if let Some(by_jwt) = callers.by_jwt() {
-        tokio::spawn(async move { by_jwt.follow_keys().await });
+        task::spawn(async move { by_jwt.follow_keys().await });
     }
 }
 

@@ -9,6 +9,7 @@ use quokka_engine::delivery::Deliveries;
 use quokka_engine::partition::keeps;
 use quokka_handler::HandlerSet;
 use quokka_maintenance::archive::{self, ArchivePolicy as _, Followers};
+use quokka_platform::task;
 use quokka_views::Absent;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -107,7 +108,7 @@ impl archive::Removal for Removal {
 
     async fn free_memory(&self) {
         let partitions = self.policy.cluster.router().partitions().clone();
-        let _ = tokio::task::spawn_blocking(move || partitions.evict_outdated()).await;
+        let _ = task::run_blocking(move || partitions.evict_outdated()).await;
     }
 
     async fn purge(&self, absent: &[Absent], forgets_until: Option<i64>) -> Result<bool, String> {

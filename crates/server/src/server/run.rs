@@ -36,6 +36,7 @@ use quokka_platform::hooks::Hooks;
 use quokka_platform::jobs::{self, Job};
 use quokka_platform::metrics;
 use quokka_platform::program::{self, Program};
+use futures_util::future::LocalBoxFuture;
 use quokka_platform::tls::{Certificates, install_provider};
 use quokka_platform::traces::Tracer;
 use quokka_storage::log::Log;
@@ -88,7 +89,11 @@ enum Origin {
 }
 
 /// Serves until the process gets SIGTERM or SIGINT.
-pub async fn serve(config: Settings, startup: Startup) -> Result<(), ServeError> {
+pub fn serve(config: Settings, startup: Startup) -> LocalBoxFuture<'static, Result<(), ServeError>> {
+    Box::pin(open_and_run(config, startup))
+}
+
+async fn open_and_run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     quokka_handler::js::exit_if_worker();
     install_provider();
     refuse_open(&config).await?;
@@ -455,6 +460,11 @@ async fn announce(
         let with_code = handlers.iter().filter(|(_, code)| !code.is_retired());
         let types: Vec<&str> = with_code.map(|(name, _)| name.as_str()).collect();
         callers::announce(&config.auth);
+        if !program::is_optimized() {
+            tracing::info!(
+                "this build is not optimized: use --release for load tests and production"
+            );
+        }
         tracing::info!(node = config.cluster.node, %address, storage, entity_types = types.join(","), version = *program::IN_WORDS, "quokka is ready");
         if let Some((ready, reload)) = ready {
             let _ = ready.send(Ready { url: own_url(config, address), reload });

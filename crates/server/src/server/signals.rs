@@ -14,6 +14,7 @@ use quokka_engine::partition::Partitions;
 use quokka_engine::tasks::Tasks;
 use quokka_platform::access::Callers;
 use quokka_platform::hooks::Hooks;
+use quokka_platform::task;
 use quokka_platform::tls::Certificates;
 use quokka_storage::store::Store;
 use quokka_views::Views;
@@ -53,7 +54,7 @@ impl Reloader {
         let (views, active_hooks) = (self.views.clone(), self.hooks.clone());
         let partitions = self.partitions.clone();
         // Spawned, so that a slow reload does not block shutdown.
-        tokio::spawn(async move {
+        task::spawn(async move {
             if let Some(url) = url {
                 match store.log_in_again(url.expose()).await {
                     Ok(()) => {
@@ -113,7 +114,7 @@ impl Reloader {
 /// Returns whether the handlers were reloaded.
 async fn reload(certificates: Arc<Certificates>, code: Option<Arc<Serving>>) -> bool {
     // This fails only on a panic, which is already logged.
-    let _ = tokio::task::spawn_blocking(move || certificates.reload()).await;
+    let _ = task::run_blocking(move || certificates.reload()).await;
     let Some(code) = code else { return false };
     if let Some(release) = code.release() {
         tracing::info!(release, "handlers not reloaded, because a release is active");

@@ -22,6 +22,7 @@ use quokka_core::{
     CommandId, EntityId, EntityType, Event, EventPosition, LogIdentity, Partition, ShardCount,
     ShardId, StoredEvent, Version,
 };
+use quokka_platform::task;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
@@ -278,7 +279,7 @@ impl MemoryStore {
             Some(4) => {
                 let (this, appends, wait) =
                     (self.this.clone(), appends.to_vec(), u64::from(self.draw(0..300)));
-                tokio::spawn(async move {
+                task::spawn(async move {
                     tokio::time::sleep(Duration::from_millis(wait)).await;
                     let _ = this.upgrade().map(|this| this.tables().insert_all(&appends));
                 });
@@ -645,7 +646,7 @@ mod tests {
 
     impl Fresh {
         fn new() -> Option<Fresh> {
-            Some(Fresh(format!("memory:{}", xid::new())))
+            Some(Fresh(format!("memory:{}", quokka_platform::xid::new())))
         }
 
         fn url(&self) -> &str {

@@ -13,7 +13,8 @@
 //! archived rows and empties those of erased entities. `restore` brings archived rows back, repairs
 //! a corrupt log, and writes imported rows.
 //!
-//! [`conformance`] holds the tests that every implementation passes.
+//! [`conformance`] holds the tests that every implementation passes, and [`memory`] a store for
+//! simulations. Neither is behind a feature, which would make the tests rebuild every crate above.
 
 pub mod conformance;
 mod database;
@@ -25,7 +26,6 @@ mod events;
 pub mod format;
 pub mod imports;
 mod lease;
-#[cfg(any(test, feature = "testing"))]
 pub mod memory;
 pub mod mysql;
 mod open;

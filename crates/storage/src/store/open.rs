@@ -2,7 +2,7 @@
 
 use super::database::{Inspection, Options, Store};
 use super::error::OpenError;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(test)]
 use super::memory;
 use super::mysql;
 use super::sqlite;
@@ -14,7 +14,7 @@ pub async fn open(options: &Options) -> Result<Arc<dyn Store>, OpenError> {
     match options.url.split_once(':') {
         Some(("mysql", _)) => mysql::open_store(options).await,
         Some(("sqlite", _)) => Ok(Arc::new(sqlite::SqliteStore::open(options).await?)),
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(test)]
         Some(("memory", name)) => Ok(memory::open(name, options)?),
         _ => Err(OpenError::Url("it must start with mysql: or sqlite:".into())),
     }

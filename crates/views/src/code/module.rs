@@ -21,6 +21,7 @@ use quokka_handler::js::{
     self, LoadError, Options, Problem, Sources, VIEWS_DIRECTORY as DIRECTORY,
 };
 use quokka_handler::{HandlerSet, Handlers, HandlersUnavailable};
+use quokka_platform::task;
 use quokka_storage::log::Entry;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
@@ -161,8 +162,7 @@ function copy(value) {{
 /// Reads the view modules in a directory, and what they import from the entities directory.
 pub async fn read_sources(directory: &Path, entities: Option<&Path>) -> Result<Sources, LoadError> {
     let (path, entities) = (directory.to_owned(), entities.map(Path::to_owned));
-    let read =
-        tokio::task::spawn_blocking(move || read_with_imports(&path, entities.as_deref())).await;
+    let read = task::run_blocking(move || read_with_imports(&path, entities.as_deref())).await;
     read.map_err(|error| LoadError::Process(error.to_string()))?.map_err(LoadError::Sources)
 }
 

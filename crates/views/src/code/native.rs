@@ -7,6 +7,7 @@ use crate::rows::change::{self, Change};
 use async_trait::async_trait;
 use quokka_core::{CommandName, EntityId, EntityType, Json, Version};
 use quokka_handler::HandlersUnavailable;
+use quokka_platform::task;
 use quokka_storage::log::Entry;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -137,7 +138,7 @@ impl Map for NativeMap {
     async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable> {
         let (function, definition, entries) =
             (self.function.clone(), self.definition.clone(), entries.to_vec());
-        let mapped = tokio::task::spawn_blocking(move || {
+        let mapped = task::run_blocking(move || {
             entries.iter().map(|entry| map_one(&*function, &definition, entry)).collect()
         });
         mapped.await.map_err(|error| HandlersUnavailable(error.to_string()))

@@ -15,6 +15,7 @@ use quokka_core::{EntityType, Partition};
 use quokka_platform::backoff::Backoff;
 use quokka_platform::jobs::{Job, Supervisor};
 use quokka_platform::metrics::ViewMetrics;
+use quokka_platform::task;
 use quokka_storage::store::ServerPin;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -82,7 +83,7 @@ pub(crate) fn start(views: Views, view: EntityType, generation: Generation) -> U
     let run = ServerPin::current().scope(builder.run(stop.clone()));
     let running = views.0.running.clone();
     running.send_modify(|views| views.push(view.clone()));
-    views.0.tasks.spawn(async move {
+    task::spawn_tracked(&views.0.tasks, async move {
         // After a panic, the registry starts a new task.
         let _ = Supervisor::new(Job::Views).attempt(run).await;
         running.send_modify(|views| {

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use quokka_core::EntityType;
 use quokka_handler::HandlerSet;
 use quokka_platform::jobs::Job;
+use quokka_platform::task;
 use quokka_storage::store::{ServerPin, StoreError};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -77,7 +78,7 @@ impl Views {
         let views = Views(Arc::new(inner));
         views.serve(modules, handlers, arrival);
         let running = views.clone();
-        views.0.tasks.spawn(Job::Views.run(move || running.clone().run()));
+        task::spawn_tracked(&views.0.tasks, Job::Views.run(move || running.clone().run()));
         views
     }
 
@@ -261,7 +262,7 @@ impl Views {
                 // The updater also prepares the sink, and reports any error. The timeout keeps a
                 // hanging sink from blocking other views.
                 let prepared = sink.clone();
-                let preparing = tokio::spawn(async move { prepared.prepare().await });
+                let preparing = task::run(async move { prepared.prepare().await });
                 let _ = timeout(REQUEST_MAX, preparing).await;
                 sink
             }

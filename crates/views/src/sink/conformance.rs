@@ -34,6 +34,7 @@ use crate::rows::merge::{Document, Sourced};
 use crate::sink::query::{Field, Filter, Ordering, Query, Test, plan, words};
 use futures_util::future::BoxFuture;
 use quokka_core::{EntityType, Partition, ShardId};
+use quokka_platform::xid;
 use quokka_storage::store::Store;
 use sha2::{Digest, Sha256};
 use std::collections::{HashMap, HashSet};

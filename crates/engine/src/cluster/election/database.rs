@@ -8,6 +8,7 @@
 use super::{Candidacy, Election, Leadership};
 use async_trait::async_trait;
 use quokka_core::{Member, Term};
+use quokka_platform::xid;
 use quokka_storage::store::{Lease, LeaseStore, StoreError};
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,6 +9,7 @@ use crate::partition::{
 };
 use quokka_core::{CommandResponse, NodeId, Replay};
 use quokka_platform::metrics::Fallback;
+use quokka_platform::task;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -67,13 +68,13 @@ impl ForwardedBundle {
             // The owner may have recorded an attempt.
             command.is_fresh_id &= was_sent == WasSent::No;
         }
-        tokio::spawn(async move {
+        task::spawn(async move {
             let timeout = self.deadline.saturating_duration_since(Instant::now());
             let mut result = partitions.run_bundle_traced(commands, timeout, sampled).await;
             if was_sent == WasSent::Yes {
                 result = certain_bundle_result(result);
             }
-            self.reply.send(Handled { result, by: None })
+            let _ = self.reply.send(Handled { result, by: None });
         });
     }
 }

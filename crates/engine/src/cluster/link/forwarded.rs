@@ -9,6 +9,7 @@ use crate::partition::{CommandError, HeldUntilResponse, Sampled};
 use bytes::BytesMut;
 use quokka_core::{CommandId, CommandResponse, EntityKey, ShardCount, ShardId};
 use quokka_platform::metrics::Fallback;
+use quokka_platform::task;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -123,7 +124,7 @@ impl Forwarded {
                     .await
                 {
                     Ok(pending) => {
-                        tokio::spawn(async move { reply.send(handled(pending.answer().await)) });
+                        task::spawn(async move { let _ = reply.send(handled(pending.answer().await)); });
                     }
                     Err(error) => {
                         let _ = reply.send(handled(Err(error)));
@@ -132,10 +133,10 @@ impl Forwarded {
             }
             Forwarded::LookUp { entity, command_id, deadline, reply } => {
                 let partitions = context.partitions.clone();
-                tokio::spawn(async move {
+                task::spawn(async move {
                     let look_up = partitions.look_up(&entity, &command_id);
                     let found = tokio::time::timeout_at(deadline, look_up).await;
-                    reply.send(found.unwrap_or(Err(CommandError::OutcomeUnknown)))
+                    let _ = reply.send(found.unwrap_or(Err(CommandError::OutcomeUnknown)));
                 });
             }
             Forwarded::Bundle(bundle) => bundle.run_here(context, was_sent),

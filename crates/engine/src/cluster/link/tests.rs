@@ -9,6 +9,7 @@ use crate::cluster::tests_support::{
 use crate::partition::{BundleError, Bundled, Command, CommandError, HeldUntilResponse, WhenFull};
 use bytes::BytesMut;
 use quokka_core::{Member, NodeId};
+use quokka_platform::task;
 use std::borrow::Cow;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -276,7 +277,7 @@ async fn a_leaving_owner_drains_its_commands() {
     let request = session.command().await;
     session.say(&FromOwner::Leaving).await;
     let (later, sender) = (note("e", "b"), link.clone());
-    let mut later = tokio::spawn(async move {
+    let mut later = task::run(async move {
         loop {
             match try_send(&sender, later.clone(), LONG, None).await {
                 Sent::Returned { command, .. } => return command.command_id.to_string(),
@@ -290,7 +291,7 @@ async fn a_leaving_owner_drains_its_commands() {
     let there = here.another_node();
     session.respond(&request, handle(&there, &request).await).await;
     // Commands that were in flight when `Leaving` arrived get responses too.
-    let rest = tokio::spawn(async move {
+    let rest = task::run(async move {
         loop {
             let request = session.command().await;
             session.respond(&request, handle(&there, &request).await).await;
@@ -307,7 +308,7 @@ async fn bounded_requests_to_an_unresponsive_owner_expire() {
     let (here, mut owner) = (Here::new(LONG).await, Owner::listen("owner").await);
     let link = Link::start(owner.member.clone(), here.context.clone());
     let session = owner.session().await;
-    let gone = tokio::spawn(session.idle());
+    let gone = task::run(session.idle());
     let (held, weak) = kept();
     let sent = try_send(&link, note("e", "a"), Duration::from_millis(100), held).await;
     let Sent::Forwarded(waiting) = sent else { panic!("it is not forwarded") };
@@ -372,7 +373,7 @@ async fn bundles_that_come_late_are_not_run() {
         let (responses, mut given) = mpsc::channel(4);
         let (_storage, is_ready) = watch::channel(true);
         let (node, stop) = (here.another_node(), CancellationToken::new());
-        tokio::spawn(server::serve(node, taken, responses, is_ready, silence_max, stop));
+        task::run(server::serve(node, taken, responses, is_ready, silence_max, stop));
         let command = note("e", if is_run { "a" } else { "b" });
         let commands = vec![Bundled { entity_type: account(), command, from: Vec::new() }];
         let request = BundleRequest { number: 1, timeout: LONG, trace_id: None, commands };

@@ -192,6 +192,7 @@ impl Gather {
 mod tests {
     use super::*;
     use futures_util::FutureExt;
+    use quokka_platform::task;
     use tokio::time::advance;
 
     fn shop() -> EntityType {
@@ -273,7 +274,7 @@ mod tests {
         for (takes, waited) in [(DRAIN_MAX / 4, DRAIN_MAX / 4), (DRAIN_MAX * 4, DRAIN_MAX)] {
             let (node, began) = (Gathering::default(), Instant::now());
             let (_, earlier) = node.route(shop()).await;
-            tokio::spawn(tokio::time::sleep(takes).map(|()| drop(earlier)));
+            task::run(tokio::time::sleep(takes).map(|()| drop(earlier)));
             append(&node, 1, Contention::LostWithOverlap, 7);
             assert_eq!(shard_of(&node, EntityType::trusted("other")).await, None);
             assert_eq!(began.elapsed(), Duration::ZERO);

@@ -8,6 +8,7 @@ use crate::partition::{
 };
 use futures_util::future::join_all;
 use quokka_core::{EntityId, StoredEvent};
+use quokka_platform::task;
 use quokka_storage::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -268,7 +269,7 @@ async fn rejections_are_linearizable() {
             node_with(&store, Slow::with(&Arc::default(), Duration::ZERO), |_| {}),
         ]);
         let clients: Vec<_> = (0..16)
-            .map(|number| tokio::spawn(client(number, seed, store.clone(), nodes.clone())))
+            .map(|number| task::run(client(number, seed, store.clone(), nodes.clone())))
             .collect();
         let refused: Vec<Refused> =
             join_all(clients).await.into_iter().flat_map(Result::unwrap).collect();

@@ -7,6 +7,7 @@
 
 use crate::partition::command::{Bundled, handler_time};
 use quokka_core::BundleId;
+use quokka_platform::xid;
 use sha2::{Digest, Sha256};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +27,7 @@ pub(super) fn new(commands: &[Bundled]) -> BundleId {
 
 /// Whether the id was made for these entities and command ids.
 pub(super) fn is_of(id: &BundleId, commands: &[Bundled]) -> bool {
-    id.0.parse::<xid::Id>().is_ok_and(|id| id.0[9..] == hash(commands))
+    xid::Id::parse(&id.0).is_some_and(|id| id.0[9..] == hash(commands))
 }
 
 fn hash(commands: &[Bundled]) -> [u8; 3] {

@@ -8,6 +8,7 @@ use crate::partition::snapshot::{HandlersByType, Snapshot};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quokka_core::{EntityId, EntityType};
+use quokka_platform::task;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,9 +53,9 @@ impl Prefetcher {
         let mut next = self.next.lock();
         let batch = next.get_or_insert_with(|| {
             let (prefetcher, shared_by_task) = (self.clone(), shared.clone());
-            shared.workers.spawn(async move {
+            task::spawn_tracked(&shared.workers, async move {
                 let shared = &shared_by_task;
-                shared.closing.run_until_cancelled(prefetcher.read_next(shared)).await
+                shared.closing.run_until_cancelled(prefetcher.read_next(shared)).await;
             });
             Batch::default()
         });

@@ -16,6 +16,7 @@ use crate::partition::trace::{Sampled, Trace};
 use quokka_core::{EntityType, Partition};
 use quokka_platform::backoff::Backoff;
 use quokka_platform::jobs::Job;
+use quokka_platform::task;
 use quokka_storage::store::StoreError;
 use std::future::pending;
 use std::sync::Arc;
@@ -123,7 +124,10 @@ impl BundleContext {
     fn serve(self: &Arc<Self>, must_serve: bool) {
         if must_serve {
             let context = self.clone();
-            self.shared.workers.spawn(Job::Bundles.run(move || context.clone().serve_queue()));
+            task::spawn_tracked(
+                &self.shared.workers,
+                Job::Bundles.run(move || context.clone().serve_queue()),
+            );
         }
     }
 
@@ -150,7 +154,7 @@ impl BundleContext {
                     .max(1);
                 let (next, is_sent) = oneshot::channel();
                 let context = self.clone();
-                let trying = self.shared.workers.spawn(async move {
+                let trying = task::spawn_tracked(&self.shared.workers, async move {
                     context.try_group(group, next).await;
                     drop(permit);
                 });
@@ -274,7 +278,7 @@ impl BundleContext {
     }
 
     fn run_alone(self: &Arc<Self>, bundle: Bundle) {
-        drop(self.shared.workers.spawn(self.clone().retry_alone(bundle)));
+        drop(task::spawn_tracked(&self.shared.workers, self.clone().retry_alone(bundle)));
     }
 
     /// Waits until a bundle may run alone. Returns its permit and whether it probes a blocked

@@ -15,6 +15,7 @@ use quokka_core::{
     Replay, StoredEvent, Work,
 };
 use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
+use quokka_platform::task;
 use quokka_storage::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -369,7 +370,7 @@ async fn a_node_that_stops_finishes_its_bundles() {
     let node = node_with(&store, Slow::set(&Arc::default()), |options| {
         options.bundle_timeout = Duration::from_secs(5)
     });
-    let taken = tokio::spawn({
+    let taken = task::run({
         let node = node.clone();
         async move { summary(&run(&node, &[("a", "1", "add 1"), ("b", "1", "add 2")]).await) }
     });
@@ -390,7 +391,7 @@ async fn slow_bundle_handlers_do_not_block_commands() {
     });
     let long: Vec<Bundled> =
         (0..10).map(|number| bundled("a", &number.to_string(), "add 1")).collect();
-    let bundle = tokio::spawn({
+    let bundle = task::run({
         let node = node.clone();
         async move { node.run_bundle(long).await }
     });
@@ -415,7 +416,7 @@ async fn a_quick_bundle_does_not_starve() {
     let node = node(&store);
     let load = (0..8).map(|client| {
         let node = node.clone();
-        tokio::spawn(async move {
+        task::run(async move {
             for step in 0..100 {
                 run_to_string(&node, "hot", &format!("{client}-{step}"), "add 1").await;
             }
@@ -560,11 +561,9 @@ async fn simulate(seed: u64) {
     let store = MemoryStore::simulated(seed, 1 + (seed % 3) as u16, MANY_FAULTS);
     let nodes = Arc::new([node(&store), node(&store)]);
     let clients: Vec<_> =
-        (0..6).map(|number| tokio::spawn(client(number, seed, nodes.clone()))).collect();
+        (0..6).map(|number| task::run(client(number, seed, nodes.clone()))).collect();
     let singles: Vec<_> = (0..2)
-        .map(|number| {
-            tokio::spawn(crate::partition::simulation::client(number, seed, nodes.clone()))
-        })
+        .map(|number| task::run(crate::partition::simulation::client(number, seed, nodes.clone())))
         .collect();
     let mut all = Observed::default();
     let mut open = Vec::new();
@@ -629,7 +628,7 @@ async fn rollback_safe_no_partial_bundle_remains() {
         let store = MemoryStore::simulated(seed, 1 + (seed % 3) as u16, NO_FAULTS);
         let nodes = Arc::new([node(&store), node(&store)]);
         let clients: Vec<_> =
-            (0..6).map(|number| tokio::spawn(client(number, seed, nodes.clone()))).collect();
+            (0..6).map(|number| task::run(client(number, seed, nodes.clone()))).collect();
         let mut rng = StdRng::seed_from_u64(seed);
         for _ in 0..4 {
             tokio::time::sleep(Duration::from_millis(rng.random_range(1..60))).await;

@@ -8,6 +8,7 @@ use quokka_core::{
 };
 use quokka_handler::job_filter::{JobFilter, Subject};
 use quokka_handler::{Handlers, Targets, system_commands};
+use quokka_platform::task;
 use quokka_storage::store::StoreError;
 use quokka_storage::store::scan::{self, NewestState};
 use std::sync::Arc;
@@ -148,7 +149,7 @@ async fn map_blocking<T: Send + 'static, U: Send + 'static>(
     items: Vec<T>,
     map: impl Fn(T) -> U + Send + 'static,
 ) -> Result<Vec<U>, StoreError> {
-    let mapped = tokio::task::spawn_blocking(|| items.into_iter().map(map).collect());
+    let mapped = task::run_blocking(|| items.into_iter().map(map).collect());
     mapped.await.map_err(|it| StoreError::Unavailable(it.to_string()))
 }
 

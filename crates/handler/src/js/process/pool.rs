@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use quokka_core::execute::HandlerFaultKind;
 use quokka_core::patch::PatchError;
 use quokka_core::{CommandName, EntityId, Failure, HandlerFault, Json, Outcome, State, Work};
+use quokka_platform::task;
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::path::PathBuf;
@@ -120,7 +121,7 @@ impl Worker {
         let (Some(input), Some(output), Some(errors)) = pipes else {
             return Err("the process has no pipes".to_owned().into());
         };
-        tokio::spawn(log(errors, start.is_quiet));
+        task::spawn(log(errors, start.is_quiet));
         let mut worker = Worker {
             process,
             input,
@@ -347,7 +348,7 @@ impl Pool {
         let (is_first, ran) = self.shared_calls.wait(module, work);
         if is_first {
             // Spawned, so that the other batches continue if this caller is dropped.
-            tokio::spawn(self.clone().run_shared(module));
+            task::spawn(self.clone().run_shared(module));
         }
         ran.await.unwrap_or_else(|_| Err(gone()))
     }
@@ -369,7 +370,7 @@ impl Pool {
             (call, has_more) = self.shared_calls.next(module);
             let Some(mut call) = call else { continue };
             let pool = self.clone();
-            tokio::spawn(async move {
+            task::spawn(async move {
                 // If commands have become suspect in the meantime, run the batches separately.
                 if !pool.slots.has_suspects()
                     && let Ok(Some(ran)) = pool.run_call(slot, module, &mut call.work).await
@@ -378,7 +379,7 @@ impl Pool {
                 }
                 for (work, reply) in call.into_batches() {
                     let pool = pool.clone();
-                    tokio::spawn(async move {
+                    task::spawn(async move {
                         let _ = reply.send(pool.run_alone(module, work).await);
                     });
                 }
@@ -532,7 +533,7 @@ impl Pool {
     /// Starts a replacement process in the background, and then releases the slot.
     pub(super) fn replace(self: &Arc<Self>, slot: Slot) {
         let pool = Arc::downgrade(self);
-        tokio::spawn(async move {
+        task::spawn(async move {
             let Some(pool) = pool.upgrade() else { return };
             if let Ok(worker) = pool.start_one().await {
                 pool.idle().push(worker);

@@ -17,6 +17,7 @@ use hyper::http::request::Parts;
 use quokka_core::Member;
 use quokka_engine::cluster;
 use quokka_engine::cluster::link::{MEDIA_TYPE, TAKES_BUNDLES, TAKES_CALLERS};
+use quokka_platform::task;
 use quokka_views::ProgressRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -157,7 +158,7 @@ pub(crate) async fn report_code(
     let (request, service) =
         (read_node_request(shared, parts, body).await?, release_service(shared)?);
     // Spawned, so that loading continues if the other node stops waiting.
-    let response = tokio::spawn(async move { service.respond(request).await }).await;
+    let response = task::run(async move { service.respond(request).await }).await;
     json::respond(&response.map_err(|error| Problem::internal(error.to_string()))?)
 }
 
@@ -180,7 +181,7 @@ pub(crate) async fn link(app: &App, parts: &Parts, body: impl RequestBody) -> Ht
     }
     let cluster = app.cluster.clone();
     let (chunks, sent) = mpsc::channel(CHUNKS);
-    let task = tokio::spawn(async move {
+    let task = task::spawn(async move {
         let (frames, taken) = mpsc::channel(CHUNKS);
         let (responses, given) = mpsc::channel(CHUNKS);
         let talk =

@@ -10,7 +10,7 @@ use quokka_handler::cpu;
 use quokka_platform::access::{Access, Area, Right};
 use quokka_platform::jobs::{self, Failure};
 use quokka_platform::metrics;
-use quokka_platform::program::Program;
+use quokka_platform::program::{self, Program};
 use serde::Serialize;
 use std::borrow::Cow;
 
@@ -49,7 +49,10 @@ pub(crate) fn index(access: &Access) -> Response<Body> {
         Access::Nobody => String::new(),
         Access::Open(_) | Access::Of(_) => {
             let Program { version, commit, schema } = Program::this();
-            format!(r#""version":{version:?},"commit":{commit:?},"schema":{schema},"#)
+            let optimized = program::is_optimized();
+            format!(
+                r#""version":{version:?},"commit":{commit:?},"schema":{schema},"optimized":{optimized},"#
+            )
         }
     };
     body::response(format!(r#"{{"name":"quokka",{version}"links":{LINKS}}}"#))

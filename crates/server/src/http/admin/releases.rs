@@ -7,8 +7,8 @@ use crate::http::state::{ReloadError, Shared};
 use crate::http::transport::Client;
 use hyper::http::request::Parts;
 use quokka_platform::access::Access;
+use quokka_platform::task::{self, Task};
 use std::sync::Arc;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// The maximum size of an upload: two directories of 8 MiB each, escaped as JSON.
@@ -48,7 +48,7 @@ pub(crate) async fn deploy(
     }
     let turn = shared.deploys.change.clone().lock_owned().await;
     drop(upload);
-    respond(tokio::spawn(async move {
+    respond(task::run(async move {
         let _turn = turn;
         service.publish(request, caller.as_deref()).await
     }))
@@ -72,7 +72,7 @@ pub(crate) async fn turn_off(
         return run_dry(shared, parts, 0, service.turn_off(true)).await;
     }
     let turn = shared.deploys.change.clone().lock_owned().await;
-    respond(tokio::spawn(async move {
+    respond(task::run(async move {
         let _turn = turn;
         service.turn_off(false).await
     }))
@@ -150,7 +150,7 @@ async fn run_dry(
 }
 
 /// The work is a task of its own, so that it continues if the client disconnects.
-async fn respond(work: JoinHandle<Result<Deployed, ReloadError>>) -> HttpResult {
+async fn respond(work: Task<Result<Deployed, ReloadError>>) -> HttpResult {
     render(work.await.map_err(|_| Problem::internal("the deploy ended unexpectedly"))?)
 }
 

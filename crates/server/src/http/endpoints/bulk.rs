@@ -45,6 +45,7 @@ use quokka_core::{CommandId, CommandName, EntityId, EntityType};
 use quokka_engine::cluster::{Pending, RequestSender};
 use quokka_engine::partition::{Command, WhenFull};
 use quokka_platform::access::{Access, Reason};
+use quokka_platform::task;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -87,7 +88,7 @@ pub(crate) async fn run(
     let (body_read, is_body_read) = oneshot::channel();
     // Holding the head keeps the request's span open until the last result.
     let head = parts.clone();
-    let task = tokio::spawn(async move {
+    let task = task::spawn(async move {
         // The window bounds this channel: every slot holds a permit, except the final slot of a
         // body that ends early.
         let (slots, waiting) = mpsc::unbounded_channel();

@@ -17,6 +17,7 @@ use quokka_engine::cluster::link::Handled;
 use quokka_engine::partition::{Command, CommandError, WhenFull};
 use quokka_handler::uses_graph;
 use quokka_platform::access::{Access, Right};
+use quokka_platform::xid;
 use quokka_storage::log::{VersionLookup, When};
 use quokka_views::offload::offload;
 use std::sync::Arc;
@@ -295,7 +296,7 @@ mod tests {
         assert_eq!(id("account", "k"), id("account", "k"));
         assert_ne!(id("account", "k"), id("account", "K"));
         assert_ne!(id("account", "k"), id("transfer", "k"));
-        assert!(id("account", "k").as_str().parse::<xid::Id>().is_ok());
+        assert!(xid::Id::parse(id("account", "k").as_str()).is_some());
     }
 
     #[test]

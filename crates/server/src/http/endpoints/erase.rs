@@ -8,6 +8,7 @@ use quokka_core::EntityKey;
 use quokka_maintenance::erasure::{CallerEraser, EraseError};
 use quokka_platform::access::caller::KNOWN_MAX;
 use quokka_platform::access::{Access, Reach, Right};
+use quokka_platform::task;
 
 /// `DELETE /v1/entities/{type}/{id}`: continues if the client disconnects.
 pub(crate) async fn run(
@@ -21,7 +22,7 @@ pub(crate) async fn run(
     let (eraser, key) = (shared.app.eraser.clone(), entity.clone());
     let permit = shared.erasures.clone().acquire_owned().await;
     let (access, request_id) = (access.clone(), request_id.clone());
-    let erased = tokio::spawn(async move {
+    let erased = task::run(async move {
         let _permit = permit;
         let erased = eraser.erase(&key).await;
         if let Ok(Some(_)) = erased {
@@ -64,7 +65,7 @@ pub(crate) async fn caller(
     let eraser = CallerEraser::new(shared.app.migrator.store.clone(), &shared.app.eraser);
     let permit = shared.erasures.clone().acquire_owned().await;
     let (subject, access, request_id) = (name.to_owned(), access.clone(), request_id.clone());
-    let erased = tokio::spawn(async move {
+    let erased = task::run(async move {
         let _permit = permit;
         let is_found = eraser.erase(&subject).await?;
         let (caller, request_id) = (access.name(), request_id.as_str());

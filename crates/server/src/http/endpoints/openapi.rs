@@ -17,6 +17,7 @@ use quokka_codegen::changes::Described;
 use quokka_codegen::declared::DeclaredEntity;
 use quokka_codegen::openapi::{self, ProblemKind, Reader};
 use quokka_platform::access::{Access, Reach, Right};
+use quokka_platform::task;
 use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -35,9 +36,8 @@ pub(crate) async fn openapi(
     let (declared, access) = (active_modules(app).declared, access.clone());
     let has_console = app.options.has_console;
     // With hundreds of commands, this takes too long to run on an async worker thread.
-    let made = tokio::task::spawn_blocking(move || {
-        text(&describe(&declared, audience, &access, has_console))
-    });
+    let made =
+        task::run_blocking(move || text(&describe(&declared, audience, &access, has_console)));
     let text = made.await.map_err(|error| Problem::internal(error.to_string()))??;
     Ok(tagged(text, parts))
 }

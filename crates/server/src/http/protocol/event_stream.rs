@@ -3,6 +3,7 @@
 use super::body::{Body, Chunk, streamed, uncached};
 use bytes::Bytes;
 use hyper::Response;
+use quokka_platform::task;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -35,7 +36,7 @@ impl EventStream {
         send_all: impl FnOnce(EventStream) -> F,
     ) -> Response<Body> {
         let (chunks, sent) = mpsc::channel(CHUNKS);
-        let task = tokio::spawn(send_all(EventStream { chunks, stop, send_timeout }));
+        let task = task::spawn(send_all(EventStream { chunks, stop, send_timeout }));
         uncached(streamed("text/event-stream", sent, task))
     }
 

@@ -2,6 +2,7 @@
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use quokka_platform::traces::Traceparent;
+use quokka_platform::xid;
 
 /// The header that carries request ids.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");

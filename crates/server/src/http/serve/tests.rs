@@ -14,6 +14,7 @@ use quokka_handler::{RandomKey, js};
 use quokka_maintenance::erasure::Eraser;
 use quokka_platform::access::Callers;
 use quokka_platform::access::settings::Auth;
+use quokka_platform::task;
 use quokka_platform::tls::Connector;
 use quokka_storage::log::TailOptions;
 use quokka_storage::log::archive::Archive;
@@ -155,7 +156,7 @@ pub(crate) async fn start_for(auth: &Auth) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let base = format!("http://{}", listener.local_addr().unwrap());
     let (shutdown, shutdown_requested) = oneshot::channel();
-    let ended = tokio::spawn(serve(listener, app, async move {
+    let ended = task::run(serve(listener, app, async move {
         let _ = shutdown_requested.await;
     }));
     Server { base, client: Client::new(), shutdown, ended, partitions }

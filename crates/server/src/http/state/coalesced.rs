@@ -4,6 +4,7 @@
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
+use quokka_platform::task;
 use std::sync::Arc;
 
 /// One kind of job. At most one run is in progress, and at most one is waiting.
@@ -28,7 +29,7 @@ impl<T: Clone + Send + Sync + 'static> Coalesced<T> {
     ) -> Option<T> {
         let begin = || {
             let own = self.clone();
-            let done = tokio::spawn(async move {
+            let done = task::run(async move {
                 let _turn = own.turn.lock().await;
                 own.next.lock().take();
                 work.await

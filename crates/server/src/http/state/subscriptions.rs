@@ -4,6 +4,7 @@
 use crate::http::protocol::Problem;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quokka_platform::task;
 use quokka_views::Reads;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -69,7 +70,7 @@ impl<V: Default + Send + Sync + 'static> Tasks<V> {
         let (entry, all) = (Arc::downgrade(&task), self.0.clone());
         tasks.insert(name, entry.clone());
         let running = run(sender, task.joined.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             running.await;
             let mut tasks = all.lock();
             if tasks.get(&name).is_some_and(|newest| newest.ptr_eq(&entry)) {

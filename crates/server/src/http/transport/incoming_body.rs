@@ -4,6 +4,7 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::Version;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use quokka_platform::task;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -70,7 +71,9 @@ impl Drop for IncomingBody {
         if self.is_h2
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            runtime.spawn(tokio::time::timeout(DRAIN_TIME_MAX, drain(body)));
+            task::spawn_on(&runtime, async {
+                let _ = tokio::time::timeout(DRAIN_TIME_MAX, drain(body)).await;
+            });
         }
     }
 }

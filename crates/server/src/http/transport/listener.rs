@@ -15,6 +15,7 @@ use crate::http::protocol::{Body, problem};
 use futures_util::FutureExt;
 use hyper::{Request, Response};
 use quokka_platform::metrics;
+use quokka_platform::task;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -124,7 +125,7 @@ where
         let _ = stream.set_nodelay(true);
         let open = Open::new(&self.open);
         let (connections, cut) = (self.connections.clone(), self.cut.clone());
-        self.tasks.spawn(async move {
+        task::spawn_tracked(&self.tasks, async move {
             let _open = open;
             cut.run_until_cancelled(connections.serve(stream)).await;
         });
@@ -139,7 +140,7 @@ where
         }
         if let Ok(permit) = self.refused.clone().try_acquire_owned() {
             let cut = self.cut.clone();
-            self.tasks.spawn(async move {
+            task::spawn_tracked(&self.tasks, async move {
                 let _permit = permit;
                 let response = problem::too_many_connections();
                 let respond = timeout(LINGER, respond_and_close(stream, &response));

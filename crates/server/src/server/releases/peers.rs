@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use quokka_core::{Member, NodeId};
 use quokka_engine::cluster::Cluster;
 use quokka_engine::cluster::peer::PeerError;
+use quokka_platform::task;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,7 +101,7 @@ impl Peers {
             let (peers, others) = (self.clone(), others.clone());
             let requests =
                 async move { peers.request_all(others, CodeRequest::Report, REPORT_WITHIN).await };
-            let _ = timeout(WAIT_MAX, tokio::spawn(requests)).await;
+            let _ = timeout(WAIT_MAX, task::run(requests)).await;
         }
         let by_node = &mut self.reports.lock().by_node;
         by_node.retain(|id, _| others.iter().any(|node| node.id == *id));

@@ -17,6 +17,7 @@ use quokka_engine::tasks::{Tasks, check_pending};
 use quokka_handler::js::LoadError;
 use quokka_platform::backoff::Backoff;
 use quokka_platform::hooks::Hooks;
+use quokka_platform::task;
 use quokka_storage::store::releases::{Pointer, ReleaseId};
 use quokka_views::{Arrival, Views};
 use std::sync::Arc;
@@ -182,7 +183,7 @@ impl Serving {
             }
             tracing::info!(release, digest = self.manifest().digest(), "the code was switched");
             let tasks = tasks.clone();
-            tokio::spawn(async move { tasks.retry_stuck().await });
+            task::spawn(async move { tasks.retry_stuck().await });
         }
         Ok(pointer)
     }

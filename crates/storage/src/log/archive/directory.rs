@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectStore, PutPayload};
+use quokka_platform::task;
 use std::fs::{DirBuilder, Permissions};
 use std::io;
 use std::ops::Range;
@@ -199,7 +200,7 @@ fn without_proxy(options: &[(String, String)]) -> Vec<(String, String)> {
 async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, DirectoryError> {
-    let done = tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(error.into()));
+    let done = task::run_blocking(work).await.unwrap_or_else(|error| Err(error.into()));
     done.map_err(|error| DirectoryError::Unavailable(error.to_string()))
 }
 
@@ -248,7 +249,7 @@ mod tests {
         };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
-        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(slowly)).into_future());
+        task::run(axum::serve(listener, axum::Router::new().fallback(slowly)).into_future());
         let environment = [
             ("AWS_ACCESS_KEY_ID", "test"),
             ("AWS_SECRET_ACCESS_KEY", "secret"),

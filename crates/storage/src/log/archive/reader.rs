@@ -12,6 +12,7 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use quokka_core::{Partition, StoredEvent};
 use quokka_platform::metrics::ArchiveMetrics;
+use quokka_platform::task;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Mutex;
@@ -109,7 +110,7 @@ impl Archive {
         file: &File,
         decode: impl FnOnce() -> Result<T, Damage> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let decoded = tokio::task::spawn_blocking(decode).await;
+        let decoded = task::run_blocking(decode).await;
         decoded
             .map_err(|error| self.unreadable(file, &error))?
             .map_err(|damage| self.damaged(file, &damage))

@@ -4,6 +4,7 @@ use crate::store::EventStore;
 use crate::store::conformance::{account, event, partition};
 use crate::store::memory::{MemoryStore, NO_FAULTS};
 use quokka_core::{EntityId, Event, Head, Json, StatePatch, StoredEvent};
+use quokka_platform::task;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
@@ -23,7 +24,7 @@ fn fixture() -> Fixture {
     let store = MemoryStore::simulated(1, 8, NO_FAULTS);
     let options = TailOptions { memory_max: 1 << 20, poll: POLL };
     let tail = Arc::new(Tail::new(Log::new(store.clone()), &options));
-    Fixture { store, _task: AbortOnDropHandle::new(tokio::spawn(tail.clone().run())), tail }
+    Fixture { store, _task: AbortOnDropHandle::new(task::spawn(tail.clone().run())), tail }
 }
 
 /// The events of one entity in each shard. Every fourth has a whole state, and the others a patch.

@@ -5,6 +5,7 @@ use super::{account, append_at_head, command, event, id, newest, partition, stor
 use crate::store::AppendError;
 use futures_util::future::join_all;
 use quokka_core::{Event, Head, Needs};
+use quokka_platform::task;
 
 fn name(outcome: &Result<(), AppendError>) -> &'static str {
     match outcome {
@@ -135,7 +136,7 @@ pub async fn racing_writers_make_a_dense_log(url: &str) {
     let stores = [store(url).await, store(url).await];
     let writers = (0..WRITERS).map(|writer| {
         let store = stores[usize::try_from(writer).unwrap() % 2].clone();
-        tokio::spawn(async move {
+        task::run(async move {
             for batch in 0..BATCHES {
                 let entity = format!("w{writer}");
                 let events = (1..=3)

@@ -4,12 +4,13 @@ use super::{account, event, options, partition, store};
 use crate::store::{OpenError, Options, open};
 use futures_util::future::{join_all, try_join_all};
 use quokka_core::ShardCount;
+use quokka_platform::task;
 
 /// Four nodes start on an empty database. All succeed and share one log, which later opens find.
 pub async fn opening_twice_at_once_gives_one_log(url: &str) {
     let opening = (0..4).map(|_| {
         let options = options(url);
-        tokio::spawn(async move {
+        task::run(async move {
             let store = open(&options).await.unwrap();
             store.create_type(&account()).await.unwrap();
             store

@@ -4,6 +4,7 @@ use super::{account, event, id, store};
 use crate::store::{AppendError, Store};
 use futures_util::future::join_all;
 use quokka_core::{EntityKey, EntityType, Event, Guards, Json, Partition, ShardId, Unchanged};
+use quokka_platform::task;
 
 fn transfer() -> EntityType {
     EntityType::new("transfer").unwrap()
@@ -111,7 +112,7 @@ pub async fn racing_writers_of_several_tables_leave_dense_logs(url: &str) {
     store.create_type(&transfer()).await.unwrap();
     let writers = (0..6).map(|writer| {
         let store = store.clone();
-        tokio::spawn(async move {
+        task::run(async move {
             for round in 0..10 {
                 let name = format!("w{writer}-{round}");
                 loop {

@@ -20,6 +20,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quokka_core::tasks::Effects;
 use quokka_core::{EntityType, Event, Guards, LogIdentity, Partition};
+use quokka_platform::task;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -137,7 +138,7 @@ impl Combiner {
             is_taken = !slot.is_queued();
             // Spawned so that the other appends continue if this caller is dropped.
             let combiner = self.0.clone();
-            tokio::spawn(async move { combiner.run(appends, turn).await });
+            task::spawn(async move { combiner.run(appends, turn).await });
         }
         outcome_of(outcome.await)
     }

@@ -26,6 +26,7 @@ use arc_swap::ArcSwap;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, Value};
 use parking_lot::Mutex;
+use quokka_platform::task;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -580,7 +581,7 @@ impl Pool {
             return false;
         }
         let pool = Arc::clone(&self.0);
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::time::sleep(WITHHELD_FOR).await;
             pool.allowed.fetch_add(1, Ordering::Relaxed);
             drop(permit);
@@ -671,7 +672,7 @@ impl Drop for Borrowed {
 fn close(conn: Conn, permit: Option<OwnedSemaphorePermit>) {
     // Without a runtime the process is exiting, which closes the socket.
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-        runtime.spawn(async move {
+        task::spawn_on(&runtime, async move {
             // The result of the disconnect does not matter.
             let _ = timeout(DISCONNECT_MAX, conn.disconnect()).await;
             drop(permit);

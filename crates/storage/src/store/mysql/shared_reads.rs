@@ -15,6 +15,7 @@
 use crate::store::error::StoreError;
 use parking_lot::Mutex;
 use quokka_core::{EntityId, EntityType};
+use quokka_platform::task;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,7 +113,7 @@ impl<R: ReadRows> SharedReads<R> {
         }
         if table.replies.is_empty() {
             // Spawned, so that the other reads continue if this caller is dropped.
-            tokio::spawn(self.clone().read_group(entity_type.clone(), table.extra_turn.clone()));
+            task::spawn(self.clone().read_group(entity_type.clone(), table.extra_turn.clone()));
         }
         let (reply, found) = oneshot::channel();
         table.ids.extend_from_slice(ids);

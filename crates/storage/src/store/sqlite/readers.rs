@@ -3,6 +3,7 @@
 use super::connection::OpenFile;
 use crate::store::error::StoreError;
 use parking_lot::Mutex;
+use quokka_platform::task;
 use rusqlite::{Connection, InterruptHandle};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -53,7 +54,7 @@ impl Readers {
         let files_changed = Arc::clone(&self.files_changed);
         let interrupt: Arc<Mutex<Option<InterruptHandle>>> = Arc::default();
         let interrupted = Arc::clone(&interrupt);
-        let mut running = tokio::task::spawn_blocking(move || {
+        let mut running = task::run_blocking(move || {
             let _permit = permit;
             let taken = idle.lock().pop();
             let file = match taken {

@@ -23,6 +23,7 @@ use quokka_core::{
     CommandId, EntityId, EntityType, Event, EventPosition, LogIdentity, Partition, ShardCount,
     ShardId, StoredEvent, Term, Version,
 };
+use quokka_platform::task;
 use rusqlite::{Connection, OptionalExtension, params};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -70,7 +71,7 @@ impl SqliteStore {
         survive_file_limits();
         let (shards, statement_timeout, readers) =
             (options.shards, options.statement_timeout, options.pool.clamp(1, READERS_MAX));
-        let opening = tokio::task::spawn_blocking(move || {
+        let opening = task::run_blocking(move || {
             // Shorter than the callers' timeout, so that a locked file causes a definite error
             // instead of an unknown outcome.
             let busy_timeout = statement_timeout / 2;
@@ -88,8 +89,7 @@ impl SqliteStore {
         run: impl FnOnce(&mut Connection) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let (path, busy_timeout) = (self.path.clone(), self.statement_timeout / 2);
-        let running =
-            tokio::task::spawn_blocking(move || run(&mut connection::open(&path, busy_timeout)?));
+        let running = task::run_blocking(move || run(&mut connection::open(&path, busy_timeout)?));
         running.await.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string())))
     }
 }
@@ -112,7 +112,7 @@ fn engine_name() -> String {
 pub(in crate::store) async fn inspect(options: &Options) -> Result<Inspection, OpenError> {
     let path = connection::path_of(&options.url)?;
     let (shards, busy_timeout) = (options.shards, options.statement_timeout / 2);
-    let looking = tokio::task::spawn_blocking(move || {
+    let looking = task::run_blocking(move || {
         let found = connection::open_existing(&path, shards, busy_timeout)?;
         let tables = found
             .as_ref()

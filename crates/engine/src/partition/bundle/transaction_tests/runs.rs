@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use quokka_core::{EntityId, EntityKey};
 use quokka_handler::native::{Context, Entity, Rejection};
 use quokka_handler::{HandlerSet, RandomKey};
+use quokka_platform::xid;
 use quokka_storage::store::EventStore;
 use quokka_storage::store::memory::{MemoryStore, NO_FAULTS};
 use std::sync::Arc;

@@ -11,13 +11,13 @@ use super::idle::LastActivity;
 use crate::http::protocol::{Chunk, Gone};
 use crate::http::state::DiskBudget;
 use bytes::Bytes;
+use quokka_platform::task;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -156,7 +156,7 @@ impl Backlog {
             }
             Ok(file)
         };
-        spawn_blocking(write).await?
+        task::run_blocking(write).await?
     }
 
     /// Removes and returns the oldest bytes.
@@ -178,7 +178,7 @@ impl Backlog {
     async fn read_file(&mut self) -> io::Result<Bytes> {
         let Some(file) = self.file.clone() else { return Err(io::ErrorKind::NotFound.into()) };
         let (from, length) = (self.read, self.length);
-        let bytes = spawn_blocking(move || {
+        let bytes = task::run_blocking(move || {
             let mut bytes =
                 vec![0; READ_BYTES.min(usize::try_from(length - from).unwrap_or(READ_BYTES))];
             file.read_exact_at(&mut bytes, from)?;

@@ -19,13 +19,13 @@ use hyper::Method;
 use hyper::http::request::Parts;
 use quokka_core::Json;
 use quokka_platform::access::{Access, Right};
+use quokka_platform::task;
 use quokka_views::collection::documents::type_of;
 use quokka_views::collection::paths::{elements, members};
 use quokka_views::offload::offload;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
 
 /// The most queries in one request.
 const PATHS_MAX: usize = 100;
@@ -133,11 +133,11 @@ impl Request {
         let head = move |name| Bytes::from(format!("id: {index}\nevent: {name}\n"));
         // In a task of its own, because it holds slots that a slow client must not block.
         let (request, result) = (self.clone(), head("result"));
-        let starting = tokio::spawn(async move {
+        let starting = task::run(async move {
             let (path, admission) = admitted?;
             request.start(&path, admission).await
         });
-        let started = AbortOnDropHandle::new(starting).await;
+        let started = starting.abort_on_drop().await;
         let results = started
             .unwrap_or_else(|error| Err(Problem::internal(error.to_string())))
             .unwrap_or_else(|problem| stream::iter([Err(Arc::new(problem))]).boxed());

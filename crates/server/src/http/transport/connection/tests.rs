@@ -6,6 +6,7 @@ use crate::http::protocol::{Body, RequestId, body, problem, read_body};
 use crate::http::transport::incoming_body::IncomingBody;
 use crate::http::transport::listener::serve;
 use hyper::{Request, Response};
+use quokka_platform::task;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +62,7 @@ pub(super) async fn start(options: Options) -> Running {
         (Arc::new(Semaphore::new(0)), Arc::new(Notify::new()), CancellationToken::new());
     let (service_permits, service_waiting, service_stop) =
         (permits.clone(), waiting.clone(), stop.clone());
-    let ended = tokio::spawn(async move {
+    let ended = task::run(async move {
         let (max, time) = (options.body_max, options.body_timeout);
         let service = move |request: Request<IncomingBody>| {
             respond(request, service_permits.clone(), service_waiting.clone(), max, time)
@@ -136,7 +137,7 @@ async fn slow_heads_are_cut_and_others_are_served() {
     let mut slow = Vec::new();
     for _ in 0..300 {
         let (reader, mut writer) = server.connect().await.into_split();
-        let writing = tokio::spawn(async move {
+        let writing = task::run(async move {
             // Never ends by itself: writing fails once the server has closed.
             while writer.write_all(b"G").await.is_ok() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -503,7 +504,7 @@ async fn connections_in_the_backlog_at_shutdown_are_served() {
     let service = move |request| -> std::pin::Pin<Box<dyn Future<Output = Response<Body>> + Send>> {
         Box::pin(service(request))
     };
-    let served = tokio::spawn(async move {
+    let served = task::run(async move {
         serve(listener, &options(), service, CancellationToken::new(), async {}).await
     });
     let response = read_to_end(&mut stream).await;

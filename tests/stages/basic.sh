@@ -1,0 +1,54 @@
+# Sourced by tests/run: what only the basic suite does, and how --rest learns what it has passed.
+
+# The scenarios that the last basic suite passed without skipping anything.
+passed_record=target/tests-passed
+
+# Installs MariaDB in the background. Whatever a test does not find, it skips.
+prepare_basic_suite() {
+  rm -f $passed_record
+  unset CI TEST_REQUIRE_SERVERS
+  export TEST_SKIP_LOG=$scratch/skipped
+  : >"$TEST_SKIP_LOG"
+  [ -n "${TEST_MARIADB_URL:-}" ] ||
+    tests/tools/packages "${mariadb_packages[@]}" >"$scratch/installation" 2>&1 </dev/null ||
+    touch "$scratch/not-installed" &
+}
+
+# count_passed STAGE: prints how many of its tests passed without skipping anything.
+count_passed() { passed_tests "$1" | wc -l; }
+
+passed_tests() {
+  sed -n 's/^test \([^ ]*\) .*\.\.\. ok$/\1/p' "$scratch/$1/results" |
+    grep -vxFf <(cut -d ' ' -f 1 "$TEST_SKIP_LOG") || true
+}
+
+finish_basic_suite() {
+  local unit scenarios on_mariadb skipped
+  unit=$(count_passed unit) scenarios=$(count_passed scenarios)
+  on_mariadb=$(passed_tests scenarios | grep -c ::mariadb) || true
+  skipped=$(cut -d ' ' -f 1 "$TEST_SKIP_LOG" | sort -u | wc -l)
+  # With one thread, a skipped test does not know its name.
+  grep -q '^main ' "$TEST_SKIP_LOG" || passed_tests scenarios >$passed_record
+  if [ "$skipped" != 0 ]; then
+    printf '\n== skipped\n'
+    sort -u "$TEST_SKIP_LOG"
+    [ ! -e "$scratch/not-installed" ] || tail -n 3 "$scratch/installation"
+  fi
+  cat <<END
+
+== the basic suite passed in $SECONDS s
+It ran $unit unit tests and simulations, $((scenarios - on_mariadb)) scenarios on SQLite, and $on_mariadb on MariaDB.
+tests/run --all adds the lints, the other scenarios (MySQL, Vitess, etcd, Redis, search, S3), the
+examples, the manual, the console, the clients, and the fault and torture tests. It installs those
+servers and a browser.
+$((unit + scenarios)) passed, 0 failed, $skipped skipped
+END
+}
+
+# Makes the stages leave out what the basic suite has passed. That counts for one run only, because
+# the code may change afterwards. Without a record, the stages run everything.
+take_passed_tests() {
+  [ ! -e $passed_record ] || mv $passed_record "$scratch/passed"
+}
+
+follows_basic_suite() { [ -e "$scratch/passed" ]; }
