@@ -10,7 +10,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "platform",
         &[
-            &["backoff", "clock", "program", "proxy", "task", "text_file"],
+            &["backoff", "clock", "opaque", "program", "proxy", "task", "text_file"],
             &["logging", "metrics", "xid"],
             &["jobs", "tls"],
             &["access", "calls", "http_client", "traces"],

@@ -11,7 +11,7 @@ use crate::sequence::{STUCK_AFTER, Stopwatch};
 use crate::{HandlerSet, Handlers, HandlersUnavailable};
 use quokka_core::transaction::{Fetched, Finished, Halt, Host, Transaction, Wanted};
 use quokka_core::{Failure, Outcome};
-use quokka_platform::task;
+use quokka_platform::task::{self, BoxFuture};
 use std::any::Any;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -26,21 +26,23 @@ fn downcast<T: Any>(code: &Arc<dyn Handlers>) -> Option<&T> {
 
 /// Runs transactions in the fastest way that their handlers allow. `handlers` holds the types that
 /// they can reach. Unless one is stuck, at least one finishes.
-pub async fn run(
+pub fn run(
     handlers: &HandlerSet,
     sequence: Sequence,
     source: Arc<dyn Source>,
-) -> Result<Transacted, HandlersUnavailable> {
-    let modules: Option<Vec<&JsHandlers>> = handlers.values().map(downcast).collect();
-    match modules.as_deref() {
-        Some([first, others @ ..])
-            if others.iter().all(|it| Arc::ptr_eq(&it.pool, &first.pool)) =>
-        {
-            let module_of = |name: &_| Some(downcast::<JsHandlers>(handlers.get(name)?)?.index);
-            first.pool.transact(sequence, &*source, module_of).await
+) -> BoxFuture<'_, Result<Transacted, HandlersUnavailable>> {
+    Box::pin(async move {
+        let modules: Option<Vec<&JsHandlers>> = handlers.values().map(downcast).collect();
+        match modules.as_deref() {
+            Some([first, others @ ..])
+                if others.iter().all(|it| Arc::ptr_eq(&it.pool, &first.pool)) =>
+            {
+                let module_of = |name: &_| Some(downcast::<JsHandlers>(handlers.get(name)?)?.index);
+                first.pool.transact(sequence, &*source, module_of).await
+            }
+            _ => run_in_server(handlers, sequence, source).await,
         }
-        _ => run_in_server(handlers, sequence, source).await,
-    }
+    })
 }
 
 /// Logs what the handlers of a transaction have logged, once its result is accepted.

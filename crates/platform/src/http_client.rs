@@ -3,7 +3,7 @@
 //! Nothing here retries or times out. Callers do that, because only they know whether a request may
 //! be sent twice.
 
-use crate::task::{self, Task};
+use crate::task::{self, BoxFuture, Task};
 use crate::tls::{Address, Connector};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::{TrySendError, http1};
@@ -55,10 +55,15 @@ where
     B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
 {
     /// Connects. If that fails, no request was sent.
-    pub async fn open(connector: &Connector, endpoint: &Endpoint) -> io::Result<Connection<B>> {
-        let stream = TokioIo::new(connector.connect(&endpoint.address).await?);
-        let (sender, driver) = http1::handshake(stream).await.map_err(io::Error::other)?;
-        Ok(Connection { sender, driver: task::run(driver) })
+    pub fn open<'a>(
+        connector: &'a Connector,
+        endpoint: &'a Endpoint,
+    ) -> BoxFuture<'a, io::Result<Connection<B>>> {
+        Box::pin(async move {
+            let stream = TokioIo::new(connector.connect(&endpoint.address).await?);
+            let (sender, driver) = http1::handshake(stream).await.map_err(io::Error::other)?;
+            Ok(Connection { sender, driver: task::run(driver) })
+        })
     }
 
     /// Waits until the connection can take another request. Returns false if it has closed.

@@ -7,6 +7,7 @@
 //! - [`backoff`]: delays between retries.
 //! - [`task`], [`jobs`]: spawning tasks, and the supervisor of background jobs.
 //! - [`xid`]: unique ids.
+//! - [`opaque`]: a box that shortens the build.
 //! - [`metrics`], [`logging`], [`traces`]: telemetry.
 //! - [`clock`], [`program`], [`proxy`], [`text_file`]: the time, the version of this build, proxy
 //!   settings, and decoding of text files.
@@ -20,6 +21,7 @@ pub mod http_client;
 pub mod jobs;
 pub mod logging;
 pub mod metrics;
+pub mod opaque;
 pub mod program;
 pub mod proxy;
 pub mod task;

@@ -5,6 +5,7 @@ use super::definition::Definition;
 use super::fence;
 use super::rows::merge::CROWDED;
 use quokka_core::{EntityId, EntityKey, EntityType, Version};
+use quokka_platform::task::BoxFuture;
 use quokka_storage::store::table::{IfExists, create, insert, name, number, text};
 use quokka_storage::store::{SqlStore, StoreError};
 use sea_query::{CaseStatement, Expr, ExprTrait, Func, Order, Query, SelectStatement, Value};
@@ -151,27 +152,32 @@ impl Catalog {
     }
 
     /// The generations of all views that were not deleted, the newest first.
-    pub async fn generations(&self) -> Result<BTreeMap<EntityType, Vec<Generation>>, StoreError> {
-        let mut select = Query::select();
-        let columns = ["view", "generation", "version", "status", "definition", "reason"];
-        select.from(VIEWS).columns(columns);
-        select.order_by("view", Order::Asc).order_by("generation", Order::Desc);
-        let read = |[view, number, version, status, definition, reason]: [Option<String>; 6]| {
-            let status =
-                [GenerationStatus::Building, GenerationStatus::Current, GenerationStatus::Old]
-                    .into_iter()
-                    .find(|known| Some(known.as_str()) == status.as_deref())?;
-            let (view, number, version) =
-                (EntityType::trusted(&view?), number?.parse().ok()?, version?);
-            let definition = Arc::new(Definition::stored(&definition?).ok()?);
-            let generation = Generation { number, version, status, definition, reason };
-            Some((view, generation))
-        };
-        let mut found: BTreeMap<EntityType, Vec<Generation>> = BTreeMap::new();
-        for (view, generation) in self.select(&select, read).await? {
-            found.entry(view).or_default().push(generation);
-        }
-        Ok(found)
+    pub fn generations(
+        &self,
+    ) -> BoxFuture<'_, Result<BTreeMap<EntityType, Vec<Generation>>, StoreError>> {
+        Box::pin(async move {
+            let mut select = Query::select();
+            let columns = ["view", "generation", "version", "status", "definition", "reason"];
+            select.from(VIEWS).columns(columns);
+            select.order_by("view", Order::Asc).order_by("generation", Order::Desc);
+            let read = |[view, number, version, status, definition, reason]: [Option<String>;
+                            6]| {
+                let status =
+                    [GenerationStatus::Building, GenerationStatus::Current, GenerationStatus::Old]
+                        .into_iter()
+                        .find(|known| Some(known.as_str()) == status.as_deref())?;
+                let (view, number, version) =
+                    (EntityType::trusted(&view?), number?.parse().ok()?, version?);
+                let definition = Arc::new(Definition::stored(&definition?).ok()?);
+                let generation = Generation { number, version, status, definition, reason };
+                Some((view, generation))
+            };
+            let mut found: BTreeMap<EntityType, Vec<Generation>> = BTreeMap::new();
+            for (view, generation) in self.select(&select, read).await? {
+                found.entry(view).or_default().push(generation);
+            }
+            Ok(found)
+        })
     }
 
     /// Inserts a generation, unless another node has already done so.

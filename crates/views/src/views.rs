@@ -20,6 +20,7 @@ use parking_lot::{Mutex, MutexGuard};
 use quokka_core::{EntityType, HandlerVersion, Partition};
 use quokka_engine::partition::Partitions;
 use quokka_handler::js;
+use quokka_platform::opaque::Opaque;
 use quokka_storage::log::Tail;
 use quokka_storage::store::Store;
 use quokka_storage::store::releases::ReleaseId;
@@ -57,7 +58,7 @@ pub struct Parts {
 
 /// The views of a node. Clones share the same state.
 #[derive(Clone)]
-pub struct Views(pub(super) Arc<Inner>);
+pub struct Views(pub(super) Arc<Opaque<Inner>>);
 
 pub(crate) struct Inner {
     pub parts: Parts,

@@ -22,6 +22,7 @@ use hyper::http::request::Parts;
 use quokka_core::{EntityId, Member, NodeId, ShardId, ShardMap};
 use quokka_platform::jobs::Job;
 use quokka_platform::metrics::ForwardMetrics;
+use quokka_platform::opaque::Opaque;
 use quokka_platform::program::Program;
 use quokka_platform::task;
 use quokka_storage::store::Store;
@@ -38,7 +39,7 @@ const VERSION_QUERY_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A handle to this node's cluster membership. Clones share it.
 #[derive(Clone)]
-pub struct Cluster(Arc<Inner>);
+pub struct Cluster(Arc<Opaque<Inner>>);
 
 struct Inner {
     membership: Arc<Membership>,
@@ -96,7 +97,8 @@ impl Cluster {
             });
         }
         let closing = CancellationToken::new();
-        let cluster = Cluster(Arc::new(Inner { membership, stop, tasks, closing, is_elected }));
+        let cluster =
+            Cluster(Arc::new(Opaque::new(Inner { membership, stop, tasks, closing, is_elected })));
         if !is_single {
             let own = cluster.clone();
             task::spawn_tracked(&cluster.0.tasks, async move {

@@ -16,6 +16,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, Response, StatusCode};
 use quokka_core::{LogIdentity, NodeId};
 use quokka_platform::http_client::{Connection, Endpoint};
+use quokka_platform::task::BoxFuture;
 use quokka_platform::tls::{self, Address, Connector};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -140,24 +141,26 @@ impl Peer {
         read(self.send(url, path, "application/json", Either::Left(json.into())).await?).await
     }
 
-    async fn send(
-        &self,
-        url: &str,
-        path: &str,
+    fn send<'a>(
+        &'a self,
+        url: &'a str,
+        path: &'a str,
         media_type: &'static str,
         body: Body,
-    ) -> Result<Response<Incoming>, PeerError> {
-        let invalid_url = || PeerError::Url(url.to_owned());
-        let endpoint = Endpoint::parse(url).ok_or_else(invalid_url)?;
-        let request = endpoint
-            .request(Method::POST, path)
-            .header(CONTENT_TYPE, media_type)
-            .header(PROOF, &self.proof)
-            .header(SCHEMA, quokka_platform::program::SCHEMA)
-            .header(FORWARDED, &self.node);
-        let request = request.body(body).map_err(|_| invalid_url())?;
-        let connection = Connection::open(&self.connector, &endpoint).await;
-        Ok(connection.map_err(PeerError::Connect)?.send_last(request).await?)
+    ) -> BoxFuture<'a, Result<Response<Incoming>, PeerError>> {
+        Box::pin(async move {
+            let invalid_url = || PeerError::Url(url.to_owned());
+            let endpoint = Endpoint::parse(url).ok_or_else(invalid_url)?;
+            let request = endpoint
+                .request(Method::POST, path)
+                .header(CONTENT_TYPE, media_type)
+                .header(PROOF, &self.proof)
+                .header(SCHEMA, quokka_platform::program::SCHEMA)
+                .header(FORWARDED, &self.node);
+            let request = request.body(body).map_err(|_| invalid_url())?;
+            let connection = Connection::open(&self.connector, &endpoint).await;
+            Ok(connection.map_err(PeerError::Connect)?.send_last(request).await?)
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use quokka_platform::clock::now_micros;
 use quokka_platform::jobs::Job;
 use quokka_platform::metrics::DeliveryMetrics;
+use quokka_platform::task::BoxFuture;
 use std::collections::HashSet;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -18,22 +19,24 @@ const MEASURE_MAX: Duration = Duration::from_secs(30);
 
 impl Deliveries {
     /// Runs the deliveries that this node owns. Never returns.
-    pub async fn run(&self) {
-        let mut configured = self.configured.subscribe();
-        let (mut sections, mut names) = (FuturesUnordered::new(), HashSet::new());
-        loop {
-            for name in configured.borrow_and_update().keys() {
-                if names.insert(name.clone()) {
-                    sections.push(self.run_section(name.clone()));
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut configured = self.configured.subscribe();
+            let (mut sections, mut names) = (FuturesUnordered::new(), HashSet::new());
+            loop {
+                for name in configured.borrow_and_update().keys() {
+                    if names.insert(name.clone()) {
+                        sections.push(self.run_section(name.clone()));
+                    }
+                }
+                tokio::select! {
+                    Some(removed) = sections.next() => {
+                        names.remove(&removed);
+                    }
+                    _ = configured.changed() => {}
                 }
             }
-            tokio::select! {
-                Some(removed) = sections.next() => {
-                    names.remove(&removed);
-                }
-                _ = configured.changed() => {}
-            }
-        }
+        })
     }
 
     /// Runs a delivery, and restarts it when its own section changes. Returns its name once the

@@ -9,6 +9,8 @@ use super::types::TypesReader;
 use quokka_core::feed_token::Cut;
 use quokka_platform::jobs::Job;
 use quokka_platform::metrics::FeedMetrics;
+use quokka_platform::opaque::Opaque;
+use quokka_platform::task::BoxFuture;
 use quokka_storage::log::{Interest, Log, ReadStart, Replica, Tail};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -24,7 +26,7 @@ struct Inner {
 
 /// A node's change feed. Clones share it.
 #[derive(Clone)]
-pub struct Feed(Arc<Inner>);
+pub struct Feed(Arc<Opaque<Inner>>);
 
 /// Counts a follower until it is dropped.
 struct Counted {
@@ -66,12 +68,12 @@ impl Feed {
     pub fn start_with(options: &Options, log: Log, replica: Option<Arc<Replica>>) -> Feed {
         let tail = Arc::new(Tail::with_replica(log, replica, &options.tail));
         let task = Job::Feed.spawn(tail.clone(), Tail::run);
-        Feed(Arc::new(Inner {
+        Feed(Arc::new(Opaque::new(Inner {
             tail,
             metrics: FeedMetrics::new(),
             slots: Arc::new(Semaphore::new(options.followers_max)),
             _task: task,
-        }))
+        })))
     }
 
     /// The log tail, for other components that follow the log.
@@ -164,14 +166,14 @@ impl Feed {
     }
 
     /// Reads a page backwards: the events at or before the position, newest first.
-    pub async fn back(
-        &self,
+    pub fn back<'a>(
+        &'a self,
         scope: Scope,
-        since: &Since,
+        since: &'a Since,
         selection: Selection,
         limit: usize,
-    ) -> Result<PageBack, FeedError> {
-        self.follow_back(scope, since, selection).await?.back(limit).await
+    ) -> BoxFuture<'a, Result<PageBack, FeedError>> {
+        Box::pin(async move { self.follow_back(scope, since, selection).await?.back(limit).await })
     }
 
     /// Returns a follower for [`Follower::back`]. Without a token, it starts at the end.
@@ -233,29 +235,31 @@ impl Follower {
 
     /// Returns the next known events: at most `limit`, ending with the one that reaches `bytes_max`
     /// (at most [`PAGE_BYTES`]). Advances the position past them and past filtered events.
-    pub async fn next(
+    pub fn next(
         &mut self,
         limit: usize,
         bytes_max: usize,
         tokens: Tokens,
-    ) -> Result<Page, FeedError> {
-        if self.is_ahead() {
-            return Err(FeedError::Ahead);
-        }
-        let page = match &mut self.reader {
-            Reader::Types(reader) => {
-                reader.next(&self.tail, &mut self.filter, (limit, bytes_max), tokens).await?
+    ) -> BoxFuture<'_, Result<Page, FeedError>> {
+        Box::pin(async move {
+            if self.is_ahead() {
+                return Err(FeedError::Ahead);
             }
-            Reader::Entity(reader) => {
-                reader.next(&self.tail, &mut self.filter, (limit, bytes_max), tokens).await?
+            let page = match &mut self.reader {
+                Reader::Types(reader) => {
+                    reader.next(&self.tail, &mut self.filter, (limit, bytes_max), tokens).await?
+                }
+                Reader::Entity(reader) => {
+                    reader.next(&self.tail, &mut self.filter, (limit, bytes_max), tokens).await?
+                }
+            };
+            // A rollback may have replaced the cached events in the meantime.
+            if !self.tail.log().no_rollback_since(self.read_start) {
+                return Err(FeedError::Ahead);
             }
-        };
-        // A rollback may have replaced the cached events in the meantime.
-        if !self.tail.log().no_rollback_since(self.read_start) {
-            return Err(FeedError::Ahead);
-        }
-        self.metrics.events.increment(page.events.len() as u64);
-        Ok(page)
+            self.metrics.events.increment(page.events.len() as u64);
+            Ok(page)
+        })
     }
 
     /// Waits until there may be events that the last call to [`Follower::next`] did not see. This

@@ -22,6 +22,7 @@ use quokka_handler::job_filter::CompileFilter;
 use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::jobs::Job;
 use quokka_platform::metrics::BatchMetrics;
+use quokka_platform::opaque::Opaque;
 use quokka_platform::task;
 use quokka_storage::log::Log;
 use quokka_storage::store::releases::ReleaseId;
@@ -50,7 +51,7 @@ struct Inner {
 
 /// A handle to the node's partition workers. Clones share them.
 #[derive(Clone)]
-pub struct Partitions(Arc<Inner>);
+pub struct Partitions(Arc<Opaque<Inner>>);
 
 impl Partitions {
     /// Creates the partitions for a database without an archive.
@@ -100,12 +101,12 @@ impl Partitions {
                 None => envelope.respond(Err(CommandError::ShuttingDown)),
             })
         });
-        let partitions = Partitions(Arc::new(Inner {
+        let partitions = Partitions(Arc::new(Opaque::new(Inner {
             bundles,
             shared,
             registry,
             lacks_code_since: Default::default(),
-        }));
+        })));
         partitions.replace_handlers(handlers);
         partitions
     }

@@ -13,6 +13,7 @@ use crate::partition::{Partitions, keeps};
 use quokka_core::{EntityType, NodeId};
 use quokka_handler::js;
 use quokka_handler::{HandlerSet, Handlers};
+use quokka_platform::task::BoxFuture;
 use quokka_storage::store::rules::{self, Rules};
 use quokka_storage::store::{ServerPin, Store, StoreError, sources};
 use std::collections::{BTreeMap, HashMap};
@@ -136,65 +137,72 @@ impl RuleActivator {
         }
     }
 
-    async fn activate(
-        &self,
-        code: &HandlerSet,
-        occasion: &Occasion,
-    ) -> Result<Vec<String>, RulesError> {
-        let (store, log) = (&*self.store, self.partitions.log());
-        log.refresh_catalog().await?;
-        let pointer = log.catalog().release;
-        if pointer.id.is_some() {
-            return Err(RulesError::Overtaken);
-        }
-        let (mut all, mut served, mut switches) = (BTreeMap::new(), code.clone(), Vec::new());
-        let mut warnings = Vec::new();
-        for (entity_type, handlers) in code {
-            let rules = log.rules(entity_type);
-            let revision = match self.admit(handlers, &rules, occasion, &mut warnings).await? {
-                Admission::Active => rules.revision,
-                Admission::Next => {
-                    let stored = Stored { store, log, entity_type };
-                    switches.push(Switch::new(stored, &**handlers, rules.clone()));
-                    rules.revision + 1
-                }
-                Admission::Behind(own) => {
-                    warnings.push(format!(
+    fn activate<'a>(
+        &'a self,
+        code: &'a HandlerSet,
+        occasion: &'a Occasion,
+    ) -> BoxFuture<'a, Result<Vec<String>, RulesError>> {
+        Box::pin(async move {
+            let (store, log) = (&*self.store, self.partitions.log());
+            log.refresh_catalog().await?;
+            let pointer = log.catalog().release;
+            if pointer.id.is_some() {
+                return Err(RulesError::Overtaken);
+            }
+            let (mut all, mut served, mut switches) = (BTreeMap::new(), code.clone(), Vec::new());
+            let mut warnings = Vec::new();
+            for (entity_type, handlers) in code {
+                let rules = log.rules(entity_type);
+                let revision = match self.admit(handlers, &rules, occasion, &mut warnings).await? {
+                    Admission::Active => rules.revision,
+                    Admission::Next => {
+                        let stored = Stored { store, log, entity_type };
+                        switches.push(Switch::new(stored, &**handlers, rules.clone()));
+                        rules.revision + 1
+                    }
+                    Admission::Behind(own) => {
+                        warnings.push(format!(
                         "{entity_type}: this node's code is not active because newer code has a \
                          different reshape or unique; to activate it anyway, change its file"
                     ));
-                    served.insert(entity_type.clone(), self.instead_of(handlers, &rules).await?);
-                    all.insert(entity_type.clone(), Own { handlers: handlers.clone(), ..own });
-                    continue;
+                        served
+                            .insert(entity_type.clone(), self.instead_of(handlers, &rules).await?);
+                        all.insert(entity_type.clone(), Own { handlers: handlers.clone(), ..own });
+                        continue;
+                    }
+                };
+                let before = self.own.lock().await.get(entity_type).map(|own| own.lineage.clone());
+                let mut lineage = before.unwrap_or_default();
+                if !lineage.contains(&own::identity(&rules)) {
+                    lineage.push(own::identity(&rules));
                 }
-            };
-            let before = self.own.lock().await.get(entity_type).map(|own| own.lineage.clone());
-            let mut lineage = before.unwrap_or_default();
-            if !lineage.contains(&own::identity(&rules)) {
-                lineage.push(own::identity(&rules));
+                all.insert(
+                    entity_type.clone(),
+                    Own { handlers: handlers.clone(), revision, lineage },
+                );
             }
-            all.insert(entity_type.clone(), Own { handlers: handlers.clone(), revision, lineage });
-        }
-        let switched = async {
-            switch::prepare(&mut switches).await?;
-            let mut own = self.own.lock().await;
-            if !switches.is_empty() {
-                let all = rules::Switch { pointer: Some((pointer, pointer)), ..Default::default() };
-                switch::commit(store, &mut switches, all).await?;
-                log.refresh_catalog().await?;
+            let switched = async {
+                switch::prepare(&mut switches).await?;
+                let mut own = self.own.lock().await;
+                if !switches.is_empty() {
+                    let all =
+                        rules::Switch { pointer: Some((pointer, pointer)), ..Default::default() };
+                    switch::commit(store, &mut switches, all).await?;
+                    log.refresh_catalog().await?;
+                }
+                if log.catalog().release.id.is_some() {
+                    return Err(RulesError::Overtaken);
+                }
+                self.partitions.replace_handlers(served);
+                *own = all;
+                warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+                Ok(warnings)
             }
-            if log.catalog().release.id.is_some() {
-                return Err(RulesError::Overtaken);
-            }
-            self.partitions.replace_handlers(served);
-            *own = all;
-            warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-            Ok(warnings)
-        }
-        .await;
-        // Use a new pin, because the hold may have survived a failover.
-        ServerPin::now().scope(switch::give_up(&mut switches, &switched)).await;
-        switched
+            .await;
+            // Use a new pin, because the hold may have survived a failover.
+            ServerPin::now().scope(switch::give_up(&mut switches, &switched)).await;
+            switched
+        })
     }
 
     async fn admit(

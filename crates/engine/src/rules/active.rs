@@ -5,23 +5,26 @@ use super::migrations::{self, Migrations};
 use quokka_core::EntityType;
 use quokka_handler::Handlers;
 use quokka_handler::js::{self, Sources};
+use quokka_platform::task::BoxFuture;
 use quokka_storage::store::rules::{self, Rules};
 use quokka_storage::store::{Store, StoreError, sources};
 use std::sync::Arc;
 
 /// Loads the code that activated these rules. Returns `None` if it is compiled into a binary.
-pub async fn code(
-    store: &dyn Store,
-    entity_type: &EntityType,
-    rules: &Rules,
-    options: &js::Options,
-) -> Result<Option<Arc<dyn Handlers>>, StoreError> {
-    let Some(files) = sources::files(store, entity_type, &rules.handler_version).await? else {
-        return Ok(None);
-    };
-    let sources = Sources { files, modules: vec![entity_type.clone()] };
-    let loaded = js::load_without_logging(&sources, "quokka_handlers", options).await;
-    Ok(loaded.map_err(|error| StoreError::Unavailable(error.to_string()))?.remove(entity_type))
+pub fn code<'a>(
+    store: &'a dyn Store,
+    entity_type: &'a EntityType,
+    rules: &'a Rules,
+    options: &'a js::Options,
+) -> BoxFuture<'a, Result<Option<Arc<dyn Handlers>>, StoreError>> {
+    Box::pin(async move {
+        let Some(files) = sources::files(store, entity_type, &rules.handler_version).await? else {
+            return Ok(None);
+        };
+        let sources = Sources { files, modules: vec![entity_type.clone()] };
+        let loaded = js::load_without_logging(&sources, "quokka_handlers", options).await;
+        Ok(loaded.map_err(|error| StoreError::Unavailable(error.to_string()))?.remove(entity_type))
+    })
 }
 
 /// Rejects a `reshape` that does not extend that of `before`, the code of the active rules. Returns

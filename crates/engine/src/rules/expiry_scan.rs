@@ -9,6 +9,7 @@ use crate::cluster::Cluster;
 use crate::partition::keeps;
 use quokka_core::EntityType;
 use quokka_handler::{Handlers, system_commands};
+use quokka_platform::task::BoxFuture;
 use quokka_storage::store::tasks::expiry;
 use quokka_storage::store::{ServerPin, Store, StoreError};
 use std::collections::HashMap;
@@ -20,38 +21,42 @@ use tokio::time::{Instant, sleep};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Scans the types whose names hash to this node's shards. Never returns.
-pub async fn scan_for_expiry(store: Arc<dyn Store>, cluster: Cluster) {
-    let partitions = cluster.router().partitions();
-    let (log, mut finished) = (partitions.log(), HashMap::<EntityType, (String, ServerPin)>::new());
-    loop {
-        let (began, commits, mut has_worked) = (Instant::now(), log.published().commits(), false);
-        finished.retain(|_, (_, pin)| !store.has_server_changed(*pin));
-        let all = partitions.handlers();
-        for (entity_type, handlers) in all.iter().filter(|(_, it)| it.lifetime().expires) {
-            let (rules, restored) = (log.rules(entity_type), log.identity().times_restored());
-            let code = format!("{} {} {restored}", handlers.version(), rules.revision);
-            if finished.get(entity_type).is_some_and(|(done, _)| *done == code)
-                || !cluster.owns(entity_type.as_str())
-                || !keeps(&**handlers, &rules)
-            {
-                continue;
-            }
-            let (stored, pin) = (Stored { store: &*store, log, entity_type }, ServerPin::now());
-            match pin.scope(scan_page(stored, &**handlers, &code)).await {
-                Ok(true) => has_worked = true,
-                Ok(false) => drop(finished.insert(entity_type.clone(), (code, pin))),
-                Err(error) => {
-                    tracing::warn!(%entity_type, %error, "cannot set expiry timers; will retry")
+pub fn scan_for_expiry(store: Arc<dyn Store>, cluster: Cluster) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let partitions = cluster.router().partitions();
+        let (log, mut finished) =
+            (partitions.log(), HashMap::<EntityType, (String, ServerPin)>::new());
+        loop {
+            let (began, commits, mut has_worked) =
+                (Instant::now(), log.published().commits(), false);
+            finished.retain(|_, (_, pin)| !store.has_server_changed(*pin));
+            let all = partitions.handlers();
+            for (entity_type, handlers) in all.iter().filter(|(_, it)| it.lifetime().expires) {
+                let (rules, restored) = (log.rules(entity_type), log.identity().times_restored());
+                let code = format!("{} {} {restored}", handlers.version(), rules.revision);
+                if finished.get(entity_type).is_some_and(|(done, _)| *done == code)
+                    || !cluster.owns(entity_type.as_str())
+                    || !keeps(&**handlers, &rules)
+                {
+                    continue;
+                }
+                let (stored, pin) = (Stored { store: &*store, log, entity_type }, ServerPin::now());
+                match pin.scope(scan_page(stored, &**handlers, &code)).await {
+                    Ok(true) => has_worked = true,
+                    Ok(false) => drop(finished.insert(entity_type.clone(), (code, pin))),
+                    Err(error) => {
+                        tracing::warn!(%entity_type, %error, "cannot set expiry timers; will retry")
+                    }
                 }
             }
+            drop(all);
+            if !has_worked {
+                sleep(POLL_INTERVAL).await;
+            } else if log.published().commits() != commits {
+                sleep(began.elapsed()).await;
+            }
         }
-        drop(all);
-        if !has_worked {
-            sleep(POLL_INTERVAL).await;
-        } else if log.published().commits() != commits {
-            sleep(began.elapsed()).await;
-        }
-    }
+    })
 }
 
 /// Returns whether a page was left.

@@ -8,6 +8,7 @@ use super::stored::{Stored, run};
 use crate::cluster::{Cluster, RequestSender};
 use crate::partition::{Command, CommandError, Partitions, WhenFull};
 use quokka_core::{EntityId, EntityType, EventOutcome, Failure, Json, StoredEvent, SystemCommand};
+use quokka_platform::task::BoxFuture;
 use quokka_storage::store::rules::{self, Progress, Rules};
 use quokka_storage::store::{ServerPin, Store, StoreError, unique};
 use serde::{Deserialize, Serialize};
@@ -175,22 +176,24 @@ impl Migrator {
     }
 
     /// Migrates the types whose names hash to this node's shards. Never returns.
-    pub async fn follow(&self) {
-        let mut cleared = HashMap::new();
-        loop {
-            let began = Instant::now();
-            let step = ServerPin::now().scope(self.step(&mut cleared));
-            let has_worked = step.await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "cannot migrate documents; will retry");
-                false
-            });
-            let partitions = self.partitions();
-            if !has_worked {
-                sleep(POLL_INTERVAL).await;
-            } else if partitions.queue_depth() > 0 || !partitions.oldest_append().is_zero() {
-                sleep(began.elapsed() / REST_PART).await;
+    pub fn follow(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut cleared = HashMap::new();
+            loop {
+                let began = Instant::now();
+                let step = ServerPin::now().scope(self.step(&mut cleared));
+                let has_worked = step.await.unwrap_or_else(|error| {
+                    tracing::warn!(%error, "cannot migrate documents; will retry");
+                    false
+                });
+                let partitions = self.partitions();
+                if !has_worked {
+                    sleep(POLL_INTERVAL).await;
+                } else if partitions.queue_depth() > 0 || !partitions.oldest_append().is_zero() {
+                    sleep(began.elapsed() / REST_PART).await;
+                }
             }
-        }
+        })
     }
 
     /// Migrates one page of each unfinished type. For finished types, removes the indexes of

@@ -12,6 +12,7 @@ use crate::partition::keeps;
 use futures_util::future::try_join_all;
 use quokka_core::EntityType;
 use quokka_handler::{HandlerSet, Handlers};
+use quokka_platform::task::BoxFuture;
 use quokka_storage::store::releases::{Pointer, ReleaseId};
 use quokka_storage::store::rules::{self, Rules};
 use quokka_storage::store::{ServerPin, Store, StoreError, sources};
@@ -33,62 +34,69 @@ pub struct Checked {
 
 impl RuleActivator {
     /// Checks code as a reload does, and changes nothing. `tables` are the types that have one.
-    pub async fn check(
-        &self,
-        code: &HandlerSet,
-        tables: &[EntityType],
-    ) -> Result<Checked, RulesError> {
-        let (mut checked, occasion) = (Checked::default(), Occasion::Reload { old_nodes: vec![] });
-        let served = self.partitions.handlers();
-        for (entity_type, handlers) in code {
-            let rules = self.partitions.log().rules(entity_type);
-            let mut needs_rules = !keeps(&**handlers, &rules);
-            let is_served = served.get(entity_type).is_some_and(|served| {
-                !served.is_retired() && served.version() == handlers.version()
-            });
-            if needs_rules || !is_served {
-                let before = self.active_code(entity_type, &rules, &occasion).await?;
-                needs_rules |= active::adds_names(&**handlers, before.as_deref());
-                checked.warnings.extend(match tables.contains(entity_type) {
-                    true => self.try_on_documents(&**handlers, &rules, &occasion, before).await?,
-                    false => active::compare(&**handlers, &rules, before.as_deref())?,
+    pub fn check<'a>(
+        &'a self,
+        code: &'a HandlerSet,
+        tables: &'a [EntityType],
+    ) -> BoxFuture<'a, Result<Checked, RulesError>> {
+        Box::pin(async move {
+            let (mut checked, occasion) =
+                (Checked::default(), Occasion::Reload { old_nodes: vec![] });
+            let served = self.partitions.handlers();
+            for (entity_type, handlers) in code {
+                let rules = self.partitions.log().rules(entity_type);
+                let mut needs_rules = !keeps(&**handlers, &rules);
+                let is_served = served.get(entity_type).is_some_and(|served| {
+                    !served.is_retired() && served.version() == handlers.version()
                 });
+                if needs_rules || !is_served {
+                    let before = self.active_code(entity_type, &rules, &occasion).await?;
+                    needs_rules |= active::adds_names(&**handlers, before.as_deref());
+                    checked.warnings.extend(match tables.contains(entity_type) {
+                        true => {
+                            self.try_on_documents(&**handlers, &rules, &occasion, before).await?
+                        }
+                        false => active::compare(&**handlers, &rules, before.as_deref())?,
+                    });
+                }
+                match needs_rules {
+                    true => checked.changed.push((handlers.clone(), rules)),
+                    false => checked.unchanged.push((handlers.clone(), rules.revision)),
+                }
             }
-            match needs_rules {
-                true => checked.changed.push((handlers.clone(), rules)),
-                false => checked.unchanged.push((handlers.clone(), rules.revision)),
-            }
-        }
-        Ok(checked)
+            Ok(checked)
+        })
     }
 
     /// Builds the unique indexes of the code, and then replaces the pointer `expected` with `next`.
     /// The tables of its types must exist. Nodes, including this one, do not serve the code yet.
-    pub async fn move_pointer(
-        &self,
-        code: &Checked,
+    pub fn move_pointer<'a>(
+        &'a self,
+        code: &'a Checked,
         expected: Pointer,
         next: Pointer,
-    ) -> Result<(), RulesError> {
-        let (store, log) = (&*self.store, self.partitions.log());
-        let mut all = rules::Switch { pointer: Some((expected, next)), ..Default::default() };
-        for (handlers, revision) in &code.unchanged {
-            all.unchanged.push((handlers.entity_type().clone(), *revision));
-        }
-        record(store, &code.unchanged).await?;
-        let mut switches = Vec::new();
-        for (handlers, rules) in &code.changed {
-            let stored = Stored { store, log, entity_type: handlers.entity_type() };
-            switches.push(Switch::new(stored, &**handlers, rules.clone()));
-        }
-        let switched = async {
-            switch::prepare(&mut switches).await?;
-            switch::commit(store, &mut switches, all).await
-        }
-        .await;
-        // Use a new pin, because the hold may have survived a failover.
-        ServerPin::now().scope(switch::give_up(&mut switches, &switched)).await;
-        switched
+    ) -> BoxFuture<'a, Result<(), RulesError>> {
+        Box::pin(async move {
+            let (store, log) = (&*self.store, self.partitions.log());
+            let mut all = rules::Switch { pointer: Some((expected, next)), ..Default::default() };
+            for (handlers, revision) in &code.unchanged {
+                all.unchanged.push((handlers.entity_type().clone(), *revision));
+            }
+            record(store, &code.unchanged).await?;
+            let mut switches = Vec::new();
+            for (handlers, rules) in &code.changed {
+                let stored = Stored { store, log, entity_type: handlers.entity_type() };
+                switches.push(Switch::new(stored, &**handlers, rules.clone()));
+            }
+            let switched = async {
+                switch::prepare(&mut switches).await?;
+                switch::commit(store, &mut switches, all).await
+            }
+            .await;
+            // Use a new pin, because the hold may have survived a failover.
+            ServerPin::now().scope(switch::give_up(&mut switches, &switched)).await;
+            switched
+        })
     }
 
     /// Serves the handlers of a release instead of the node's own code.

@@ -4,6 +4,7 @@ use quokka_core::EntityType;
 use quokka_core::tasks::OPERATORS;
 use quokka_handler::job_filter::CompileFilter;
 use quokka_handler::{HandlerSet, Targets};
+use quokka_platform::task::BoxFuture;
 use quokka_storage::store::tasks::{self, Row};
 use quokka_storage::store::{Store, StoreError};
 use std::collections::BTreeMap;
@@ -42,52 +43,60 @@ pub struct Unrunnable {
 
 /// Finds the pending tasks that `handlers` cannot run, except those that `before` cannot run
 /// either.
-pub async fn unrunnable(
-    store: &dyn Store,
-    handlers: &HandlerSet,
-    before: Option<&HandlerSet>,
+pub fn unrunnable<'a>(
+    store: &'a dyn Store,
+    handlers: &'a HandlerSet,
+    before: Option<&'a HandlerSet>,
     compile: Option<CompileFilter>,
-) -> Result<Unrunnable, StoreError> {
-    let targets = |handlers| Targets::new(handlers).with_filters(compile);
-    let (targets, before, mut checked) = (targets(handlers), before.map(targets), 0);
-    // By reason, without its details: how many tasks, and the warning for the first.
-    let mut found: BTreeMap<String, (u64, String)> = BTreeMap::new();
-    let mut check = |row: Row| {
-        checked += 1;
-        if checked > ROWS_MAX {
-            return Err(Stop::TooMany);
-        }
-        let owner = &row.task.entity.entity_type;
-        let run = |targets: &Targets| row.wanted().and_then(|wanted| targets.check(owner, &wanted));
-        if let Err(reason) = run(&targets)
-            && before.as_ref().is_none_or(|before| run(before).is_ok())
-        {
-            let kind = reason.split(": ").next().unwrap_or_default().to_owned();
-            found.entry(kind).or_insert_with(|| (0, format!("{}: {reason}", row.task))).0 += 1;
-        }
-        Ok(())
-    };
-    let scanned = async {
-        if tasks::exists(store).await? {
-            let owners = tasks::owners(store).await?;
-            let types = [vec![EntityType::trusted(OPERATORS)], store.tables().await?].concat();
-            for entity_type in types.iter().filter(|name| owners.contains(*name)) {
-                tasks::each(store, entity_type, &mut check).await?;
+) -> BoxFuture<'a, Result<Unrunnable, StoreError>> {
+    Box::pin(async move {
+        let targets = |handlers| Targets::new(handlers).with_filters(compile);
+        let (targets, before, mut checked) = (targets(handlers), before.map(targets), 0);
+        // By reason, without its details: how many tasks, and the warning for the first.
+        let mut found: BTreeMap<String, (u64, String)> = BTreeMap::new();
+        let mut check = |row: Row| {
+            checked += 1;
+            if checked > ROWS_MAX {
+                return Err(Stop::TooMany);
             }
-        }
-        Ok(())
-    };
-    let unchecked = match scanned.await {
-        Ok(()) => None,
-        Err(Stop::TooMany) => Some(format!("only the first {ROWS_MAX} pending tasks were checked")),
-        Err(Stop::Failed(error)) => return Err(error),
-    };
-    let warning = |(count, first): (u64, String)| match count {
-        1 => format!("this code cannot run the pending task {first}"),
-        _ => format!("this code cannot run {count} pending tasks, such as {first}"),
-    };
-    let more = found.len().saturating_sub(WARNINGS_MAX);
-    let mut reasons: Vec<String> = found.into_values().take(WARNINGS_MAX).map(warning).collect();
-    reasons.extend((more > 0).then(|| format!("pending tasks cannot run for {more} more reasons")));
-    Ok(Unrunnable { reasons, unchecked })
+            let owner = &row.task.entity.entity_type;
+            let run =
+                |targets: &Targets| row.wanted().and_then(|wanted| targets.check(owner, &wanted));
+            if let Err(reason) = run(&targets)
+                && before.as_ref().is_none_or(|before| run(before).is_ok())
+            {
+                let kind = reason.split(": ").next().unwrap_or_default().to_owned();
+                found.entry(kind).or_insert_with(|| (0, format!("{}: {reason}", row.task))).0 += 1;
+            }
+            Ok(())
+        };
+        let scanned = async {
+            if tasks::exists(store).await? {
+                let owners = tasks::owners(store).await?;
+                let types = [vec![EntityType::trusted(OPERATORS)], store.tables().await?].concat();
+                for entity_type in types.iter().filter(|name| owners.contains(*name)) {
+                    tasks::each(store, entity_type, &mut check).await?;
+                }
+            }
+            Ok(())
+        };
+        let unchecked = match scanned.await {
+            Ok(()) => None,
+            Err(Stop::TooMany) => {
+                Some(format!("only the first {ROWS_MAX} pending tasks were checked"))
+            }
+            Err(Stop::Failed(error)) => return Err(error),
+        };
+        let warning = |(count, first): (u64, String)| match count {
+            1 => format!("this code cannot run the pending task {first}"),
+            _ => format!("this code cannot run {count} pending tasks, such as {first}"),
+        };
+        let more = found.len().saturating_sub(WARNINGS_MAX);
+        let mut reasons: Vec<String> =
+            found.into_values().take(WARNINGS_MAX).map(warning).collect();
+        reasons.extend(
+            (more > 0).then(|| format!("pending tasks cannot run for {more} more reasons")),
+        );
+        Ok(Unrunnable { reasons, unchecked })
+    })
 }

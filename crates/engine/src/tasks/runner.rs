@@ -4,6 +4,7 @@ use crate::cluster::Cluster;
 use crate::partition::{Alarms, Partitions};
 use quokka_core::ShardId;
 use quokka_platform::calls::Destination;
+use quokka_platform::opaque::Opaque;
 use quokka_storage::store::Store;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ impl Default for Options {
 
 /// A handle to a node's task runner. Clones share it.
 #[derive(Clone)]
-pub struct Tasks(pub(super) Arc<Inner>);
+pub struct Tasks(pub(super) Arc<Opaque<Inner>>);
 
 pub(super) struct Inner {
     pub options: Options,
@@ -51,7 +52,7 @@ impl Tasks {
     pub fn new(options: Options, store: Arc<dyn Store>, cluster: Cluster) -> Tasks {
         let (begun, ended, destinations, calling, has_tables) = Default::default();
         let updates = Semaphore::new(UPDATES_MAX);
-        Tasks(Arc::new(Inner {
+        Tasks(Arc::new(Opaque::new(Inner {
             options,
             store,
             cluster,
@@ -61,7 +62,7 @@ impl Tasks {
             destinations,
             calling,
             has_tables,
-        }))
+        })))
     }
 
     pub(super) fn store(&self) -> &dyn Store {

@@ -6,7 +6,7 @@ use super::runner::Tasks;
 use super::timers::Timers;
 use quokka_core::tasks::JOBS;
 use quokka_platform::jobs::Job;
-use quokka_platform::task;
+use quokka_platform::task::{self, BoxFuture};
 use quokka_storage::store::tasks::{self, TIMERS};
 use quokka_storage::store::{ServerPin, StoreError};
 use std::sync::atomic::Ordering;
@@ -30,19 +30,21 @@ impl Tasks {
 
     /// Creates the tables and runs tasks until `stop`. If the database user may not create tables,
     /// the server still serves everything that does not need them.
-    pub async fn start(&self, stop: CancellationToken) {
-        if let Err(error) = self.make_tables().await {
-            tracing::warn!(
-                %error,
-                "cannot create the table quokka_tasks; commands that set or cancel tasks fail \
-                 until it exists"
-            );
-        }
-        let tasks = self.clone();
-        let is_widened = self.has_tables() && self.widen_names().await;
-        task::spawn(async move {
-            stop.run_until_cancelled(Job::Tasks.run(|| tasks.run(is_widened))).await;
-        });
+    pub fn start(&self, stop: CancellationToken) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Err(error) = self.make_tables().await {
+                tracing::warn!(
+                    %error,
+                    "cannot create the table quokka_tasks; commands that set or cancel tasks fail \
+                     until it exists"
+                );
+            }
+            let tasks = self.clone();
+            let is_widened = self.has_tables() && self.widen_names().await;
+            task::spawn(async move {
+                stop.run_until_cancelled(Job::Tasks.run(|| tasks.run(is_widened))).await;
+            });
+        })
     }
 
     /// Whether the table now takes names of full length.

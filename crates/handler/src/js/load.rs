@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use quokka_core::lifetime::Lifetime;
 use quokka_core::transaction::Uses;
 use quokka_core::{CommandName, EntityId, EntityType, HandlerVersion, Json, Work};
-use quokka_platform::task;
+use quokka_platform::task::{self, BoxFuture};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -76,75 +76,80 @@ pub async fn load_view_wrappers(
     start(sources, label, options, true).await
 }
 
-async fn start(
-    sources: &Sources,
-    label: &str,
-    options: &Options,
+fn start<'a>(
+    sources: &'a Sources,
+    label: &'a str,
+    options: &'a Options,
     are_views: bool,
-) -> Result<HandlerSet, LoadError> {
-    let sources = sources.clone().with_built_in();
-    let (needed, sources) = blocking(move || (sources.needed(), sources)).await?;
-    let ignored_files = ignored_files(&sources, &needed);
-    let load = Load {
-        parent: std::process::id(),
-        files: needed,
-        modules: sources.modules.clone(),
-        time_limit: options.time_limit,
-        memory_limit: options.memory_limit,
-        needs_filter: options.needs_filter,
-        random: options.random,
-        is_dev: options.dev,
-        are_views,
-        resident_min: options.resident_min,
-        plain_after_useless: options.plain_after_useless,
-    };
-    // Processes start in a different directory, so make a relative path absolute. A bare name is
-    // looked up in PATH as usual.
-    let is_path = options.program.components().nth(1).is_some();
-    let program =
-        if is_path { std::path::absolute(&options.program) } else { Ok(options.program.clone()) };
-    let start = Start {
-        program: program.map_err(|error| LoadError::Process(error.to_string()))?,
-        label: label.to_owned(),
-        steps: load.steps(),
-        load: protocol::frame(&Message::Load(load))
-            .map_err(|error| LoadError::Process(error.to_string()))?,
-        stall_limit: options.stall_limit,
-        is_quiet: options.is_quiet,
-        resident_min: options.resident_min,
-        resident_bytes_max: residents::bytes_max(options.memory_limit),
-    };
-    let (worker, reports, end) = first_worker(&start).await?;
-    let mut manifests = Vec::new();
-    let mut problems = Vec::new();
-    let reported = reports.len();
-    for report in reports {
-        match report {
-            Ok(manifest) => manifests.push(manifest),
-            Err(found) => problems.extend(found),
+) -> BoxFuture<'a, Result<HandlerSet, LoadError>> {
+    Box::pin(async move {
+        let sources = sources.clone().with_built_in();
+        let (needed, sources) = blocking(move || (sources.needed(), sources)).await?;
+        let ignored_files = ignored_files(&sources, &needed);
+        let load = Load {
+            parent: std::process::id(),
+            files: needed,
+            modules: sources.modules.clone(),
+            time_limit: options.time_limit,
+            memory_limit: options.memory_limit,
+            needs_filter: options.needs_filter,
+            random: options.random,
+            is_dev: options.dev,
+            are_views,
+            resident_min: options.resident_min,
+            plain_after_useless: options.plain_after_useless,
+        };
+        // Processes start in a different directory, so make a relative path absolute. A bare name is
+        // looked up in PATH as usual.
+        let is_path = options.program.components().nth(1).is_some();
+        let program = if is_path {
+            std::path::absolute(&options.program)
+        } else {
+            Ok(options.program.clone())
+        };
+        let start = Start {
+            program: program.map_err(|error| LoadError::Process(error.to_string()))?,
+            label: label.to_owned(),
+            steps: load.steps(),
+            load: protocol::frame(&Message::Load(load))
+                .map_err(|error| LoadError::Process(error.to_string()))?,
+            stall_limit: options.stall_limit,
+            is_quiet: options.is_quiet,
+            resident_min: options.resident_min,
+            resident_bytes_max: residents::bytes_max(options.memory_limit),
+        };
+        let (worker, reports, end) = first_worker(&start).await?;
+        let mut manifests = Vec::new();
+        let mut problems = Vec::new();
+        let reported = reports.len();
+        for report in reports {
+            match report {
+                Ok(manifest) => manifests.push(manifest),
+                Err(found) => problems.extend(found),
+            }
         }
-    }
-    if end != End::Done {
-        let name = sources.modules.get(reported).map_or("", EntityType::as_str);
-        problems.push(engine::too_slow(module_file(&sources.files, name)));
-    }
-    if !problems.is_empty() {
-        // Modules that share a broken import report the same problem.
-        problems.sort();
-        problems.dedup();
-        return Err(LoadError::Sources(problems));
-    }
-    for Problem { file, message, .. } in
-        manifests.iter().filter_map(|manifest| manifest.slow.as_ref())
-    {
-        warn!(
-            file,
-            reason = message,
-            "this module needs a new JavaScript engine for every command, which is slow"
-        );
-    }
-    let (pool, label) = (Pool::new(start, options.processes.get(), worker), label.to_owned());
-    blocking(move || describe(&sources, manifests, ignored_files, &label, &pool)).await
+        if end != End::Done {
+            let name = sources.modules.get(reported).map_or("", EntityType::as_str);
+            problems.push(engine::too_slow(module_file(&sources.files, name)));
+        }
+        if !problems.is_empty() {
+            // Modules that share a broken import report the same problem.
+            problems.sort();
+            problems.dedup();
+            return Err(LoadError::Sources(problems));
+        }
+        for Problem { file, message, .. } in
+            manifests.iter().filter_map(|manifest| manifest.slow.as_ref())
+        {
+            warn!(
+                file,
+                reason = message,
+                "this module needs a new JavaScript engine for every command, which is slow"
+            );
+        }
+        let (pool, label) = (Pool::new(start, options.processes.get(), worker), label.to_owned());
+        blocking(move || describe(&sources, manifests, ignored_files, &label, &pool)).await
+    })
 }
 
 /// Runs work that grows with the size of the sources.

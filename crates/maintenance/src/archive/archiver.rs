@@ -6,6 +6,7 @@ use super::status::{Job, Task};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use quokka_core::{EntityType, Member, Partition};
+use quokka_platform::task::BoxFuture;
 use quokka_storage::log::Log;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::directory::DirectoryError;
@@ -282,34 +283,36 @@ impl Archiver {
     }
 
     /// A step runs even if an earlier one has failed, which may concern only one type.
-    async fn run_steps(&self, scope: Scope) -> Result<(), Stopped> {
-        let began = SystemTime::now();
-        // Some changes of entries come without a new fence.
-        let known = self.archive.known();
-        let mut changes =
-            Changes::of(known.all().filter(|it| it.table_rows != TableRows::NewestOnly));
-        for file in self.archive.list.unfinished().await? {
-            changes.add(&file.partition, file.first);
-        }
-        self.archive.reload(changes).await?;
-        let mut ended = Box::pin(self.apply_retention(scope)).await;
-        if self.archive.folder.is_some() {
-            if !self.archive.preload_filters(|it| self.policy.is_owner(it)).await? {
-                tracing::warn!(
-                    "the filters of the archive exceed archive.filters_max; commands are slower"
-                );
+    fn run_steps(&self, scope: Scope) -> BoxFuture<'_, Result<(), Stopped>> {
+        Box::pin(async move {
+            let began = SystemTime::now();
+            // Some changes of entries come without a new fence.
+            let known = self.archive.known();
+            let mut changes =
+                Changes::of(known.all().filter(|it| it.table_rows != TableRows::NewestOnly));
+            for file in self.archive.list.unfinished().await? {
+                changes.add(&file.partition, file.first);
             }
-            ended = ended.and(Box::pin(self.run_partitions(scope, began)).await);
-            ended = ended.and(Box::pin(self.compact(scope)).await);
-            ended = ended.and(Box::pin(self.merge(scope)).await);
-            ended = ended.and(Box::pin(self.empty_trash(scope)).await);
-        }
-        if let Some(removal) = &self.removal
-            && self.archive.known().fence != known.fence
-        {
-            removal.free_memory().await;
-        }
-        ended
+            self.archive.reload(changes).await?;
+            let mut ended = Box::pin(self.apply_retention(scope)).await;
+            if self.archive.folder.is_some() {
+                if !self.archive.preload_filters(|it| self.policy.is_owner(it)).await? {
+                    tracing::warn!(
+                        "the filters of the archive exceed archive.filters_max; commands are slower"
+                    );
+                }
+                ended = ended.and(Box::pin(self.run_partitions(scope, began)).await);
+                ended = ended.and(Box::pin(self.compact(scope)).await);
+                ended = ended.and(Box::pin(self.merge(scope)).await);
+                ended = ended.and(Box::pin(self.empty_trash(scope)).await);
+            }
+            if let Some(removal) = &self.removal
+                && self.archive.known().fence != known.fence
+            {
+                removal.free_memory().await;
+            }
+            ended
+        })
     }
 
     /// Waits for the running job, if any, then runs `work` and records its status.

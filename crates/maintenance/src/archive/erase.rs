@@ -11,6 +11,7 @@ use super::prune::ENTITIES_MAX;
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version, caller};
+use quokka_platform::task::BoxFuture;
 use quokka_platform::xid;
 use quokka_storage::log::archive::directory::DirectoryError;
 use quokka_storage::log::archive::file::Key;
@@ -41,8 +42,12 @@ fn marked_entity(name: &str) -> Option<EntityKey> {
 impl Archiver {
     /// Erases an entity's events in all files, and returns whether there were any. The files keep
     /// their names, so that database backups still refer to them.
-    pub async fn erase(&self, partition: &Partition, id: &EntityId) -> Result<bool, Stopped> {
-        self.erase_in_partition(partition, Some(id)).await
+    pub fn erase<'a>(
+        &'a self,
+        partition: &'a Partition,
+        id: &'a EntityId,
+    ) -> BoxFuture<'a, Result<bool, Stopped>> {
+        Box::pin(async move { self.erase_in_partition(partition, Some(id)).await })
     }
 
     /// Erases the stored erased callers in all files of a partition. Returns whether any had one.

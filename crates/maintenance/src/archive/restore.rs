@@ -9,6 +9,7 @@ use super::prune::DELETE_MAX;
 use super::status::{Job, Task};
 use quokka_core::{EntityType, StoredEvent};
 use quokka_platform::clock::micros;
+use quokka_platform::task::BoxFuture;
 use quokka_storage::log::archive::list::{Changes, File, Stage, TableRows};
 use quokka_storage::store::erasures::Step;
 use quokka_storage::store::{erased_callers, restore};
@@ -18,8 +19,8 @@ use std::time::SystemTime;
 
 impl Archiver {
     /// Restores all archived events to their tables, so that the archive can be disabled.
-    pub async fn restore(&self) -> Result<Job, Stopped> {
-        self.as_job(Task::Restore, self.restore_files()).await
+    pub fn restore(&self) -> BoxFuture<'_, Result<Job, Stopped>> {
+        Box::pin(async move { self.as_job(Task::Restore, self.restore_files()).await })
     }
 
     /// Whether the first event of a file is old enough to be archived.

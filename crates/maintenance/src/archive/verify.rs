@@ -3,6 +3,7 @@
 use super::archiver::{Archiver, Stopped};
 use super::status::{Job, Task};
 use quokka_core::{EntityId, StoredEvent};
+use quokka_platform::task::BoxFuture;
 use quokka_storage::log::Catalog;
 use quokka_storage::log::archive::list::File;
 use quokka_storage::store::erased_callers::Callers;
@@ -11,8 +12,8 @@ use std::sync::Arc;
 
 impl Archiver {
     /// Reads all files, and reports those that are damaged.
-    pub async fn verify(&self) -> Result<Job, Stopped> {
-        self.as_job(Task::Verify, self.verify_files()).await
+    pub fn verify(&self) -> BoxFuture<'_, Result<Job, Stopped>> {
+        Box::pin(async move { self.as_job(Task::Verify, self.verify_files()).await })
     }
 
     async fn verify_files(&self) -> Result<(), Stopped> {

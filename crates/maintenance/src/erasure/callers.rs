@@ -8,6 +8,7 @@ use super::steps::{EraseError, Eraser, HEARTBEAT_EVERY, NOTICED_WITHIN};
 use crate::archive::Archiver;
 use quokka_core::Partition;
 use quokka_platform::clock::now_micros;
+use quokka_platform::task::BoxFuture;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::store::{ServerPin, Store, StoreError, erased_callers};
 use std::collections::HashMap;
@@ -34,28 +35,30 @@ impl CallerEraser {
     }
 
     /// Erases a caller from the events that exist now. Returns whether any had the name.
-    pub async fn erase(&self, subject: &str) -> Result<bool, EraseError> {
-        let heartbeat = async {
-            loop {
-                sleep(HEARTBEAT_EVERY).await;
-                // A missed heartbeat only makes another node do the same work.
-                let _ = erased_callers::beat(&*self.store, subject, None).await;
-            }
-        };
-        let attempts = async {
-            loop {
-                let pin = ServerPin::now();
-                match pin.scope(self.attempt(subject)).await {
-                    // The database may have lost some of the changes.
-                    _ if self.store.has_server_changed(pin) => {}
-                    outcome => return outcome,
+    pub fn erase<'a>(&'a self, subject: &'a str) -> BoxFuture<'a, Result<bool, EraseError>> {
+        Box::pin(async move {
+            let heartbeat = async {
+                loop {
+                    sleep(HEARTBEAT_EVERY).await;
+                    // A missed heartbeat only makes another node do the same work.
+                    let _ = erased_callers::beat(&*self.store, subject, None).await;
                 }
+            };
+            let attempts = async {
+                loop {
+                    let pin = ServerPin::now();
+                    match pin.scope(self.attempt(subject)).await {
+                        // The database may have lost some of the changes.
+                        _ if self.store.has_server_changed(pin) => {}
+                        outcome => return outcome,
+                    }
+                }
+            };
+            tokio::select! {
+                outcome = attempts => outcome,
+                never = heartbeat => never,
             }
-        };
-        tokio::select! {
-            outcome = attempts => outcome,
-            never = heartbeat => never,
-        }
+        })
     }
 
     async fn attempt(&self, subject: &str) -> Result<bool, EraseError> {
@@ -101,31 +104,33 @@ impl CallerEraser {
     }
 
     /// Resumes the erasures whose node died or gave up. Never returns.
-    pub async fn follow(&self) {
-        let mut before = HashMap::new();
-        loop {
-            sleep(POLL_EVERY).await;
-            // Other components already report an unavailable database.
-            let now = erased_callers::unfinished(&*self.store).await.unwrap_or_default();
-            for (subject, heartbeat) in
-                now.iter().filter(|(it, beat)| before.get(*it) == Some(*beat))
-            {
-                if !matches!(
-                    erased_callers::beat(&*self.store, subject, Some(*heartbeat)).await,
-                    Ok(true)
-                ) {
-                    continue;
-                }
-                match self.erase(subject).await {
-                    Ok(_) => {
-                        tracing::info!(target: "quokka::audit", subject, resumed = true, "a caller was erased")
+    pub fn follow(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut before = HashMap::new();
+            loop {
+                sleep(POLL_EVERY).await;
+                // Other components already report an unavailable database.
+                let now = erased_callers::unfinished(&*self.store).await.unwrap_or_default();
+                for (subject, heartbeat) in
+                    now.iter().filter(|(it, beat)| before.get(*it) == Some(*beat))
+                {
+                    if !matches!(
+                        erased_callers::beat(&*self.store, subject, Some(*heartbeat)).await,
+                        Ok(true)
+                    ) {
+                        continue;
                     }
-                    Err(error) => {
-                        tracing::warn!(%error, "the erasure of a caller is not complete; retrying")
+                    match self.erase(subject).await {
+                        Ok(_) => {
+                            tracing::info!(target: "quokka::audit", subject, resumed = true, "a caller was erased")
+                        }
+                        Err(error) => {
+                            tracing::warn!(%error, "the erasure of a caller is not complete; retrying")
+                        }
                     }
                 }
+                before = now;
             }
-            before = now;
-        }
+        })
     }
 }

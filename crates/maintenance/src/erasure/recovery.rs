@@ -4,6 +4,7 @@
 use super::steps::{EraseError, Eraser};
 use futures_util::{StreamExt, stream};
 use quokka_core::EntityKey;
+use quokka_platform::task::BoxFuture;
 use quokka_storage::store::ServerPin;
 use quokka_storage::store::erasures::{self, Erasure};
 use std::collections::HashMap;
@@ -22,8 +23,10 @@ const CONCURRENT_MAX: usize = 4;
 impl Eraser {
     /// Drops this node's caches whenever any node has erased an entity, and finishes interrupted
     /// erasures. Never returns.
-    pub async fn follow(&self) {
-        tokio::join!(self.drop_caches(), self.recover());
+    pub fn follow(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            tokio::join!(self.drop_caches(), self.recover());
+        })
     }
 
     async fn drop_caches(&self) {

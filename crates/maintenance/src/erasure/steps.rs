@@ -3,6 +3,7 @@
 use crate::archive::Archiver;
 use quokka_core::{EntityId, EntityKey, EventPosition, Partition, Version};
 use quokka_engine::partition::Partitions;
+use quokka_platform::task::BoxFuture;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::{Log, Tail};
 use quokka_storage::store::erasures::{self, Erasure, StaleViews, Step};
@@ -65,15 +66,20 @@ impl Eraser {
     }
 
     /// Erases an entity and returns its last version, or none if it has no events.
-    pub async fn erase(&self, entity: &EntityKey) -> Result<Option<Version>, EraseError> {
-        loop {
-            let pin = ServerPin::now();
-            match pin.scope(self.attempt(entity)).await {
-                // The database may have lost some of the steps, or all of them.
-                _ if self.store.has_server_changed(pin) => {}
-                outcome => return outcome,
+    pub fn erase<'a>(
+        &'a self,
+        entity: &'a EntityKey,
+    ) -> BoxFuture<'a, Result<Option<Version>, EraseError>> {
+        Box::pin(async move {
+            loop {
+                let pin = ServerPin::now();
+                match pin.scope(self.attempt(entity)).await {
+                    // The database may have lost some of the steps, or all of them.
+                    _ if self.store.has_server_changed(pin) => {}
+                    outcome => return outcome,
+                }
             }
-        }
+        })
     }
 
     async fn attempt(&self, entity: &EntityKey) -> Result<Option<Version>, EraseError> {

@@ -5,8 +5,10 @@ use super::ledger::Ledger;
 use super::run::{Options, Report, VerifyError, open, read};
 use super::source::Source;
 use super::{tasks, unique, views};
+use futures_util::future::LocalBoxFuture;
 use quokka_core::tasks::TaskKey;
 use quokka_handler::js;
+use quokka_platform::task::BoxFuture;
 use quokka_storage::store::erasures::{self, Erasure};
 use quokka_storage::store::{self, ServerPin, imports};
 use quokka_views::Sinks;
@@ -57,29 +59,33 @@ impl DerivedReport {
 }
 
 /// Checks the log as [`super::verify`] does, and then the data derived from it. Changes nothing.
-pub async fn verify_all(
-    options: &Options,
-    derived: &DerivedOptions,
-) -> Result<(Report, DerivedReport), VerifyError> {
-    derived.phase.send_replace("the log");
-    let source = Source { tracks_tasks: options.sample.is_none(), ..open(options).await? };
-    let source = Arc::new(source);
-    let is_importing = async || imports::unfinished(&*source.store).await.map(|it| !it.is_empty());
-    let was_importing = is_importing().await?;
-    let (report, ledger) = read(&source, options).await?;
-    let mut derived = match ledger {
-        _ if options.sample.is_some() => DerivedReport::skipped("only a sample was read"),
-        _ if was_importing || is_importing().await? => {
-            DerivedReport::skipped("an import has not finished")
+pub fn verify_all<'a>(
+    options: &'a Options,
+    derived: &'a DerivedOptions,
+) -> BoxFuture<'a, Result<(Report, DerivedReport), VerifyError>> {
+    Box::pin(async move {
+        derived.phase.send_replace("the log");
+        let source = Source { tracks_tasks: options.sample.is_none(), ..open(options).await? };
+        let source = Arc::new(source);
+        let is_importing =
+            async || imports::unfinished(&*source.store).await.map(|it| !it.is_empty());
+        let was_importing = is_importing().await?;
+        let (report, ledger) = read(&source, options).await?;
+        let mut derived = match ledger {
+            _ if options.sample.is_some() => DerivedReport::skipped("only a sample was read"),
+            _ if was_importing || is_importing().await? => {
+                DerivedReport::skipped("an import has not finished")
+            }
+            None => DerivedReport::skipped("the log has missing or unreadable events"),
+            Some(ledger) => check(&Context::new(&source, &derived.js), ledger, derived).await?,
+        };
+        for Erasure { entity, .. } in erasures::unfinished(&*source.store).await? {
+            let note =
+                format!("the erasure of {entity} is unfinished; a running server resumes it");
+            derived.notes.push(note);
         }
-        None => DerivedReport::skipped("the log has missing or unreadable events"),
-        Some(ledger) => check(&Context::new(&source, &derived.js), ledger, derived).await?,
-    };
-    for Erasure { entity, .. } in erasures::unfinished(&*source.store).await? {
-        let note = format!("the erasure of {entity} is unfinished; a running server resumes it");
-        derived.notes.push(note);
-    }
-    Ok((report, derived))
+        Ok((report, derived))
+    })
 }
 
 async fn check(
@@ -103,27 +109,29 @@ async fn check(
 
 /// Repairs the unique values and tasks of a report, if they are still wrong. Servers may be
 /// running. It can be interrupted and repeated. Duplicates and views are left to the operator.
-pub async fn repair_derived(
-    options: &Options,
-    derived: &DerivedOptions,
-    report: &DerivedReport,
-) -> Result<(), VerifyError> {
-    let store = store::open(&options.store).await?;
-    let source = Arc::new(Source { store, tracks_tasks: true, ..open(options).await? });
-    let context = Context::new(&source, &derived.js);
-    let repairing = async {
-        // Before the tasks, whose commands may claim unique values.
-        for repair in &report.unique {
-            unique::repair(&context, repair).await?;
-        }
-        // The log is read again, because a failover may have shortened it since the report.
-        let unsampled = Options { sample: None, ..options.clone() };
-        if !report.tasks.is_empty()
-            && let (_, Some(mut ledger)) = read(&source, &unsampled).await?
-        {
-            tasks::repair(&context, &mut ledger, &report.tasks).await?;
-        }
-        Ok(())
-    };
-    ServerPin::now().scope(repairing).await
+pub fn repair_derived<'a>(
+    options: &'a Options,
+    derived: &'a DerivedOptions,
+    report: &'a DerivedReport,
+) -> LocalBoxFuture<'a, Result<(), VerifyError>> {
+    Box::pin(async move {
+        let store = store::open(&options.store).await?;
+        let source = Arc::new(Source { store, tracks_tasks: true, ..open(options).await? });
+        let context = Context::new(&source, &derived.js);
+        let repairing = async {
+            // Before the tasks, whose commands may claim unique values.
+            for repair in &report.unique {
+                unique::repair(&context, repair).await?;
+            }
+            // The log is read again, because a failover may have shortened it since the report.
+            let unsampled = Options { sample: None, ..options.clone() };
+            if !report.tasks.is_empty()
+                && let (_, Some(mut ledger)) = read(&source, &unsampled).await?
+            {
+                tasks::repair(&context, &mut ledger, &report.tasks).await?;
+            }
+            Ok(())
+        };
+        ServerPin::now().scope(repairing).await
+    })
 }

@@ -3,15 +3,21 @@
 use super::holes::Plan;
 use super::run::{Options, VerifyError, open, plan};
 use super::source::Source;
+use quokka_platform::task::BoxFuture;
 use quokka_storage::store::scan::Table;
 use quokka_storage::store::{self, Dialect, ServerPin, Sql, Store, StoreError, restore};
 use quokka_views::catalog::{Catalog, Generation, GenerationStatus};
 use std::sync::Arc;
 
 /// Migrates the tables to the current format, and writes the rows of the plans.
-pub async fn repair(options: &Options, plans: &[Plan]) -> Result<(), VerifyError> {
-    let source = Source { store: store::open(&options.store).await?, ..open(options).await? };
-    ServerPin::now().scope(close_holes(&source, plans)).await
+pub fn repair<'a>(
+    options: &'a Options,
+    plans: &'a [Plan],
+) -> BoxFuture<'a, Result<(), VerifyError>> {
+    Box::pin(async move {
+        let source = Source { store: store::open(&options.store).await?, ..open(options).await? };
+        ServerPin::now().scope(close_holes(&source, plans)).await
+    })
 }
 
 async fn close_holes(source: &Source, plans: &[Plan]) -> Result<(), VerifyError> {

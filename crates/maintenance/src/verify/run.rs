@@ -9,7 +9,7 @@ use super::saved::Saved;
 use super::source::Source;
 use futures_util::{StreamExt, stream};
 use quokka_core::{EntityType, Partition, ShardId};
-use quokka_platform::task;
+use quokka_platform::task::{self, BoxFuture};
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::directory::Directory;
 use quokka_storage::store::scan::Table;
@@ -88,8 +88,8 @@ pub enum VerifyError {
 }
 
 /// Verifies the log, without changing anything.
-pub async fn verify(options: &Options) -> Result<Report, VerifyError> {
-    Ok(read(&Arc::new(open(options).await?), options).await?.0)
+pub fn verify(options: &Options) -> BoxFuture<'_, Result<Report, VerifyError>> {
+    Box::pin(async move { Ok(read(&Arc::new(open(options).await?), options).await?.0) })
 }
 
 /// Also returns what the log says about tasks, unless events are missing or unreadable.

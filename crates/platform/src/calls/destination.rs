@@ -6,8 +6,9 @@ use super::encode::{encode, form};
 use super::reply::{self, Reply, cause};
 use super::request::Request;
 use super::signature::Keys;
+use crate::opaque::Opaque;
 use crate::proxy;
-use crate::task;
+use crate::task::{self, BoxFuture};
 use crate::tls::{Connector, pem};
 use bytes::Bytes;
 use humantime_serde::re::humantime::format_duration;
@@ -82,7 +83,7 @@ pub struct Destination {
 }
 
 enum Client {
-    Named(reqwest::Client),
+    Named(Opaque<reqwest::Client>),
     Anywhere(Connector),
 }
 
@@ -162,24 +163,28 @@ impl Destination {
     }
 
     /// Sends a request. Returns the response and its headers, or why there is none.
-    pub async fn exchange(&self, request: Request) -> Result<(Reply, HeaderMap), String> {
-        let deadline = Instant::now() + self.options.timeout;
-        let outcome = match self.client().await? {
-            Client::Anywhere(tls) => any_host::send(&*self.network, tls, request, deadline).await,
-            Client::Named(client) => {
-                let Request { method, url, headers, body } = request;
-                let sent = client.request(method, url).headers(headers);
-                match timeout_at(deadline, sent.body(body.unwrap_or_default()).send()).await {
-                    Ok(Ok(response)) => Some(Ok(reply::read(response.into(), deadline).await)),
-                    Ok(Err(error)) => Some(Err(cause(&error.without_url()))),
-                    Err(_) => None,
+    pub fn exchange(&self, request: Request) -> BoxFuture<'_, Result<(Reply, HeaderMap), String>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + self.options.timeout;
+            let outcome = match self.client().await? {
+                Client::Anywhere(tls) => {
+                    any_host::send(&*self.network, tls, request, deadline).await
                 }
+                Client::Named(client) => {
+                    let Request { method, url, headers, body } = request;
+                    let sent = client.request(method, url).headers(headers);
+                    match timeout_at(deadline, sent.body(body.unwrap_or_default()).send()).await {
+                        Ok(Ok(response)) => Some(Ok(reply::read(response.into(), deadline).await)),
+                        Ok(Err(error)) => Some(Err(cause(&error.without_url()))),
+                        Err(_) => None,
+                    }
+                }
+            };
+            match outcome {
+                Some(outcome) => outcome.map_err(|cause| format!("no answer: {cause}")),
+                None => Err(format!("no answer within {}", format_duration(self.options.timeout))),
             }
-        };
-        match outcome {
-            Some(outcome) => outcome.map_err(|cause| format!("no answer: {cause}")),
-            None => Err(format!("no answer within {}", format_duration(self.options.timeout))),
-        }
+        })
     }
 
     /// The defaults, overridden by the handler's headers, overridden by the configured ones.
@@ -245,6 +250,6 @@ impl Client {
                 client = client.add_root_certificate(authority.map_err(|error| cause(&error))?);
             }
         }
-        client.build().map(Client::Named).map_err(|error| cause(&error))
+        client.build().map(Opaque::new).map(Client::Named).map_err(|error| cause(&error))
     }
 }

@@ -23,6 +23,7 @@ use quokka_engine::tasks::check_pending;
 use quokka_handler::uses_graph;
 use quokka_handler::{HandlerSet, RandomKey, js};
 use quokka_platform::program::SCHEMA;
+use quokka_platform::task::BoxFuture;
 use quokka_platform::tls::{Certificates, install_provider};
 use quokka_storage::log::Log;
 use quokka_storage::store::format::{self, OLDEST_PROGRAM, OLDEST_SCHEMA};
@@ -33,68 +34,77 @@ use std::sync::Arc;
 
 /// Loads and validates everything that [`serve`] would, inspects the database without changing it,
 /// and returns a human-readable report.
-pub async fn check(config: Settings) -> Result<String, ServeError> {
-    install_provider();
-    let config = without_absent_directories(config);
-    store::check_url(config.storage.url.expose())?;
-    Certificates::load(certificate_files(&config))?;
-    // No handler runs, so the database's secret is not needed.
-    let options = js_options(&config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
-    let handlers = load(&config, &options)
-        .await
-        .map_err(|error| in_directory(config.entities.path.as_deref(), error))?;
-    let inspection = store::inspect(&store_options(&config)?).await?;
-    let tables = &inspection.tables;
-    let release = active_release(&config, tables, &options).await?;
-    let mut found = String::from("the configuration and all handlers are valid");
-    if let (None, reasons @ [_, ..]) = (&release, &retention::not_allowed(&config, &handlers)[..]) {
-        return Err(CodeError::refused(reasons.to_vec()).into());
-    }
-    if let Some((number, _)) = &release {
-        found.push_str(&format!("\nrelease {number} is active and loads; files are not served"));
-    }
-    let (handlers, views) = match release.filter(|_| config.entities.path.is_none()) {
-        Some((_, Code { handlers, views })) => (handlers, views),
-        None => {
-            let views = faultless_views(&config, &handlers, tables, &options).await;
-            (handlers, views.map_err(|error| in_directory(config.views.path.as_deref(), error))?)
+pub fn check(config: Settings) -> BoxFuture<'static, Result<String, ServeError>> {
+    Box::pin(async move {
+        install_provider();
+        let config = without_absent_directories(config);
+        store::check_url(config.storage.url.expose())?;
+        Certificates::load(certificate_files(&config))?;
+        // No handler runs, so the database's secret is not needed.
+        let options = js_options(&config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
+        let handlers = load(&config, &options)
+            .await
+            .map_err(|error| in_directory(config.entities.path.as_deref(), error))?;
+        let inspection = store::inspect(&store_options(&config)?).await?;
+        let tables = &inspection.tables;
+        let release = active_release(&config, tables, &options).await?;
+        let mut found = String::from("the configuration and all handlers are valid");
+        if let (None, reasons @ [_, ..]) =
+            (&release, &retention::not_allowed(&config, &handlers)[..])
+        {
+            return Err(CodeError::refused(reasons.to_vec()).into());
         }
-    };
-    for handlers in handlers.values() {
-        let show = |name| match (handlers.is_internal(name), handlers.uses(name).is_some()) {
-            (true, true) => format!("{name} (internal transaction)"),
-            (true, false) => format!("{name} (internal)"),
-            (false, true) => format!("{name} (transaction)"),
-            (false, false) => format!("{name}"),
+        if let Some((number, _)) = &release {
+            found
+                .push_str(&format!("\nrelease {number} is active and loads; files are not served"));
+        }
+        let (handlers, views) = match release.filter(|_| config.entities.path.is_none()) {
+            Some((_, Code { handlers, views })) => (handlers, views),
+            None => {
+                let views = faultless_views(&config, &handlers, tables, &options).await;
+                (
+                    handlers,
+                    views.map_err(|error| in_directory(config.views.path.as_deref(), error))?,
+                )
+            }
         };
-        let commands: Vec<String> = handlers.commands().keys().map(show).collect();
-        found.push_str(&format!(
-            "\n  {} ({}): {}",
-            handlers.entity_type(),
-            handlers.version(),
-            commands.join(", ")
-        ));
-    }
-    let unfit = handlers.values().flat_map(|handlers| generated::warnings(&**handlers));
-    let unfit = unfit.chain(uses_graph::hidden_rejections(&handlers));
-    for warning in handlers.values().flat_map(|handlers| handlers.warnings()).cloned().chain(unfit)
-    {
-        found.push_str(&format!("\nwarning: {warning}"));
-    }
-    for view in &views {
-        found.push_str(&format!(
-            "\n  view {} ({}): from {}",
-            view.name,
-            view.version,
-            view.definition.from.join(", ")
-        ));
-        found.extend(view.warnings.iter().map(|warning| format!("\nwarning: {warning}")));
-    }
-    found.push_str(&describe_outside(&config, &handlers)?);
-    for useless in useless_rules(&config.auth, &handlers, tables, &views) {
-        found.push_str(&format!("\n{useless}"));
-    }
-    Ok(format!("{found}\n{}", check_database(&config, &handlers, &inspection).await?))
+        for handlers in handlers.values() {
+            let show = |name| match (handlers.is_internal(name), handlers.uses(name).is_some()) {
+                (true, true) => format!("{name} (internal transaction)"),
+                (true, false) => format!("{name} (internal)"),
+                (false, true) => format!("{name} (transaction)"),
+                (false, false) => format!("{name}"),
+            };
+            let commands: Vec<String> = handlers.commands().keys().map(show).collect();
+            found.push_str(&format!(
+                "\n  {} ({}): {}",
+                handlers.entity_type(),
+                handlers.version(),
+                commands.join(", ")
+            ));
+        }
+        let unfit = handlers.values().flat_map(|handlers| generated::warnings(&**handlers));
+        let unfit = unfit.chain(uses_graph::hidden_rejections(&handlers));
+        for warning in
+            handlers.values().flat_map(|handlers| handlers.warnings()).cloned().chain(unfit)
+        {
+            found.push_str(&format!("\nwarning: {warning}"));
+        }
+        for view in &views {
+            found.push_str(&format!(
+                "\n  view {} ({}): from {}",
+                view.name,
+                view.version,
+                view.definition.from.join(", ")
+            ));
+            found.extend(view.warnings.iter().map(|warning| format!("\nwarning: {warning}")));
+        }
+        found.push_str(&describe_outside(&config, &handlers)?);
+        for useless in useless_rules(&config.auth, &handlers, tables, &views) {
+            found.push_str(&format!("\n{useless}"));
+        }
+        Ok(format!("{found}\n{}", check_database(&config, &handlers, &inspection).await?))
+    })
 }
 
 /// One line for each destination of calls, each delivery, each hook and each warning about them.
@@ -150,59 +160,67 @@ async fn active_release(
 
 /// The declarations of the configured modules. It does not query the database: the other entity
 /// types that views may refer to come from `served`.
-pub async fn described(config: &Settings, served: &Declared) -> Result<Described, ServeError> {
-    let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
-    let handlers = load(config, &options)
-        .await
-        .map_err(|error| in_directory(config.entities.path.as_deref(), error))?;
-    let there: Vec<EntityType> =
-        served.entities.keys().filter_map(|name| EntityType::new(name).ok()).collect();
-    let views = faultless_views(config, &handlers, &there, &options)
-        .await
-        .map_err(|error| in_directory(config.views.path.as_deref(), error))?;
-    let views = Vec::from_iter(views.iter().map(|view| (&view.name, &*view.definition)));
-    Ok(Described::of(&handlers, &views))
+pub fn described<'a>(
+    config: &'a Settings,
+    served: &'a Declared,
+) -> BoxFuture<'a, Result<Described, ServeError>> {
+    Box::pin(async move {
+        let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
+        let handlers = load(config, &options)
+            .await
+            .map_err(|error| in_directory(config.entities.path.as_deref(), error))?;
+        let there: Vec<EntityType> =
+            served.entities.keys().filter_map(|name| EntityType::new(name).ok()).collect();
+        let views = faultless_views(config, &handlers, &there, &options)
+            .await
+            .map_err(|error| in_directory(config.views.path.as_deref(), error))?;
+        let views = Vec::from_iter(views.iter().map(|view| (&view.name, &*view.definition)));
+        Ok(Described::of(&handlers, &views))
+    })
 }
 
 /// Checks all stored documents against the code. Returns a human-readable report and the number of
 /// documents that fail.
-pub async fn check_documents(config: &Settings) -> Result<(String, u64), ServeError> {
-    let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
-    let handlers = load(config, &options).await?;
-    let tables = store::inspect(&store_options(config)?).await?.tables;
-    if tables.is_empty() {
-        return Ok(("there are no documents".into(), 0));
-    }
-    let release = active_release(config, &tables, &options).await?;
-    let release = release.filter(|_| config.entities.path.is_none());
-    let handlers = release.map_or(handlers, |(_, code)| code.handlers);
-    let store = store::open_as_it_is(&store_options(config)?).await?;
-    if coming_upgrade(&*store, &tables).await.map_err(RulesError::from)?.is_some() {
-        return Err(ServeError::NotUpgraded);
-    }
-    let (log, mut lines, mut all) = (Log::new(store.clone()), Vec::new(), 0);
-    let mut rules = store::rules::read(&*store).await.map_err(RulesError::from)?;
-    for (name, handlers) in handlers.iter().filter(|(name, _)| tables.contains(name)) {
-        let rules = rules.remove(name).unwrap_or_default();
-        let before =
-            active::code(&*store, name, &rules, &options).await.map_err(RulesError::from)?;
-        let warnings = active::compare(&**handlers, &rules, before.as_deref())?;
-        let Report { documents, behind, misfits, named, values } =
-            dry_run::on_all(&*store, &log, &**handlers).await.map_err(RulesError::from)?;
-        let verdict = if misfits == 0 { "all valid".into() } else { format!("{misfits} invalid:") };
-        lines.push(format!(
-            "{name}: {documents} documents, {behind} in an older schema version; {verdict}"
-        ));
-        lines.extend(named.iter().map(|(id, reason)| format!("  {name}/{id}: {reason}")));
-        lines.extend(
-            values.iter().map(|(name, count)| format!("  unique.{name}: {count} with a value")),
-        );
-        lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
-        all += misfits;
-    }
-    let pending = check_pending(&*store, &handlers).await;
-    lines.extend(pending.iter().map(|warning| format!("warning: {warning}")));
-    Ok((lines.join("\n"), all))
+pub fn check_documents(config: &Settings) -> BoxFuture<'_, Result<(String, u64), ServeError>> {
+    Box::pin(async move {
+        let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
+        let handlers = load(config, &options).await?;
+        let tables = store::inspect(&store_options(config)?).await?.tables;
+        if tables.is_empty() {
+            return Ok(("there are no documents".into(), 0));
+        }
+        let release = active_release(config, &tables, &options).await?;
+        let release = release.filter(|_| config.entities.path.is_none());
+        let handlers = release.map_or(handlers, |(_, code)| code.handlers);
+        let store = store::open_as_it_is(&store_options(config)?).await?;
+        if coming_upgrade(&*store, &tables).await.map_err(RulesError::from)?.is_some() {
+            return Err(ServeError::NotUpgraded);
+        }
+        let (log, mut lines, mut all) = (Log::new(store.clone()), Vec::new(), 0);
+        let mut rules = store::rules::read(&*store).await.map_err(RulesError::from)?;
+        for (name, handlers) in handlers.iter().filter(|(name, _)| tables.contains(name)) {
+            let rules = rules.remove(name).unwrap_or_default();
+            let before =
+                active::code(&*store, name, &rules, &options).await.map_err(RulesError::from)?;
+            let warnings = active::compare(&**handlers, &rules, before.as_deref())?;
+            let Report { documents, behind, misfits, named, values } =
+                dry_run::on_all(&*store, &log, &**handlers).await.map_err(RulesError::from)?;
+            let verdict =
+                if misfits == 0 { "all valid".into() } else { format!("{misfits} invalid:") };
+            lines.push(format!(
+                "{name}: {documents} documents, {behind} in an older schema version; {verdict}"
+            ));
+            lines.extend(named.iter().map(|(id, reason)| format!("  {name}/{id}: {reason}")));
+            lines.extend(
+                values.iter().map(|(name, count)| format!("  unique.{name}: {count} with a value")),
+            );
+            lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
+            all += misfits;
+        }
+        let pending = check_pending(&*store, &handlers).await;
+        lines.extend(pending.iter().map(|warning| format!("warning: {warning}")));
+        Ok((lines.join("\n"), all))
+    })
 }
 
 async fn check_database(

@@ -18,6 +18,7 @@ use super::storage::{open_store, retry_within};
 use super::systemd::{extending_timeout, notify};
 use crate::config::{Settings, Topology};
 use crate::http::{self, App, Health, Reload};
+use futures_util::future::LocalBoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 use quokka_engine::cluster::Cluster;
 use quokka_engine::delivery::Deliveries;
@@ -36,7 +37,6 @@ use quokka_platform::hooks::Hooks;
 use quokka_platform::jobs::{self, Job};
 use quokka_platform::metrics;
 use quokka_platform::program::{self, Program};
-use futures_util::future::LocalBoxFuture;
 use quokka_platform::tls::{Certificates, install_provider};
 use quokka_platform::traces::Tracer;
 use quokka_storage::log::Log;
@@ -89,7 +89,10 @@ enum Origin {
 }
 
 /// Serves until the process gets SIGTERM or SIGINT.
-pub fn serve(config: Settings, startup: Startup) -> LocalBoxFuture<'static, Result<(), ServeError>> {
+pub fn serve(
+    config: Settings,
+    startup: Startup,
+) -> LocalBoxFuture<'static, Result<(), ServeError>> {
     Box::pin(open_and_run(config, startup))
 }
 

@@ -9,6 +9,7 @@ use super::rows::Rows;
 use crate::store::rules::Rules;
 use crate::store::{EventStore, StoreError};
 use quokka_core::{CommandId, EntityId, EntityKey, EntityType, Partition, ShardCount};
+use quokka_platform::opaque::Opaque;
 use std::sync::Arc;
 
 /// The maximum number of attempts of a read while connections to the database keep being lost.
@@ -18,7 +19,7 @@ const CORRUPTION_RETRIES: usize = 2;
 
 /// Reads the log of a database. Clones share their state.
 #[derive(Clone)]
-pub struct Log(pub(super) Arc<Inner>);
+pub struct Log(pub(super) Arc<Opaque<Inner>>);
 
 pub(super) struct Inner {
     pub rows: Rows,
@@ -49,12 +50,12 @@ impl Log {
 
     pub(super) fn on(store: Arc<dyn EventStore>, archive: Option<Arc<Archive>>) -> Log {
         let memory = Memory::new(store.identity());
-        Log(Arc::new(Inner {
+        Log(Arc::new(Opaque::new(Inner {
             rows: Rows::new(store, archive),
             published: Published::default(),
             memory,
             prefixes: PrefixReader::default(),
-        }))
+        })))
     }
 
     pub(super) fn store(&self) -> &Rows {

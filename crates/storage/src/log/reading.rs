@@ -15,6 +15,7 @@ use quokka_core::{
     CommandId, EntityId, EntityKey, EntityType, Event, EventPosition, Head, Partition, StateRows,
     StoredEvent, Version,
 };
+use quokka_platform::task::BoxFuture;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -152,13 +153,15 @@ impl Log {
 
     /// Reads the newest events for a prefix of `ids`, which must be distinct: as many as fit into
     /// `bytes_max`, and at least one. A deleted entity may have none.
-    pub async fn entities(
-        &self,
-        entity_type: &EntityType,
-        ids: &[EntityId],
+    pub fn entities<'a>(
+        &'a self,
+        entity_type: &'a EntityType,
+        ids: &'a [EntityId],
         bytes_max: usize,
-    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        self.entities_with_rows(entity_type, ids, bytes_max).await.map(prefix::events)
+    ) -> BoxFuture<'a, Result<Vec<Option<StoredEvent>>, StoreError>> {
+        Box::pin(async move {
+            self.entities_with_rows(entity_type, ids, bytes_max).await.map(prefix::events)
+        })
     }
 
     /// Like [`Log::entities`], with how each state is stored.
@@ -411,21 +414,23 @@ impl Log {
     }
 
     /// Like [`Log::find`], with the limit of [`crate::store::EventStore::find_within`].
-    pub async fn find_within(
-        &self,
-        entity_type: &EntityType,
-        commands: &[(EntityId, CommandId)],
+    pub fn find_within<'a>(
+        &'a self,
+        entity_type: &'a EntityType,
+        commands: &'a [(EntityId, CommandId)],
         bytes_max: usize,
-    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        let read_start = self.read_start();
-        let found = self
-            .durably(
-                || self.store().find(entity_type, commands, bytes_max),
-                |found| found.iter().all(Option::is_none),
-            )
-            .await?;
-        self.remember(read_start, entity_type, found.iter().flatten()).await?;
-        Ok(found)
+    ) -> BoxFuture<'a, Result<Vec<Option<StoredEvent>>, StoreError>> {
+        Box::pin(async move {
+            let read_start = self.read_start();
+            let found = self
+                .durably(
+                    || self.store().find(entity_type, commands, bytes_max),
+                    |found| found.iter().all(Option::is_none),
+                )
+                .await?;
+            self.remember(read_start, entity_type, found.iter().flatten()).await?;
+            Ok(found)
+        })
     }
 
     /// Records durable events whose responses may be cached, so that this node notices if a

@@ -13,6 +13,7 @@ use crate::store::StoreError;
 use quokka_core::{
     EntityId, EntityKey, EntityType, EventPosition, Partition, StateRows, StoredEvent,
 };
+use quokka_platform::task::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,14 +114,16 @@ impl Log {
     }
 
     /// The position of each entity's newest event, in the order given. May not be durable yet.
-    pub async fn newest_places_seen(
-        &self,
-        entity_type: &EntityType,
-        ids: &[EntityId],
-    ) -> Result<Vec<Option<EventPosition>>, StoreError> {
-        let read = || self.store().table().newest_places(entity_type, ids);
-        let (found, _) = self.or_archived(entity_type, ids, &read, |it| it.place()).await?;
-        found.into_iter().collect()
+    pub fn newest_places_seen<'a>(
+        &'a self,
+        entity_type: &'a EntityType,
+        ids: &'a [EntityId],
+    ) -> BoxFuture<'a, Result<Vec<Option<EventPosition>>, StoreError>> {
+        Box::pin(async move {
+            let read = || self.store().table().newest_places(entity_type, ids);
+            let (found, _) = self.or_archived(entity_type, ids, &read, |it| it.place()).await?;
+            found.into_iter().collect()
+        })
     }
 
     /// Like [`Log::newest_places_seen`], for a reader, which has no fence to rely on.

@@ -23,6 +23,7 @@ use super::{Log, ReadStart};
 use crate::store::tasks::RAISED_BY_ITSELF;
 use crate::store::{End, LogNow, StoreError};
 use quokka_core::{Head, LogIdentity, Partition};
+use quokka_platform::task::BoxFuture;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -76,48 +77,52 @@ impl Log {
     ///
     /// If an event that this node knows to be durable is missing, the node's caches are invalidated
     /// before this returns.
-    pub async fn heads_of(
-        &self,
-        partitions: &[Partition],
-    ) -> Result<Vec<Option<Head>>, StoreError> {
-        let read_start = self.read_start();
-        let known: Vec<Option<Head>> =
-            partitions.iter().map(|partition| self.published().last(partition)).collect();
-        let wanted: Vec<(Partition, u64)> = partitions
-            .iter()
-            .cloned()
-            .zip(known.iter().map(|known| Head::id_of(known.as_ref())))
-            .collect();
-        let (ends, now) = self.store().table().ends(&wanted).await?;
-        self.observe(read_start, now).await?;
-        for ((partition, known), end) in partitions.iter().zip(&known).zip(&ends) {
-            let Some(known) = known.as_ref().filter(|_| self.no_rollback_since(read_start)) else {
-                continue;
-            };
-            if self.is_there(partition, known, end).await? || !self.start_over(read_start.beginning)
-            {
-                continue;
-            }
-            let head = Head::id_of(end.newest.as_ref());
-            tracing::error!(
-                target: "quokka::log::went_back",
-                %partition,
-                known = known.event_id,
-                head,
-                "the log was rolled back: the database has lost events that this server has \
-                 seen; continuing without them"
-            );
-            self.0.memory.rollbacks.increment(1);
+    pub fn heads_of<'a>(
+        &'a self,
+        partitions: &'a [Partition],
+    ) -> BoxFuture<'a, Result<Vec<Option<Head>>, StoreError>> {
+        Box::pin(async move {
+            let read_start = self.read_start();
+            let known: Vec<Option<Head>> =
+                partitions.iter().map(|partition| self.published().last(partition)).collect();
+            let wanted: Vec<(Partition, u64)> = partitions
+                .iter()
+                .cloned()
+                .zip(known.iter().map(|known| Head::id_of(known.as_ref())))
+                .collect();
+            let (ends, now) = self.store().table().ends(&wanted).await?;
             self.observe(read_start, now).await?;
-        }
-        if !self.no_rollback_since(read_start) {
-            // The catalog was rolled back as well.
-            self.refresh_catalog().await?;
-        }
-        for (partition, end) in partitions.iter().zip(&ends) {
-            self.check_archived(partition, Head::id_of(end.newest.as_ref())).await?;
-        }
-        Ok(ends.into_iter().map(|end| end.newest).collect())
+            for ((partition, known), end) in partitions.iter().zip(&known).zip(&ends) {
+                let Some(known) = known.as_ref().filter(|_| self.no_rollback_since(read_start))
+                else {
+                    continue;
+                };
+                if self.is_there(partition, known, end).await?
+                    || !self.start_over(read_start.beginning)
+                {
+                    continue;
+                }
+                let head = Head::id_of(end.newest.as_ref());
+                tracing::error!(
+                    target: "quokka::log::went_back",
+                    %partition,
+                    known = known.event_id,
+                    head,
+                    "the log was rolled back: the database has lost events that this server has \
+                     seen; continuing without them"
+                );
+                self.0.memory.rollbacks.increment(1);
+                self.observe(read_start, now).await?;
+            }
+            if !self.no_rollback_since(read_start) {
+                // The catalog was rolled back as well.
+                self.refresh_catalog().await?;
+            }
+            for (partition, end) in partitions.iter().zip(&ends) {
+                self.check_archived(partition, Head::id_of(end.newest.as_ref())).await?;
+            }
+            Ok(ends.into_iter().map(|end| end.newest).collect())
+        })
     }
 
     /// The newest event of a partition always stays in its table. If archive files hold newer
@@ -244,13 +249,16 @@ impl Log {
     }
 
     /// Checks that the newest events known to this node are still in the database.
-    pub async fn look(&self) -> Result<(), StoreError> {
-        let lost = self.store().table().connections_lost();
-        let newest = self.published().newest_of_each(|shard| self.store().table().server_of(shard));
-        self.heads_of(&newest).await?;
-        self.0.memory.observed_at.store(lost, Ordering::Release);
-        self.0.memory.checked.set();
-        Ok(())
+    pub fn look(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let lost = self.store().table().connections_lost();
+            let newest =
+                self.published().newest_of_each(|shard| self.store().table().server_of(shard));
+            self.heads_of(&newest).await?;
+            self.0.memory.observed_at.store(lost, Ordering::Release);
+            self.0.memory.checked.set();
+            Ok(())
+        })
     }
 
     /// Checks for a rollback periodically and on request. Never returns.

@@ -10,6 +10,7 @@ use crate::store::{Content, EventStore, KeptState, StoreError};
 use quokka_core::{
     CommandId, EntityId, EntityType, Event, EventPosition, Partition, StoredEvent, Version,
 };
+use quokka_platform::task::BoxFuture;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -59,48 +60,53 @@ impl Rows {
     }
 
     /// As [`EventStore::read`]. Reads from a file if the event that follows `after` is archived.
-    pub(super) async fn read(
-        &self,
-        partition: &Partition,
+    pub(super) fn read<'a>(
+        &'a self,
+        partition: &'a Partition,
         after: u64,
         limit: usize,
         bytes_max: usize,
-    ) -> Result<Vec<StoredEvent>, StoreError> {
-        let Some(archive) = &self.archive else {
-            return self.store.read(partition, after, limit, bytes_max).await;
-        };
-        let mut known = archive.known();
-        let mut found = Vec::new();
-        loop {
-            let (from, left) = (
-                found.last().map_or(after, |last: &StoredEvent| last.event.event_id),
-                limit - found.len(),
-            );
-            let bytes_left =
-                bytes_max.saturating_sub(found.iter().map(|stored| stored.event.weight()).sum());
-            if left == 0 || (bytes_left == 0 && !found.is_empty()) {
-                return Ok(found);
+    ) -> BoxFuture<'a, Result<Vec<StoredEvent>, StoreError>> {
+        Box::pin(async move {
+            let Some(archive) = &self.archive else {
+                return self.store.read(partition, after, limit, bytes_max).await;
+            };
+            let mut known = archive.known();
+            let mut found = Vec::new();
+            loop {
+                let (from, left) = (
+                    found.last().map_or(after, |last: &StoredEvent| last.event.event_id),
+                    limit - found.len(),
+                );
+                let bytes_left = bytes_max
+                    .saturating_sub(found.iter().map(|stored| stored.event.weight()).sum());
+                if left == 0 || (bytes_left == 0 && !found.is_empty()) {
+                    return Ok(found);
+                }
+                if from < known.dropped(partition) {
+                    return Err(StoreError::dropped(&partition.entity_type));
+                }
+                if from < known.end(partition) {
+                    found.extend(archive.read(&known, partition, from, left, bytes_left).await?);
+                    continue;
+                }
+                let rows = self.store.read(partition, from, left, bytes_left).await?;
+                if (from + 1..)
+                    .zip(&rows)
+                    .all(|(event_id, stored)| stored.event.event_id == event_id)
+                {
+                    found.extend(rows);
+                    return Ok(found);
+                }
+                // Unless the missing events were just archived, the caller reports the gap.
+                let fresh = archive.refresh().await?;
+                if fresh.end(partition) == known.end(partition) {
+                    found.extend(rows);
+                    return Ok(found);
+                }
+                known = fresh;
             }
-            if from < known.dropped(partition) {
-                return Err(StoreError::dropped(&partition.entity_type));
-            }
-            if from < known.end(partition) {
-                found.extend(archive.read(&known, partition, from, left, bytes_left).await?);
-                continue;
-            }
-            let rows = self.store.read(partition, from, left, bytes_left).await?;
-            if (from + 1..).zip(&rows).all(|(event_id, stored)| stored.event.event_id == event_id) {
-                found.extend(rows);
-                return Ok(found);
-            }
-            // Unless the missing events were just archived, the caller reports the gap.
-            let fresh = archive.refresh().await?;
-            if fresh.end(partition) == known.end(partition) {
-                found.extend(rows);
-                return Ok(found);
-            }
-            known = fresh;
-        }
+        })
     }
 
     /// As [`EventStore::versions`].
@@ -164,13 +170,15 @@ impl Rows {
     }
 
     /// As [`EventStore::states`].
-    pub(super) async fn states(
-        &self,
-        entity_type: &EntityType,
-        wanted: &[(EntityId, RangeInclusive<Version>)],
+    pub(super) fn states<'a>(
+        &'a self,
+        entity_type: &'a EntityType,
+        wanted: &'a [(EntityId, RangeInclusive<Version>)],
         bytes_max: usize,
-    ) -> Result<Vec<Vec<KeptState>>, StoreError> {
-        self.with_stable_catalog(|| self.states_once(entity_type, wanted, bytes_max)).await
+    ) -> BoxFuture<'a, Result<Vec<Vec<KeptState>>, StoreError>> {
+        Box::pin(async move {
+            self.with_stable_catalog(|| self.states_once(entity_type, wanted, bytes_max)).await
+        })
     }
 
     async fn states_once(
@@ -271,13 +279,15 @@ impl Rows {
     }
 
     /// As [`EventStore::find`].
-    pub(super) async fn find(
-        &self,
-        entity_type: &EntityType,
-        commands: &[(EntityId, CommandId)],
+    pub(super) fn find<'a>(
+        &'a self,
+        entity_type: &'a EntityType,
+        commands: &'a [(EntityId, CommandId)],
         bytes_max: usize,
-    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        self.with_stable_catalog(|| self.find_once(entity_type, commands, bytes_max)).await
+    ) -> BoxFuture<'a, Result<Vec<Option<StoredEvent>>, StoreError>> {
+        Box::pin(async move {
+            self.with_stable_catalog(|| self.find_once(entity_type, commands, bytes_max)).await
+        })
     }
 
     async fn find_once(

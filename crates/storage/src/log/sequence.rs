@@ -8,6 +8,7 @@ use super::states::{Keep, reconstruct};
 use super::{Entry, Log};
 use crate::store::{Content, FIRST_READ, StoreError, next_read};
 use quokka_core::{EntityKey, EntityType, Event, Partition, StoredEvent};
+use quokka_platform::task::BoxFuture;
 use std::sync::Arc;
 
 /// A sequence of events with the positions 1, 2, 3 …
@@ -34,33 +35,37 @@ impl Sequence<'_> {
     }
 
     /// Reads the rows that follow `after`. Fails if one is missing.
-    pub(super) async fn rows(
-        &self,
-        store: &Rows,
+    pub(super) fn rows<'a>(
+        &'a self,
+        store: &'a Rows,
         after: u64,
         limit: usize,
         bytes_max: usize,
-    ) -> Result<Vec<StoredEvent>, StoreError> {
-        let rows = match self {
-            Sequence::Partition(partition) => {
-                store.read(partition, after, limit, bytes_max).await?
+    ) -> BoxFuture<'a, Result<Vec<StoredEvent>, StoreError>> {
+        Box::pin(async move {
+            let rows = match self {
+                Sequence::Partition(partition) => {
+                    store.read(partition, after, limit, bytes_max).await?
+                }
+                Sequence::Entity(EntityKey { entity_type, entity_id }, content) => {
+                    store
+                        .versions(entity_type, entity_id, after, limit, bytes_max, *content)
+                        .await?
+                }
+            };
+            match (after + 1..)
+                .zip(&rows)
+                .find(|(expected, stored)| *expected != self.position(&stored.event))
+            {
+                Some((expected, _)) if expected == after + 1 && self.may_be_dropped(store) => {
+                    Err(StoreError::dropped(self.name()))
+                }
+                Some((expected, stored)) => {
+                    Err(self.hole(expected, Some(self.position(&stored.event))))
+                }
+                None => Ok(rows),
             }
-            Sequence::Entity(EntityKey { entity_type, entity_id }, content) => {
-                store.versions(entity_type, entity_id, after, limit, bytes_max, *content).await?
-            }
-        };
-        match (after + 1..)
-            .zip(&rows)
-            .find(|(expected, stored)| *expected != self.position(&stored.event))
-        {
-            Some((expected, _)) if expected == after + 1 && self.may_be_dropped(store) => {
-                Err(StoreError::dropped(self.name()))
-            }
-            Some((expected, stored)) => {
-                Err(self.hole(expected, Some(self.position(&stored.event))))
-            }
-            None => Ok(rows),
-        }
+        })
     }
 
     /// Whether retention explains that the first versions of an entity are missing.

@@ -8,6 +8,7 @@ use super::rows::Rows;
 use crate::store::{KeptState, StoreError, WithChain};
 use quokka_core::patch::Draft;
 use quokka_core::{EntityId, EntityType, Event, Json, StatePatch, StateRows, StoredEvent, Version};
+use quokka_platform::task::BoxFuture;
 use std::collections::{HashMap, VecDeque};
 
 /// The size limit for cached intermediate states. Beyond it, they are evicted and read again.
@@ -151,24 +152,29 @@ impl<'s> States<'s> {
 
     /// Fills in the full state of the first event, and returns how it is stored. The other events
     /// are used for prefetching.
-    async fn complete(&mut self, events: &mut [StoredEvent]) -> Result<StateRows, StoreError> {
-        self.begin(events).await?;
-        let Some(StoredEvent { event, .. }) = events.first_mut() else {
-            return Ok(StateRows::default());
-        };
-        let state = self.follow(
-            &event.entity_id,
-            event.version,
-            event.state.as_ref(),
-            event.patch.as_ref(),
-        )?;
-        if event.patch.take().is_some() {
-            event.state = state;
-        }
-        Ok(self
-            .followed
-            .get(&event.entity_id)
-            .map_or_else(StateRows::default, |followed| followed.rows))
+    fn complete<'a>(
+        &'a mut self,
+        events: &'a mut [StoredEvent],
+    ) -> BoxFuture<'a, Result<StateRows, StoreError>> {
+        Box::pin(async move {
+            self.begin(events).await?;
+            let Some(StoredEvent { event, .. }) = events.first_mut() else {
+                return Ok(StateRows::default());
+            };
+            let state = self.follow(
+                &event.entity_id,
+                event.version,
+                event.state.as_ref(),
+                event.patch.as_ref(),
+            )?;
+            if event.patch.take().is_some() {
+                event.state = state;
+            }
+            Ok(self
+                .followed
+                .get(&event.entity_id)
+                .map_or_else(StateRows::default, |followed| followed.rows))
+        })
     }
 
     /// Loads the base state of the first event, and prefetches those of the other events.

@@ -25,6 +25,7 @@ use crate::store::StoreError;
 use parking_lot::{Mutex, MutexGuard};
 use quokka_core::{EntityType, Partition};
 use quokka_platform::metrics::TailMetrics;
+use quokka_platform::task::BoxFuture;
 use schedule::Schedule;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -186,22 +187,26 @@ impl Tail {
         self.catch_up_from(self.replica.as_deref(), sequence, (after, head), limit, bytes_max).await
     }
 
-    async fn catch_up_from(
-        &self,
-        replica: Option<&Replica>,
-        sequence: &Sequence<'_>,
+    fn catch_up_from<'a>(
+        &'a self,
+        replica: Option<&'a Replica>,
+        sequence: &'a Sequence<'a>,
         (after, head): (u64, u64),
         limit: usize,
         bytes_max: usize,
-    ) -> Result<Vec<Arc<Entry>>, StoreError> {
-        let limit = limit.min(usize::try_from(head.saturating_sub(after)).unwrap_or(usize::MAX));
-        // Boxed so that it does not enlarge the future of every follower.
-        if let Some(replica) = replica
-            && let Some(events) = Box::pin(replica.page(sequence, after, limit, bytes_max)).await
-        {
-            return Ok(self.log.entries(sequence, events));
-        }
-        self.log.entries_after(sequence, after, head, limit, bytes_max).await
+    ) -> BoxFuture<'a, Result<Vec<Arc<Entry>>, StoreError>> {
+        Box::pin(async move {
+            let limit =
+                limit.min(usize::try_from(head.saturating_sub(after)).unwrap_or(usize::MAX));
+            // Boxed so that it does not enlarge the future of every follower.
+            if let Some(replica) = replica
+                && let Some(events) =
+                    Box::pin(replica.page(sequence, after, limit, bytes_max)).await
+            {
+                return Ok(self.log.entries(sequence, events));
+            }
+            self.log.entries_after(sequence, after, head, limit, bytes_max).await
+        })
     }
 
     /// Follows all partitions of some types.

@@ -6,28 +6,33 @@ use super::error::OpenError;
 use super::memory;
 use super::mysql;
 use super::sqlite;
+use quokka_platform::task::BoxFuture;
 use std::sync::Arc;
 
 /// Opens the store for the URL and creates quokka's own tables. [`EventStore::create_type`] creates
 /// and migrates the event tables.
-pub async fn open(options: &Options) -> Result<Arc<dyn Store>, OpenError> {
-    match options.url.split_once(':') {
-        Some(("mysql", _)) => mysql::open_store(options).await,
-        Some(("sqlite", _)) => Ok(Arc::new(sqlite::SqliteStore::open(options).await?)),
-        #[cfg(test)]
-        Some(("memory", name)) => Ok(memory::open(name, options)?),
-        _ => Err(OpenError::Url("it must start with mysql: or sqlite:".into())),
-    }
+pub fn open(options: &Options) -> BoxFuture<'_, Result<Arc<dyn Store>, OpenError>> {
+    Box::pin(async move {
+        match options.url.split_once(':') {
+            Some(("mysql", _)) => mysql::open_store(options).await,
+            Some(("sqlite", _)) => Ok(Arc::new(sqlite::SqliteStore::open(options).await?) as _),
+            #[cfg(test)]
+            Some(("memory", name)) => Ok(memory::open(name, options)? as _),
+            _ => Err(OpenError::Url("it must start with mysql: or sqlite:".into())),
+        }
+    })
 }
 
 /// Opens an existing quokka database of any earlier format for reading. It is not modified, so it
 /// may be a backup or a replica.
-pub async fn open_as_it_is(options: &Options) -> Result<Arc<dyn Store>, OpenError> {
-    check_url(&options.url)?;
-    if options.url.starts_with("mysql:") {
-        return mysql::open_store_as_it_is(options).await;
-    }
-    Ok(Arc::new(sqlite::SqliteStore::open_as_it_is(options).await?))
+pub fn open_as_it_is(options: &Options) -> BoxFuture<'_, Result<Arc<dyn Store>, OpenError>> {
+    Box::pin(async move {
+        check_url(&options.url)?;
+        if options.url.starts_with("mysql:") {
+            return mysql::open_store_as_it_is(options).await;
+        }
+        Ok(Arc::new(sqlite::SqliteStore::open_as_it_is(options).await?))
+    })
 }
 
 /// Checks a URL, as far as that is possible without opening it.
@@ -40,10 +45,12 @@ pub fn check_url(url: &str) -> Result<(), OpenError> {
 }
 
 /// Checks whether a database can be used with these options, without modifying it.
-pub async fn inspect(options: &Options) -> Result<Inspection, OpenError> {
-    match options.url.split_once(':') {
-        Some(("mysql", _)) => mysql::inspect(options).await,
-        Some(("sqlite", _)) => sqlite::inspect(options).await,
-        _ => Err(OpenError::Url("it must start with mysql: or sqlite:".into())),
-    }
+pub fn inspect(options: &Options) -> BoxFuture<'_, Result<Inspection, OpenError>> {
+    Box::pin(async move {
+        match options.url.split_once(':') {
+            Some(("mysql", _)) => mysql::inspect(options).await,
+            Some(("sqlite", _)) => sqlite::inspect(options).await,
+            _ => Err(OpenError::Url("it must start with mysql: or sqlite:".into())),
+        }
+    })
 }

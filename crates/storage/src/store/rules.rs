@@ -12,6 +12,7 @@ use super::table::{self, IfExists, number, text};
 use super::{Dialect, Sql, SqlStore, StoreError};
 use quokka_core::unique::UniqueIndex;
 use quokka_core::{EntityType, HandlerVersion};
+use quokka_platform::task::BoxFuture;
 use sea_query::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,45 +79,47 @@ pub async fn pointer(store: &dyn SqlStore) -> Result<Pointer, StoreError> {
 }
 
 /// The rules and the pointer, as of one moment.
-pub async fn read_with_pointer(
+pub fn read_with_pointer(
     store: &dyn SqlStore,
-) -> Result<(BTreeMap<EntityType, Rules>, Pointer), StoreError> {
-    let (mut all, mut pointer) = (BTreeMap::new(), Pointer::default());
-    if !table::exists(store, TABLE).await? {
-        return Ok((all, pointer));
-    }
-    let select = "SELECT entity_type, revision, handler_version, shape, unique_by, \
-        NULLIF(generation, 0), held_by, reshaped_to, looked_at, misfits FROM quokka_rules";
-    for cells in store.select(Sql::plain(select), usize::MAX).await? {
-        let mut cells = Reader(cells.into_iter());
-        let entity_type = EntityType::trusted(&cells.text("entity_type")?);
-        if entity_type.as_str() == POINTER {
-            let revision = cells.number("revision")?;
-            let id = cells.text("handler_version")?.parse().ok();
-            // Its number is in `looked_at`, five columns on.
-            cells.0.nth(4);
-            pointer = Pointer { revision, id, number: cells.number("looked_at")? };
-            continue;
+) -> BoxFuture<'_, Result<(BTreeMap<EntityType, Rules>, Pointer), StoreError>> {
+    Box::pin(async move {
+        let (mut all, mut pointer) = (BTreeMap::new(), Pointer::default());
+        if !table::exists(store, TABLE).await? {
+            return Ok((all, pointer));
         }
-        let index = |generation| UniqueIndex { entity_type: entity_type.clone(), generation };
-        let rules = Rules {
-            revision: cells.number("revision")?,
-            handler_version: HandlerVersion(cells.text("handler_version")?.into()),
-            shape: cells.number("shape")?,
-            unique: cells.optional("unique_by")?,
-            index: cells.optional("generation")?.map(index),
-            held_by: cells.number("held_by")?,
-            progress: Progress {
-                reshaped_to: cells.optional("reshaped_to")?,
-                looked_at: cells.number("looked_at")?,
-                misfits: cells.number("misfits")?,
-            },
-        };
-        all.insert(entity_type, rules);
-    }
-    // The node that activated them may have crashed before the fence reached all servers.
-    store.spread_edition().await?;
-    Ok((all, pointer))
+        let select = "SELECT entity_type, revision, handler_version, shape, unique_by, \
+        NULLIF(generation, 0), held_by, reshaped_to, looked_at, misfits FROM quokka_rules";
+        for cells in store.select(Sql::plain(select), usize::MAX).await? {
+            let mut cells = Reader(cells.into_iter());
+            let entity_type = EntityType::trusted(&cells.text("entity_type")?);
+            if entity_type.as_str() == POINTER {
+                let revision = cells.number("revision")?;
+                let id = cells.text("handler_version")?.parse().ok();
+                // Its number is in `looked_at`, five columns on.
+                cells.0.nth(4);
+                pointer = Pointer { revision, id, number: cells.number("looked_at")? };
+                continue;
+            }
+            let index = |generation| UniqueIndex { entity_type: entity_type.clone(), generation };
+            let rules = Rules {
+                revision: cells.number("revision")?,
+                handler_version: HandlerVersion(cells.text("handler_version")?.into()),
+                shape: cells.number("shape")?,
+                unique: cells.optional("unique_by")?,
+                index: cells.optional("generation")?.map(index),
+                held_by: cells.number("held_by")?,
+                progress: Progress {
+                    reshaped_to: cells.optional("reshaped_to")?,
+                    looked_at: cells.number("looked_at")?,
+                    misfits: cells.number("misfits")?,
+                },
+            };
+            all.insert(entity_type, rules);
+        }
+        // The node that activated them may have crashed before the fence reached all servers.
+        store.spread_edition().await?;
+        Ok((all, pointer))
+    })
 }
 
 /// Inserts the row of a type, unless it exists.

@@ -5,6 +5,7 @@
 use super::table::{self, IfExists, number, text};
 use super::{Sql, SqlStore, StoreError};
 use quokka_core::{EntityType, HandlerVersion};
+use quokka_platform::task::BoxFuture;
 use sea_query::Value;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, HashMap};
@@ -68,20 +69,22 @@ pub async fn revision(
 }
 
 /// Like [`revision`], for many versions at once, in the order given.
-pub async fn revisions(
-    store: &dyn SqlStore,
-    versions: &[(&EntityType, &HandlerVersion)],
-) -> Result<Vec<Option<u64>>, StoreError> {
-    cells(store, "revision", versions).await
+pub fn revisions<'a>(
+    store: &'a dyn SqlStore,
+    versions: &'a [(&'a EntityType, &'a HandlerVersion)],
+) -> BoxFuture<'a, Result<Vec<Option<u64>>, StoreError>> {
+    Box::pin(async move { cells(store, "revision", versions).await })
 }
 
 /// The files of a version, or `None` if they were not stored.
-pub async fn files(
-    store: &dyn SqlStore,
-    entity_type: &EntityType,
-    version: &HandlerVersion,
-) -> Result<Option<Files>, StoreError> {
-    Ok(cells(store, "files", &[(entity_type, version)]).await?.pop().flatten())
+pub fn files<'a>(
+    store: &'a dyn SqlStore,
+    entity_type: &'a EntityType,
+    version: &'a HandlerVersion,
+) -> BoxFuture<'a, Result<Option<Files>, StoreError>> {
+    Box::pin(
+        async move { Ok(cells(store, "files", &[(entity_type, version)]).await?.pop().flatten()) },
+    )
 }
 
 async fn cells<T: DeserializeOwned>(

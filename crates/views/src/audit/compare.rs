@@ -10,6 +10,7 @@ use crate::sink::{Read, Sink};
 use crate::updating::error::Stopped;
 use quokka_core::{Partition, ShardId};
 use quokka_handler::HandlerSet;
+use quokka_platform::task::BoxFuture;
 use quokka_storage::log::Log;
 use quokka_storage::store::Store;
 use std::collections::BTreeSet;
@@ -44,48 +45,51 @@ pub struct Outcome {
 
 impl Audit<'_> {
     /// Replays the log and compares the result with the stored rows.
-    pub async fn run(&self) -> Result<Outcome, Stopped> {
-        let (mut outcome, progress) = (Outcome::default(), self.progress().await?);
-        if progress.offsets.is_empty() {
-            self.check_totals(&mut outcome).await;
-            outcome.notes.push("it has no offsets yet, so its rows were not checked".into());
-            return Ok(outcome);
-        }
-        let (mut ends, mut behind) = (self.heads().await?, 0);
-        for (partition, end) in &mut ends {
-            let offset = progress.offset(partition);
-            if offset > *end {
-                let fault =
-                    format!("its offset in {partition} is {offset}, but the log ends at {end}");
-                outcome.faults.push(fault);
+    pub fn run(&self) -> BoxFuture<'_, Result<Outcome, Stopped>> {
+        Box::pin(async move {
+            let (mut outcome, progress) = (Outcome::default(), self.progress().await?);
+            if progress.offsets.is_empty() {
+                self.check_totals(&mut outcome).await;
+                outcome.notes.push("it has no offsets yet, so its rows were not checked".into());
+                return Ok(outcome);
             }
-            behind += end.saturating_sub(offset);
-            *end = offset;
-        }
-        if !outcome.faults.is_empty() {
-            return Ok(outcome);
-        }
-        let expected = self.replay(&progress, None).run(&ends).await?;
-        let suspects = self.suspects(&expected).await?;
-        let has_failures = !expected.failures.is_empty();
-        drop(expected);
-        if has_failures || !suspects.is_empty() {
-            self.confirm(&suspects, &mut outcome).await?;
-        }
-        self.check_totals(&mut outcome).await;
-        if behind > 0 {
-            outcome.notes.push(format!("events beyond its offsets were not checked: {behind}"));
-        }
-        if !progress.waiting.is_empty() {
-            let count = progress.waiting.len();
-            let note = format!("entities checked only up to their first dead letter: {count}");
-            outcome.notes.push(note);
-        }
-        if !self.sink.answers_queries() {
-            let note = "its sink cannot list rows, so keys that no event maps to were not checked";
-            outcome.notes.push(note.into());
-        }
-        Ok(outcome)
+            let (mut ends, mut behind) = (self.heads().await?, 0);
+            for (partition, end) in &mut ends {
+                let offset = progress.offset(partition);
+                if offset > *end {
+                    let fault =
+                        format!("its offset in {partition} is {offset}, but the log ends at {end}");
+                    outcome.faults.push(fault);
+                }
+                behind += end.saturating_sub(offset);
+                *end = offset;
+            }
+            if !outcome.faults.is_empty() {
+                return Ok(outcome);
+            }
+            let expected = self.replay(&progress, None).run(&ends).await?;
+            let suspects = self.suspects(&expected).await?;
+            let has_failures = !expected.failures.is_empty();
+            drop(expected);
+            if has_failures || !suspects.is_empty() {
+                self.confirm(&suspects, &mut outcome).await?;
+            }
+            self.check_totals(&mut outcome).await;
+            if behind > 0 {
+                outcome.notes.push(format!("events beyond its offsets were not checked: {behind}"));
+            }
+            if !progress.waiting.is_empty() {
+                let count = progress.waiting.len();
+                let note = format!("entities checked only up to their first dead letter: {count}");
+                outcome.notes.push(note);
+            }
+            if !self.sink.answers_queries() {
+                let note =
+                    "its sink cannot list rows, so keys that no event maps to were not checked";
+                outcome.notes.push(note.into());
+            }
+            Ok(outcome)
+        })
     }
 
     async fn check_totals(&self, outcome: &mut Outcome) {

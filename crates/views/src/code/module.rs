@@ -21,7 +21,7 @@ use quokka_handler::js::{
     self, LoadError, Options, Problem, Sources, VIEWS_DIRECTORY as DIRECTORY,
 };
 use quokka_handler::{HandlerSet, Handlers, HandlersUnavailable};
-use quokka_platform::task;
+use quokka_platform::task::{self, BoxFuture};
 use quokka_storage::log::Entry;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
@@ -180,55 +180,57 @@ pub fn read_with_imports(
 
 /// Loads modules from their sources. `label` names their processes. The entity types and sinks that
 /// they refer to are checked if `known` is given.
-pub async fn load(
-    own: &Sources,
-    label: &str,
-    known: Option<&KnownNames>,
-    options: &Options,
-) -> Result<Vec<Module>, LoadError> {
-    let loaded: HandlerSet = js::load_view_wrappers(&wrapped(own), label, options).await.map_err(
-        |error| match error {
-            LoadError::Sources(problems) => LoadError::Sources(
-                problems.into_iter().map(|problem| in_directory(own, problem)).collect(),
-            ),
-            error @ LoadError::Process(_) => error,
-        },
-    )?;
-    let (mut modules, mut problems) = (Vec::new(), Vec::new());
-    let directory = format!("{}/", label.trim_end_matches('/'));
-    let wrapped_directory = format!("{directory}{DIRECTORY}");
-    let files = Arc::new(stored_files(own, &loaded));
-    for (name, handlers) in loaded {
-        let file = js::module_file(&own.files, name.as_str());
-        let source = own.files.get(&file).map(String::as_str).unwrap_or_default();
-        let defined = define(&*handlers, known)
+pub fn load<'a>(
+    own: &'a Sources,
+    label: &'a str,
+    known: Option<&'a KnownNames>,
+    options: &'a Options,
+) -> BoxFuture<'a, Result<Vec<Module>, LoadError>> {
+    Box::pin(async move {
+        let loaded: HandlerSet = js::load_view_wrappers(&wrapped(own), label, options)
             .await
-            .map_err(|error| LoadError::Process(error.to_string()))?;
-        let definition = match defined {
-            Ok(definition) => Arc::new(definition),
-            Err(faults) => {
-                problems.extend(faults.into_iter().map(|(words, message)| {
-                    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-                    Problem { file: file.clone(), place: js::locate(source, &words), message }
-                }));
-                continue;
-            }
-        };
-        let version = handlers.version().0.to_string();
-        let unwrapped = |warning: &String| warning.replacen(&wrapped_directory, &directory, 1);
-        let warnings: Vec<String> = handlers.warnings().iter().map(unwrapped).collect();
-        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        modules.push(Module {
-            name,
-            definition: definition.clone(),
-            version,
-            files: Some(files.clone()),
-            warnings,
-            problems: unknown_columns(&handlers.set_fields(), &definition, &file, source),
-            map: Arc::new(JsMap { handlers, definition, chunk_events_max: EVENTS_MAX.into() }),
-        });
-    }
-    if problems.is_empty() { Ok(modules) } else { Err(LoadError::Sources(problems)) }
+            .map_err(|error| match error {
+                LoadError::Sources(problems) => LoadError::Sources(
+                    problems.into_iter().map(|problem| in_directory(own, problem)).collect(),
+                ),
+                error @ LoadError::Process(_) => error,
+            })?;
+        let (mut modules, mut problems) = (Vec::new(), Vec::new());
+        let directory = format!("{}/", label.trim_end_matches('/'));
+        let wrapped_directory = format!("{directory}{DIRECTORY}");
+        let files = Arc::new(stored_files(own, &loaded));
+        for (name, handlers) in loaded {
+            let file = js::module_file(&own.files, name.as_str());
+            let source = own.files.get(&file).map(String::as_str).unwrap_or_default();
+            let defined = define(&*handlers, known)
+                .await
+                .map_err(|error| LoadError::Process(error.to_string()))?;
+            let definition = match defined {
+                Ok(definition) => Arc::new(definition),
+                Err(faults) => {
+                    problems.extend(faults.into_iter().map(|(words, message)| {
+                        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+                        Problem { file: file.clone(), place: js::locate(source, &words), message }
+                    }));
+                    continue;
+                }
+            };
+            let version = handlers.version().0.to_string();
+            let unwrapped = |warning: &String| warning.replacen(&wrapped_directory, &directory, 1);
+            let warnings: Vec<String> = handlers.warnings().iter().map(unwrapped).collect();
+            warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+            modules.push(Module {
+                name,
+                definition: definition.clone(),
+                version,
+                files: Some(files.clone()),
+                warnings,
+                problems: unknown_columns(&handlers.set_fields(), &definition, &file, source),
+                map: Arc::new(JsMap { handlers, definition, chunk_events_max: EVENTS_MAX.into() }),
+            });
+        }
+        if problems.is_empty() { Ok(modules) } else { Err(LoadError::Sources(problems)) }
+    })
 }
 
 /// One problem for each field of `set` that is not a column.

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use quokka_core::EntityType;
 use quokka_handler::HandlerSet;
 use quokka_platform::jobs::Job;
+use quokka_platform::opaque::Opaque;
 use quokka_platform::task;
 use quokka_storage::store::{ServerPin, StoreError};
 use std::collections::{BTreeMap, HashSet};
@@ -75,7 +76,7 @@ impl Views {
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
         };
-        let views = Views(Arc::new(inner));
+        let views = Views(Arc::new(Opaque::new(inner)));
         views.serve(modules, handlers, arrival);
         let running = views.clone();
         task::spawn_tracked(&views.0.tasks, Job::Views.run(move || running.clone().run()));

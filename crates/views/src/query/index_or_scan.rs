@@ -10,6 +10,7 @@ use crate::definition::value::Value;
 use crate::rows::merge::Document;
 use crate::sink::query::{Field, Group, GroupQuery, Ordering, Query, Test};
 use crate::sink::{Sink, SinkError};
+use quokka_platform::task::BoxFuture;
 use std::sync::Arc;
 
 /// A query that is ready to run.
@@ -81,22 +82,24 @@ impl Select {
     }
 
     /// Returns the rows after a cursor.
-    pub async fn rows(
-        &self,
+    pub fn rows<'a>(
+        &'a self,
         after: Option<Vec<Value>>,
         limit: usize,
-        budget: &Budget,
-    ) -> Result<ScanPage<Document>, SinkError> {
-        let (mut page, definition) =
-            (self.find(after, limit, budget).await?, &self.fields.definition);
-        // A scan that computes virtual columns has already loaded the states.
-        if !(self.fields.needs_states() && matches!(self.route.method, Method::Scan(_))) {
-            if states::load(definition, budget.partitions.as_ref(), &mut page.items).await? {
-                page.next = page.items.last().map(|last| scan::position(last, self.order()));
+        budget: &'a Budget,
+    ) -> BoxFuture<'a, Result<ScanPage<Document>, SinkError>> {
+        Box::pin(async move {
+            let (mut page, definition) =
+                (self.find(after, limit, budget).await?, &self.fields.definition);
+            // A scan that computes virtual columns has already loaded the states.
+            if !(self.fields.needs_states() && matches!(self.route.method, Method::Scan(_))) {
+                if states::load(definition, budget.partitions.as_ref(), &mut page.items).await? {
+                    page.next = page.items.last().map(|last| scan::position(last, self.order()));
+                }
+                page.items.retain(|row| states::has_state(definition, row));
             }
-            page.items.retain(|row| states::has_state(definition, row));
-        }
-        Ok(page)
+            Ok(page)
+        })
     }
 
     async fn find(
@@ -118,36 +121,39 @@ impl Select {
     }
 
     /// Returns the groups after a cursor. There are none if the query returns rows.
-    pub async fn groups(
-        &self,
+    pub fn groups<'a>(
+        &'a self,
         after: Option<Vec<Value>>,
         limit: usize,
-        budget: &Budget,
-    ) -> Result<ScanPage<Group>, SinkError> {
-        let Some(groups) = self.groups.clone() else {
-            return Ok(ScanPage {
-                items: Vec::new(),
-                next: None,
-                scanned: None,
-                warnings: Vec::new(),
-            });
-        };
-        let mut query = GroupQuery { after, limit, ..groups };
-        (query.filter, query.index) = match &self.route.method {
-            Method::Sink(filter, plan) => (filter.clone(), plan.index),
-            Method::Scan(scan) => {
-                let mut page = scan.groups(&self.fields, &*self.route.sink, &query, budget).await?;
-                page.items.iter_mut().for_each(|group| self.show_periods(&query, group));
-                return Ok(page);
+        budget: &'a Budget,
+    ) -> BoxFuture<'a, Result<ScanPage<Group>, SinkError>> {
+        Box::pin(async move {
+            let Some(groups) = self.groups.clone() else {
+                return Ok(ScanPage {
+                    items: Vec::new(),
+                    next: None,
+                    scanned: None,
+                    warnings: Vec::new(),
+                });
+            };
+            let mut query = GroupQuery { after, limit, ..groups };
+            (query.filter, query.index) = match &self.route.method {
+                Method::Sink(filter, plan) => (filter.clone(), plan.index),
+                Method::Scan(scan) => {
+                    let mut page =
+                        scan.groups(&self.fields, &*self.route.sink, &query, budget).await?;
+                    page.items.iter_mut().for_each(|group| self.show_periods(&query, group));
+                    return Ok(page);
+                }
+            };
+            for by in &mut query.by {
+                *by = self.fields.elements_of(Field::Column(*by)).unwrap_or(*by);
             }
-        };
-        for by in &mut query.by {
-            *by = self.fields.elements_of(Field::Column(*by)).unwrap_or(*by);
-        }
-        let page = self.route.sink.group(&query).await?;
-        let last = page.groups.last().filter(|_| page.has_more);
-        let next = last.map(|last| last.place(&query.order));
-        Ok(ScanPage { items: page.groups, next, scanned: None, warnings: Vec::new() })
+            let page = self.route.sink.group(&query).await?;
+            let last = page.groups.last().filter(|_| page.has_more);
+            let next = last.map(|last| last.place(&query.order));
+            Ok(ScanPage { items: page.groups, next, scanned: None, warnings: Vec::new() })
+        })
     }
 
     /// Shows the start of each period on the clocks of its zone.

@@ -3,6 +3,7 @@
 use super::contract::{Contribution, Read, Sink, SinkError, Written};
 use crate::rows::journal::Recording;
 use crate::rows::merge::{Document, Origin, Sourced};
+use quokka_platform::task::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 /// The most rows that are written at once.
@@ -75,55 +76,58 @@ pub async fn apply(
 }
 
 /// Like [`apply`], and records the rows before and after.
-pub(crate) async fn apply_recording(
-    sink: &dyn Sink,
+pub(crate) fn apply_recording<'a>(
+    sink: &'a dyn Sink,
     columns: usize,
-    changes: &[Sourced],
-    mut recording: Recording<'_>,
-) -> Result<Refused, SinkError> {
-    let mut by_key: BTreeMap<&str, Vec<&Sourced>> = BTreeMap::new();
-    for change in changes {
-        by_key.entry(&change.change.key).or_default().push(change);
-    }
-    let mut refused = Refused::default();
-    let mut attempts = 0;
-    while !by_key.is_empty() {
-        let keys: Vec<&str> = by_key.keys().copied().take(DOCUMENTS_MAX).collect();
-        let Read { documents, asked } = sink.read(&keys).await?;
-        let mut known: HashMap<String, Document> =
-            documents.into_iter().map(|document| (document.key.clone(), document)).collect();
-        let keys = &keys[..asked.clamp(1, keys.len())];
-        let (mut changed, mut added) = (Vec::new(), Vec::new());
-        for key in keys {
-            let mut document = known.remove(*key).unwrap_or_else(|| Document::new(key, columns));
-            let changes = fitting(&document, &by_key[key], &mut refused);
-            if changes.iter().any(|it| it.version <= document.origin.version_of(&it.source)) {
-                recording.add_gap();
-            }
-            recording.add(&document);
-            added.extend(new_entries(&document, &changes));
-            if document.apply(&changes) {
+    changes: &'a [Sourced],
+    mut recording: Recording<'a>,
+) -> BoxFuture<'a, Result<Refused, SinkError>> {
+    Box::pin(async move {
+        let mut by_key: BTreeMap<&str, Vec<&Sourced>> = BTreeMap::new();
+        for change in changes {
+            by_key.entry(&change.change.key).or_default().push(change);
+        }
+        let mut refused = Refused::default();
+        let mut attempts = 0;
+        while !by_key.is_empty() {
+            let keys: Vec<&str> = by_key.keys().copied().take(DOCUMENTS_MAX).collect();
+            let Read { documents, asked } = sink.read(&keys).await?;
+            let mut known: HashMap<String, Document> =
+                documents.into_iter().map(|document| (document.key.clone(), document)).collect();
+            let keys = &keys[..asked.clamp(1, keys.len())];
+            let (mut changed, mut added) = (Vec::new(), Vec::new());
+            for key in keys {
+                let mut document =
+                    known.remove(*key).unwrap_or_else(|| Document::new(key, columns));
+                let changes = fitting(&document, &by_key[key], &mut refused);
+                if changes.iter().any(|it| it.version <= document.origin.version_of(&it.source)) {
+                    recording.add_gap();
+                }
                 recording.add(&document);
-                changed.push(document);
+                added.extend(new_entries(&document, &changes));
+                if document.apply(&changes) {
+                    recording.add(&document);
+                    changed.push(document);
+                }
             }
-        }
-        let written = match sink.source_index() {
-            Some(index) if !added.is_empty() => index.write_indexed(&changed, &added).await?,
-            _ if changed.is_empty() => Written::default(),
-            _ => sink.write(&changed).await?,
-        };
-        refused.documents.extend(written.refused);
-        if written.has_conflicts {
-            // Another writer was faster. Read the rows again, and apply what is still new.
-            attempts += 1;
-            if attempts == ATTEMPTS_MAX {
-                return Err(SinkError::new("too many write conflicts on rows of a view"));
+            let written = match sink.source_index() {
+                Some(index) if !added.is_empty() => index.write_indexed(&changed, &added).await?,
+                _ if changed.is_empty() => Written::default(),
+                _ => sink.write(&changed).await?,
+            };
+            refused.documents.extend(written.refused);
+            if written.has_conflicts {
+                // Another writer was faster. Read the rows again, and apply what is still new.
+                attempts += 1;
+                if attempts == ATTEMPTS_MAX {
+                    return Err(SinkError::new("too many write conflicts on rows of a view"));
+                }
+                by_key.retain(|key, _| !refused.documents.contains_key(*key));
+                continue;
             }
-            by_key.retain(|key, _| !refused.documents.contains_key(*key));
-            continue;
+            attempts = 0;
+            keys.iter().for_each(|key| drop(by_key.remove(key)));
         }
-        attempts = 0;
-        keys.iter().for_each(|key| drop(by_key.remove(key)));
-    }
-    Ok(refused)
+        Ok(refused)
+    })
 }

@@ -24,6 +24,7 @@ use crate::rows::merge::Document;
 use crate::sink::query::{GroupQuery, Query};
 use async_trait::async_trait;
 use quokka_core::{EntityType, Partition};
+use quokka_platform::task::BoxFuture;
 use redis::aio::MultiplexedConnection;
 use redis::{
     AsyncConnectionConfig, Client, Cmd, FromRedisValue, RedisError, Script, ScriptInvocation, cmd,
@@ -114,20 +115,22 @@ impl From<RedisError> for SinkError {
 }
 
 impl RedisSink {
-    async fn connection(&self) -> Result<MultiplexedConnection, SinkError> {
-        let mut kept = self.connection.lock().await;
-        if let Some(connection) = &*kept {
-            return Ok(connection.clone());
-        }
-        let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(CONNECT_MAX))
-            .set_response_timeout(Some(RESPONSE_MAX));
-        let connection = self
-            .client
-            .get_multiplexed_async_connection_with_config(&config)
-            .await
-            .map_err(|error| self.without_password(&error))?;
-        Ok(kept.insert(connection).clone())
+    fn connection(&self) -> BoxFuture<'_, Result<MultiplexedConnection, SinkError>> {
+        Box::pin(async move {
+            let mut kept = self.connection.lock().await;
+            if let Some(connection) = &*kept {
+                return Ok(connection.clone());
+            }
+            let config = AsyncConnectionConfig::new()
+                .set_connection_timeout(Some(CONNECT_MAX))
+                .set_response_timeout(Some(RESPONSE_MAX));
+            let connection = self
+                .client
+                .get_multiplexed_async_connection_with_config(&config)
+                .await
+                .map_err(|error| self.without_password(&error))?;
+            Ok(kept.insert(connection).clone())
+        })
     }
 
     /// Redacts the password. Some servers echo a rejected command, and the first one contains it.

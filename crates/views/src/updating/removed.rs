@@ -11,6 +11,7 @@ use crate::definition::Definition;
 use crate::fence;
 use crate::views::Views;
 use quokka_core::{EntityKey, EntityType, Version};
+use quokka_platform::task::BoxFuture;
 use quokka_storage::store::table;
 
 /// An entity that does not exist after an event.
@@ -110,39 +111,42 @@ impl Views {
     ///
     /// `forgets_until` is set if their versions will start again. It is a time before that, in
     /// microseconds. Only then does this include external sinks, which cannot reject late writes.
-    pub async fn purge(
-        &self,
-        absent: &[Absent],
+    pub fn purge<'a>(
+        &'a self,
+        absent: &'a [Absent],
         forgets_until: Option<i64>,
-    ) -> Result<bool, Stopped> {
-        let Some(entity_type) = absent.first().map(|it| &it.entity.entity_type) else {
-            return Ok(true);
-        };
-        let (store, catalog) = (&*self.0.parts.store, &self.0.catalog);
-        let entities = Vec::from_iter(absent.iter().map(|it| (it.entity.clone(), it.version)));
-        let followers = self.followers(entity_type).await?;
-        for (view, generation) in &followers {
-            if forgets_until.is_none() && generation.definition.sink != DATABASE {
-                continue;
+    ) -> BoxFuture<'a, Result<bool, Stopped>> {
+        Box::pin(async move {
+            let Some(entity_type) = absent.first().map(|it| &it.entity.entity_type) else {
+                return Ok(true);
+            };
+            let (store, catalog) = (&*self.0.parts.store, &self.0.catalog);
+            let entities = Vec::from_iter(absent.iter().map(|it| (it.entity.clone(), it.version)));
+            let followers = self.followers(entity_type).await?;
+            for (view, generation) in &followers {
+                if forgets_until.is_none() && generation.definition.sink != DATABASE {
+                    continue;
+                }
+                let processed = self.processed_by(view, generation, entity_type).await?;
+                let shard =
+                    |it: &Absent| usize::from(store.shards().shard_of(&it.entity.entity_id).0);
+                if absent.iter().any(|it| it.event_id > processed[shard(it)]) {
+                    return Ok(false);
+                }
+                let (sink, is_generated) =
+                    (self.sink(view, generation)?, documents::type_of(view.as_str()).is_some());
+                let forgets_until = forgets_until.map(|time| time.saturating_mul(1000));
+                let purge = Purge { store, sink: &*sink, is_generated, forgets_until };
+                purge.run(&entities).await.map_err(|error| in_view(view, &error))?;
             }
-            let processed = self.processed_by(view, generation, entity_type).await?;
-            let shard = |it: &Absent| usize::from(store.shards().shard_of(&it.entity.entity_id).0);
-            if absent.iter().any(|it| it.event_id > processed[shard(it)]) {
-                return Ok(false);
+            // The same versions of a new entity must not be skipped.
+            if forgets_until.is_some()
+                && !followers.is_empty()
+                && catalog.delete_skipped(&entities).await?
+            {
+                fence::raise(store).await?;
             }
-            let (sink, is_generated) =
-                (self.sink(view, generation)?, documents::type_of(view.as_str()).is_some());
-            let forgets_until = forgets_until.map(|time| time.saturating_mul(1000));
-            let purge = Purge { store, sink: &*sink, is_generated, forgets_until };
-            purge.run(&entities).await.map_err(|error| in_view(view, &error))?;
-        }
-        // The same versions of a new entity must not be skipped.
-        if forgets_until.is_some()
-            && !followers.is_empty()
-            && catalog.delete_skipped(&entities).await?
-        {
-            fence::raise(store).await?;
-        }
-        Ok(true)
+            Ok(true)
+        })
     }
 }

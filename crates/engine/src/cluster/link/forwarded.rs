@@ -124,7 +124,9 @@ impl Forwarded {
                     .await
                 {
                     Ok(pending) => {
-                        task::spawn(async move { let _ = reply.send(handled(pending.answer().await)); });
+                        task::spawn(async move {
+                            let _ = reply.send(handled(pending.answer().await));
+                        });
                     }
                     Err(error) => {
                         let _ = reply.send(handled(Err(error)));

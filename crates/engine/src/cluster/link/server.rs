@@ -31,63 +31,65 @@ const RETRY: Duration = Duration::from_millis(2);
 
 /// Serves one link until the other end disconnects, this node has drained for shutdown, or it loses
 /// the database.
-pub async fn serve(
+pub fn serve(
     partitions: Partitions,
     mut chunks: mpsc::Receiver<Bytes>,
     responses: mpsc::Sender<Bytes>,
     mut is_storage_ready: watch::Receiver<bool>,
     silence_max: Duration,
     stop: CancellationToken,
-) {
-    let mut owner = Owner {
-        partitions,
-        running: FuturesUnordered::new(),
-        waiting: HashMap::new(),
-        out: BytesMut::new(),
-        is_late: false,
-    };
-    let mut reader = Reader::default();
-    let (mut is_leaving, mut last_received) = (false, Instant::now());
-    let mut retries = tokio::time::interval(RETRY);
-    retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        if owner.flush(&responses).await.is_err() || (is_leaving && owner.is_idle()) {
-            return;
-        }
-        tokio::select! {
-            chunk = tokio::time::timeout_at(last_received + SILENCE_MAX, chunks.recv()) => {
-                let Ok(Some(chunk)) = chunk else { return };
-                owner.is_late |= last_received.elapsed() >= silence_max;
-                last_received = Instant::now();
-                reader.take(&chunk);
-                loop {
-                    match reader.next() {
-                        Ok(Some(message)) => owner.receive(message),
-                        Ok(None) => break,
-                        Err(error) => {
-                            tracing::warn!(
-                                %error,
-                                "closing link; the other node may run a different version"
-                            );
-                            return;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut owner = Owner {
+            partitions,
+            running: FuturesUnordered::new(),
+            waiting: HashMap::new(),
+            out: BytesMut::new(),
+            is_late: false,
+        };
+        let mut reader = Reader::default();
+        let (mut is_leaving, mut last_received) = (false, Instant::now());
+        let mut retries = tokio::time::interval(RETRY);
+        retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            if owner.flush(&responses).await.is_err() || (is_leaving && owner.is_idle()) {
+                return;
+            }
+            tokio::select! {
+                chunk = tokio::time::timeout_at(last_received + SILENCE_MAX, chunks.recv()) => {
+                    let Ok(Some(chunk)) = chunk else { return };
+                    owner.is_late |= last_received.elapsed() >= silence_max;
+                    last_received = Instant::now();
+                    reader.take(&chunk);
+                    loop {
+                        match reader.next() {
+                            Ok(Some(message)) => owner.receive(message),
+                            Ok(None) => break,
+                            Err(error) => {
+                                tracing::warn!(
+                                    %error,
+                                    "closing link; the other node may run a different version"
+                                );
+                                return;
+                            }
                         }
                     }
                 }
+                Some(response) = owner.running.next(), if !owner.running.is_empty() => owner.write(&response),
+                _ = retries.tick(), if !owner.waiting.is_empty() => owner.retry(),
+                () = storage_is_lost(&mut is_storage_ready) => {
+                    owner.write(&FromOwner::NoStorage);
+                    let _ = owner.flush(&responses).await;
+                    return;
+                }
+                () = stop.cancelled(), if !is_leaving => {
+                    is_leaving = true;
+                    owner.write(&FromOwner::Leaving);
+                }
             }
-            Some(response) = owner.running.next(), if !owner.running.is_empty() => owner.write(&response),
-            _ = retries.tick(), if !owner.waiting.is_empty() => owner.retry(),
-            () = storage_is_lost(&mut is_storage_ready) => {
-                owner.write(&FromOwner::NoStorage);
-                let _ = owner.flush(&responses).await;
-                return;
-            }
-            () = stop.cancelled(), if !is_leaving => {
-                is_leaving = true;
-                owner.write(&FromOwner::Leaving);
-            }
+            owner.add_ready_responses();
         }
-        owner.add_ready_responses();
-    }
+    })
 }
 
 /// Waits until the database cannot be reached.

@@ -12,6 +12,7 @@ use quokka_core::{EntityId, EntityKey, Invocation, Json, LoadedEntity, Outcome, 
 use quokka_handler::transactions::{self, Sequence, Source};
 use quokka_handler::uses_graph;
 use quokka_platform::clock::now_micros;
+use quokka_platform::task::BoxFuture;
 use quokka_storage::log::Log;
 use quokka_storage::store::{StoreError, scan};
 use serde::{Deserialize, Serialize};
@@ -105,35 +106,37 @@ impl Source for Reader {
 
 impl Tasks {
     /// Tries a job on the documents after an id, for about a second.
-    pub async fn try_job(
-        &self,
-        id: &JobId,
-        options: &JobOptions,
+    pub fn try_job<'a>(
+        &'a self,
+        id: &'a JobId,
+        options: &'a JobOptions,
         after: Option<EntityId>,
-    ) -> Result<DryRun, JobError> {
-        let selection = Selection::new(self, options).map_err(JobError::Invalid)?;
-        let last = scan::last_id(self.store(), &options.entity_type).await?;
-        let (mut run, end) =
-            (DryRun { next: after, ..DryRun::default() }, Instant::now() + TIME_MAX);
-        loop {
-            let (began, mut page) =
-                (Instant::now(), selection.page(run.next.as_ref(), &last, PAGE).await?);
-            (run.next, run.examined) =
-                (page.last().map(|it| it.0.clone()), run.examined + page.len() as u64);
-            selection.decide(&mut page).await?;
-            for (entity_id, verdict) in page {
-                run.matching += u64::from(matches!(verdict, Some(Verdict::Matches(_))));
-                if verdict != Some(Verdict::Excluded) && run.samples.len() < SAMPLES_MAX {
-                    run.samples.push(self.sample(id, options, entity_id).await?);
+    ) -> BoxFuture<'a, Result<DryRun, JobError>> {
+        Box::pin(async move {
+            let selection = Selection::new(self, options).map_err(JobError::Invalid)?;
+            let last = scan::last_id(self.store(), &options.entity_type).await?;
+            let (mut run, end) =
+                (DryRun { next: after, ..DryRun::default() }, Instant::now() + TIME_MAX);
+            loop {
+                let (began, mut page) =
+                    (Instant::now(), selection.page(run.next.as_ref(), &last, PAGE).await?);
+                (run.next, run.examined) =
+                    (page.last().map(|it| it.0.clone()), run.examined + page.len() as u64);
+                selection.decide(&mut page).await?;
+                for (entity_id, verdict) in page {
+                    run.matching += u64::from(matches!(verdict, Some(Verdict::Matches(_))));
+                    if verdict != Some(Verdict::Excluded) && run.samples.len() < SAMPLES_MAX {
+                        run.samples.push(self.sample(id, options, entity_id).await?);
+                    }
+                }
+                if run.next.is_none() || Instant::now() >= end {
+                    return Ok(run);
+                }
+                if self.alarms().has_clients() {
+                    sleep(began.elapsed()).await;
                 }
             }
-            if run.next.is_none() || Instant::now() >= end {
-                return Ok(run);
-            }
-            if self.alarms().has_clients() {
-                sleep(began.elapsed()).await;
-            }
-        }
+        })
     }
 
     async fn sample(

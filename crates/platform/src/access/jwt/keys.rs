@@ -6,6 +6,7 @@
 
 use super::key::Identity;
 pub use super::key::Key;
+use crate::task::BoxFuture;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -134,14 +135,16 @@ impl Keys {
     }
 
     /// Loads the keys once.
-    pub async fn read(&self) -> Result<Change, String> {
-        self.loads.send_modify(|loads| loads.started += 1);
-        let change = self.source.key_set().await.map(|set| self.activate(set));
-        self.loads.send_modify(|loads| {
-            loads.finished = loads.started;
-            loads.has_last_failed = change.is_err();
-        });
-        change
+    pub fn read(&self) -> BoxFuture<'_, Result<Change, String>> {
+        Box::pin(async move {
+            self.loads.send_modify(|loads| loads.started += 1);
+            let change = self.source.key_set().await.map(|set| self.activate(set));
+            self.loads.send_modify(|loads| {
+                loads.finished = loads.started;
+                loads.has_last_failed = change.is_err();
+            });
+            change
+        })
     }
 
     fn activate(&self, set: Vec<Value>) -> Change {

@@ -17,6 +17,7 @@ use quokka_engine::tasks::{Tasks, check_pending};
 use quokka_handler::js::LoadError;
 use quokka_platform::backoff::Backoff;
 use quokka_platform::hooks::Hooks;
+use quokka_platform::opaque::Opaque;
 use quokka_platform::task;
 use quokka_storage::store::releases::{Pointer, ReleaseId};
 use quokka_views::{Arrival, Views};
@@ -46,7 +47,7 @@ pub(crate) struct Parts {
 
 /// The code of a node.
 pub(crate) struct Serving {
-    pub(super) parts: Parts,
+    pub(super) parts: Opaque<Parts>,
     pub(super) peers: Peers,
     /// Held while the node follows the pointer.
     following: tokio::sync::Mutex<()>,
@@ -70,7 +71,7 @@ impl Serving {
     pub(crate) fn new(parts: Parts, pointer: Pointer, digest: String) -> Serving {
         Serving {
             peers: Peers::new(parts.cluster.clone()),
-            parts,
+            parts: Opaque::new(parts),
             following: Default::default(),
             reloading: Default::default(),
             pointer: Mutex::new(pointer),
@@ -229,7 +230,7 @@ impl Serving {
         occasion: Occasion,
         arrival: Arrival,
     ) -> Result<Vec<String>, CodeError> {
-        let Parts { loader, activator, views, .. } = &self.parts;
+        let Parts { loader, activator, views, .. } = &*self.parts;
         let code = loader.with_tables(self.load_files().await?).await?;
         // In `quokka dev`, most saves change what callers see, and lints are shown with the tests.
         let (found, lints) = match loader.options.dev {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectStore, PutPayload};
-use quokka_platform::task;
+use quokka_platform::task::{self, BoxFuture};
 use std::fs::{DirBuilder, Permissions};
 use std::io;
 use std::ops::Range;
@@ -106,13 +106,19 @@ impl Directory {
     }
 
     /// Writes a file. It is durable when this returns.
-    pub async fn write(&self, name: &str, bytes: Bytes) -> Result<(), DirectoryError> {
-        Directory::within(
-            WRITE_MAX,
-            self.store.put(&self.path(name), PutPayload::from_bytes(bytes)),
-        )
-        .await?;
-        self.sync(name).await
+    pub fn write<'a>(
+        &'a self,
+        name: &'a str,
+        bytes: Bytes,
+    ) -> BoxFuture<'a, Result<(), DirectoryError>> {
+        Box::pin(async move {
+            Directory::within(
+                WRITE_MAX,
+                self.store.put(&self.path(name), PutPayload::from_bytes(bytes)),
+            )
+            .await?;
+            self.sync(name).await
+        })
     }
 
     async fn sync(&self, name: &str) -> Result<(), DirectoryError> {
@@ -122,39 +128,63 @@ impl Directory {
     }
 
     /// Reads a byte range of a file.
-    pub async fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, DirectoryError> {
-        Directory::within(READ_MAX, self.store.get_range(&self.path(name), range)).await
+    pub fn read<'a>(
+        &'a self,
+        name: &'a str,
+        range: Range<u64>,
+    ) -> BoxFuture<'a, Result<Bytes, DirectoryError>> {
+        Box::pin(async move {
+            Directory::within(READ_MAX, self.store.get_range(&self.path(name), range)).await
+        })
     }
 
     /// Reads at most the last `length` bytes of a file.
-    pub async fn read_end(&self, name: &str, length: u64) -> Result<Bytes, DirectoryError> {
-        let options = GetOptions { range: Some(GetRange::Suffix(length)), ..GetOptions::default() };
-        let path = self.path(name);
-        Directory::within(READ_MAX, async {
-            self.store.get_opts(&path, options).await?.bytes().await
+    pub fn read_end<'a>(
+        &'a self,
+        name: &'a str,
+        length: u64,
+    ) -> BoxFuture<'a, Result<Bytes, DirectoryError>> {
+        Box::pin(async move {
+            let options =
+                GetOptions { range: Some(GetRange::Suffix(length)), ..GetOptions::default() };
+            let path = self.path(name);
+            Directory::within(READ_MAX, async {
+                self.store.get_opts(&path, options).await?.bytes().await
+            })
+            .await
         })
-        .await
     }
 
     /// Reads a whole file.
-    pub async fn read_all(&self, name: &str) -> Result<Bytes, DirectoryError> {
-        let path = self.path(name);
-        Directory::within(WRITE_MAX, async { self.store.get(&path).await?.bytes().await }).await
+    pub fn read_all<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Bytes, DirectoryError>> {
+        Box::pin(async move {
+            let path = self.path(name);
+            Directory::within(WRITE_MAX, async { self.store.get(&path).await?.bytes().await }).await
+        })
     }
 
     /// Renames a file, replacing any file at the destination. An object store may report success
     /// and still leave the old file.
-    pub async fn rename(&self, from: &str, to: &str) -> Result<(), DirectoryError> {
-        Directory::within(WRITE_MAX, self.store.rename(&self.path(from), &self.path(to))).await?;
-        self.sync(to).await
+    pub fn rename<'a>(
+        &'a self,
+        from: &'a str,
+        to: &'a str,
+    ) -> BoxFuture<'a, Result<(), DirectoryError>> {
+        Box::pin(async move {
+            Directory::within(WRITE_MAX, self.store.rename(&self.path(from), &self.path(to)))
+                .await?;
+            self.sync(to).await
+        })
     }
 
     /// Removes a file. A missing file is not an error.
-    pub async fn remove(&self, name: &str) -> Result<(), DirectoryError> {
-        match Directory::within(READ_MAX, self.store.delete(&self.path(name))).await {
-            Err(DirectoryError::Missing(_)) => Ok(()),
-            removed => removed,
-        }
+    pub fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), DirectoryError>> {
+        Box::pin(async move {
+            match Directory::within(READ_MAX, self.store.delete(&self.path(name))).await {
+                Err(DirectoryError::Missing(_)) => Ok(()),
+                removed => removed,
+            }
+        })
     }
 
     /// Removes partial files that killed writers left in a subdirectory. On a local disk, a file is
@@ -172,16 +202,23 @@ impl Directory {
     }
 
     /// Lists the names of all files in a subdirectory.
-    pub async fn list(&self, below: &str) -> Result<Vec<String>, DirectoryError> {
-        let found: Vec<_> =
-            Directory::within(WRITE_MAX, self.store.list(Some(&self.path(below))).try_collect())
-                .await?;
-        let name = |path: &Path| {
-            path.prefix_match(&self.root).map(|parts| {
-                parts.map(|part| part.as_ref().to_owned()).collect::<Vec<_>>().join("/")
-            })
-        };
-        Ok(found.iter().filter_map(|meta| name(&meta.location)).collect())
+    pub fn list<'a>(
+        &'a self,
+        below: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, DirectoryError>> {
+        Box::pin(async move {
+            let found: Vec<_> = Directory::within(
+                WRITE_MAX,
+                self.store.list(Some(&self.path(below))).try_collect(),
+            )
+            .await?;
+            let name = |path: &Path| {
+                path.prefix_match(&self.root).map(|parts| {
+                    parts.map(|part| part.as_ref().to_owned()).collect::<Vec<_>>().join("/")
+                })
+            };
+            Ok(found.iter().filter_map(|meta| name(&meta.location)).collect())
+        })
     }
 }
 

@@ -12,6 +12,7 @@ use crate::log::filter::CachedFilter;
 use crate::store::StoreError;
 use quokka_core::Partition;
 use quokka_platform::metrics::node::{ARCHIVE_FILTERS, ARCHIVE_FILTERS_MAX};
+use quokka_platform::task::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -66,20 +67,22 @@ impl Archive {
     }
 
     /// If a file is no longer listed, the result is that for a newer catalog.
-    pub(in crate::log) async fn matches(
-        &self,
-        known: &Catalog,
-        partition: &Partition,
-        keys: &[Key],
-    ) -> Result<Matches, StoreError> {
-        let mut newer = None;
-        loop {
-            let files = newer.as_deref().unwrap_or(known).files(partition);
-            if let Some(matches) = self.matches_in(files, keys).await? {
-                return Ok(matches);
+    pub(in crate::log) fn matches<'a>(
+        &'a self,
+        known: &'a Catalog,
+        partition: &'a Partition,
+        keys: &'a [Key],
+    ) -> BoxFuture<'a, Result<Matches, StoreError>> {
+        Box::pin(async move {
+            let mut newer = None;
+            loop {
+                let files = newer.as_deref().unwrap_or(known).files(partition);
+                if let Some(matches) = self.matches_in(files, keys).await? {
+                    return Ok(matches);
+                }
+                newer = Some(Box::pin(self.reload(Changes::all_of(partition))).await?);
             }
-            newer = Some(Box::pin(self.reload(Changes::all_of(partition))).await?);
-        }
+        })
     }
 
     async fn matches_in(

@@ -5,6 +5,7 @@ pub use crate::log::catalog::{Extent, File, Stage, TableRows, directory_of};
 use crate::store::table::{name, number, text};
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts, restore};
 use quokka_core::{EntityType, Partition, ShardId};
+use quokka_platform::task::BoxFuture;
 use sea_query::{Condition, Expr, ExprTrait, OnConflict, Order, Query, SelectStatement};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -178,16 +179,18 @@ impl List {
         self.entries_where(Condition::all().add(stage().is_in(stages))).await
     }
 
-    async fn entries_where(&self, condition: Condition) -> Result<Vec<File>, StoreError> {
-        let mut files: Vec<File> = Vec::new();
-        loop {
-            let page = self.page_after(files.last(), condition.clone()).await?;
-            let is_last = page.len() < PAGE;
-            files.extend(page);
-            if is_last {
-                return Ok(files);
+    fn entries_where(&self, condition: Condition) -> BoxFuture<'_, Result<Vec<File>, StoreError>> {
+        Box::pin(async move {
+            let mut files: Vec<File> = Vec::new();
+            loop {
+                let page = self.page_after(files.last(), condition.clone()).await?;
+                let is_last = page.len() < PAGE;
+                files.extend(page);
+                if is_last {
+                    return Ok(files);
+                }
             }
-        }
+        })
     }
 
     async fn page_after(
@@ -265,25 +268,28 @@ impl List {
     }
 
     /// Reads the filters of those files that are still listed, by name.
-    pub(super) async fn filters(
-        &self,
-        files: &[&File],
-    ) -> Result<HashMap<String, Filter>, StoreError> {
-        let mut select = Query::select();
-        select.from(name(FILES)).columns(["name", "filter"].map(name));
-        select
-            .cond_where(files.iter().map(|it| is_named(it)).fold(Condition::any(), Condition::add));
-        let (select, shard) = (self.0.dialect().query(&select), files[0].partition.shard);
-        // A command must not depend on the servers of other shards.
-        let rows = match files.iter().all(|file| file.partition.shard == shard) {
-            true => self.0.select_at(Whereabouts::Shard(shard), select, usize::MAX).await?,
-            false => self.0.select_everywhere(select, usize::MAX).await?.concat(),
-        };
-        let read = |cells: Cells| {
-            let [name, text] = <[Option<String>; 2]>::try_from(cells).ok()?;
-            Some((name?, Filter::decode(&text?)?))
-        };
-        rows.into_iter().map(|cells| read(cells).ok_or_else(unreadable)).collect()
+    pub(super) fn filters<'a>(
+        &'a self,
+        files: &'a [&'a File],
+    ) -> BoxFuture<'a, Result<HashMap<String, Filter>, StoreError>> {
+        Box::pin(async move {
+            let mut select = Query::select();
+            select.from(name(FILES)).columns(["name", "filter"].map(name));
+            select.cond_where(
+                files.iter().map(|it| is_named(it)).fold(Condition::any(), Condition::add),
+            );
+            let (select, shard) = (self.0.dialect().query(&select), files[0].partition.shard);
+            // A command must not depend on the servers of other shards.
+            let rows = match files.iter().all(|file| file.partition.shard == shard) {
+                true => self.0.select_at(Whereabouts::Shard(shard), select, usize::MAX).await?,
+                false => self.0.select_everywhere(select, usize::MAX).await?.concat(),
+            };
+            let read = |cells: Cells| {
+                let [name, text] = <[Option<String>; 2]>::try_from(cells).ok()?;
+                Some((name?, Filter::decode(&text?)?))
+            };
+            rows.into_iter().map(|cells| read(cells).ok_or_else(unreadable)).collect()
+        })
     }
 
     /// Adds a file to the list and returns whether it did. It does not if another process has added

@@ -12,7 +12,7 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use quokka_core::{Partition, StoredEvent};
 use quokka_platform::metrics::ArchiveMetrics;
-use quokka_platform::task;
+use quokka_platform::task::{self, BoxFuture};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Mutex;
@@ -204,51 +204,58 @@ impl Archive {
     }
 
     /// Returns the index of a file.
-    pub async fn index(&self, file: &File) -> Result<Arc<Index>, StoreError> {
-        let read = async || {
-            let (directory, mut length) = (self.directory(file)?, END_BYTES);
-            let index = loop {
-                let end = directory.read_end(&file.name, length);
-                let end = self.bytes(file, end, |all| Some(all)).await?;
-                match self.decode(file, move || Index::decode(&end)).await? {
-                    Err(needed) if needed > length => length = needed,
-                    index => break index.ok(),
-                }
+    pub fn index<'a>(&'a self, file: &'a File) -> BoxFuture<'a, Result<Arc<Index>, StoreError>> {
+        Box::pin(async move {
+            let read = async || {
+                let (directory, mut length) = (self.directory(file)?, END_BYTES);
+                let index = loop {
+                    let end = directory.read_end(&file.name, length);
+                    let end = self.bytes(file, end, |all| Some(all)).await?;
+                    match self.decode(file, move || Index::decode(&end)).await? {
+                        Err(needed) if needed > length => length = needed,
+                        index => break index.ok(),
+                    }
+                };
+                let index = index.filter(|index| {
+                    index.first == file.first && index.len() as u64 == file.events()
+                });
+                index
+                    .map(|index| Part::Index(Arc::new(index)))
+                    .ok_or_else(|| self.damaged(file, &Damage::Index))
             };
-            let index = index
-                .filter(|index| index.first == file.first && index.len() as u64 == file.events());
-            index
-                .map(|index| Part::Index(Arc::new(index)))
-                .ok_or_else(|| self.damaged(file, &Damage::Index))
-        };
-        match self.part(file, None, read).await? {
-            Part::Index(index) => Ok(index),
-            _ => Err(self.damaged(file, &Damage::Index)),
-        }
+            match self.part(file, None, read).await? {
+                Part::Index(index) => Ok(index),
+                _ => Err(self.damaged(file, &Damage::Index)),
+            }
+        })
     }
 
     /// The events of a block.
-    async fn lines(
-        &self,
-        file: &File,
-        index: &Index,
+    fn lines<'a>(
+        &'a self,
+        file: &'a File,
+        index: &'a Index,
         number: usize,
-    ) -> Result<Arc<str>, StoreError> {
-        let block =
-            index.blocks.get(number).ok_or_else(|| self.damaged(file, &Damage::Block(number)))?;
-        let read = async || {
-            let range = block.at..block.at + u64::from(block.bytes);
-            let frame = self.directory(file)?.read(&file.name, range.clone());
-            let range = range.start as usize..range.end as usize;
-            let frame = self.bytes(file, frame, |all| all.get(range)).await?;
-            let lines =
-                block.decode(number, &frame).map_err(|damage| self.damaged(file, &damage))?;
-            Ok(Part::Lines(lines.into()))
-        };
-        match self.part(file, Some(number), read).await? {
-            Part::Lines(lines) => Ok(lines),
-            _ => Err(self.damaged(file, &Damage::Block(number))),
-        }
+    ) -> BoxFuture<'a, Result<Arc<str>, StoreError>> {
+        Box::pin(async move {
+            let block = index
+                .blocks
+                .get(number)
+                .ok_or_else(|| self.damaged(file, &Damage::Block(number)))?;
+            let read = async || {
+                let range = block.at..block.at + u64::from(block.bytes);
+                let frame = self.directory(file)?.read(&file.name, range.clone());
+                let range = range.start as usize..range.end as usize;
+                let frame = self.bytes(file, frame, |all| all.get(range)).await?;
+                let lines =
+                    block.decode(number, &frame).map_err(|damage| self.damaged(file, &damage))?;
+                Ok(Part::Lines(lines.into()))
+            };
+            match self.part(file, Some(number), read).await? {
+                Part::Lines(lines) => Ok(lines),
+                _ => Err(self.damaged(file, &Damage::Block(number))),
+            }
+        })
     }
 
     /// Reads the events at `positions`, which must be ascending. Stops after the event that reaches
@@ -310,22 +317,24 @@ impl Archive {
 
     /// Reads the events of a partition that follow `after`, up to the end of their file and within
     /// the limits of [`Store::read`]. The result is empty if they are not archived.
-    pub async fn read(
-        &self,
-        known: &Catalog,
-        partition: &Partition,
+    pub fn read<'a>(
+        &'a self,
+        known: &'a Catalog,
+        partition: &'a Partition,
         after: u64,
         limit: usize,
         bytes_max: usize,
-    ) -> Result<Vec<StoredEvent>, StoreError> {
-        let files = known.files(partition);
-        let Some(file) = files.get(files.partition_point(|file| file.last <= after)) else {
-            return Ok(Vec::new());
-        };
-        let from = (after + 1)
-            .checked_sub(file.first)
-            .ok_or_else(|| StoreError::dropped(&partition.entity_type))?;
-        let to = file.events().min(from + limit as u64);
-        self.events(file, from as u32..to as u32, bytes_max).await
+    ) -> BoxFuture<'a, Result<Vec<StoredEvent>, StoreError>> {
+        Box::pin(async move {
+            let files = known.files(partition);
+            let Some(file) = files.get(files.partition_point(|file| file.last <= after)) else {
+                return Ok(Vec::new());
+            };
+            let from = (after + 1)
+                .checked_sub(file.first)
+                .ok_or_else(|| StoreError::dropped(&partition.entity_type))?;
+            let to = file.events().min(from + limit as u64);
+            self.events(file, from as u32..to as u32, bytes_max).await
+        })
     }
 }

@@ -5,6 +5,7 @@ use super::reader::Archive;
 use crate::log::catalog::{Catalog, Entries};
 use crate::store::{StoreError, rules};
 use quokka_core::Partition;
+use quokka_platform::task::BoxFuture;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -50,50 +51,53 @@ impl Archive {
         self.refresh().await
     }
 
-    async fn read_catalog(&self, also: Also) -> Result<Arc<Catalog>, StoreError> {
-        let _reading = self.reading.lock().await;
-        let (known, lost) = (self.known(), self.store.connections_lost());
-        // Read the fence before the list. The list may be newer than the fence, but never older.
-        let (fence, erased) = self.list.edition().await?;
-        let is_same = (known.fence, known.erased, known.connections_lost) == (fence, erased, lost);
-        if known.erased != erased {
-            self.forget_all();
-        }
-        let mut changes = match also {
-            Also::Nothing if is_same => return Ok(known),
-            // A rollback may have changed the list, but not the fence.
-            _ if known.connections_lost != lost || known.partitions.is_empty() => None,
-            Also::Nothing => self.changes(&known, fence, Changes::default()).await,
-            Also::These(changes) => self.changes(&known, fence, changes).await,
-            Also::Everything => None,
-        };
-        let mut retries = 0..RETRIES;
-        let (partitions, is_compact) = loop {
-            let mut read = self.list.entries(changes.as_ref()).await?;
-            let is_marker = |it: &mut File| it.partition.entity_type.as_str() == FORMAT_MARKER;
-            let is_compact = read.extract_if(.., is_marker).count() > 0;
-            match combine(&known, changes.take(), read) {
-                Err(_) if retries.next().is_some() => {}
-                combined => break (combined?, is_compact),
+    fn read_catalog(&self, also: Also) -> BoxFuture<'_, Result<Arc<Catalog>, StoreError>> {
+        Box::pin(async move {
+            let _reading = self.reading.lock().await;
+            let (known, lost) = (self.known(), self.store.connections_lost());
+            // Read the fence before the list. The list may be newer than the fence, but never older.
+            let (fence, erased) = self.list.edition().await?;
+            let is_same =
+                (known.fence, known.erased, known.connections_lost) == (fence, erased, lost);
+            if known.erased != erased {
+                self.forget_all();
             }
-        };
-        let (rules, release) = match fence {
-            0 => Default::default(),
-            _ => rules::read_with_pointer(&*self.store).await?,
-        };
-        #[expect(deprecated, reason = "`edition` is the released name of `fence`")]
-        let known = Arc::new(Catalog {
-            fence,
-            partitions,
-            is_compact,
-            rules,
-            release,
-            erased,
-            connections_lost: lost,
-            edition: fence,
-        });
-        self.known.store(known.clone());
-        Ok(known)
+            let mut changes = match also {
+                Also::Nothing if is_same => return Ok(known),
+                // A rollback may have changed the list, but not the fence.
+                _ if known.connections_lost != lost || known.partitions.is_empty() => None,
+                Also::Nothing => self.changes(&known, fence, Changes::default()).await,
+                Also::These(changes) => self.changes(&known, fence, changes).await,
+                Also::Everything => None,
+            };
+            let mut retries = 0..RETRIES;
+            let (partitions, is_compact) = loop {
+                let mut read = self.list.entries(changes.as_ref()).await?;
+                let is_marker = |it: &mut File| it.partition.entity_type.as_str() == FORMAT_MARKER;
+                let is_compact = read.extract_if(.., is_marker).count() > 0;
+                match combine(&known, changes.take(), read) {
+                    Err(_) if retries.next().is_some() => {}
+                    combined => break (combined?, is_compact),
+                }
+            };
+            let (rules, release) = match fence {
+                0 => Default::default(),
+                _ => rules::read_with_pointer(&*self.store).await?,
+            };
+            #[expect(deprecated, reason = "`edition` is the released name of `fence`")]
+            let known = Arc::new(Catalog {
+                fence,
+                partitions,
+                is_compact,
+                rules,
+                release,
+                erased,
+                connections_lost: lost,
+                edition: fence,
+            });
+            self.known.store(known.clone());
+            Ok(known)
+        })
     }
 
     /// The entries to read, or `None` for all.

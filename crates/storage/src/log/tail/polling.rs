@@ -6,6 +6,7 @@ use crate::log::published::Untaken;
 use crate::log::{Entry, ReadStart};
 use crate::store::StoreError;
 use quokka_core::{EntityType, Head, Partition, ShardId};
+use quokka_platform::task::BoxFuture;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,13 +30,15 @@ struct Change {
 
 impl Tail {
     /// Runs the polling task. Never returns.
-    pub async fn run(self: Arc<Tail>) {
-        // After a panic, later polls would not cover the types of the interrupted one.
-        self.polls.send_modify(|polls| {
-            let error = StoreError::Unavailable("a poll of the log was interrupted".into());
-            (polls.ended, polls.failed) = (polls.begun, Some((polls.begun, error)));
-        });
-        tokio::join!(self.poll_forever(), self.take_own_forever());
+    pub fn run(self: Arc<Tail>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            // After a panic, later polls would not cover the types of the interrupted one.
+            self.polls.send_modify(|polls| {
+                let error = StoreError::Unavailable("a poll of the log was interrupted".into());
+                (polls.ended, polls.failed) = (polls.begun, Some((polls.begun, error)));
+            });
+            tokio::join!(self.poll_forever(), self.take_own_forever());
+        })
     }
 
     fn interval(&self) -> Duration {

@@ -10,6 +10,7 @@ use crate::log::{Entry, Replica, Sequence, fitting};
 use crate::store::{StoreError, next_read};
 use futures_util::future::join_all;
 use quokka_core::{Partition, ShardId, StoredEvent};
+use quokka_platform::task::BoxFuture;
 use std::sync::Arc;
 
 /// The number of concurrent reads.
@@ -83,13 +84,15 @@ impl Slot {
 impl Tail {
     /// Reads ranges of distinct partitions until it has `limit` events or has reached `bytes_max`.
     /// Earlier ranges come first, and sorted ones need the fewest statements.
-    pub async fn read_ranges(
+    pub fn read_ranges(
         &self,
         ranges: Vec<EventRange>,
         limit: usize,
         bytes_max: usize,
-    ) -> Result<RangeEntries, StoreError> {
-        self.read_ranges_from(self.replica.as_deref(), ranges, limit, bytes_max).await
+    ) -> BoxFuture<'_, Result<RangeEntries, StoreError>> {
+        Box::pin(async move {
+            self.read_ranges_from(self.replica.as_deref(), ranges, limit, bytes_max).await
+        })
     }
 
     pub(super) async fn read_ranges_from(

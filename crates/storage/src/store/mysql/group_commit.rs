@@ -20,6 +20,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quokka_core::tasks::Effects;
 use quokka_core::{EntityType, Event, Guards, LogIdentity, Partition};
+use quokka_platform::opaque::Opaque;
 use quokka_platform::task;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -44,7 +45,7 @@ const ISOLATED_FOR: Duration = Duration::from_secs(2);
 type Turn = [OwnedSemaphorePermit; 2];
 
 /// Combines appends into shared statements.
-pub(super) struct Combiner(Arc<Inner>);
+pub(super) struct Combiner(Arc<Opaque<Inner>>);
 
 struct Inner {
     pool: Pool,
@@ -85,13 +86,13 @@ struct Append {
 
 impl Combiner {
     pub(super) fn new(pool: Pool, identity: LogIdentity) -> Combiner {
-        Combiner(Arc::new(Inner {
+        Combiner(Arc::new(Opaque::new(Inner {
             turns: Arc::new(Semaphore::new(pool.writes_max().max(TURNS))),
             pool,
             identity,
             support: Support::default(),
             state: Mutex::default(),
-        }))
+        })))
     }
 
     /// Writes the events of several partitions atomically, without sharing a statement.
@@ -100,7 +101,7 @@ impl Combiner {
         appends: &[(Partition, Vec<Event>)],
         sending: Sending,
     ) -> Outcome {
-        let Inner { pool, identity, support, .. } = &*self.0;
+        let Inner { pool, identity, support, .. } = &**self.0;
         append_all::append_all(pool, support, appends, identity, sending).await
     }
 

@@ -26,7 +26,8 @@ use arc_swap::ArcSwap;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, Value};
 use parking_lot::Mutex;
-use quokka_platform::task;
+use quokka_platform::opaque::Opaque;
+use quokka_platform::task::{self, BoxFuture};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -173,7 +174,7 @@ async fn run_up_to(
 
 /// A bounded connection pool. Clones share the connections.
 #[derive(Clone)]
-pub(super) struct Pool(Arc<Inner>);
+pub(super) struct Pool(Arc<Opaque<Inner>>);
 
 struct Inner {
     address: Arc<ArcSwap<Address>>,
@@ -215,7 +216,7 @@ struct Borrowed {
     mode: Mode,
     permit: Option<OwnedSemaphorePermit>,
     generation: u64,
-    pool: Arc<Inner>,
+    pool: Arc<Opaque<Inner>>,
 }
 
 impl Inner {
@@ -244,21 +245,21 @@ impl Inner {
 impl Pool {
     /// Creates a pool that connects on first use.
     pub(super) fn new(address: Address, size: usize, statement_timeout: Duration) -> Pool {
-        Pool(Arc::new(Inner::new(
+        Pool(Arc::new(Opaque::new(Inner::new(
             Arc::new(ArcSwap::from_pointee(address)),
             size,
             statement_timeout,
-        )))
+        ))))
     }
 
     /// A pool of the same size for a shard behind this vtgate. Both share their credentials.
     pub(super) fn of_shard(&self, shard: &DatabaseShard) -> Pool {
         let gateway = &self.0;
-        Pool(Arc::new(Inner {
+        Pool(Arc::new(Opaque::new(Inner {
             shard: Some(shard.clone()),
             dialect: gateway.dialect.clone(),
             ..Inner::new(gateway.address.clone(), gateway.size, gateway.statement_timeout)
-        }))
+        })))
     }
 
     /// The database shard of this pool.
@@ -347,60 +348,62 @@ impl Pool {
         }
     }
 
-    async fn run(
-        &self,
+    fn run<'a>(
+        &'a self,
         borrowed: Result<Borrowed, NotConnected>,
-        statement: &[u8],
+        statement: &'a [u8],
         abort: Option<Abort>,
         bytes_max: usize,
-    ) -> Result<QueryOutput, Failure> {
-        let mut borrowed = borrowed.map_err(Failure::NotSent)?;
-        let Some(conn) = &mut borrowed.conn else {
-            unreachable!("a borrowed connection is present until it is released")
-        };
-        let id = conn.id();
-        let is_kill_sent = AtomicBool::new(false);
-        let give_up = async {
-            let Some(abort) = abort else { return std::future::pending().await };
-            Box::pin(self.wait_for_abort(id, abort)).await;
-            is_kill_sent.store(true, Ordering::Relaxed);
-            // Boxed because this recurses. The result is ignored: the outcome of the killed
-            // statement shows whether the kill worked.
-            let kill = format!("KILL QUERY {id}");
-            let _ = Box::pin(self.query(kill.as_bytes())).await;
-            std::future::pending().await
-        };
-        let output = async {
-            tokio::select! {
-                output = timeout(
-                    self.0.statement_timeout,
-                    run_up_to(conn, statement, bytes_max),
-                ) => output,
-                never = give_up => never,
-            }
-        };
-        match output.await {
-            // The kill may still be in flight and would hit the next statement, so close the
-            // connection.
-            Ok(Ok(output)) if is_kill_sent.load(Ordering::Relaxed) => Ok(output),
-            Ok(Ok(output)) => {
-                borrowed.give_back();
-                Ok(output)
-            }
-            Ok(Err(error)) => {
-                if mysql_is_duplicate_key(&error) && !is_kill_sent.load(Ordering::Relaxed) {
-                    Box::pin(borrowed.give_back_after_conflict(statement)).await;
+    ) -> BoxFuture<'a, Result<QueryOutput, Failure>> {
+        Box::pin(async move {
+            let mut borrowed = borrowed.map_err(Failure::NotSent)?;
+            let Some(conn) = &mut borrowed.conn else {
+                unreachable!("a borrowed connection is present until it is released")
+            };
+            let id = conn.id();
+            let is_kill_sent = AtomicBool::new(false);
+            let give_up = async {
+                let Some(abort) = abort else { return std::future::pending().await };
+                Box::pin(self.wait_for_abort(id, abort)).await;
+                is_kill_sent.store(true, Ordering::Relaxed);
+                // Boxed because this recurses. The result is ignored: the outcome of the killed
+                // statement shows whether the kill worked.
+                let kill = format!("KILL QUERY {id}");
+                let _ = Box::pin(self.query(kill.as_bytes())).await;
+                std::future::pending().await
+            };
+            let output = async {
+                tokio::select! {
+                    output = timeout(
+                        self.0.statement_timeout,
+                        run_up_to(conn, statement, bytes_max),
+                    ) => output,
+                    never = give_up => never,
                 }
-                self.note_error(&error);
-                Err(Failure::Sent(error))
+            };
+            match output.await {
+                // The kill may still be in flight and would hit the next statement, so close the
+                // connection.
+                Ok(Ok(output)) if is_kill_sent.load(Ordering::Relaxed) => Ok(output),
+                Ok(Ok(output)) => {
+                    borrowed.give_back();
+                    Ok(output)
+                }
+                Ok(Err(error)) => {
+                    if mysql_is_duplicate_key(&error) && !is_kill_sent.load(Ordering::Relaxed) {
+                        Box::pin(borrowed.give_back_after_conflict(statement)).await;
+                    }
+                    self.note_error(&error);
+                    Err(Failure::Sent(error))
+                }
+                Err(_) => {
+                    // The idle connections may be dead as well, and each would cost its caller the same
+                    // timeout.
+                    self.drop_idle();
+                    Err(Failure::TimedOut)
+                }
             }
-            Err(_) => {
-                // The idle connections may be dead as well, and each would cost its caller the same
-                // timeout.
-                self.drop_idle();
-                Err(Failure::TimedOut)
-            }
-        }
+        })
     }
 
     fn note_error(&self, error: &mysql_async::Error) {
@@ -519,58 +522,60 @@ impl Pool {
     }
 
     /// Borrows a connection, set up for `wanted` if that is given.
-    async fn borrow(&self, wanted: Option<Mode>) -> Result<Borrowed, NotConnected> {
-        let pool = Arc::clone(&self.0);
-        let deadline = tokio::time::Instant::now() + pool.statement_timeout;
-        let (permit, generation, mut conn, mut mode) = loop {
-            let permit = timeout_at(deadline, Arc::clone(&pool.permits).acquire_owned()).await;
-            let Ok(Ok(permit)) = permit else {
-                return Err(NotConnected::Other("all connections are busy".into()));
-            };
-            let generation = pool.generation.load(Ordering::Relaxed);
-            if let Some(Idle { conn, mode, .. }) = self.take_idle(wanted) {
-                break (permit, generation, conn, mode);
-            }
-            match self.connect(&self.address()).await {
-                Ok(conn) => break (permit, generation, conn, Mode::Waits(LockWait::Long)),
-                Err(refused @ NotConnected::TooMany(_)) => {
-                    let can_wait = self.withhold(permit) || !pool.idle.lock().is_empty();
-                    if !can_wait || tokio::time::Instant::now() >= deadline {
-                        return Err(refused);
-                    }
+    fn borrow(&self, wanted: Option<Mode>) -> BoxFuture<'_, Result<Borrowed, NotConnected>> {
+        Box::pin(async move {
+            let pool = Arc::clone(&self.0);
+            let deadline = tokio::time::Instant::now() + pool.statement_timeout;
+            let (permit, generation, mut conn, mut mode) = loop {
+                let permit = timeout_at(deadline, Arc::clone(&pool.permits).acquire_owned()).await;
+                let Ok(Ok(permit)) = permit else {
+                    return Err(NotConnected::Other("all connections are busy".into()));
+                };
+                let generation = pool.generation.load(Ordering::Relaxed);
+                if let Some(Idle { conn, mode, .. }) = self.take_idle(wanted) {
+                    break (permit, generation, conn, mode);
                 }
-                Err(refused) => return Err(refused),
-            }
-        };
-        let wanted = wanted.or((mode == WITH_GAPS).then_some(Mode::Waits(LockWait::Long)));
-        if let Some(wanted) = wanted.filter(|wanted| *wanted != mode) {
-            let change = match (mode, wanted) {
-                (_, Mode::Streams) => "SET workload = 'olap'".into(),
-                (Mode::Streams, _) => "SET workload = 'oltp'".into(),
-                (_, Mode::Waits(lock_wait)) => {
-                    let seconds = lock_wait.seconds(pool.statement_timeout);
-                    let change = format!("SET innodb_lock_wait_timeout = {seconds}");
-                    match pool.dialect.get().filter(|_| [mode, wanted].contains(&WITH_GAPS)) {
-                        Some(dialect) => {
-                            format!("{change}, {}", dialect.isolation(wanted == WITH_GAPS))
+                match self.connect(&self.address()).await {
+                    Ok(conn) => break (permit, generation, conn, Mode::Waits(LockWait::Long)),
+                    Err(refused @ NotConnected::TooMany(_)) => {
+                        let can_wait = self.withhold(permit) || !pool.idle.lock().is_empty();
+                        if !can_wait || tokio::time::Instant::now() >= deadline {
+                            return Err(refused);
                         }
-                        None => change,
                     }
+                    Err(refused) => return Err(refused),
                 }
             };
-            let changed = timeout(pool.statement_timeout, conn.query_drop(change)).await;
-            let failed = match changed {
-                Ok(Ok(())) => None,
-                Ok(Err(error)) => Some(mysql_connect_text(&error)),
-                Err(_) => Some("the statement timed out".into()),
-            };
-            if let Some(reason) = failed {
-                self.drop_idle();
-                return Err(NotConnected::Other(reason));
+            let wanted = wanted.or((mode == WITH_GAPS).then_some(Mode::Waits(LockWait::Long)));
+            if let Some(wanted) = wanted.filter(|wanted| *wanted != mode) {
+                let change = match (mode, wanted) {
+                    (_, Mode::Streams) => "SET workload = 'olap'".into(),
+                    (Mode::Streams, _) => "SET workload = 'oltp'".into(),
+                    (_, Mode::Waits(lock_wait)) => {
+                        let seconds = lock_wait.seconds(pool.statement_timeout);
+                        let change = format!("SET innodb_lock_wait_timeout = {seconds}");
+                        match pool.dialect.get().filter(|_| [mode, wanted].contains(&WITH_GAPS)) {
+                            Some(dialect) => {
+                                format!("{change}, {}", dialect.isolation(wanted == WITH_GAPS))
+                            }
+                            None => change,
+                        }
+                    }
+                };
+                let changed = timeout(pool.statement_timeout, conn.query_drop(change)).await;
+                let failed = match changed {
+                    Ok(Ok(())) => None,
+                    Ok(Err(error)) => Some(mysql_connect_text(&error)),
+                    Err(_) => Some("the statement timed out".into()),
+                };
+                if let Some(reason) = failed {
+                    self.drop_idle();
+                    return Err(NotConnected::Other(reason));
+                }
+                mode = wanted;
             }
-            mode = wanted;
-        }
-        Ok(Borrowed { conn: Some(conn), mode, permit: Some(permit), generation, pool })
+            Ok(Borrowed { conn: Some(conn), mode, permit: Some(permit), generation, pool })
+        })
     }
 
     /// Temporarily shrinks the pool by one connection, so that callers wait for the existing ones.
@@ -599,41 +604,44 @@ impl Pool {
         Some(stack.remove(index))
     }
 
-    async fn connect(&self, address: &Address) -> Result<Conn, NotConnected> {
-        let connecting = async {
-            let mut conn = address.connect().await?;
-            let dialect = match Dialect::of(&mut conn).await? {
-                Ok(dialect) => dialect,
-                Err(reason) => return Ok(Err(reason)),
-            };
-            if self.0.dialect.get_or_init(|| dialect.clone()).is_vitess() != dialect.is_vitess() {
-                return Ok(Err("switching to or from Vitess requires a restart".into()));
-            }
-            // A gateway connection must be able to list shards while some are unavailable.
-            if self.shard().is_some() || !dialect.is_vitess() {
-                conn.query_drop(dialect.session(lock_wait(self.0.statement_timeout))).await?;
-                if let Some(shard) = self.shard() {
-                    conn.query_drop(shard.enter()).await?;
+    fn connect<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Conn, NotConnected>> {
+        Box::pin(async move {
+            let connecting = async {
+                let mut conn = address.connect().await?;
+                let dialect = match Dialect::of(&mut conn).await? {
+                    Ok(dialect) => dialect,
+                    Err(reason) => return Ok(Err(reason)),
+                };
+                if self.0.dialect.get_or_init(|| dialect.clone()).is_vitess() != dialect.is_vitess()
+                {
+                    return Ok(Err("switching to or from Vitess requires a restart".into()));
                 }
-                self.remember_server(Server::read(&mut conn, dialect).await?);
+                // A gateway connection must be able to list shards while some are unavailable.
+                if self.shard().is_some() || !dialect.is_vitess() {
+                    conn.query_drop(dialect.session(lock_wait(self.0.statement_timeout))).await?;
+                    if let Some(shard) = self.shard() {
+                        conn.query_drop(shard.enter()).await?;
+                    }
+                    self.remember_server(Server::read(&mut conn, dialect).await?);
+                }
+                Ok(Ok(conn))
+            };
+            match timeout(CONNECT_MAX.min(self.0.statement_timeout), connecting).await {
+                Ok(Ok(connected)) => connected.map_err(NotConnected::Unsuitable),
+                Ok(Err(error)) if mysql_is_unknown_database(&error) => {
+                    Err(NotConnected::UnknownDatabase)
+                }
+                Ok(Err(error)) if mysql_is_out_of_connections(&error) => {
+                    Err(NotConnected::TooMany(error))
+                }
+                Ok(Err(error)) if mysql_is_login_refused(&error) && !address.has_tls() => {
+                    let hint = "if the server requires TLS, add ?ssl-mode=REQUIRED to storage.url";
+                    Err(NotConnected::Other(format!("{}; {hint}", mysql_connect_text(&error))))
+                }
+                Ok(Err(error)) => Err(NotConnected::Other(mysql_connect_text(&error))),
+                Err(_) => Err(NotConnected::Other("the connection attempt timed out".into())),
             }
-            Ok(Ok(conn))
-        };
-        match timeout(CONNECT_MAX.min(self.0.statement_timeout), connecting).await {
-            Ok(Ok(connected)) => connected.map_err(NotConnected::Unsuitable),
-            Ok(Err(error)) if mysql_is_unknown_database(&error) => {
-                Err(NotConnected::UnknownDatabase)
-            }
-            Ok(Err(error)) if mysql_is_out_of_connections(&error) => {
-                Err(NotConnected::TooMany(error))
-            }
-            Ok(Err(error)) if mysql_is_login_refused(&error) && !address.has_tls() => {
-                let hint = "if the server requires TLS, add ?ssl-mode=REQUIRED to storage.url";
-                Err(NotConnected::Other(format!("{}; {hint}", mysql_connect_text(&error))))
-            }
-            Ok(Err(error)) => Err(NotConnected::Other(mysql_connect_text(&error))),
-            Err(_) => Err(NotConnected::Other("the connection attempt timed out".into())),
-        }
+        })
     }
 
     /// Caches the settings that a connection reported, and warns if they have changed and put

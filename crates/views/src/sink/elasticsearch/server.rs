@@ -1,9 +1,12 @@
 //! The HTTP client for a search server.
 
 use crate::sink::SinkError;
+use quokka_platform::opaque::Opaque;
+use quokka_platform::task::BoxFuture;
 use reqwest::{Client, Method, StatusCode};
 use serde::Deserialize;
 use serde_json::Value as Json;
+use std::sync::Arc;
 use std::time::Duration;
 use url::Url;
 
@@ -19,7 +22,7 @@ const ONE_DOCUMENT_BYTES_MAX: usize = 101 << 20;
 /// A client for one server.
 #[derive(Clone)]
 pub(super) struct Server {
-    client: Client,
+    client: Arc<Opaque<Client>>,
     url: Url,
 }
 
@@ -47,7 +50,7 @@ impl Server {
             .timeout(RESPONSE_MAX)
             .build()
             .map_err(|error| error.to_string())?;
-        Ok(Server { client, url })
+        Ok(Server { client: Arc::new(Opaque::new(client)), url })
     }
 
     pub(super) async fn send(
@@ -77,47 +80,49 @@ impl Server {
         }
     }
 
-    async fn send_within(
-        &self,
+    fn send_within<'a>(
+        &'a self,
         method: Method,
-        path: &str,
-        body: Body<'_>,
+        path: &'a str,
+        body: Body<'a>,
         bytes_max: usize,
-    ) -> Result<Response, SinkError> {
-        let failed = |error: reqwest::Error| {
-            SinkError::new(format!("cannot reach the search server: {}", error.without_url()))
-        };
-        let url = self
-            .url
-            .join(path.trim_start_matches('/'))
-            .map_err(|error| SinkError::new(error.to_string()))?;
-        let request = self.client.request(method, url);
-        let request = match body {
-            Body::None => request,
-            Body::Json(json) => {
-                request.header("content-type", "application/json").body(json.to_string())
+    ) -> BoxFuture<'a, Result<Response, SinkError>> {
+        Box::pin(async move {
+            let failed = |error: reqwest::Error| {
+                SinkError::new(format!("cannot reach the search server: {}", error.without_url()))
+            };
+            let url = self
+                .url
+                .join(path.trim_start_matches('/'))
+                .map_err(|error| SinkError::new(error.to_string()))?;
+            let request = self.client.request(method, url);
+            let request = match body {
+                Body::None => request,
+                Body::Json(json) => {
+                    request.header("content-type", "application/json").body(json.to_string())
+                }
+                Body::Lines(lines) => {
+                    request.header("content-type", "application/x-ndjson").body(lines)
+                }
+            };
+            let mut response = request.send().await.map_err(failed)?;
+            let status = response.status();
+            if status == StatusCode::UNAUTHORIZED {
+                // The body may echo the password.
+                return Ok(Response { status, text: String::new() });
             }
-            Body::Lines(lines) => {
-                request.header("content-type", "application/x-ndjson").body(lines)
-            }
-        };
-        let mut response = request.send().await.map_err(failed)?;
-        let status = response.status();
-        if status == StatusCode::UNAUTHORIZED {
-            // The body may echo the password.
-            return Ok(Response { status, text: String::new() });
-        }
-        if response.content_length().is_some_and(|length| length > bytes_max as u64) {
-            return Err(SinkError::TooLarge);
-        }
-        let mut text = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(failed)? {
-            text.extend_from_slice(&chunk);
-            if text.len() > bytes_max {
+            if response.content_length().is_some_and(|length| length > bytes_max as u64) {
                 return Err(SinkError::TooLarge);
             }
-        }
-        Ok(Response { status, text: String::from_utf8(text).map_err(|_| unreadable())? })
+            let mut text = Vec::new();
+            while let Some(chunk) = response.chunk().await.map_err(failed)? {
+                text.extend_from_slice(&chunk);
+                if text.len() > bytes_max {
+                    return Err(SinkError::TooLarge);
+                }
+            }
+            Ok(Response { status, text: String::from_utf8(text).map_err(|_| unreadable())? })
+        })
     }
 }
 
