@@ -11,6 +11,7 @@ pub use sections::{
 };
 
 use mirror::Mirror;
+use quokka_core::CollectTree;
 use quokka_server::config::{
     self as internal, ConfigError, Delivery, Hook, Overrides, Problem, Settings,
 };
@@ -46,7 +47,7 @@ impl From<Settings> for Extended {
             deploy: settings.handlers.deploy,
             hooks: settings.hooks.clone(),
             deliveries: settings.deliveries.clone(),
-            methods: settings.calls.iter().filter_map(methods).collect(),
+            methods: settings.calls.iter().filter_map(methods).collect_tree(),
             loaded: Box::new(settings),
         }
     }
@@ -62,7 +63,7 @@ impl PartialEq for Extended {
     fn eq(&self, other: &Extended) -> bool {
         // With every destination of both, because `[calls]` has settings that are extended.
         let names = self.loaded.calls.keys().chain(other.loaded.calls.keys());
-        let calls = names.map(|name| (name.clone(), Call::default())).collect();
+        let calls = names.map(|name| (name.clone(), Call::default())).collect_tree();
         let config = Config { calls, ..Config::default() };
         self.methods == other.methods
             && self.clone().join(config.clone()) == other.clone().join(config)

@@ -6,6 +6,7 @@
 use super::declared::{Declared, DeclaredEntity, document_schema};
 use super::model::{Api, Command, Entity, Member, Record, Type, View};
 use super::names::{Scope, pascal, pascals};
+use quokka_core::CollectTree;
 use quokka_handler::integers::{Integers, SchemaNode, follow};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,7 +135,7 @@ fn addresses(parts: &[&Value]) -> Addresses {
         let mut keywords = part.as_object().into_iter().flatten();
         keywords.any(|(keyword, _)| !["$ref", "$defs", "description"].contains(&keyword.as_str()))
     };
-    parts.iter().filter(adds_constraints).map(|part| std::ptr::from_ref(*part)).collect()
+    parts.iter().filter(adds_constraints).map(|part| std::ptr::from_ref(*part)).collect_tree()
 }
 
 /// The JSON types that all parts allow. If none has a `type`, it is inferred from other keywords.

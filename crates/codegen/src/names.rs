@@ -1,6 +1,7 @@
 //! Derives identifiers from arbitrary names.
 
 use heck::{ToSnakeCase, ToUpperCamelCase};
+use quokka_core::CollectTree;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +41,7 @@ pub struct Scope(BTreeSet<String>);
 impl Scope {
     /// A scope in which these names are taken.
     pub fn new(reserved: &[&str]) -> Scope {
-        Scope(reserved.iter().map(|name| (*name).to_owned()).collect())
+        Scope(reserved.iter().map(|name| (*name).to_owned()).collect_tree())
     }
 
     /// Allocates `wanted`. If it is taken, appends the first free number, starting at 2.

@@ -4,6 +4,7 @@ use super::Declared;
 use super::model::{Api, Command, Entity, Record, Type, View};
 use super::names::{Scope, pascal, pascals, snake};
 use super::queryable::{Fields, unambiguous};
+use quokka_core::CollectTree;
 use std::collections::BTreeSet;
 
 /// Disables rustfmt, because `--check` would report reformatted files as outdated.
@@ -63,7 +64,7 @@ pub fn files(declared: &Declared) -> Vec<(&'static str, String)> {
     let recursive = api.records.iter().filter(|record| record.is_recursive);
     let mut printer = Printer {
         names: Scope::new(&taken),
-        recursive: recursive.map(|record| record.name.as_str()).collect(),
+        recursive: recursive.map(|record| record.name.as_str()).collect_tree(),
         word_enums: Vec::new(),
         items: vec![TYPES_HEAD.to_owned()],
     };
@@ -368,7 +369,7 @@ impl Printer<'_> {
             return self.word_enum(words, name);
         }
         let mut types: BTreeSet<String> =
-            options.iter().map(|option| self.type_of(option, name)).collect();
+            options.iter().map(|option| self.type_of(option, name)).collect_tree();
         types.pop_first().filter(|_| types.is_empty()).unwrap_or_else(|| "Value".to_owned())
     }
 

@@ -2,7 +2,7 @@
 
 use super::declared::{Declared, DeclaredCommand, DeclaredEntity};
 use quokka_core::transaction::{TargetRejection, Uses};
-use quokka_core::{CommandName, Creates, EntityType, Json};
+use quokka_core::{CollectTree, CommandName, Creates, EntityType, Json};
 use quokka_handler::{Description, HandlerSet, uses_graph};
 use quokka_views::Definition;
 use quokka_views::collection::documents::{ELEMENTS, UNFIT};
@@ -94,7 +94,7 @@ fn entity(description: &Description, expires: bool) -> DeclaredEntity {
         let own = schemas.commands.get(name).cloned().unwrap_or_default();
         let reads = description.reads.contains(name);
         let mut rejects: Option<BTreeMap<String, Value>> = own.rejects.map(|rejects| {
-            rejects.into_iter().map(|(code, details)| (code, value(&details))).collect()
+            rejects.into_iter().map(|(code, details)| (code, value(&details))).collect_tree()
         });
         if let Some(rejects) = rejects.as_mut().filter(|_| !reads && !functions.unique.is_empty()) {
             let properties = json!({"name": {"type": "string"}});

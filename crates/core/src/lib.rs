@@ -5,6 +5,7 @@
 
 pub mod calendar;
 pub mod caller;
+mod collect;
 pub mod csv;
 pub mod difference;
 pub mod event;
@@ -29,6 +30,7 @@ pub mod token;
 pub mod transaction;
 pub mod unique;
 
+pub use collect::CollectTree;
 pub use event::{
     BundleId, BundlePart, Event, EventOutcome, EventPosition, Guards, HandlerVersion, Head,
     LoadedEntity, Needs, State, StatePatch, StateRows, StoredEvent, Unchanged, erased_id,

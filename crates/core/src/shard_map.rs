@@ -5,6 +5,7 @@
 
 use super::ids::NodeId;
 use super::shard::{ShardCount, ShardId};
+use crate::CollectTree;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -84,7 +85,7 @@ impl ShardMap {
         let owners: Vec<Option<NodeId>> = (0..before.owners.len())
             .map(|shard| before.owner(ShardId(shard as u16)).map(|owner| owner.id.clone()))
             .collect();
-        let dealt = assign(&owners, &members.keys().cloned().collect());
+        let dealt = assign(&owners, &members.keys().cloned().collect_tree());
         let ids: Vec<&NodeId> = members.keys().collect();
         let index =
             |id: &NodeId| ids.binary_search(&id).ok().and_then(|index| u16::try_from(index).ok());
@@ -124,7 +125,7 @@ fn assign(before: &[Option<NodeId>], nodes: &BTreeSet<NodeId>) -> Vec<Option<Nod
     if nodes.is_empty() {
         return vec![None; before.len()];
     }
-    let mut held: BTreeMap<&NodeId, usize> = nodes.iter().map(|node| (node, 0)).collect();
+    let mut held: BTreeMap<&NodeId, usize> = nodes.iter().map(|node| (node, 0)).collect_tree();
     for owner in before.iter().flatten() {
         if let Some(count) = held.get_mut(owner) {
             *count += 1;
@@ -138,7 +139,7 @@ fn assign(before: &[Option<NodeId>], nodes: &BTreeSet<NodeId>) -> Vec<Option<Nod
         .iter()
         .enumerate()
         .map(|(index, (node, _))| (*node, share + usize::from(index < extra)))
-        .collect();
+        .collect_tree();
     let mut dealt = vec![None; before.len()];
     for (owner, dealt) in before.iter().zip(&mut dealt) {
         if let Some(owner) = owner

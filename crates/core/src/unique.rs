@@ -7,6 +7,7 @@
 
 use super::ids::{EntityId, EntityType};
 use super::json::{Json, write_string};
+use crate::CollectTree;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -122,7 +123,7 @@ impl Ledger {
     /// Starts from the known holders.
     pub fn new(holders: &Holders) -> Ledger {
         let values = holders.iter().map(|(hash, holder)| (*hash, Entry::held_by(holder)));
-        Ledger { values: values.collect(), kept: BTreeMap::new() }
+        Ledger { values: values.collect_tree(), kept: BTreeMap::new() }
     }
 
     /// The holders of all values that it knows.

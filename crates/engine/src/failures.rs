@@ -8,7 +8,7 @@
 
 use parking_lot::Mutex;
 use quokka_core::event_json::time_text;
-use quokka_core::{EntityId, EntityKey, EntityType};
+use quokka_core::{CollectTree, EntityId, EntityKey, EntityType};
 use quokka_platform::clock::now_micros;
 use quokka_storage::log::Log;
 use quokka_storage::store::StoreError;
@@ -116,7 +116,7 @@ impl Entry {
             at: time_text(self.seen.last),
             message: self.message.clone(),
             entities: first.map(ToString::to_string).collect(),
-            types: self.entities.iter().map(|it| it.entity_type.clone()).collect(),
+            types: self.entities.iter().map(|it| it.entity_type.clone()).collect_tree(),
         }
     }
 }

@@ -5,7 +5,8 @@ use quokka_core::execute::Execute;
 use quokka_core::lifetime::Lifetime;
 use quokka_core::transaction::Uses;
 use quokka_core::{
-    CommandName, Creates, EntityId, EntityType, HandlerVersion, Json, Outcome, State, Work,
+    CollectTree, CommandName, Creates, EntityId, EntityType, HandlerVersion, Json, Outcome, State,
+    Work,
 };
 use sha2::{Digest, Sha256};
 use std::any::Any;
@@ -122,12 +123,14 @@ pub trait Handlers: Any + Send + Sync {
     fn texts(&self) -> Option<Texts<'_>> {
         #[expect(deprecated, reason = "programs may implement only `files`")]
         let files = self.files()?;
-        Some(files.iter().map(|(file, text)| (file.as_str(), text.as_str())).collect())
+        Some(files.iter().map(|(file, text)| (file.as_str(), text.as_str())).collect_tree())
     }
 
     /// A copy of [`Handlers::texts`], to store it.
     fn copy_files(&self) -> Option<BTreeMap<String, String>> {
-        Some(self.texts()?.into_iter().map(|(file, text)| (file.into(), text.into())).collect())
+        Some(
+            self.texts()?.into_iter().map(|(file, text)| (file.into(), text.into())).collect_tree(),
+        )
     }
 
     /// The path and the source of the module itself. `None` for Rust handlers.

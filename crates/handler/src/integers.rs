@@ -7,6 +7,7 @@
 
 use super::path::Step;
 use jsonschema::{Keyword, ValidationError};
+use quokka_core::CollectTree;
 use regex::Regex;
 use serde_json::{Map, Number, Value};
 use std::collections::BTreeMap;
@@ -104,7 +105,7 @@ impl Integers {
                 .properties
                 .iter()
                 .map(|(name, part)| (name.clone(), set(part)))
-                .collect(),
+                .collect_tree(),
             patterns: part
                 .patterns
                 .iter()
@@ -262,7 +263,7 @@ impl<'a> Reading<'a> {
                 "dependentSchemas" => raw.same_value.extend(
                     value.as_object().into_iter().flat_map(Map::values).map(|part| self.part(part)),
                 ),
-                "properties" => raw.properties = self.named(value).collect(),
+                "properties" => raw.properties = self.named(value).collect_tree(),
                 "patternProperties" => raw.patterns = self.named(value).collect(),
                 "additionalProperties" | "unevaluatedProperties" => {
                     raw.other_members.push(self.part(value))

@@ -29,7 +29,7 @@ use code::{Command, Migration, Run, Unique, call, read, write};
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
 use quokka_core::lifetime::Lifetime;
 use quokka_core::transaction::Uses;
-use quokka_core::{CommandName, Creates, EntityType, Failure, HandlerVersion, Json};
+use quokka_core::{CollectTree, CommandName, Creates, EntityType, Failure, HandlerVersion, Json};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
@@ -438,7 +438,7 @@ impl Entity {
         });
         let reading = commands.iter().filter(|(_, command)| command.reads);
         let creates =
-            commands.iter().map(|(name, command)| (name.clone(), command.creates)).collect();
+            commands.iter().map(|(name, command)| (name.clone(), command.creates)).collect_tree();
         let mut schemas = Schemas { state: state.as_ref().map(Schema::text), ..Schemas::default() };
         for (name, command) in &commands {
             let request = command.request.as_ref().map(Schema::text);
@@ -449,7 +449,7 @@ impl Entity {
             version: HandlerVersion(version.into()),
             commands: creates,
             entity_id_max,
-            reads: reading.map(|(name, _)| name.clone()).collect(),
+            reads: reading.map(|(name, _)| name.clone()).collect_tree(),
             shape,
             unique: unique_by,
             schemas,

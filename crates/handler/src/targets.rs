@@ -8,7 +8,9 @@ use super::schema::Schema;
 use parking_lot::Mutex;
 use quokka_core::execute::HandlerFaultKind;
 use quokka_core::tasks::{JOBS, JobOptions, OutsideCall, Timer, Wanted, changes};
-use quokka_core::{CommandName, Creates, EntityType, Failure, HandlerFault, Json, Outcome, expiry};
+use quokka_core::{
+    CollectTree, CommandName, Creates, EntityType, Failure, HandlerFault, Json, Outcome, expiry,
+};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
@@ -35,9 +37,9 @@ impl Targets {
     pub fn new(handlers: &HandlerSet) -> Targets {
         let target = |code: &Arc<dyn Handlers>| {
             let schemas = code.commands().keys().map(|name| (name.clone(), OnceLock::new()));
-            Target { code: code.clone(), schemas: schemas.collect() }
+            Target { code: code.clone(), schemas: schemas.collect_tree() }
         };
-        let types = handlers.iter().map(|(name, code)| (name.clone(), target(code))).collect();
+        let types = handlers.iter().map(|(name, code)| (name.clone(), target(code))).collect_tree();
         Targets {
             types,
             compile: None,

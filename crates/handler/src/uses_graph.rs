@@ -2,7 +2,7 @@
 
 use crate::{HandlerSet, Handlers};
 use quokka_core::transaction::{Interface, Signature, Uses};
-use quokka_core::{CommandName, EntityType, Json};
+use quokka_core::{CollectTree, CommandName, EntityType, Json};
 use std::collections::BTreeMap;
 
 /// A command whose `uses` is invalid.
@@ -34,7 +34,8 @@ pub fn reach(handlers: &HandlerSet, entity_type: &EntityType, command: &CommandN
 /// The family of each type, named after its first member. A family is a set of types that
 /// transactions write together.
 pub fn families(handlers: &HandlerSet) -> BTreeMap<EntityType, EntityType> {
-    let mut families: BTreeMap<_, _> = handlers.keys().map(|it| (it.clone(), it.clone())).collect();
+    let mut families: BTreeMap<_, _> =
+        handlers.keys().map(|it| (it.clone(), it.clone())).collect_tree();
     let writes = |(name, command): &&(EntityType, CommandName)| {
         handlers.get(name).is_some_and(|code| !code.description().reads.contains(command))
     };
@@ -127,13 +128,13 @@ pub fn interface(code: &dyn Handlers) -> Interface {
             integers: with_integers(schemas.and_then(|schemas| schemas.response.as_ref())),
             integers_of_details: details
                 .filter_map(|(code, schema)| Some((code.clone(), with_integers(Some(schema))?)))
-                .collect(),
+                .collect_tree(),
         }
     };
     Interface {
         entity_id_max: description.entity_id_max,
         shape: description.shape,
         integers: with_integers(description.schemas.state.as_ref()),
-        commands: code.commands().keys().map(|name| (name.clone(), signature(name))).collect(),
+        commands: code.commands().keys().map(|name| (name.clone(), signature(name))).collect_tree(),
     }
 }

@@ -8,8 +8,8 @@ pub mod value;
 
 use super::definition::search::Matching;
 use super::definition::value::Kind;
-use quokka_core::EntityType;
 use quokka_core::spelling;
+use quokka_core::{CollectTree, EntityType};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -299,7 +299,7 @@ impl Definition {
     fn index_faults(&self) -> Vec<Fault<'_>> {
         let mut faults = Vec::new();
         for index in &self.indexes {
-            let columns: BTreeSet<&String> = index.iter().collect();
+            let columns: BTreeSet<&String> = index.iter().collect_tree();
             if index.is_empty() || index.len() > INDEX_COLUMNS_MAX || columns.len() < index.len() {
                 faults.push((
                     vec!["indexes"],

@@ -1,6 +1,7 @@
 //! The sections of the settings as they were released. Programs construct these structs.
 
 use super::mirror::{Mirror, mirror};
+use quokka_core::CollectTree;
 use quokka_platform::access::settings::Auth;
 use quokka_platform::logging;
 use quokka_server::config::{
@@ -377,7 +378,7 @@ macro_rules! named_sections {
     ($($name:ident: $new:expr;)+) => {
         $(impl Mirror<BTreeMap<String, internal::$name>> for BTreeMap<String, $name> {
             fn read(internal: BTreeMap<String, internal::$name>) -> Self {
-                internal.into_iter().map(|(name, section)| (name, section.into())).collect()
+                internal.into_iter().map(|(name, section)| (name, section.into())).collect_tree()
             }
 
             fn write(self, internal: &mut BTreeMap<String, internal::$name>) {

@@ -2,7 +2,7 @@
 
 use super::definition::Definition;
 use crate::compat::convert::delegate;
-use quokka_core::{EntityKey, EntityType, Version};
+use quokka_core::{CollectTree, EntityKey, EntityType, Version};
 use quokka_storage::store::{SqlStore, StoreError};
 use quokka_views::catalog::{self as internal, Code, DeadLetter, GenerationStatus, Settle};
 use std::collections::{BTreeMap, HashSet};
@@ -66,7 +66,7 @@ impl Catalog {
     pub async fn generations(&self) -> Result<BTreeMap<EntityType, Vec<Generation>>, StoreError> {
         let convert = |all: Vec<_>| all.into_iter().map(Generation::from).collect();
         let views = self.0.generations().await?.into_iter();
-        Ok(views.map(|(view, generations)| (view, convert(generations))).collect())
+        Ok(views.map(|(view, generations)| (view, convert(generations))).collect_tree())
     }
 
     pub async fn insert_generation(

@@ -5,7 +5,7 @@ use super::definition::Definition;
 use super::module::Module;
 use super::sink::{Sinks, adapt};
 use crate::compat::convert::delegate;
-use quokka_core::{EntityKey, EntityType, Partition, Position, Version};
+use quokka_core::{CollectTree, EntityKey, EntityType, Partition, Position, Version};
 use quokka_engine::partition::Partitions;
 use quokka_handler::js;
 use quokka_storage::log::Tail;
@@ -72,7 +72,7 @@ impl Views {
     pub fn start(parts: Parts, modules: Vec<Module>) -> Views {
         let Parts { store, tail, partitions, owners, sinks, js } = parts;
         let handlers = partitions.handlers();
-        let sinks = sinks.into_iter().map(|(name, factory)| (name, adapt(factory))).collect();
+        let sinks = sinks.into_iter().map(|(name, factory)| (name, adapt(factory))).collect_tree();
         let (scan_max, poll) = (ROWS_DEFAULT_MAX, Duration::MAX);
         let parts = internal::Parts { store, tail, partitions, owners, sinks, js, scan_max, poll };
         let modules = modules.into_iter().map(Module::into).collect();
@@ -112,7 +112,7 @@ impl Views {
 
     pub fn live(&self) -> Arc<BTreeMap<EntityType, Arc<LiveView>>> {
         let live = self.0.live();
-        Arc::new(live.iter().map(|(name, view)| (name.clone(), LiveView::of(view))).collect())
+        Arc::new(live.iter().map(|(name, view)| (name.clone(), LiveView::of(view))).collect_tree())
     }
 
     pub async fn wait(

@@ -1,6 +1,6 @@
 //! Formats source locations and differences between documents for the terminal.
 
-use quokka_core::Json;
+use quokka_core::{CollectTree, Json};
 use quokka_handler::js::Problem;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -51,7 +51,7 @@ fn compare(pointer: &str, values: [Option<&Value>; 2], found: &mut Vec<(String, 
     match values {
         [one, other] if one == other => {}
         [Some(Value::Object(one)), Some(Value::Object(other))] => {
-            for name in one.keys().chain(other.keys()).collect::<BTreeSet<_>>() {
+            for name in one.keys().chain(other.keys()).collect_tree::<BTreeSet<_>>() {
                 compare(&format!("{pointer}/{name}"), [one.get(name), other.get(name)], found);
             }
         }

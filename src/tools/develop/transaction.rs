@@ -4,7 +4,7 @@ use anyhow::Context;
 use async_trait::async_trait;
 use quokka_core::transaction::{Fetched, Finished, Limits, Revisions, Root, Setup, Wanted, Write};
 use quokka_core::unique::Holders;
-use quokka_core::{Change, EntityType, LoadedEntity, Outcome, State};
+use quokka_core::{Change, CollectTree, EntityType, LoadedEntity, Outcome, State};
 use quokka_handler::transactions::{self, Sequence, Source};
 use quokka_handler::{HandlerSet, uses_graph};
 use std::collections::{BTreeMap, HashMap};
@@ -47,7 +47,7 @@ pub(super) async fn run(
     let interfaces =
         handlers.iter().map(|(name, code)| (name.clone(), uses_graph::interface(&**code)));
     let setup = Setup {
-        interfaces: interfaces.collect(),
+        interfaces: interfaces.collect_tree(),
         entities: vec![(root.entity.entity_type.clone(), before)],
         holders,
         limits: Limits {

@@ -1,5 +1,6 @@
 //! Detects saved files by polling their contents and times, which works on every file system.
 
+use quokka_core::CollectTree;
 use quokka_handler::js::Sources;
 use quokka_server::config::Settings;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +51,7 @@ impl Watch {
                             .into_iter()
                             .filter(|(file, _)| file.starts_with(directory)),
                     );
-                    problems.into_iter().map(|one| (one.file, one.message)).collect()
+                    problems.into_iter().map(|one| (one.file, one.message)).collect_tree()
                 });
             texts.extend(files.into_iter().map(|(file, text)| (directory.join(file), text.into())));
         }
@@ -85,7 +86,7 @@ impl Watch {
                 return all
                     .filter(|file| before.get(*file) != self.snapshot.get(*file))
                     .cloned()
-                    .collect();
+                    .collect_tree();
             }
         }
     }

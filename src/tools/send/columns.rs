@@ -2,6 +2,7 @@
 
 use super::described::Described;
 use anyhow::{bail, ensure};
+use quokka_core::CollectTree;
 use quokka_core::csv;
 use quokka_core::json::DEPTH_MAX;
 use serde_json::{Map, Number, Value};
@@ -61,7 +62,7 @@ impl Column {
         }
         let mut formats = parts.iter().filter_map(|part| part["format"].as_str());
         let is_date = formats.any(|format| matches!(format, "date" | "date-time"));
-        let types: BTreeSet<String> = parts.into_iter().flat_map(types).collect();
+        let types: BTreeSet<String> = parts.into_iter().flat_map(types).collect_tree();
         Ok(Column {
             path: path.into_iter().map(str::to_owned).collect(),
             source: if types.is_empty() { TypeSource::Cells } else { TypeSource::Schema },

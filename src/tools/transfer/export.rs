@@ -13,7 +13,7 @@ use crate::tools::database;
 use crate::tools::terminal::{counted, progress_bar};
 use anyhow::{Context, bail, ensure};
 use data_encoding::HEXLOWER;
-use quokka_core::{EntityKey, EntityType, Head, Partition, ShardId, Version};
+use quokka_core::{CollectTree, EntityKey, EntityType, Head, Partition, ShardId, Version};
 use quokka_platform::program::{IN_WORDS, SCHEMA};
 use quokka_server::config::Settings;
 use quokka_storage::log::archive::file::write_line;
@@ -248,10 +248,10 @@ impl Source {
             let names = self.types(holds).await?;
             let heads = match is_one_server {
                 true => scan::heads_at_once(store, &names, store.shards()).await?,
-                false => store.heads(&names).await?.partitions.into_iter().collect(),
+                false => store.heads(&names).await?.partitions.into_iter().collect_tree(),
             };
             let is_consistent = is_one_server
-                || heads == store.heads(&names).await?.partitions.into_iter().collect();
+                || heads == store.heads(&names).await?.partitions.into_iter().collect_tree();
             if is_consistent && names == self.types(holds).await? {
                 return Ok((names, heads));
             }

@@ -7,8 +7,8 @@
 use super::format::{ActiveRules, Dropped, Header, Holds, JobLine, Tally, TypeLine, last_dropped};
 use anyhow::{Context, bail, ensure};
 use quokka_core::{
-    EntityId, EntityKey, EntityType, Event, HandlerVersion, LogIdentity, Partition, StoredEvent,
-    Version, caller,
+    CollectTree, EntityId, EntityKey, EntityType, Event, HandlerVersion, LogIdentity, Partition,
+    StoredEvent, Version, caller,
 };
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::list::{File, List, Stage};
@@ -106,7 +106,7 @@ impl Target {
 
     /// Fails if the database has any data of the types. Rules and archive files outlive a table.
     async fn refuse_used(&self) -> anyhow::Result<()> {
-        let mut used: BTreeSet<EntityType> = self.store.tables().await?.into_iter().collect();
+        let mut used: BTreeSet<EntityType> = self.store.tables().await?.into_iter().collect_tree();
         used.extend(rules::read(&*self.store).await?.into_keys());
         let files = Archive::new(self.store.clone(), None).refresh_all().await?;
         used.extend(files.partitions().map(|partition| partition.entity_type.clone()));

@@ -1,5 +1,6 @@
 //! Compares the keywords that constrain a value itself, as opposed to its elements or fields.
 
+use quokka_core::CollectTree;
 use serde_json::Value;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -58,7 +59,7 @@ pub(super) fn kinds(schema: &Value) -> BTreeSet<&'static str> {
         (is_named(kind) || *kind == "integer" && is_named("number"))
             && values.as_ref().is_none_or(|all| all.iter().any(|value| kind_of(value) == *kind))
     };
-    KINDS.into_iter().filter(is_left).collect()
+    KINDS.into_iter().filter(is_left).collect_tree()
 }
 
 fn kind_of(value: &Value) -> &'static str {

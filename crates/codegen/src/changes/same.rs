@@ -1,6 +1,7 @@
 //! Structural equality of schemas. Annotations are ignored, and references are followed.
 
 use crate::references::follow;
+use quokka_core::CollectTree;
 use quokka_handler::keywords::{NAMED, OTHER, holds_schemas};
 use serde_json::Value;
 use std::collections::{BTreeSet, HashSet};
@@ -15,7 +16,7 @@ pub(super) fn constraints(schema: &Value) -> BTreeSet<&str> {
     let is_known =
         |name: &&str| holds_schemas(name) || NAMED.contains(name) || OTHER.contains(name);
     let only_names = |name: &str| name.starts_with('$') && name != "$ref" || name == "definitions";
-    all.filter(is_known).filter(|name| !only_names(name) && *name != "default").collect()
+    all.filter(is_known).filter(|name| !only_names(name) && *name != "default").collect_tree()
 }
 
 /// Whether the schema accepts every value.

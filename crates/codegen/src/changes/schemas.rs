@@ -3,6 +3,7 @@
 use super::keywords::{self, Effect, Finding, kinds, listed};
 use super::same::{Roots, Visited, accepts_all, constraints, resolved};
 use crate::references::{self, follow, step};
+use quokka_core::CollectTree;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::ptr;
@@ -63,7 +64,8 @@ impl<'s> Walk<'s> {
         if self.roots.is_same(old, new) {
             return;
         }
-        let keywords: BTreeSet<&str> = constraints(old).union(&constraints(new)).copied().collect();
+        let keywords: BTreeSet<&str> =
+            constraints(old).union(&constraints(new)).copied().collect_tree();
         if *old == false {
             self.report(location, Effect::Wider, "is now allowed");
         } else if *new == false {
@@ -109,7 +111,7 @@ impl<'s> Walk<'s> {
             self.note(location, keywords::of_kinds(old, new).filter(|_| !is_covered));
         }
         self.note(location, of_values);
-        let shared: BTreeSet<&str> = kinds(old).intersection(&kinds(new)).copied().collect();
+        let shared: BTreeSet<&str> = kinds(old).intersection(&kinds(new)).copied().collect_tree();
         let has = |kind| shared.contains(kind) || kind == "number" && shared.contains("integer");
         if has("object") {
             self.members(old, new, location);
@@ -270,7 +272,7 @@ fn parts<'s>(schema: &'s Value, keyword: &str) -> Vec<&'s Value> {
 fn names(schema: &Value) -> BTreeSet<&str> {
     let described = schema["properties"].as_object().into_iter().flat_map(|all| all.keys());
     let required = parts(schema, "required").into_iter().filter_map(Value::as_str);
-    described.map(String::as_str).chain(required).collect()
+    described.map(String::as_str).chain(required).collect_tree()
 }
 
 /// Removes the matching pairs from both lists and returns them.

@@ -3,7 +3,7 @@
 
 use super::verdicts::{Change, Verdict, between};
 use crate::declared::Declared;
-use quokka_core::EntityType;
+use quokka_core::{CollectTree, EntityType};
 use quokka_handler::HandlerSet;
 use quokka_views::Definition;
 use quokka_views::collection::documents::{UNFIT, type_of};
@@ -67,13 +67,14 @@ impl Usage {
             }
         }
         for (name, Definition { indexes, search, scans, totals, .. }) in views {
-            let indexes = indexes.iter().filter(|index| *index != &[UNFIT]).cloned().collect();
-            let search = search.iter().cloned().collect();
+            let indexes = indexes.iter().filter(|index| *index != &[UNFIT]).cloned().collect_tree();
+            let search = search.iter().cloned().collect_tree();
             let aggregates = totals.iter().flat_map(|total| {
                 let sums = total.sum.iter().cloned().map(Some);
                 sums.chain([None]).map(|sum| (total.by.clone(), sum))
             });
-            let queries = Queries { indexes, search, scans: *scans, totals: aggregates.collect() };
+            let queries =
+                Queries { indexes, search, scans: *scans, totals: aggregates.collect_tree() };
             usage.views.insert(name.to_string(), queries);
         }
         usage

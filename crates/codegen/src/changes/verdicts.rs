@@ -4,6 +4,7 @@ use super::keywords::Effect;
 use super::schemas::{Difference, differences};
 use crate::declared::{Declared, DeclaredCommand, DeclaredEntity};
 use crate::queryable::Columns;
+use quokka_core::CollectTree;
 use quokka_views::collection::documents::type_of;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,7 +93,7 @@ fn pairs<'m, T>(
     old: &'m BTreeMap<String, T>,
     new: &'m BTreeMap<String, T>,
 ) -> impl Iterator<Item = (&'m String, Option<&'m T>, Option<&'m T>)> {
-    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect_tree();
     names.into_iter().map(|name| (name, old.get(name), new.get(name)))
 }
 

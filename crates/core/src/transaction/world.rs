@@ -4,7 +4,7 @@ use super::interface::Interfaces;
 use super::limits::Limits;
 use super::revisions::Revisions;
 use crate::unique::{Holders, Ledger};
-use crate::{EntityKey, EntityType, LoadedEntity, Outcome};
+use crate::{CollectTree, EntityKey, EntityType, LoadedEntity, Outcome};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 
@@ -92,7 +92,8 @@ impl Slot {
 impl World {
     /// Creates the world before the first transaction.
     pub fn new(Setup { interfaces, entities, holders, limits }: Setup) -> World {
-        let ledgers = holders.into_iter().map(|(name, held)| (name, Ledger::new(&held))).collect();
+        let ledgers =
+            holders.into_iter().map(|(name, held)| (name, Ledger::new(&held))).collect_tree();
         let mut world = World { interfaces, limits, ledgers, ..World::default() };
         for (entity_type, loaded) in entities {
             let key = EntityKey { entity_type, entity_id: loaded.id.clone() };

@@ -13,7 +13,7 @@
 //! refuses connections, and otherwise after `silence_max`.
 
 use super::heartbeat::{Heartbeat, NodeStatus, Refusal};
-use quokka_core::{Epoch, NodeId, ShardCount, ShardMap, Term};
+use quokka_core::{CollectTree, Epoch, NodeId, ShardCount, ShardMap, Term};
 use quokka_platform::program::Program;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -244,7 +244,7 @@ impl Leader {
             .iter()
             .filter(|(_, known)| known.is_available && !known.is_cut_off)
             .map(|(id, known)| (id.clone(), known.process.url.clone()))
-            .collect();
+            .collect_tree();
         if available.is_empty() {
             return;
         }

@@ -19,7 +19,8 @@ use crate::partition::{
 };
 use arc_swap::ArcSwap;
 use quokka_core::{
-    CommandId, CommandResponse, EntityKey, EntityType, Member, NodeId, ShardId, ShardMap,
+    CollectTree, CommandId, CommandResponse, EntityKey, EntityType, Member, NodeId, ShardId,
+    ShardMap,
 };
 use quokka_platform::metrics::Fallback;
 use std::collections::BTreeMap;
@@ -131,7 +132,7 @@ impl Router {
             .iter()
             .filter(|member| member.id != self.own)
             .map(|member| (&member.id, member))
-            .collect();
+            .collect_tree();
         links.retain(|id, link| others.get(id).is_some_and(|member| *member == link.owner()));
         for (id, member) in others {
             links

@@ -11,7 +11,7 @@ use super::handlers::ActiveHandlers;
 use super::metrics;
 use opentelemetry::{Array, StringValue, Value};
 use parking_lot::Mutex;
-use quokka_core::{CommandName, EntityType, Replay};
+use quokka_core::{CollectTree, CommandName, EntityType, Replay};
 use quokka_platform::metrics::CommandOutcome;
 use quokka_platform::traces::{Parent, Span, Traceparent, Tracer};
 use quokka_storage::store::AppendError;
@@ -151,7 +151,7 @@ impl Trace {
         span.count("quokka.bundle.size", commands.len());
         span.set(
             "quokka.bundle.commands",
-            list(commands.iter().map(name).collect::<BTreeSet<_>>()),
+            list(commands.iter().map(name).collect_tree::<BTreeSet<_>>()),
         );
         if tracer.records_ids() {
             let entity = |one: &Bundled| format!("{}/{}", one.entity_type, one.command.entity_id);

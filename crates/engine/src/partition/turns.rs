@@ -3,7 +3,7 @@
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, MaybeDone, join_all, maybe_done};
-use quokka_core::{Event, Head, Partition};
+use quokka_core::{CollectTree, Event, Head, Partition};
 use quokka_storage::log::Log;
 use quokka_storage::store::StoreError;
 use std::collections::BTreeMap;
@@ -115,7 +115,8 @@ impl Turns {
         mut heads: BTreeMap<&Partition, Option<Head>>,
         fence: u64,
     ) {
-        let events: BTreeMap<_, _> = appends.iter().map(|(one, events)| (one, events)).collect();
+        let events: BTreeMap<_, _> =
+            appends.iter().map(|(one, events)| (one, events)).collect_tree();
         for (partition, mut turn) in self.0 {
             let last = events.get(&partition).and_then(|events| events.last()).map(Head::from);
             turn.bundle_appends += u64::from(last.is_some());

@@ -10,7 +10,7 @@ use super::stored::Stored;
 use super::switch::{self, HOLD_MAX, Switch};
 use super::{active, dry_run};
 use crate::partition::{Partitions, keeps};
-use quokka_core::{EntityType, NodeId};
+use quokka_core::{CollectTree, EntityType, NodeId};
 use quokka_handler::js;
 use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::task::BoxFuture;
@@ -445,7 +445,8 @@ impl RuleActivator {
         }
         let is_due = backoff.as_ref().is_none_or(|backoff| Instant::now() >= backoff.next_at);
         let Some(_turn) = self.turn.try_lock().ok().filter(|_| is_due) else { return Ok(()) };
-        let code = all.iter().map(|(name, own)| (name.clone(), own.handlers.clone())).collect();
+        let code =
+            all.iter().map(|(name, own)| (name.clone(), own.handlers.clone())).collect_tree();
         drop(all);
         match self.try_serve(&code, &Occasion::Join).await {
             Err(error @ RulesError::Refused(..)) => {

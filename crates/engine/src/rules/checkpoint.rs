@@ -5,7 +5,7 @@
 
 use super::stored::Stored;
 use quokka_core::unique::UniqueIndex;
-use quokka_core::{EntityType, HandlerVersion, Partition, ShardId};
+use quokka_core::{CollectTree, EntityType, HandlerVersion, Partition, ShardId};
 use quokka_platform::clock::now_micros;
 use quokka_storage::store::unique::first_generation;
 use quokka_storage::store::unique_builds::{self, Build};
@@ -69,7 +69,7 @@ impl Checkpoint {
         revision: u64,
     ) -> Result<Checkpoint, StoreError> {
         let heads =
-            stored.heads().await?.into_iter().map(|(it, head)| (it.shard.0, head)).collect();
+            stored.heads().await?.into_iter().map(|(it, head)| (it.shard.0, head)).collect_tree();
         let code = (code.to_string(), revision);
         Ok(Checkpoint { code, heads, after: String::new(), is_filled: false, doubtful: Vec::new() })
     }

@@ -3,7 +3,7 @@
 use super::error::{RulesError, refuse_misfits};
 use super::stored::{PAGE, Stored, run};
 use quokka_core::unique::{Holders, UniqueValue};
-use quokka_core::{EntityId, Json, SystemCommand};
+use quokka_core::{CollectTree, EntityId, Json, SystemCommand};
 use quokka_handler::{Handlers, system_commands};
 use quokka_platform::clock::now_micros;
 use quokka_storage::log::Log;
@@ -42,7 +42,7 @@ pub async fn on_all(
     let (mut report, mut holders, mut next) =
         (Report::default(), Holders::new(), Stored::beginning());
     let names = &handlers.description().functions.unique;
-    report.values = names.iter().map(|name| (name.clone(), 0)).collect();
+    report.values = names.iter().map(|name| (name.clone(), 0)).collect_tree();
     while let Some(after) = next {
         let ids;
         (ids, next) = stored.ids_after(&after).await?;

@@ -13,7 +13,7 @@ use super::dry_run::assign_values;
 use super::error::{RulesError, refuse_misfits};
 use super::stored::{PAGE, Stored, run};
 use quokka_core::unique::{Claims, UniqueIndex};
-use quokka_core::{EntityId, Partition, SystemCommand};
+use quokka_core::{CollectTree, EntityId, Partition, SystemCommand};
 use quokka_handler::Handlers;
 use quokka_storage::log::ReadStart;
 use quokka_storage::store::unique;
@@ -65,7 +65,7 @@ impl<'b> Building<'b> {
             revision,
             read_start,
             heads: checkpoint.heads(stored.entity_type),
-            doubtful: doubtful.collect(),
+            doubtful: doubtful.collect_tree(),
             checkpoint,
             saved,
         })

@@ -3,8 +3,8 @@
 use super::calls::{Calls, unknown};
 use super::poller::TaskPoller;
 use super::runner::Tasks;
-use quokka_core::ShardId;
 use quokka_core::tasks::JOBS;
+use quokka_core::{CollectTree, ShardId};
 use quokka_platform::calls::{self, Destination};
 use quokka_platform::jobs::Job;
 use quokka_platform::metrics::expect_calls;
@@ -30,7 +30,7 @@ impl Tasks {
     /// Activates new call destinations. Attempts in flight keep their previous settings.
     pub fn call_to(&self, all: BTreeMap<String, calls::Options>) {
         let all = all.into_iter().map(|(name, options)| (name, Destination::new(options)));
-        self.set_destinations(all.collect());
+        self.set_destinations(all.collect_tree());
     }
 
     /// Like [`Tasks::call_to`], for destinations that may allow other methods than POST.

@@ -11,7 +11,7 @@ use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, Texts, 
 use async_trait::async_trait;
 use quokka_core::lifetime::Lifetime;
 use quokka_core::transaction::Uses;
-use quokka_core::{CommandName, EntityId, EntityType, HandlerVersion, Json, Work};
+use quokka_core::{CollectTree, CommandName, EntityId, EntityType, HandlerVersion, Json, Work};
 use quokka_platform::task::{self, BoxFuture};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -188,7 +188,7 @@ fn describe(
     pool: &Arc<Pool>,
 ) -> HandlerSet {
     let texts: BTreeMap<&String, Arc<str>> =
-        sources.files.iter().map(|(file, text)| (file, text.as_str().into())).collect();
+        sources.files.iter().map(|(file, text)| (file, text.as_str().into())).collect_tree();
     let modules = sources.modules.iter().zip(manifests).enumerate().map(
         |(index, (entity_type, manifest))| {
             let version = HandlerVersion(sources.version(entity_type, &manifest.imports).into());
@@ -197,7 +197,7 @@ fn describe(
             imports.insert(file.clone());
             mistakes.append(&mut ignored_files);
             let shared = |file: &String| Some((file.clone(), texts.get(file)?.clone()));
-            let texts = imports.iter().filter_map(shared).collect();
+            let texts = imports.iter().filter_map(shared).collect_tree();
             let directory = label.trim_end_matches('/');
             let warnings: Vec<String> =
                 mistakes.iter().map(|found| format!("{directory}/{found}")).collect();
@@ -230,7 +230,7 @@ fn describe(
             (entity_type.clone(), Arc::new(handlers) as Arc<dyn Handlers>)
         },
     );
-    modules.collect()
+    modules.collect_tree()
 }
 
 /// Warnings for top-level TypeScript files that are not served.
@@ -290,11 +290,11 @@ impl Handlers for JsHandlers {
 
     fn files(&self) -> Option<&BTreeMap<String, String>> {
         let copy = |(file, text): (&String, &Arc<str>)| (file.clone(), text.to_string());
-        Some(self.copied_files.get_or_init(|| self.texts.iter().map(copy).collect()))
+        Some(self.copied_files.get_or_init(|| self.texts.iter().map(copy).collect_tree()))
     }
 
     fn texts(&self) -> Option<Texts<'_>> {
-        Some(self.texts.iter().map(|(file, text)| (file.as_str(), &**text)).collect())
+        Some(self.texts.iter().map(|(file, text)| (file.as_str(), &**text)).collect_tree())
     }
 
     fn module_source(&self) -> Option<(&str, &str)> {

@@ -8,8 +8,8 @@
 use super::events::{Gap, Hole, numbered};
 use super::ledger::LOST;
 use quokka_core::{
-    CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Json, Needs, Partition,
-    ShardCount, StoredEvent, Version,
+    CollectTree, CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Json,
+    Needs, Partition, ShardCount, StoredEvent, Version,
 };
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ impl Plan {
         let mut free: BTreeMap<u64, i64> = holes
             .iter()
             .flat_map(|hole| hole.ids.clone().map(|id| (id, hole.committed_at)))
-            .collect();
+            .collect_tree();
         let mut plan =
             Plan { partition, events: Vec::new(), states: Vec::new(), losses: Vec::new() };
         for gap in gaps {

@@ -8,7 +8,7 @@ use super::ledger::Ledger;
 use super::saved::Saved;
 use super::source::Source;
 use futures_util::{StreamExt, stream};
-use quokka_core::{EntityType, Partition, ShardId};
+use quokka_core::{CollectTree, EntityType, Partition, ShardId};
 use quokka_platform::task::{self, BoxFuture};
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::directory::Directory;
@@ -185,8 +185,10 @@ async fn partitions(
 ) -> Result<Vec<(Partition, Table)>, StoreError> {
     let (store, files) = (&*source.store, source.files().await?);
     let (types, mut found) = (store.tables().await?, Vec::new());
-    let known: BTreeSet<&Partition> = files.partitions().chain(earlier.blocks.keys()).collect();
-    let known_types: BTreeSet<&EntityType> = known.iter().map(|known| &known.entity_type).collect();
+    let known: BTreeSet<&Partition> =
+        files.partitions().chain(earlier.blocks.keys()).collect_tree();
+    let known_types: BTreeSet<&EntityType> =
+        known.iter().map(|known| &known.entity_type).collect_tree();
     for gone in known_types.into_iter().filter(|known| !types.contains(known)) {
         let was_saved = earlier.blocks.keys().any(|saved| saved.entity_type == *gone);
         let lines = if was_saved { &mut report.differences } else { &mut report.faults };

@@ -6,7 +6,7 @@
 use super::check::{Context, Findings, RECHECK_PAUSE, RECHECKS_MAX};
 use super::hold::{BATCH, while_held};
 use quokka_core::unique::{Claims, Holders, UniqueIndex, UniqueValue, ValueHash};
-use quokka_core::{EntityId, EntityType, Event, SystemCommand, Version};
+use quokka_core::{CollectTree, EntityId, EntityType, Event, SystemCommand, Version};
 use quokka_engine::rules::active;
 use quokka_handler::{Handlers, system_commands};
 use quokka_storage::store::rules::{self, Rules};
@@ -230,7 +230,7 @@ impl<'i> Index<'i> {
         let missing = mismatches.values().flat_map(|mismatch| &mismatch.missing);
         let hashes: Vec<ValueHash> = missing.map(|(value, _)| value.hash).collect();
         let holders = unique::holders(&*self.context.store, &self.index, &hashes).await?;
-        let others: BTreeSet<EntityId> = holders.values().cloned().collect();
+        let others: BTreeSet<EntityId> = holders.values().cloned().collect_tree();
         let others = self.documents(&others.into_iter().collect::<Vec<_>>()).await?;
         for (value, holder) in mismatches.values_mut().flat_map(|mismatch| &mut mismatch.missing) {
             let Some(other) = holders.get(&value.hash) else { continue };

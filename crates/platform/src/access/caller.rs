@@ -4,7 +4,7 @@ use super::claims::{self, Claim, Claims};
 use super::entity_patterns::Bound;
 use super::role::Grant;
 use super::rule::Right;
-use quokka_core::Json;
+use quokka_core::{CollectTree, Json};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ impl Caller {
     /// Like [`Caller::new`], for claims that may be lists.
     pub(super) fn without_grants(claims: &Claims, roles: &[String]) -> Option<Caller> {
         let Claim::One(name) = claims.get(SUBJECT)?.clone() else { return None };
-        let claims = claims.iter().filter(|(name, _)| *name != SUBJECT).collect();
+        let claims = claims.iter().filter(|(name, _)| *name != SUBJECT).collect_tree();
         let known = serde_json::to_vec(&Known { subject: &name, roles, claims }).ok()?;
         let known = Json::canonical(&known).ok().filter(|known| known.len() <= KNOWN_MAX)?;
         let ended = CancellationToken::new();

@@ -1,5 +1,6 @@
 //! Claims: the attributes of a caller, and how they are found in the payload of a JWT.
 
+use quokka_core::CollectTree;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -39,7 +40,7 @@ impl Claim {
 
 /// Claims that hold one value each, like those of tokens and certificates.
 pub(super) fn from_strings(claims: &BTreeMap<String, String>) -> Claims {
-    claims.iter().map(|(name, value)| (name.clone(), Claim::One(value.clone()))).collect()
+    claims.iter().map(|(name, value)| (name.clone(), Claim::One(value.clone()))).collect_tree()
 }
 
 /// Looks up the whole name first, then treats its dots as a path. Field names may contain dots

@@ -8,6 +8,7 @@
 //! A claim that is a list matches any of its values, and the same restriction applies to each.
 
 use super::claims::{self, Claims};
+use quokka_core::CollectTree;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
@@ -121,7 +122,7 @@ impl Template {
                 return Vec::new();
             }
             let extended = |start| values.iter().map(move |value| format!("{start}{value}"));
-            filled = filled.iter().flat_map(extended).collect();
+            filled = filled.iter().flat_map(extended).collect_tree();
         }
         filled
             .into_iter()
@@ -139,7 +140,7 @@ impl Template {
         let mut values: BTreeSet<String> = given
             .filter(|value| !value.is_empty())
             .map(|value| if is_escaped { escape(value) } else { value.clone() })
-            .collect();
+            .collect_tree();
         let count = values.len();
         if count == 0 {
             on_gap(Gap::Missing(name.clone()));

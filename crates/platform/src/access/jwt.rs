@@ -24,6 +24,7 @@ use keys::{Change, Keys};
 use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
+use quokka_core::CollectTree;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -177,7 +178,7 @@ impl JwtCallers {
         let wanted = self.settings.claims.iter().map(String::as_str).chain([SUBJECT]);
         let read = |name| Claim::from_json(claims::find(payload, name)?);
         let mut claims: Claims =
-            wanted.filter_map(|name| Some((name.to_owned(), read(name)?))).collect();
+            wanted.filter_map(|name| Some((name.to_owned(), read(name)?))).collect_tree();
         let warn = |problem: String| {
             let caller = payload.get(SUBJECT).and_then(Value::as_str);
             tracing::warn!(caller, throttled = Empty, "auth.jwt: {problem}");

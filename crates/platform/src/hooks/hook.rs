@@ -8,7 +8,7 @@ use data_encoding::HEXLOWER;
 use hyper::header::{CONTENT_TYPE, HeaderMap};
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::tasks::is_form;
-use quokka_core::{CommandId, CommandName, EntityId, EntityType, Json};
+use quokka_core::{CollectTree, CommandId, CommandName, EntityId, EntityType, Json};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
@@ -126,7 +126,7 @@ impl Hooks {
     /// Activates these hooks instead of the previous ones.
     pub fn replace(&self, hooks: Vec<Hook>) {
         let by_name = hooks.into_iter().map(|hook| (hook.name.clone(), Arc::new(hook)));
-        self.0.store(Arc::new(by_name.collect()));
+        self.0.store(Arc::new(by_name.collect_tree()));
     }
 
     /// Finds a hook by its name.

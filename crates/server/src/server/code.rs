@@ -2,7 +2,7 @@
 
 use crate::config::{Sandbox, Settings, SinkKind};
 use crate::examples;
-use quokka_core::EntityType;
+use quokka_core::{CollectTree, EntityType};
 use quokka_handler::js::{self, LoadError, Sources};
 use quokka_handler::retired::Retired;
 use quokka_handler::{HandlerSet, RandomKey};
@@ -79,10 +79,10 @@ pub(super) fn known<'t>(
         .iter()
         .filter(|(_, sink)| sink.kind == SinkKind::Redis)
         .map(|(name, _)| name.clone())
-        .collect();
+        .collect_tree();
     KnownNames {
-        types: types.cloned().collect(),
-        sinks: config.sinks.keys().cloned().collect(),
+        types: types.cloned().collect_tree(),
+        sinks: config.sinks.keys().cloned().collect_tree(),
         caches,
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::config::Settings;
 use crate::http::Reload;
-use quokka_core::EntityType;
+use quokka_core::{CollectTree, EntityType};
 use quokka_storage::store::Store;
 use quokka_views::sink::database::Database;
 use quokka_views::sink::{Sink, SinkFactory};
@@ -20,7 +20,7 @@ pub struct Ready {
 /// Maps every configured sink to the database, because the real sinks may be in use.
 pub(super) fn sinks(config: &Settings, store: &Arc<dyn Store>) -> Sinks {
     let factory: Arc<dyn SinkFactory> = Arc::new(InDatabase(store.clone()));
-    config.sinks.keys().map(|name| (name.clone(), factory.clone())).collect()
+    config.sinks.keys().map(|name| (name.clone(), factory.clone())).collect_tree()
 }
 
 struct InDatabase(Arc<dyn Store>);

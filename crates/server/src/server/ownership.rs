@@ -4,7 +4,7 @@
 use crate::config::{self, Settings};
 use crate::http;
 use async_trait::async_trait;
-use quokka_core::{EntityType, Member, NodeId, Partition, ShardId};
+use quokka_core::{CollectTree, EntityType, Member, NodeId, Partition, ShardId};
 use quokka_engine::cluster::election::{DatabaseElection, Election};
 use quokka_engine::cluster::{self, Cluster};
 use quokka_engine::feed::Feed;
@@ -124,7 +124,7 @@ pub(super) fn join_cluster(
     let named = |node: &config::Node| {
         (NodeId::trusted(&node.id), node.url.trim_end_matches('/').to_owned())
     };
-    let nodes: BTreeMap<NodeId, String> = settings.nodes.iter().map(named).collect();
+    let nodes: BTreeMap<NodeId, String> = settings.nodes.iter().map(named).collect_tree();
     let id = NodeId::trusted(&settings.node);
     let listed = nodes.get(&id).filter(|_| settings.topology == config::Topology::Static).cloned();
     let url =

@@ -4,7 +4,7 @@ use super::ownership::ArchivePolicy;
 use crate::config::{self, Settings};
 use async_trait::async_trait;
 use quokka_core::lifetime::{RETENTION_MIN, format_period, parse_period};
-use quokka_core::{EntityType, NodeId};
+use quokka_core::{CollectTree, EntityType, NodeId};
 use quokka_engine::delivery::Deliveries;
 use quokka_engine::partition::keeps;
 use quokka_handler::HandlerSet;
@@ -87,7 +87,10 @@ impl archive::Removal for Removal {
             keeps(&*handlers[*name], &partitions.log().rules(name))
                 && (self.is_dev || *period >= RETENTION_MIN)
         };
-        periods(&handlers).filter(is_active).map(|(name, period)| (name.clone(), period)).collect()
+        periods(&handlers)
+            .filter(is_active)
+            .map(|(name, period)| (name.clone(), period))
+            .collect_tree()
     }
 
     async fn old_nodes(&self) -> Vec<NodeId> {

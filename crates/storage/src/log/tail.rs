@@ -23,7 +23,7 @@ use super::recent::Recent;
 use super::{Entry, Log, Replica, Sequence, fitting};
 use crate::store::StoreError;
 use parking_lot::{Mutex, MutexGuard};
-use quokka_core::{EntityType, Partition};
+use quokka_core::{CollectTree, EntityType, Partition};
 use quokka_platform::metrics::TailMetrics;
 use quokka_platform::task::BoxFuture;
 use schedule::Schedule;
@@ -70,7 +70,7 @@ impl Followed {
     /// The followed types, including those of followed partitions.
     fn all_types(&self) -> BTreeSet<EntityType> {
         let of_partitions = self.partitions.keys().map(|partition| &partition.entity_type);
-        self.types.keys().chain(of_partitions).cloned().collect()
+        self.types.keys().chain(of_partitions).cloned().collect_tree()
     }
 
     fn has(&self, partition: &Partition) -> bool {

@@ -8,7 +8,7 @@ use crate::rows::merge::Document;
 use crate::sink::query::{Field, Filter, Index, Ordering, Plan, Query};
 use crate::sink::{Read, Sink};
 use crate::updating::error::Stopped;
-use quokka_core::{Partition, ShardId};
+use quokka_core::{CollectTree, Partition, ShardId};
 use quokka_handler::HandlerSet;
 use quokka_platform::task::BoxFuture;
 use quokka_storage::log::Log;
@@ -195,7 +195,7 @@ impl Audit<'_> {
     /// Keys must be sorted.
     async fn read(&self, keys: impl Iterator<Item = &String>) -> Result<Stored, Stopped> {
         let keys: Vec<&str> = keys.map(String::as_str).collect();
-        let mut stored: Stored = keys.iter().map(|key| ((*key).to_owned(), None)).collect();
+        let mut stored: Stored = keys.iter().map(|key| ((*key).to_owned(), None)).collect_tree();
         let mut keys = keys.as_slice();
         while !keys.is_empty() {
             let page = &keys[..keys.len().min(PAGE)];

@@ -7,7 +7,7 @@ use crate::code::module::Module;
 use crate::rows::change::Change;
 use crate::rows::merge::{Document, Sourced};
 use crate::updating::error::Stopped;
-use quokka_core::{Event, Partition, SystemCommand, Version};
+use quokka_core::{CollectTree, Event, Partition, SystemCommand, Version};
 use quokka_handler::{HandlerSet, system_commands};
 use quokka_storage::log::{Entry, Log, Sequence};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -209,5 +209,5 @@ impl Replay<'_> {
 /// The sources that have contributed to a row.
 pub(super) fn contributors(row: Option<&Document>) -> BTreeSet<&String> {
     let sources = row.into_iter().flat_map(|row| &row.origin.sources);
-    sources.filter(|(_, (_, time))| *time > 0).map(|(source, _)| source).collect()
+    sources.filter(|(_, (_, time))| *time > 0).map(|(source, _)| source).collect_tree()
 }

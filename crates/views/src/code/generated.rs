@@ -15,7 +15,7 @@ use crate::offload::offload;
 use crate::rows::change::{Change, INDEXED_MAX};
 use async_trait::async_trait;
 use quokka_core::ids::NAME_MAX;
-use quokka_core::{EntityId, EntityType, Json, StoredEvent};
+use quokka_core::{CollectTree, EntityId, EntityType, Json, StoredEvent};
 use quokka_handler::js::{self, Problem};
 use quokka_handler::{HandlerSet, Handlers, HandlersUnavailable};
 use quokka_platform::metrics::count_unfit_values;
@@ -159,11 +159,11 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
         omits_states: declared.copy == Some(false),
         replace: false,
         partial: false,
-        weights: weights.iter().map(|(name, weight)| (column(name), *weight)).collect(),
+        weights: weights.iter().map(|(name, weight)| (column(name), *weight)).collect_tree(),
         elements: BTreeMap::new(),
     };
     let typed = declared.columns.iter().map(|(name, kind)| (column(name), Some(*kind)));
-    let mut named: BTreeMap<String, Option<Kind>> = typed.collect();
+    let mut named: BTreeMap<String, Option<Kind>> = typed.collect_tree();
     let of_totals = definition.totals.iter().flat_map(|total| total.by.iter().chain(&total.sum));
     for name in definition.indexes.iter().flatten().chain(&definition.search).chain(of_totals) {
         named.entry(name.clone()).or_default();

@@ -14,8 +14,8 @@ use crate::rows::change::{self, Change};
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use quokka_core::{
-    AfterRefusal, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, Failure,
-    Invocation, Json, LoadedEntity, Outcome, Work,
+    AfterRefusal, CollectTree, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome,
+    Failure, Invocation, Json, LoadedEntity, Outcome, Work,
 };
 use quokka_handler::js::{
     self, LoadError, Options, Problem, Sources, VIEWS_DIRECTORY as DIRECTORY,
@@ -262,8 +262,11 @@ fn stored_files(own: &Sources, loaded: &HandlerSet) -> Code {
 
 /// Moves the modules into a subdirectory, and puts their wrappers at the top level.
 fn wrapped(own: &Sources) -> Sources {
-    let in_directory =
-        own.files.iter().map(|(name, text)| (js::sibling(DIRECTORY, name), text.clone())).collect();
+    let in_directory = own
+        .files
+        .iter()
+        .map(|(name, text)| (js::sibling(DIRECTORY, name), text.clone()))
+        .collect_tree();
     let mut sources = Sources { files: in_directory, modules: own.modules.clone() };
     for name in &sources.modules {
         let file = js::module_file(&own.files, name.as_str());

@@ -4,7 +4,7 @@
 
 use super::{documents, paths};
 use crate::definition::value::Kind;
-use quokka_core::Json;
+use quokka_core::{CollectTree, Json};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -55,7 +55,7 @@ impl Allowed {
     fn or(self, other: Allowed) -> Allowed {
         use Allowed::*;
         match (self, other) {
-            (Nothing(one), Nothing(other)) => Nothing(one.into_iter().chain(other).collect()),
+            (Nothing(one), Nothing(other)) => Nothing(one.into_iter().chain(other).collect_tree()),
             (Nothing(_), other) | (other, Nothing(_)) | (Null, other) | (other, Null) => other,
             (Only { kind, may_not_fit }, Only { kind: other, may_not_fit: either }) => {
                 let kind = match (kind, other) {
@@ -151,7 +151,7 @@ impl Lookup<'_> {
             (None, Value::Bool(false)) => {
                 let names = schema["properties"].as_object().into_iter().flat_map(|it| it.keys());
                 let path = |name: &String| [&self.steps[..at], &[name]].concat().join(".");
-                Allowed::Nothing(names.map(path).collect())
+                Allowed::Nothing(names.map(path).collect_tree())
             }
             (None, others) => self.visit(others, at + 1, depth),
         }

@@ -8,6 +8,7 @@
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
 use icu_properties::CodePointMapData;
 use icu_properties::props::Script;
+use quokka_core::CollectTree;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use unicode_segmentation::UnicodeSegmentation;
@@ -53,7 +54,7 @@ pub(crate) fn kept<'t>(
     texts: impl Iterator<Item = &'t str>,
     matching: Matching,
 ) -> BTreeSet<String> {
-    texts.flat_map(|text| tokens(text, matching)).collect()
+    texts.flat_map(|text| tokens(text, matching)).collect_tree()
 }
 
 /// The tokens of a string, each as often as it occurs.
@@ -98,7 +99,7 @@ pub(crate) fn wanted(text: &str, matching: Matching) -> Vec<String> {
         Piece::Run(run) if run.len() == 1 => vec![plain(&run[0].to_string())],
         Piece::Run(run) => pairs(&run).collect(),
     });
-    words.collect::<BTreeSet<String>>().into_iter().collect()
+    words.collect_tree::<BTreeSet<String>>().into_iter().collect()
 }
 
 /// Normalizes wide and narrow forms, ligatures, composed letters and case.

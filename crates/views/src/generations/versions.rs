@@ -8,7 +8,7 @@ use crate::catalog::{Code, Generation, GenerationStatus};
 use crate::code::module::Module;
 use crate::collection::documents;
 use crate::views::{Modules, Views};
-use quokka_core::{EntityType, HandlerVersion};
+use quokka_core::{CollectTree, EntityType, HandlerVersion};
 use quokka_handler::HandlerSet;
 use quokka_storage::store::releases::ReleaseId;
 use quokka_storage::store::{StoreError, rules, sources};
@@ -71,7 +71,7 @@ impl Views {
         let (modules, superseded) = (self.0.modules.load(), self.0.superseded.lock());
         let version =
             |module: &Module| superseded.get(&module.name).unwrap_or(&module.version).clone();
-        modules.by_name.iter().map(|(name, module)| (name.clone(), version(module))).collect()
+        modules.by_name.iter().map(|(name, module)| (name.clone(), version(module))).collect_tree()
     }
 
     /// Inserts a generation for each view whose newest one has other code, unless that code is

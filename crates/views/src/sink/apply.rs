@@ -3,6 +3,7 @@
 use super::contract::{Contribution, Read, Sink, SinkError, Written};
 use crate::rows::journal::Recording;
 use crate::rows::merge::{Document, Origin, Sourced};
+use quokka_core::CollectTree;
 use quokka_platform::task::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -62,7 +63,7 @@ fn new_entries(document: &Document, changes: &[&Sourced]) -> BTreeSet<Contributi
         applied == 0 || change.version <= applied
     };
     let sources = changes.iter().filter(may_be_new).map(|change| &change.source);
-    sources.filter_map(|source| Contribution::new(&document.key, source)).collect()
+    sources.filter_map(|source| Contribution::new(&document.key, source)).collect_tree()
 }
 
 /// Applies changes in order. A change is ignored if its source has already been applied up to its

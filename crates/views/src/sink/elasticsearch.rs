@@ -22,7 +22,7 @@ use crate::sink::query::{Field, GroupQuery, Ordering, Query, Test};
 use async_trait::async_trait;
 use documents::Hit;
 use parking_lot::Mutex;
-use quokka_core::{EntityType, Partition};
+use quokka_core::{CollectTree, EntityType, Partition};
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -182,7 +182,7 @@ impl SearchSink {
         let partitions: BTreeMap<String, (u64, &String)> = offsets
             .iter()
             .map(|(of, offset)| (of.to_string(), (offset.event_id, &offset.fingerprint)))
-            .collect();
+            .collect_tree();
         let body = json!({ "doc": { DELETED: true, OFFSETS: partitions }, "doc_as_upsert": true });
         let path = format!("/{}/_update/{id}?retry_on_conflict=10&require_alias=true", self.own);
         self.server.send(Method::POST, &path, Body::Json(&body)).await?.success().map(drop)

@@ -10,7 +10,7 @@
 
 use super::contract::{Contribution, Offset, Scanned, SinkError, SourceIndex};
 use crate::rows::merge::{Document, Origin};
-use quokka_core::Partition;
+use quokka_core::{CollectTree, Partition};
 use std::collections::{BTreeSet, HashMap};
 
 impl Contribution {
@@ -69,7 +69,7 @@ impl dyn SourceIndex + '_ {
                 }
             }
         }
-        Ok(found.into_iter().map(|entry| entry.key).collect())
+        Ok(found.into_iter().map(|entry| entry.key).collect_tree())
     }
 }
 
@@ -88,7 +88,8 @@ pub(super) fn of_other_rows<'e>(
     if entries.is_empty() {
         return Vec::new();
     }
-    let written: BTreeSet<&str> = documents.iter().map(|document| document.key.as_str()).collect();
+    let written: BTreeSet<&str> =
+        documents.iter().map(|document| document.key.as_str()).collect_tree();
     let rows = entries.chunk_by(|one, other| one.key == other.key);
     rows.filter(|row| !written.contains(row[0].key.as_str())).collect()
 }

@@ -14,7 +14,7 @@ use crate::fence;
 use crate::sink::database::drop_orphaned_indexes;
 use crate::sink::{Offset, Sink, SinkError};
 use crate::views::Views;
-use quokka_core::{EntityId, EntityKey, EntityType, Partition, Version};
+use quokka_core::{CollectTree, EntityId, EntityKey, EntityType, Partition, Version};
 use quokka_storage::store::StoreError;
 use quokka_storage::store::erasures::StaleViews;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -188,7 +188,7 @@ impl Views {
         self.0.catalog.delete_entity(entity).await?;
         // The list is newest first, and the last entry of a view wins when collecting.
         let generations = self.generations_of(&entity.entity_type).await?.into_iter().rev();
-        Ok(generations.map(|(view, generation)| (view, generation.number)).collect())
+        Ok(generations.map(|(view, generation)| (view, generation.number)).collect_tree())
     }
 
     /// Starts rebuilds of stale generations. Returns a view whose stale generation is not replaced

@@ -11,7 +11,7 @@ use super::remove_source::sources_of;
 use crate::fence;
 use crate::rows::merge::Document;
 use crate::sink::{Contribution, Read, Sink};
-use quokka_core::{EntityKey, Version};
+use quokka_core::{CollectTree, EntityKey, Version};
 use quokka_storage::store::SqlStore;
 use std::collections::{BTreeSet, HashMap};
 
@@ -69,12 +69,12 @@ impl Purge<'_> {
 
     /// Those of the entries whose rows have their sources.
     async fn used(&self, entries: &[Contribution]) -> Result<BTreeSet<Contribution>, Stopped> {
-        let keys = entries.iter().map(|entry| entry.key.clone()).collect();
+        let keys = entries.iter().map(|entry| entry.key.clone()).collect_tree();
         let rows: HashMap<_, _> = sources_of(self.sink, &keys).await?.into_iter().collect();
         let is_used = |it: &&Contribution| {
             rows.get(&it.key).is_some_and(|all| all.binary_search(&it.source).is_ok())
         };
-        Ok(entries.iter().filter(is_used).cloned().collect())
+        Ok(entries.iter().filter(is_used).cloned().collect_tree())
     }
 
     /// Returns whether any row remembered one of the entities.

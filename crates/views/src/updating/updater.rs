@@ -28,7 +28,7 @@ use crate::rows::merge::{CROWDED, Sourced};
 use crate::sink::{self, Offset, Sink};
 use crate::views::LiveView;
 use indexing::Indexing;
-use quokka_core::{EntityKey, EntityType, Partition, StoredEvent, Version};
+use quokka_core::{CollectTree, EntityKey, EntityType, Partition, StoredEvent, Version};
 use quokka_engine::partition::Partitions;
 use quokka_platform::clock::now_micros;
 use quokka_storage::log::{self, Entry, Tail};
@@ -313,7 +313,7 @@ impl Updater {
     /// it.
     async fn check_log(&mut self, entries: &[Arc<Entry>]) -> Result<(), Stopped> {
         let partitions: BTreeSet<Partition> =
-            entries.iter().map(|entry| entry.partition.clone()).collect();
+            entries.iter().map(|entry| entry.partition.clone()).collect_tree();
         let log = self.parts.tail.log();
         log.heads_of(&partitions.into_iter().collect::<Vec<_>>()).await?;
         if log.no_rollback_since(self.read_start) { Ok(()) } else { self.save().await }
@@ -548,7 +548,7 @@ pub(crate) fn types_of(definition: &Definition) -> Vec<EntityType> {
         .from
         .iter()
         .map(|name| EntityType::trusted(name))
-        .collect::<BTreeSet<_>>()
+        .collect_tree::<BTreeSet<_>>()
         .into_iter()
         .collect()
 }

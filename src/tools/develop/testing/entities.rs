@@ -4,8 +4,8 @@
 use crate::tools::develop::again::Happened;
 use quokka_core::unique::{Holders, ValueHash};
 use quokka_core::{
-    BundleId, BundlePart, CommandId, EntityKey, EntityType, Event, EventOutcome, LoadedEntity,
-    Needs, State,
+    BundleId, BundlePart, CollectTree, CommandId, EntityKey, EntityType, Event, EventOutcome,
+    LoadedEntity, Needs, State,
 };
 use quokka_handler::Description;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -48,7 +48,7 @@ impl Entities {
 
     /// The entities of a type, including deleted ones.
     pub(super) fn of_type(&self, entity_type: &EntityType) -> BTreeSet<EntityKey> {
-        self.stored.keys().filter(|key| key.entity_type == *entity_type).cloned().collect()
+        self.stored.keys().filter(|key| key.entity_type == *entity_type).cloned().collect_tree()
     }
 
     /// Whether the entity existed and was deleted.

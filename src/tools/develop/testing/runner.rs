@@ -5,6 +5,7 @@ use super::stage::World;
 use crate::tools::develop::{project, show};
 use anyhow::{Context, bail};
 use quokka_codegen::Declared;
+use quokka_core::CollectTree;
 use quokka_handler::js::test_file::{Library, MODULE, TestFile, Thrown};
 use quokka_handler::js::{LoadError, Sources};
 use quokka_server::config::Settings;
@@ -45,7 +46,7 @@ fn run_here(
     let (world, directory) = (Rc::new(RefCell::new(world)), project::entities(config)?);
     let files = Sources::read(directory).map_err(LoadError::Sources)?.files;
     let (library, mut report) = (Library::new(files.clone()), Report::default());
-    let mut unmet: BTreeSet<&String> = filters.iter().collect();
+    let mut unmet: BTreeSet<&String> = filters.iter().collect_tree();
     let mut is_wanted = |matches: &dyn Fn(&str) -> bool| {
         unmet.retain(|filter| !matches(filter));
         filters.is_empty() || filters.iter().any(|filter| matches(filter))

@@ -11,7 +11,7 @@ use crate::partition::snapshot::Accept;
 use crate::partition::trace::{Appended, Phase};
 use crate::partition::turns::Turns;
 use futures_util::future::try_join3;
-use quokka_core::{CommandResponse, Event, Guards, Head, Partition, Replay};
+use quokka_core::{CollectTree, CommandResponse, Event, Guards, Head, Partition, Replay};
 use quokka_storage::log::OwnCommit;
 use quokka_storage::store::{AppendError, StoreError};
 use std::collections::{BTreeMap, HashMap};
@@ -82,7 +82,7 @@ impl Group {
                 self.publish(&run, &appends, began, committed_at);
                 if let Some(turns) = turns {
                     ahead.commit(&context.shared.caches);
-                    let heads = self.plan.partitions.iter().zip(heads).collect();
+                    let heads = self.plan.partitions.iter().zip(heads).collect_tree();
                     turns.end(&appends, heads, self.snapshot.catalog.fence);
                 }
                 drop(shown);

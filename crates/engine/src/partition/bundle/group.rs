@@ -26,7 +26,7 @@ use crate::partition::snapshot::{Accept, HandlersByType, Snapshot};
 use crate::partition::trace::{Phase, Step};
 use crate::partition::turns::Turns;
 use futures_util::future::{join, try_join};
-use quokka_core::{EntityType, Head, LoadedEntity, Partition};
+use quokka_core::{CollectTree, EntityType, Head, LoadedEntity, Partition};
 use quokka_storage::store::StoreError;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -398,7 +398,7 @@ impl Group {
     fn handlers(&mut self) -> (HandlersByType, BTreeMap<usize, LeftOut>) {
         let active =
             |name: EntityType| Some((name.clone(), self.context.registry.handlers_of(&name)?));
-        let handlers: HandlersByType = self.types().into_iter().filter_map(active).collect();
+        let handlers: HandlersByType = self.types().into_iter().filter_map(active).collect_tree();
         let mut left_out = BTreeMap::new();
         for bundle in 0..self.bundles.len() {
             let mut commands = self.bundles[bundle].commands.iter();

@@ -8,7 +8,7 @@ use crate::partition::snapshot::{HandlersByType, Snapshot};
 use crate::partition::state_encoder::{EntityChange, StateEncoder};
 use quokka_core::unique::Claims;
 use quokka_core::{
-    BundlePart, EntityKey, Event, Guards, Head, Needs, Outcome, Partition, Unchanged,
+    BundlePart, CollectTree, EntityKey, Event, Guards, Head, Needs, Outcome, Partition, Unchanged,
 };
 use std::collections::BTreeMap;
 
@@ -78,7 +78,7 @@ impl GroupRun {
             .iter()
             .zip(heads)
             .map(|(partition, head)| (partition, (head, Vec::new())))
-            .collect();
+            .collect_tree();
         let mut last = vec![0; self.entities.len()];
         let (mut sizes, mut positions) =
             (vec![0; bundles.len()], Vec::with_capacity(self.writes.len()));

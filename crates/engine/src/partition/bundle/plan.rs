@@ -5,7 +5,7 @@ use super::request::Bundle;
 use crate::partition::command::Bundled;
 use crate::partition::shared::Shared;
 use crate::partition::snapshot::Snapshot;
-use quokka_core::{EntityId, EntityType, LoadedEntity, Partition};
+use quokka_core::{CollectTree, EntityId, EntityType, LoadedEntity, Partition};
 use quokka_storage::log::{Catalog, Log};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -75,7 +75,7 @@ impl Plan {
             }
         }
         firsts.push(commands.len());
-        let partitions = entities.iter().map(|address| address.partition.clone()).collect();
+        let partitions = entities.iter().map(|address| address.partition.clone()).collect_tree();
         let steps = steps(&entities, &commands, &levels, bundles.len() == 1);
         Plan { entities, commands, firsts, partitions, steps }
     }
@@ -105,7 +105,7 @@ impl Plan {
 
     /// Replaces the entities. The named ones must keep their numbers.
     pub(super) fn replace_entities(&mut self, entities: Vec<Address>) {
-        self.partitions = entities.iter().map(|address| address.partition.clone()).collect();
+        self.partitions = entities.iter().map(|address| address.partition.clone()).collect_tree();
         self.entities = entities;
     }
 }

@@ -19,8 +19,8 @@ use crate::partition::snapshot::{HandlersByType, Snapshot};
 use crate::partition::state_encoder::EntityChange;
 use quokka_core::unique::Claims;
 use quokka_core::{
-    AfterRefusal, EventOutcome, Failure, Invocation, Json, LoadedEntity, Outcome, Replay, State,
-    Work,
+    AfterRefusal, CollectTree, EventOutcome, Failure, Invocation, Json, LoadedEntity, Outcome,
+    Replay, State, Work,
 };
 use quokka_handler::Ran;
 use quokka_storage::store::StoreError;
@@ -333,6 +333,13 @@ impl BundleRun {
             (bundle, Unrecorded { result, entities })
         });
         let BundleRun { entities, claims, left_out, .. } = self;
-        GroupRun { entities, is_read, writes, claims, unrecorded: unrecorded.collect(), left_out }
+        GroupRun {
+            entities,
+            is_read,
+            writes,
+            claims,
+            unrecorded: unrecorded.collect_tree(),
+            left_out,
+        }
     }
 }

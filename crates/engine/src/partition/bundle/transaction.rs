@@ -12,7 +12,7 @@ use crate::partition::shared::RECORDED_BYTES_MAX;
 use crate::partition::state_encoder::EntityChange;
 use quokka_core::origin::Via;
 use quokka_core::tasks::Firing;
-use quokka_core::{CommandResponse, EntityType, Partition, StoredEvent};
+use quokka_core::{CollectTree, CommandResponse, EntityType, Partition, StoredEvent};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -35,7 +35,7 @@ impl Group {
     pub(super) fn types(&self) -> BTreeSet<EntityType> {
         let named = &self.plan.entities[..self.plan.named()];
         let mut types: BTreeSet<_> =
-            named.iter().map(|it| it.partition.entity_type.clone()).collect();
+            named.iter().map(|it| it.partition.entity_type.clone()).collect_tree();
         if self.has_transactions() {
             for (entity_type, command) in self.root_commands() {
                 types.extend(self.context.registry.reach(&entity_type, &command).types().cloned());
@@ -45,7 +45,7 @@ impl Group {
     }
 
     pub(super) fn root_commands(&self) -> BTreeSet<RootCommand> {
-        self.bundles.iter().map(Bundle::root_command).collect()
+        self.bundles.iter().map(Bundle::root_command).collect_tree()
     }
 
     /// Waits for the reads of the predicted callees, which would otherwise be read twice.

@@ -20,7 +20,7 @@ use quokka_core::patch::PatchError;
 use quokka_core::tasks::EndedTasks;
 use quokka_core::transaction::{Finished, Revisions, Root, Setup};
 use quokka_core::unique::{Holders, Ledger, UniqueIndex, ValueHash};
-use quokka_core::{EntityKey, EntityType, Failure, LoadedEntity, Outcome, Replay};
+use quokka_core::{CollectTree, EntityKey, EntityType, Failure, LoadedEntity, Outcome, Replay};
 use quokka_handler::transactions::{self, Sequence, Transacted};
 use quokka_handler::{HandlerSet, uses_graph};
 use quokka_platform::metrics::Discarded;
@@ -163,7 +163,7 @@ impl<'g> Rounds<'g> {
         let (looked_up, holders, accepted, ended_tasks) = Default::default();
         Rounds {
             group,
-            handlers: active.map(|(name, it)| (name.clone(), it.handlers.clone())).collect(),
+            handlers: active.map(|(name, it)| (name.clone(), it.handlers.clone())).collect_tree(),
             loaded: Loaded::new(group.reader(), group.plan.entities.clone(), found),
             looked_up,
             holders,
@@ -329,9 +329,9 @@ impl<'g> Rounds<'g> {
         let holders = self.ledgers().map(|(index, ledger)| (index.entity_type, ledger.holders()));
         let append_bytes_max = shared.store.append_bytes_max();
         let setup = Setup {
-            interfaces: interfaces.collect(),
+            interfaces: interfaces.collect_tree(),
             entities,
-            holders: holders.collect(),
+            holders: holders.collect_tree(),
             limits: shared.limits(),
         };
         // This leaves time to report the failure before the deadline.

@@ -8,7 +8,9 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use quokka_core::tasks::{JobId, JobOptions};
 use quokka_core::transaction::{Fetched, Revisions, Root, Setup, Wanted};
-use quokka_core::{EntityId, EntityKey, Invocation, Json, LoadedEntity, Outcome, State};
+use quokka_core::{
+    CollectTree, EntityId, EntityKey, Invocation, Json, LoadedEntity, Outcome, State,
+};
 use quokka_handler::transactions::{self, Sequence, Source};
 use quokka_handler::uses_graph;
 use quokka_platform::clock::now_micros;
@@ -152,7 +154,7 @@ impl Tasks {
         let interfaces = handlers
             .iter()
             .map(|(name, it)| (name.clone(), uses_graph::interface(&**it)))
-            .collect();
+            .collect_tree();
         let invocation = Invocation {
             now: now_micros() / 1000,
             ..Invocation::new(id.command_id(), run.clone(), request.clone())

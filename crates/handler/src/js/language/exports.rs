@@ -7,7 +7,7 @@ use crate::CommandSchemas;
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
 use quokka_core::lifetime::{Lifetime, parse_period};
 use quokka_core::transaction::Uses;
-use quokka_core::{CommandName, Creates, Json};
+use quokka_core::{CollectTree, CommandName, Creates, Json};
 
 use crate::js::process::protocol::Problem;
 use crate::js::values::{WriteError, Writer};
@@ -59,7 +59,7 @@ impl Command {
     /// The command's schemas, as written.
     pub(crate) fn schemas(&self) -> CommandSchemas {
         let texts = |all: &BTreeMap<String, Rc<Schema>>| {
-            all.iter().map(|(code, details)| (code.clone(), details.text())).collect()
+            all.iter().map(|(code, details)| (code.clone(), details.text())).collect_tree()
         };
         CommandSchemas {
             request: self.request.as_deref().map(Schema::text),
@@ -523,7 +523,7 @@ impl<'js> Reader<'_, 'js> {
                 None => self.problem(&["unique", &name], NO_FUNCTION),
             }
         }
-        Some(functions.into_iter().collect())
+        Some(functions.into_iter().collect_tree())
     }
 
     fn entity_id_max(&mut self, value: &Value<'js>) -> Option<usize> {

@@ -19,7 +19,7 @@ use crate::js::process::protocol::{Manifest, Problem};
 use crate::schema::Schema;
 use crate::{Functions, Schemas};
 use quokka_core::execute::{HandlerFaultKind, Trace};
-use quokka_core::{CommandName, EntityType, HandlerFault};
+use quokka_core::{CollectTree, CommandName, EntityType, HandlerFault};
 use rquickjs::context::intrinsic;
 use rquickjs::{Array, Context, Ctx, Error, Function, Object, Persistent, Runtime, Value};
 use std::cell::{Cell, RefCell};
@@ -134,13 +134,13 @@ impl Module {
             commands: commands
                 .iter()
                 .map(|(name, command)| (name.clone(), command.creates))
-                .collect(),
+                .collect_tree(),
             entity_id_max,
-            reads: reading.map(|(name, _)| name.clone()).collect(),
-            internal: internal.map(|(name, _)| name.clone()).collect(),
+            reads: reading.map(|(name, _)| name.clone()).collect_tree(),
+            internal: internal.map(|(name, _)| name.clone()).collect_tree(),
             uses: transactions
                 .map(|(name, command)| (name.clone(), command.uses.clone()))
-                .collect(),
+                .collect_tree(),
             query,
             lifetime,
             shape: reshape.len() as u32,
@@ -156,7 +156,7 @@ impl Module {
                 commands: commands
                     .iter()
                     .map(|(name, one)| (name.clone(), one.schemas()))
-                    .collect(),
+                    .collect_tree(),
             },
             imports: imports.found.borrow().clone(),
             slow: forms.as_ref().as_ref().err().cloned(),

@@ -7,7 +7,7 @@ use super::module::Module;
 use super::sources::locate;
 use crate::integers::follow;
 use crate::js::process::protocol::{Manifest, Problem};
-use quokka_core::CommandName;
+use quokka_core::{CollectTree, CommandName};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +58,7 @@ struct Search<'s> {
 impl<'s> Search<'s> {
     fn object(&mut self, parts: &[&'s Value], path: &mut Vec<&'s str>) {
         let required = parts.iter().flat_map(|part| list(&part["required"]));
-        let required: BTreeSet<&str> = required.filter_map(Value::as_str).collect();
+        let required: BTreeSet<&str> = required.filter_map(Value::as_str).collect_tree();
         let fields = parts.iter().copied().filter_map(|part| part["properties"].as_object());
         for (name, field) in fields.flatten() {
             let field = self.parts(field);

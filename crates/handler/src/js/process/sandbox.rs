@@ -4,6 +4,7 @@
 //! or sockets, or start processes, even if a handler exploits a bug in the JavaScript engine.
 
 use super::watchdog::NESTED_MAX;
+use quokka_core::CollectTree;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use seccompiler::{
     SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule,
@@ -37,7 +38,7 @@ pub(crate) fn enter() -> Result<(), String> {
 }
 
 fn program(architecture: TargetArch) -> Result<seccompiler::BpfProgram, seccompiler::BackendError> {
-    let mut rules = ALLOWED.iter().map(|call| (*call, Vec::new())).collect::<BTreeMap<_, _>>();
+    let mut rules = ALLOWED.iter().map(|call| (*call, Vec::new())).collect_tree::<BTreeMap<_, _>>();
     // The process exits by signalling itself, and may not signal any other process.
     let own = u64::from(std::process::id());
     for call in [libc::SYS_kill, libc::SYS_tgkill] {

@@ -10,7 +10,7 @@
 
 use crate::{HandlersUnavailable, Ran};
 use parking_lot::Mutex;
-use quokka_core::{AfterRefusal, CommandName, Invocation, State, Work};
+use quokka_core::{AfterRefusal, CollectTree, CommandName, Invocation, State, Work};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -84,7 +84,7 @@ impl SharedCalls {
             return;
         }
         let commands: BTreeSet<&CommandName> =
-            work.tasks.iter().map(|task| &task.command).collect();
+            work.tasks.iter().map(|task| &task.command).collect_tree();
         let mut slow = self.slow.lock();
         if took > SLOW {
             // Any of them may have been the slow one.

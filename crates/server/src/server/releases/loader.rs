@@ -6,7 +6,7 @@ use crate::config::Settings;
 use crate::server::code::{in_directory, known, load, load_views, prepare_types, refuse_imports};
 use crate::server::retention;
 use futures_util::future::try_join_all;
-use quokka_core::{EntityType, HandlerVersion};
+use quokka_core::{CollectTree, EntityType, HandlerVersion};
 use quokka_handler::js::{self, LoadError, Sources};
 use quokka_handler::{HandlerSet, Texts};
 use quokka_storage::store::releases::{self, ReleaseId};
@@ -175,7 +175,8 @@ impl Loader {
     pub(crate) fn rows<'c>(&self, code: &'c Code) -> Result<Vec<SourceRow<'c>>, CodeError> {
         let of_views = code.manifest().view_sources.zip(code.view_files());
         let of_views = of_views.map(|(version, files)| {
-            let texts = files.iter().map(|(file, text)| (file.as_str(), text.as_str())).collect();
+            let texts =
+                files.iter().map(|(file, text)| (file.as_str(), text.as_str())).collect_tree();
             (EntityType::trusted(VIEW_SOURCES), HandlerVersion(version.into()), texts)
         });
         let of_types = (code.handlers.iter())

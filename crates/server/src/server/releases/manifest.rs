@@ -1,6 +1,6 @@
 //! The versions that make up some code. Its JSON form is stored with each release.
 
-use quokka_core::EntityType;
+use quokka_core::{CollectTree, EntityType};
 use quokka_handler::HandlerSet;
 use quokka_storage::store::StoreError;
 use quokka_storage::store::releases::Release;
@@ -34,7 +34,8 @@ impl Manifest {
         handlers: &HandlerSet,
         views: impl IntoIterator<Item = (EntityType, String)>,
     ) -> Self {
-        let views = views.into_iter().map(|(name, version)| (name.to_string(), version)).collect();
+        let views =
+            views.into_iter().map(|(name, version)| (name.to_string(), version)).collect_tree();
         let mut manifest = Manifest { views, ..Manifest::default() };
         for (name, code) in handlers.iter().filter(|(_, code)| !code.is_retired()) {
             manifest.entities.insert(name.to_string(), code.version().to_string());

@@ -150,7 +150,7 @@ impl Serving {
     /// Serves what the pointer names, as this node last read it.
     pub(super) async fn catch_up(&self) -> Result<Pointer, CodeError> {
         let _following = self.following.lock().await;
-        let (pointer, Parts { activator, views, tasks, .. }) = (self.known_pointer(), &self.parts);
+        let (pointer, Parts { activator, views, tasks, .. }) = (self.known_pointer(), &*self.parts);
         self.before_releases.fetch_and(pointer.revision == 0, Ordering::Relaxed);
         let is_served = self.partitions().release() == pointer.id && views.release() == pointer.id;
         if !is_served {

@@ -5,7 +5,7 @@ use super::due::{Due, by};
 use super::row::{IS_TASK, Row, exists, key_values, now, of_entity};
 use crate::store::table::text;
 use crate::store::{Dialect, Sql, SqlStore, Store, StoreError, Whereabouts};
-use quokka_core::{EntityKey, Json, ShardId};
+use quokka_core::{CollectTree, EntityKey, Json, ShardId};
 use sea_query::Value;
 use std::collections::BTreeMap;
 
@@ -103,7 +103,8 @@ async fn take_with(
 /// One shard from each database server.
 pub(super) fn servers(store: &dyn Store) -> Vec<ShardId> {
     let shards = (0..store.shards().get()).map(ShardId);
-    let servers: BTreeMap<usize, ShardId> = shards.map(|one| (store.server_of(one), one)).collect();
+    let servers: BTreeMap<usize, ShardId> =
+        shards.map(|one| (store.server_of(one), one)).collect_tree();
     servers.into_values().collect()
 }
 

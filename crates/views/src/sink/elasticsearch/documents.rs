@@ -7,6 +7,7 @@ use crate::definition::search;
 use crate::definition::value::{Kind, Value};
 use crate::rows::merge::{Document, Origin};
 use crate::sink::{Contribution, SinkError};
+use quokka_core::CollectTree;
 use quokka_core::json::write_string;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -116,7 +117,7 @@ impl SearchSink {
                     if let Value::Time(time) = value { Some((name, *time)) } else { None }
                 },
             )
-            .collect();
+            .collect_tree();
         out.push_str(&format!(",\"{EXACT}\":{}}}", json!(times)));
         Ok(())
     }

@@ -8,6 +8,7 @@ use super::server::{Body, parse, unreadable};
 use crate::definition::value::{Kind, Value};
 use crate::sink::query::{Aggregate, Field, Group, GroupOrdering, GroupQuery};
 use crate::sink::{Groups, SinkError};
+use quokka_core::CollectTree;
 use reqwest::Method;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
@@ -73,7 +74,7 @@ impl SearchSink {
             .map(|(number, (aggregate, column))| {
                 (format!("f{number}"), self.aggregate(*aggregate, *column))
             })
-            .collect();
+            .collect_tree();
         let by: Vec<String> =
             query.by.iter().map(|column| self.field(Field::Column(*column))).collect();
         let mut body = json!({ "size": 0, "track_total_hits": true, "query": { "bool": { "filter": self.filter(&query.filter) } } });

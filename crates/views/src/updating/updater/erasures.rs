@@ -5,7 +5,7 @@ use crate::code::mapper::entity_of_source;
 use crate::fence::{self, Fence};
 use crate::rows::merge::Sourced;
 use crate::updating::remove_source::{remove_entries, remove_source, sources_of};
-use quokka_core::{EntityId, EntityKey, Partition};
+use quokka_core::{CollectTree, EntityId, EntityKey, Partition};
 use quokka_storage::store::prune;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::Ordering;
@@ -58,7 +58,7 @@ impl Updater {
         {
             return Ok(());
         }
-        let keys = changes.iter().map(|sourced| sourced.change.key.clone()).collect();
+        let keys = changes.iter().map(|sourced| sourced.change.key.clone()).collect_tree();
         let mut written: HashMap<Partition, HashMap<EntityKey, BTreeSet<String>>> = HashMap::new();
         for (key, sources) in sources_of(&**sink, &keys).await? {
             for entity in sources.iter().filter_map(|source| entity_of_source(source)) {

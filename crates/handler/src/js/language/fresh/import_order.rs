@@ -5,6 +5,7 @@ use super::stateless;
 use super::stateless::Kind;
 use crate::js::language::built_in::BuiltIn;
 use crate::js::language::sources::resolve;
+use quokka_core::CollectTree;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The functions for a module and all its imports.
@@ -70,8 +71,8 @@ impl Rewriter<'_> {
             self.done.push(Done {
                 file: file.to_owned(),
                 form: Form { text: String::new(), shift: 0 },
-                constants: names().collect(),
-                kinds: names().map(|name| (name, Kind::Free)).collect(),
+                constants: names().collect_tree(),
+                kinds: names().map(|name| (name, Kind::Free)).collect_tree(),
             });
             return Ok(self.done.len() - 1);
         }
@@ -121,7 +122,7 @@ impl Rewriter<'_> {
             Origin::From(number, name) => is_constant(*number, name),
             Origin::All(_) => true,
         });
-        Ok(constants.map(|(name, _)| name.clone()).collect())
+        Ok(constants.map(|(name, _)| name.clone()).collect_tree())
     }
 
     /// The kind of each export, or the reason why the file may keep state between commands.
@@ -142,7 +143,7 @@ impl Rewriter<'_> {
         };
         let namespaces = parsed.namespaces.iter();
         let namespaces = namespaces.map(|(number, local)| (local.clone(), all(*number)));
-        let known = stateless::check(source, names.chain(namespaces).collect())?;
+        let known = stateless::check(source, names.chain(namespaces).collect_tree())?;
         let kinds = parsed.exports.iter().map(|(name, origin)| {
             let kind = match origin {
                 Origin::Local(local) => known.get(local).copied().unwrap_or(Kind::Other),
@@ -151,7 +152,7 @@ impl Rewriter<'_> {
             };
             (name.clone(), kind)
         });
-        Ok(kinds.collect())
+        Ok(kinds.collect_tree())
     }
 }
 

@@ -3,6 +3,7 @@
 use super::{encoding, url};
 use crate::js::language::script;
 use crate::random::{RandomBytes, uuid};
+use quokka_core::CollectTree;
 use regex::Regex;
 use rquickjs::object::Property;
 use rquickjs::{Ctx, Error, Exception, Function, Object, TypedArray};
@@ -68,7 +69,7 @@ pub(crate) fn install<'js>(
 
 fn named<'s>(sources: &[&'s String]) -> BTreeSet<&'s str> {
     let found = sources.iter().flat_map(|text| NAMES.iter().flat_map(|it| it.find_iter(text)));
-    found.map(|name| name.as_str()).collect()
+    found.map(|name| name.as_str()).collect_tree()
 }
 
 fn offer_random<'js>(host: &Object<'js>, random: Rc<dyn Random>) -> Result<(), Error> {
