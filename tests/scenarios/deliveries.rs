@@ -12,7 +12,6 @@ use axum::http::StatusCode;
 use quokka_platform::task;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tokio_util::task::AbortOnDropHandle;
 
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 const ALL: &str = "{types=['bell'],to='copy'}";
@@ -169,11 +168,12 @@ async fn every_node_reports_the_lag() {
     }
     server.stop();
     let nodes = Nodes::static_pair(setup.clone().set("deliveries.all", ALL)).await;
-    let _failing = AbortOnDropHandle::new(task::run(async move {
+    let _failing = task::run(async move {
         loop {
             receiver.next().await.respond(500, "");
         }
-    }));
+    })
+    .abort_on_drop();
     for node in [0, 1] {
         assert!(until_lag(nodes.server(node), 2.0).await > 0.0);
     }

@@ -101,9 +101,9 @@ choose_scenarios() {
         repeats = sub(/::(mariadb|on_vitess)$/, "::mysql", twin) && twin in exists
         is_main = name ~ /^(store|commands|bundles|feed|documents|queries|releases|views)::/
         on_sqlite = name ~ /::sqlite($|::)/
-        on_mariadb = name ~ /^store::mariadb::/ || name ~ /::mariadb($|::)/ && name ~ keep
+        is_guard = name ~ /^store::mariadb::/ || name ~ keep && name !~ /::mysql|on_vitess|_defaults::/
         if (mode == "quick") runs = is_main && on_sqlite && name !~ /::bounded/
-        else if (mode == "basic") runs = on_sqlite || on_mariadb
+        else if (mode == "basic") runs = on_sqlite || is_guard
         else runs = long || !repeats || name ~ keep
         if (runs && !(name in has_passed)) print name
       }

@@ -12,7 +12,6 @@ use quokka_platform::task;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
-use tokio_util::task::AbortOnDropHandle;
 
 /// One span. Its attributes include those of its resource.
 #[derive(Debug, Clone)]
@@ -39,7 +38,7 @@ pub struct Collector {
     pub url: String,
     requests: Arc<Mutex<Vec<(HeaderMap, Bytes)>>>,
     response: watch::Sender<Option<StatusCode>>,
-    _task: AbortOnDropHandle<std::io::Result<()>>,
+    _task: task::Task<std::io::Result<()>>,
 }
 
 impl Collector {
@@ -62,7 +61,7 @@ impl Collector {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let router = axum::Router::new().route("/v1/traces", axum::routing::post(take));
         let serving = task::run(axum::serve(listener, router).into_future());
-        Collector { url, requests, response: reply, _task: AbortOnDropHandle::new(serving) }
+        Collector { url, requests, response: reply, _task: serving.abort_on_drop() }
     }
 
     /// Sets the status of all further responses. With `None`, requests hang.

@@ -6,11 +6,10 @@ use axum::extract::Request;
 use axum::http::Response;
 use axum::http::request::Parts;
 use quokka_platform::task;
-use tokio_util::task::AbortOnDropHandle;
 
 pub struct Front {
     pub url: String,
-    _task: AbortOnDropHandle<std::io::Result<()>>,
+    _task: task::Task<std::io::Result<()>>,
 }
 
 impl Front {
@@ -33,6 +32,6 @@ impl Front {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let serving = axum::serve(listener, axum::Router::new().fallback(handle));
-        Front { url, _task: AbortOnDropHandle::new(task::run(serving.into_future())) }
+        Front { url, _task: task::run(serving.into_future()).abort_on_drop() }
     }
 }

@@ -14,7 +14,7 @@ pub type Targets = Arc<Vec<String>>;
 
 /// Clients that deposit small amounts, and retry each deposit until it is acknowledged.
 pub struct Load {
-    clients: Vec<tokio::task::JoinHandle<Vec<Deposit>>>,
+    clients: Vec<task::Task<Vec<Deposit>>>,
     stop: Arc<AtomicBool>,
     /// The number of commands acknowledged so far.
     pub completed: Arc<AtomicUsize>,

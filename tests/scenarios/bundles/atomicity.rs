@@ -264,7 +264,7 @@ on_each_engine!(bundles_and_single_commands_share_entities_without_an_error, tra
 
 /// Clients that move money in bundles, and retry each bundle until it succeeds.
 struct Movers {
-    clients: Vec<tokio::task::JoinHandle<Vec<(String, String)>>>,
+    clients: Vec<task::Task<Vec<(String, String)>>>,
     stop: Arc<AtomicBool>,
     moved: Arc<AtomicUsize>,
 }

@@ -138,7 +138,7 @@ async fn many_slow(db: TestDb) {
         running.iter().all(|bundle| !bundle.is_finished()),
         "the commands must complete while the bundles are still running"
     );
-    running.iter().for_each(tokio::task::JoinHandle::abort);
+    running.iter().for_each(task::Task::abort);
 }
 
 on_sqlite!(slow_bundles_leave_handler_processes_to_others, many_slow);

@@ -26,7 +26,7 @@ pub struct Call {
 
 /// Running clients.
 pub struct Clients {
-    clients: Vec<tokio::task::JoinHandle<(Vec<Deposit>, Vec<Call>)>>,
+    clients: Vec<task::Task<(Vec<Deposit>, Vec<Call>)>>,
     stop: Arc<AtomicBool>,
     completed: Arc<AtomicUsize>,
 }

@@ -29,7 +29,7 @@ fn is_long() -> bool {
 /// of the feed.
 struct Readers {
     stop: Arc<AtomicBool>,
-    tasks: Vec<tokio::task::JoinHandle<Chain>>,
+    tasks: Vec<task::Task<Chain>>,
 }
 
 impl Readers {

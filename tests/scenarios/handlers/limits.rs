@@ -193,6 +193,6 @@ async fn hanging_handlers_do_not_starve_healthy_ones() {
     for number in 0..20 {
         waits.push(wait(format!("good-{}", number % 10), "add").await);
     }
-    hanging.iter().for_each(tokio::task::JoinHandle::abort);
+    hanging.iter().for_each(task::Task::abort);
     assert!(waits.iter().all(|count| *count <= 4), "{waits:?}");
 }

@@ -114,7 +114,7 @@ async fn bounded_unread_responses_do_not_fill_memory() {
 type Requests = h2::client::SendRequest<bytes::Bytes>;
 
 /// An HTTP/2 client that responds to pings, but reads a response only when the test does.
-async fn connect(server: &Server) -> (Requests, tokio::task::JoinHandle<Result<(), h2::Error>>) {
+async fn connect(server: &Server) -> (Requests, task::Task<Result<(), h2::Error>>) {
     let stream = TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
     let (requests, connection) = h2::client::handshake(stream).await.unwrap();
     (requests, task::run(connection))

@@ -150,7 +150,7 @@ async fn shutdown_does_not_wait_for_streams_long_polls_or_partial_bodies() {
 }
 
 /// Sends half of a command over HTTP/2. The returned task yields the response's status and code.
-async fn send_half_over_http2(server: &Server) -> tokio::task::JoinHandle<(u16, String)> {
+async fn send_half_over_http2(server: &Server) -> task::Task<(u16, String)> {
     let stream = TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
     let (requests, connection) = h2::client::handshake(stream).await.unwrap();
     task::run(connection);

@@ -8,12 +8,11 @@ use quokka_platform::task;
 use ring::hmac;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{mpsc, oneshot};
-use tokio_util::task::AbortOnDropHandle;
 
 pub struct Provider {
     pub url: String,
     requests: mpsc::UnboundedReceiver<Request>,
-    _task: AbortOnDropHandle<std::io::Result<()>>,
+    _task: task::Task<std::io::Result<()>>,
 }
 
 pub struct Request {
@@ -42,7 +41,7 @@ impl Provider {
         let url = format!("http://{}/v1", listener.local_addr().unwrap());
         let router = axum::Router::new().fallback(take);
         let serving = task::run(axum::serve(listener, router).into_future());
-        Provider { url, requests, _task: AbortOnDropHandle::new(serving) }
+        Provider { url, requests, _task: serving.abort_on_drop() }
     }
 
     pub async fn next(&mut self) -> Request {

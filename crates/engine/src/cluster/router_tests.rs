@@ -58,11 +58,7 @@ impl Net {
     }
 
     /// Sends, in the background, a bundle for the entity `hot` and a new entity.
-    fn bundle_later(
-        &self,
-        id: &str,
-        name: &str,
-    ) -> tokio::task::JoinHandle<(String, Option<String>)> {
+    fn bundle_later(&self, id: &str, name: &str) -> task::Task<(String, Option<String>)> {
         let wanted = if name == "note" { note("hot", id) } else { command("hot", id, name) };
         let commands = [wanted, note(id, id)].map(|command| Bundled {
             entity_type: account(),
@@ -95,7 +91,7 @@ impl Net {
     }
 
     /// Submits a command in the background.
-    fn submit_later(&self, id: &str) -> tokio::task::JoinHandle<Result<Pending, CommandError>> {
+    fn submit_later(&self, id: &str) -> task::Task<Result<Pending, CommandError>> {
         let (router, command): (_, Command) = (self.router.clone(), note("e", id));
         task::run(async move { router.submit(&account(), command, WhenFull::Refuse, CLIENT).await })
     }

@@ -99,8 +99,8 @@ fn start<'a>(
             resident_min: options.resident_min,
             plain_after_useless: options.plain_after_useless,
         };
-        // Processes start in a different directory, so make a relative path absolute. A bare name is
-        // looked up in PATH as usual.
+        // Processes start in a different directory, so make a relative path absolute. A bare name
+        // is looked up in PATH as usual.
         let is_path = options.program.components().nth(1).is_some();
         let program = if is_path {
             std::path::absolute(&options.program)

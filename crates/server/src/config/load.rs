@@ -274,7 +274,7 @@ fn section_rule(path: &[String]) -> Option<&'static Rule> {
     rules.iter().find(|(known, _)| known == key).map(|(_, rule)| rule)
 }
 
-/// Parses a boolean or a number in a variable. Anything else stays a string, which its rule rejects.
+/// Parses a boolean or a number in a variable. Anything else stays a string.
 fn scalar(text: &str) -> Value {
     let number = || match text.contains('.') {
         true => text.parse::<f64>().ok().map(Value::from),

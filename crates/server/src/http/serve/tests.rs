@@ -28,13 +28,12 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 
 pub(crate) struct Server {
     pub base: String,
     pub client: Client,
     shutdown: oneshot::Sender<()>,
-    ended: JoinHandle<std::io::Result<()>>,
+    ended: task::Task<std::io::Result<()>>,
     partitions: Partitions,
 }
 

@@ -13,7 +13,6 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore, oneshot};
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 pub(super) fn options() -> Options {
@@ -44,7 +43,7 @@ pub(super) fn options() -> Options {
 pub(super) struct Running {
     pub address: SocketAddr,
     pub shutdown: oneshot::Sender<()>,
-    pub ended: JoinHandle<()>,
+    pub ended: task::Task<()>,
     /// Each response to `/wait` takes a permit.
     pub permits: Arc<Semaphore>,
     /// Notified when a request for `/wait` arrives.
