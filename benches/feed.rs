@@ -43,7 +43,7 @@ struct Args {
 
 fn main() {
     let args = Args::parse();
-    quokka_server::http::raise_open_files();
+    quokka_server_http::raise_open_files();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     for url in &args.urls {
         runtime.block_on(run(&args, url));

@@ -5,7 +5,7 @@ use crate::tools::client::{QUICK_RESPONSE_WITHIN, Trust};
 use crate::tools::terminal::print_response;
 use anyhow::Context;
 use clap::Args;
-use quokka_server::http::releases::{ServedCode, StatusWithCode};
+use quokka_server_http::releases::{ServedCode, StatusWithCode};
 use std::collections::BTreeMap;
 use tokio::time::timeout;
 

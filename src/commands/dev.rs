@@ -9,7 +9,7 @@ use crate::tools::terminal::say;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use quokka_server::config::{Overrides, Settings};
-use quokka_server::http::{HandlerError, ReloadError};
+use quokka_server_http::{HandlerError, ReloadError};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
 use std::io::ErrorKind;

@@ -1,7 +1,7 @@
 //! `quokka explain`: prints the documentation of an error code.
 
 use crate::tools::terminal::print;
-use quokka_server::http;
+use quokka_server_http as http;
 
 pub(super) const EXAMPLES: &str = "\
 A server shows the same text at /problems/CODE, which the `type` field of each error links to.

@@ -5,7 +5,7 @@ use super::tasks::escaped;
 use crate::tools::terminal::{counted, print_response};
 use clap::Args;
 use quokka_engine::failures::{Group, Kind};
-use quokka_server::http::FailureList;
+use quokka_server_http::FailureList;
 
 pub(super) const EXAMPLES: &str = "\
 Nodes keep their failures in memory, for up to a day.

@@ -372,7 +372,7 @@ pub mod handler {
 
 pub mod http {
     pub use crate::compat::http::{App, Options, serve};
-    pub use quokka_server::http::{
+    pub use quokka_server_http::{
         ARCHIVE_PATH as ARCHIVE_QUESTION, HandlerError, Health, Reload, ReloadError,
         VIEW_PATH as VIEW_QUESTION, explain, raise_open_files,
     };

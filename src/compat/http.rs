@@ -13,7 +13,7 @@ use quokka_engine::tasks::Tasks;
 use quokka_maintenance::archive::Archiver;
 use quokka_platform::access::{Access, Callers};
 use quokka_platform::tls::Acceptor;
-use quokka_server::http::{self as internal, Health, Reload, Types};
+use quokka_server_http::{self as internal, Health, Reload, Types};
 use quokka_storage::log::archive::Archive;
 use std::io;
 use std::num::NonZeroU32;

@@ -16,7 +16,7 @@ fn documents() -> Vec<PathBuf> {
 #[test]
 fn every_error_code_is_documented() {
     let (source, list) = (
-        read(Path::new("crates/server/src/http/protocol/problem/code.rs")),
+        read(Path::new("crates/server-http/src/protocol/problem/code.rs")),
         read(Path::new("docs/reference/errors.md")),
     );
     // Each code follows its status.

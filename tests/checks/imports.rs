@@ -29,7 +29,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         ],
     ),
     ("maintenance", &[&["archive"], &["erasure"], &["verify"]]),
-    ("server", &[&["config", "examples", "http"], &["server"]]),
+    ("server", &[&["config", "examples"], &["server"]]),
 ];
 
 /// The modules that the source refers to as `crate::module` or `crate::{module, module}`.

@@ -5,8 +5,8 @@ use quokka_platform::access::settings::Token;
 use quokka_platform::access::token;
 use quokka_platform::proxy;
 use quokka_server::config::{Call, Settings, StorageUrl};
-use quokka_server::http::Reload;
 use quokka_server::server::{Ready, ServeError, Startup, serve};
+use quokka_server_http::Reload;
 use std::path::Path;
 use tokio::sync::oneshot;
 

@@ -42,7 +42,7 @@ async fn bounded_idle_connections_do_not_exhaust_file_descriptors() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_idle_connections_are_fine() {
-    quokka_server::http::raise_open_files();
+    quokka_server_http::raise_open_files();
     let db = TestDb::sqlite().unwrap();
     let server = db.setup().start();
     idle_connections_are_fine(&server.base, 10_000).await;

@@ -391,7 +391,7 @@ async fn measure(server: &Server, cases: Vec<Case>) -> Vec<String> {
 
 #[test]
 fn every_route_has_a_most_expensive_request() {
-    let source = include_str!("../../../crates/server/src/http/routes.rs");
+    let source = include_str!("../../../crates/server-http/src/routes.rs");
     let table = source.split_once("\nroutes! {").unwrap().1.split_once("\n}").unwrap().0;
     let routes = table.lines().filter_map(|line| Some(line.split_once(": [")?.0.trim()));
     let cases = [reads(), writes(), refusals(), restore()].into_iter().flatten();

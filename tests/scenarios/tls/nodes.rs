@@ -55,7 +55,7 @@ async fn refusals(url: &str, secret: &LogIdentity, connector: Connector) -> Vec<
     let peer = Peer::new(&NodeId::trusted("n9"), secret, connector);
     let beat = peer.post::<_, Value>(url, heartbeat::PATH, &HeartbeatRequest::Identity).await;
     let request = json!({ "view": "v", "generation": 1, "places": [], "wait_ms": 0 });
-    let view = peer.post::<_, Value>(url, quokka_server::http::VIEW_PATH, &request).await;
+    let view = peer.post::<_, Value>(url, quokka_server_http::VIEW_PATH, &request).await;
     let link = peer.open(url, link::PATH, link::MEDIA_TYPE).await.map(|_| Value::Null);
     let refusal = |result| match result {
         Ok(_) => None,

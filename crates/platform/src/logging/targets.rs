@@ -89,7 +89,11 @@ mod tests {
                 ",quokka_server::server::releases::switch",
             ),
             ("quokka::log", ",quokka_storage::log"),
-            ("quokka::http[request]=trace", ",quokka_server::http[request]=trace"),
+            (
+                "quokka::http[request]=trace",
+                ",quokka_server::http[request]=trace,quokka_server_http[request]=trace",
+            ),
+            ("quokka_server::http::feed=off", ",quokka_server_http::endpoints::feed=off"),
         ] {
             assert_eq!(expand(filter), format!("{filter}{added}"));
         }
@@ -99,9 +103,11 @@ mod tests {
     fn every_module_is_where_the_tables_say() {
         let crates = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         for (_, module) in COMPONENTS.iter().chain(RENAMED) {
+            let module = renamed(module).unwrap_or_else(|| (*module).to_owned());
             let path = module.strip_prefix("quokka_").unwrap();
             let (name, module) = path.split_once("::").unwrap_or((path, "lib"));
-            let path = crates.join(name).join("src").join(module.replace("::", "/"));
+            let path =
+                crates.join(name.replace('_', "-")).join("src").join(module.replace("::", "/"));
             assert!(path.is_dir() || path.with_extension("rs").is_file(), "{}", path.display());
         }
     }

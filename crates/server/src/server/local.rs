@@ -1,8 +1,8 @@
 //! An in-process server for development and test commands.
 
 use crate::config::Settings;
-use crate::http::Reload;
 use quokka_core::{CollectTree, EntityType};
+use quokka_server_http::Reload;
 use quokka_storage::store::Store;
 use quokka_views::sink::database::Database;
 use quokka_views::sink::{Sink, SinkFactory};

@@ -2,13 +2,13 @@
 
 use super::error::ServeError;
 use crate::config::{self, Reuse, Settings, SinkKind};
-use crate::http;
 use quokka_engine::cluster;
 use quokka_engine::feed;
 use quokka_engine::partition;
 use quokka_platform::calls::{self, Destination, Keys};
 use quokka_platform::tls::{self, Certificates};
 use quokka_platform::traces;
+use quokka_server_http as http;
 use quokka_storage::log::TailOptions;
 use quokka_storage::store::Store;
 use quokka_views::Sinks;

@@ -2,7 +2,6 @@
 //! archives a partition.
 
 use crate::config::{self, Settings};
-use crate::http;
 use async_trait::async_trait;
 use quokka_core::{CollectTree, EntityType, Member, NodeId, Partition, ShardId};
 use quokka_engine::cluster::election::{DatabaseElection, Election};
@@ -12,6 +11,7 @@ use quokka_engine::partition::Partitions;
 use quokka_handler::js;
 use quokka_maintenance::archive;
 use quokka_platform::tls::Connector;
+use quokka_server_http as http;
 use quokka_storage::store::Store;
 use quokka_views::{Changes, ChangesRequest, Sinks, Views};
 use std::collections::{BTreeMap, HashMap};

@@ -44,6 +44,8 @@ impl Dialect {
     }
 
     /// A statement that reads or changes rows.
+    // Other crates reuse the instances of a generic function only if it is never inlined.
+    #[inline(never)]
     pub fn query(self, statement: &impl QueryStatementWriter) -> Sql {
         let (text, values) = match self {
             Dialect::MySql | Dialect::MariaDb => statement.build(MysqlQueryBuilder),
@@ -53,6 +55,7 @@ impl Dialect {
     }
 
     /// A statement that creates or drops a table or an index.
+    #[inline(never)]
     pub fn schema(self, statement: &impl SchemaStatementBuilder) -> Sql {
         let text = match self {
             Dialect::MySql | Dialect::MariaDb => statement.build(MysqlQueryBuilder),

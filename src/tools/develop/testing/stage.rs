@@ -144,7 +144,7 @@ impl World {
             commands: 0,
             config: config.clone(),
             targets: Targets::new(&code.handlers)
-                .with_filters(Some(quokka_server::http::job_filter))
+                .with_filters(Some(quokka_server_http::job_filter))
                 .with_warnings_to(|warning| say(format!("warning: {warning}"))),
             hooks: config.hooks.clone(),
             destinations: destinations(config)?,

@@ -1,11 +1,11 @@
 //! Why code is not served, and how startup and requests report that.
 
-use crate::http::{HandlerError, ReloadError};
 use crate::server::code::in_directory;
 use crate::server::error::ServeError;
 use quokka_engine::rules::RulesError;
 use quokka_handler::HandlerSet;
 use quokka_handler::js::{self, LoadError};
+use quokka_server_http::{HandlerError, ReloadError};
 use quokka_storage::store::{OpenError, StoreError};
 use std::path::PathBuf;
 

@@ -3,10 +3,10 @@
 use super::error::CodeError;
 use super::manifest::Manifest;
 use super::switch::Serving;
-use crate::http::releases::{ListedRelease, Releases};
 use quokka_core::EntityType;
 use quokka_core::event_json::time_text;
 use quokka_engine::rules::unique_builds;
+use quokka_server_http::releases::{ListedRelease, Releases};
 use quokka_storage::store::releases::{self, Pointer, Release};
 use quokka_storage::store::{StoreError, rules};
 

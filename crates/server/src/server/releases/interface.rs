@@ -2,13 +2,13 @@
 
 use super::error::CodeError;
 use super::switch::Serving;
-use crate::http::ReloadError;
-use crate::http::releases::{
+use async_trait::async_trait;
+use quokka_core::NodeId;
+use quokka_server_http::ReloadError;
+use quokka_server_http::releases::{
     CodeRequest, CodeResponse, DeployRequest, Deployed, OwnFiles, ReleaseRequest, ReleaseService,
     Releases, ServedCode,
 };
-use async_trait::async_trait;
-use quokka_core::NodeId;
 use quokka_storage::store::StoreError;
 use std::collections::BTreeMap;
 

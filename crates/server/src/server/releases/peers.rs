@@ -1,7 +1,5 @@
 //! Requests to the other nodes about their code, and what they last reported.
 
-use crate::http::CODE_PATH;
-use crate::http::releases::{CodeRequest, CodeResponse, ServedCode};
 use futures_util::future::join_all;
 use hyper::StatusCode;
 use parking_lot::Mutex;
@@ -9,6 +7,8 @@ use quokka_core::{Member, NodeId};
 use quokka_engine::cluster::Cluster;
 use quokka_engine::cluster::peer::PeerError;
 use quokka_platform::task;
+use quokka_server_http::CODE_PATH;
+use quokka_server_http::releases::{CodeRequest, CodeResponse, ServedCode};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

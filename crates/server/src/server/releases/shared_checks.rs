@@ -5,13 +5,13 @@
 //! the same way, in [`quokka_engine::rules`].
 
 use super::loader::Code;
-use crate::http::releases::Override;
 use crate::server::retention;
 use quokka_codegen::changes::{Change, Described, Verdict};
 use quokka_core::EntityType;
 use quokka_engine::hooks;
 use quokka_handler::HandlerSet;
 use quokka_platform::hooks::Hooks;
+use quokka_server_http::releases::Override;
 use quokka_views::code::generated;
 use quokka_views::{Definition, Module};
 

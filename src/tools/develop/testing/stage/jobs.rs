@@ -5,7 +5,7 @@ use crate::tools::terminal::say;
 use quokka_core::tasks::{JobId, JobOptions, JobReport, TaskKey};
 use quokka_core::{Invocation, Json, State};
 use quokka_handler::job_filter::Subject;
-use quokka_server::http::job_filter;
+use quokka_server_http::job_filter;
 
 impl World {
     /// Returns the request for `then`.

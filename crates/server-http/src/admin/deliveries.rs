@@ -1,0 +1,52 @@
+//! The status of the deliveries of the feed, and resetting one.
+
+use crate::protocol::{Code, HttpResult, Problem, json, request, uncached};
+use crate::state::Shared;
+use quokka_engine::delivery::{DeliveryError, Statuses};
+use quokka_engine::feed::{FeedError, Since};
+
+fn problem(error: DeliveryError) -> Problem {
+    match error {
+        DeliveryError::Unknown => Problem::new(Code::NotFound, error.to_string()),
+        DeliveryError::UnknownType(_) => Problem::new(Code::UnknownEntityType, error.to_string()),
+        DeliveryError::Failover => Problem::new(Code::InvalidToken, error.to_string()),
+        DeliveryError::Feed(error) => Problem::feed(error),
+    }
+}
+
+/// `GET /v1/admin/deliveries`.
+pub(crate) async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
+    request::parameters(query, [])?;
+    let all = match &shared.app.deliveries {
+        Some(deliveries) => deliveries.status().await.map_err(problem)?,
+        None => Statuses::default(),
+    };
+    json::respond(&all).map(uncached)
+}
+
+/// `POST /v1/admin/deliveries/{name}/reset`.
+pub(crate) async fn reset(shared: &Shared, name: &str, query: Option<&str>) -> HttpResult {
+    let [since] = request::parameters(query, ["since"])?;
+    let invalid = || {
+        let detail = "since must be beginning, oldest, now, stored, or a valid token of this \
+                      database's feed of types";
+        Problem::invalid_query("since", detail)
+    };
+    let since = match since.as_deref() {
+        None => return Err(invalid()),
+        Some("stored") => None,
+        Some("beginning") => Some(Since::Start),
+        Some("now") => Some(Since::Now),
+        Some(token) => Some(Since::Token(token.to_owned())),
+    };
+    let deliveries =
+        shared.app.deliveries.as_ref().ok_or(DeliveryError::Unknown).map_err(problem)?;
+    let lag = match since {
+        None => deliveries.resume(name).await.map_err(problem)?,
+        Some(since) => deliveries.reset(name, &since).await.map_err(|error| match error {
+            DeliveryError::Feed(FeedError::Token(_)) => invalid(),
+            error => problem(error),
+        })?,
+    };
+    json::respond(&serde_json::json!({"delivery": name, "lag_events": lag})).map(uncached)
+}

@@ -1,0 +1,89 @@
+//! Erases an entity or a caller permanently.
+
+use super::reads;
+use crate::protocol::{Code, HttpResult, Problem, RequestId, json, request};
+use crate::routes::ALL_TYPES;
+use crate::state::Shared;
+use quokka_core::EntityKey;
+use quokka_maintenance::erasure::{CallerEraser, EraseError};
+use quokka_platform::access::caller::KNOWN_MAX;
+use quokka_platform::access::{Access, Reach, Right};
+use quokka_platform::task;
+
+/// `DELETE /v1/entities/{type}/{id}`: continues if the client disconnects.
+pub(crate) async fn run(
+    shared: &Shared,
+    access: &Access,
+    entity: EntityKey,
+    query: Option<&str>,
+    request_id: &RequestId,
+) -> HttpResult {
+    request::parameters(query, [])?;
+    let (eraser, key) = (shared.app.eraser.clone(), entity.clone());
+    let permit = shared.erasures.clone().acquire_owned().await;
+    let (access, request_id) = (access.clone(), request_id.clone());
+    let erased = task::run(async move {
+        let _permit = permit;
+        let erased = eraser.erase(&key).await;
+        if let Ok(Some(_)) = erased {
+            let (caller, request_id) = (access.name(), request_id.as_str());
+            tracing::info!(target: "quokka::audit", entity = %key, caller, request_id, "an entity was erased");
+        }
+        erased
+    })
+    .await
+    .map_err(|error| Problem::internal(error.to_string()))?;
+    match erased {
+        Ok(Some(version)) => {
+            let EntityKey { entity_type, entity_id } = &entity;
+            json::respond(
+                &serde_json::json!({ "entity_type": entity_type.as_str(), "entity_id": entity_id.as_str(), "version": version, "erased": true }),
+            )
+        }
+        Ok(None) => Err(reads::entity_not_found(&entity)),
+        Err(error) => Err(incomplete(error)),
+    }
+}
+
+/// `DELETE /v1/callers/{name}`: continues if the client disconnects.
+pub(crate) async fn caller(
+    shared: &Shared,
+    access: &Access,
+    name: &str,
+    query: Option<&str>,
+    request_id: &RequestId,
+) -> HttpResult {
+    if access.reach(Right::Erase(ALL_TYPES)) != Reach::Everything {
+        return Err(Problem::forbidden());
+    }
+    request::parameters(query, [])?;
+    if name.len() > KNOWN_MAX {
+        return Err(Problem::invalid_request(format!(
+            "no caller's name has over {KNOWN_MAX} bytes"
+        )));
+    }
+    let eraser = CallerEraser::new(shared.app.migrator.store.clone(), &shared.app.eraser);
+    let permit = shared.erasures.clone().acquire_owned().await;
+    let (subject, access, request_id) = (name.to_owned(), access.clone(), request_id.clone());
+    let erased = task::run(async move {
+        let _permit = permit;
+        let is_found = eraser.erase(&subject).await?;
+        let (caller, request_id) = (access.name(), request_id.as_str());
+        tracing::info!(target: "quokka::audit", subject, caller, request_id, "a caller was erased");
+        Ok(is_found)
+    });
+    let is_found =
+        erased.await.map_err(|error| Problem::internal(error.to_string()))?.map_err(incomplete)?;
+    json::respond(&serde_json::json!({"caller": name, "erased": true, "found": is_found}))
+}
+
+fn incomplete(error: EraseError) -> Problem {
+    let detail =
+        "the erasure is incomplete; retry the request, and check the server log for the cause";
+    match error {
+        EraseError::Store(error) => Problem::store(error),
+        EraseError::Blocked(cause) => {
+            Problem::new(Code::StorageUnavailable, detail).with_cause(cause)
+        }
+    }
+}

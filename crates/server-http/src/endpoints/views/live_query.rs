@@ -1,0 +1,312 @@
+//! Runs a query again whenever its result may have changed, once for all of its subscribers.
+
+use super::document::{self, view_for_document};
+use super::page::{self, Page, QueryText, queryable, too_many_queries};
+use super::query_syntax;
+use super::query_syntax::Parameters;
+use super::row_filter::RowFilter;
+use super::wait::{find_view, naming};
+use crate::endpoints::documents;
+use crate::protocol::{Code, Problem};
+use crate::state::{Account, Charge, Purpose, QueryResult, RequestCharge, Shared, Signature, Turn};
+use bytes::Bytes;
+use quokka_core::EntityKey;
+use quokka_engine::feed::EntityChanges;
+use quokka_platform::access::Access;
+use quokka_platform::metrics::count_live_query_run;
+use quokka_views::collection::documents::type_of;
+use quokka_views::definition::value::Value;
+use quokka_views::offload::offload;
+use quokka_views::query::index_or_scan::Select;
+use quokka_views::sink::SinkError;
+use quokka_views::sink::query::{Field, Test};
+use quokka_views::{LiveView, Reads};
+use sha2::{Digest, Sha256};
+use std::fmt::{self, Debug, Write};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep};
+
+/// The minimum pause between two runs of a query, however many subscribers join.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// The maximum pause, which bounds the effect of a change that quokka did not make.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The pause after a run, as a multiple of the run's duration.
+const REST_FACTOR: u32 = 4;
+/// How long a query may keep failing before its streams end, and the retry interval until then.
+const FAILING_MAX: Duration = Duration::from_secs(5);
+const RETRY_EVERY: Duration = Duration::from_millis(500);
+
+/// What a live query reads. A view is in the generation that was read last.
+enum Subject {
+    Query(Arc<LiveView>, QueryText),
+    Row(Arc<LiveView>, String),
+    Document(EntityKey),
+}
+
+/// The source of notifications for a subject.
+enum Notifications {
+    Rows(watch::Receiver<()>),
+    Entity(EntityChanges),
+}
+
+/// A query, a row or a document that has subscribers.
+pub(super) struct LiveQuery {
+    shared: Arc<Shared>,
+    /// The access of the first subscriber. All others may see the same rows.
+    access: Access,
+    subject: Subject,
+    pub signature: Signature,
+    /// Held during each rerun.
+    turn: Turn,
+    /// The request of the first subscriber, which is charged for the results.
+    account: Arc<Account>,
+    /// For the caller's restriction, which is kept as a part of the query.
+    _restriction: Option<Charge>,
+}
+
+/// A server-sent event, which counts as long as any subscriber holds it.
+struct ChargedEvent {
+    text: String,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for ChargedEvent {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
+fn signature(parts: impl Debug) -> Signature {
+    struct Hasher(Sha256);
+    impl Write for Hasher {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            self.0.update(text);
+            Ok(())
+        }
+    }
+    let mut hasher = Hasher(Sha256::new());
+    let _ = write!(hasher, "{parts:?}");
+    hasher.0.finalize().into()
+}
+
+/// Removes the lists of names from a problem, because other subscribers may not see all of them.
+fn for_all_subscribers(problem: Problem) -> Problem {
+    match problem.code() {
+        code @ (Code::UnknownView | Code::UnknownEntityType) => {
+            Problem::new(code, problem.detail().to_owned())
+        }
+        _ => problem,
+    }
+}
+
+/// Prepares a live query. Those run one after another, so a scan would delay all others.
+fn followed(view: Arc<LiveView>, access: &Access, parameters: Parameters) -> Result<Page, Problem> {
+    let mut page = Page::new(view, access, parameters)?;
+    // The next run may be a minute away.
+    page.needs_fresh_warnings = true;
+    let Some(advice) = page.selects().find_map(Select::scan_advice) else { return Ok(page) };
+    let detail = format!("a live query must be served entirely by an index: {advice}");
+    Err(naming(Problem::new(Code::InvalidQuery, detail), page.view.name.as_str()))
+}
+
+impl LiveQuery {
+    /// Validates a query or the read of a row, and waits for its `min`.
+    pub(super) async fn of_view(
+        shared: &Arc<Shared>,
+        (access, account): (&Access, &Arc<Account>),
+        (name, key): (&str, Option<&str>),
+        query: &QueryText,
+    ) -> Result<LiveQuery, Problem> {
+        let app = &shared.app;
+        let (view, parameters) = if key.is_some() {
+            (view_for_document(app, access, name, query.as_str()).await?, None)
+        } else {
+            let (view, parameters) = page::prepare(app, access, name, query).await?;
+            (view, Some(parameters))
+        };
+        let own = RowFilter::of(access, name, &view.definition)?;
+        let charge = |own: &RowFilter| account.charge(Purpose::Start, own.weight());
+        let _restriction = own.as_ref().map(charge).transpose()?;
+        let (signature, page) = offload(query_syntax::weight(query.as_str()), || {
+            let selected = parameters.as_ref().map(|it| {
+                let facets =
+                    Vec::from_iter(it.facets.iter().map(|it| (&it.name, it.fields.paths())));
+                let shown = (it.shows_count, &it.projection, facets, &it.comparisons.warnings);
+                (&it.selection, it.fields().paths(), it.limit, &it.cursor, shown)
+            });
+            // Tests identify a column by its index, and a dropped view's generations are reused.
+            let columns = &view.definition.columns;
+            let signature = signature((name, view.generation, columns, own, key, selected));
+            (signature, parameters.map(|it| followed(view.clone(), access, it)))
+        })
+        .await;
+        let page = page.transpose()?;
+        let reads = page.map_or(Reads::Page, |page| page.reads());
+        let turn = shared.subscriptions.turn(&view.definition.sink, reads);
+        let subject = match key {
+            Some(key) => Subject::Row(view, key.to_owned()),
+            None => Subject::Query(view, query.clone()),
+        };
+        let (shared, access, account) = (shared.clone(), access.clone(), account.clone());
+        Ok(LiveQuery { shared, access, subject, signature, turn, account, _restriction })
+    }
+
+    /// The caller must be allowed to read the entity.
+    pub(super) fn of_document(
+        shared: &Arc<Shared>,
+        (access, account): (&Access, &Arc<Account>),
+        entity: EntityKey,
+    ) -> LiveQuery {
+        LiveQuery {
+            shared: shared.clone(),
+            access: access.clone(),
+            signature: signature(entity.to_string()),
+            subject: Subject::Document(entity),
+            // No sink has this name.
+            turn: shared.subscriptions.turn("", Reads::Page),
+            account: account.clone(),
+            _restriction: None,
+        }
+    }
+
+    /// Returns the result as a server-sent event. Drop the charge once it is outdated, because the
+    /// slow clients that still hold it then may belong to other requests.
+    pub(super) async fn run(&self, purpose: Purpose) -> Result<(Bytes, RequestCharge), Problem> {
+        count_live_query_run();
+        let (app, mut charge) = (&self.shared.app, self.account.charge(purpose, 0)?);
+        let mut text = match &self.subject {
+            Subject::Query(view, query) => {
+                let page = self.page(view, query).await?;
+                // Updates are limited by their turns, so they never wait for other queries.
+                let _slot = match purpose {
+                    Purpose::Start => {
+                        let slot = app.views.query_slot(page.reads()).await;
+                        Some(slot.ok_or_else(too_many_queries)?)
+                    }
+                    Purpose::Update => None,
+                };
+                let results =
+                    page.first(&app.identity, &app.views.budget(), Some(&app.views)).await?;
+                charge.raise_to(results.weight())?;
+                page.render(&app.identity, results).await
+            }
+            Subject::Row(view, key) => {
+                let found = document::find(view, &self.access, key).await?;
+                document::row_response(view, key, found.as_ref(), None)
+            }
+            Subject::Document(entity) => documents::current(app, entity).await?,
+        };
+        text.insert_str(0, "data: ");
+        text.push_str("\n\n");
+        text.shrink_to_fit();
+        charge.raise_to(text.len())?;
+        let of_request = charge.split();
+        Ok((Bytes::from_owner(ChargedEvent { text, _charge: charge }), of_request))
+    }
+
+    async fn page(&self, view: &Arc<LiveView>, query: &QueryText) -> Result<Page, Problem> {
+        let parameters = page::parse(&self.shared.app, view, query).await?;
+        followed(view.clone(), &self.access, parameters)
+    }
+
+    /// Switches to the current generation, and makes `notifications` report the changes from now
+    /// on.
+    async fn renew(&mut self, notifications: &mut Option<Notifications>) -> Result<(), Problem> {
+        let app = &self.shared.app;
+        if let Subject::Query(view, _) | Subject::Row(view, _) = &mut self.subject {
+            if let Some(entity_type) = type_of(view.name.as_str()) {
+                queryable(app, &self.access, entity_type)?;
+            }
+            let current = find_view(app, &self.access, view.name.as_str()).await?;
+            if !current.is_same_generation(view) {
+                *notifications = None;
+            }
+            *view = current;
+        }
+        let rows = |view: &LiveView, tests: &[_]| Notifications::Rows(app.views.watch(view, tests));
+        let notifications = match (notifications, &self.subject) {
+            (Some(notifications), _) => notifications,
+            (none, Subject::Query(view, query)) => {
+                none.insert(rows(view, self.page(view, query).await?.select.tests()))
+            }
+            (none, Subject::Row(view, key)) => {
+                none.insert(rows(view, &[(Field::Key, Test::Equal(Value::Text(key.clone())))]))
+            }
+            (none, Subject::Document(entity)) => none
+                .insert(Notifications::Entity(EntityChanges::new(app.feed.tail().clone(), entity))),
+        };
+        match notifications {
+            Notifications::Rows(rows) => rows.mark_unchanged(),
+            Notifications::Entity(entity) => entity.mark_unchanged(),
+        }
+        Ok(())
+    }
+
+    /// Reruns the query when its result may have changed or a subscriber joins. Ends when no
+    /// subscribers are left, or with its error after failing for [`FAILING_MAX`].
+    pub(super) async fn rerun(
+        mut self,
+        results: watch::Sender<Option<QueryResult>>,
+        joined: Arc<Notify>,
+    ) {
+        let (turns, mut notifications, mut failing_since) = (self.turn.clone(), None, None);
+        let mut current = None;
+        let (queried_at, problem) = loop {
+            let waits_since = Instant::now();
+            let mut turn = tokio::select! {
+                biased;
+                () = results.closed() => return,
+                turn = turns.lock() => turn,
+            };
+            // Otherwise each query would wait in turn for a hung sink, the last one for hours.
+            if turn.is_some_and(|given_up| given_up > waits_since) {
+                let cause = SinkError::new("another live query timed out on the same sink");
+                break (Instant::now(), Problem::sink(cause));
+            }
+            let queried_at = Instant::now();
+            let query = async {
+                self.renew(&mut notifications).await?;
+                self.run(Purpose::Update).await
+            };
+            let outcome = query.await;
+            let is_unavailable = |problem: &Problem| problem.code() == Code::StorageUnavailable;
+            if outcome.as_ref().is_err_and(is_unavailable) && queried_at.elapsed() >= FAILING_MAX {
+                *turn = Some(Instant::now());
+            }
+            drop(turn);
+            let (event, charge) = match outcome {
+                Ok(result) => result,
+                Err(problem)
+                    if failing_since.get_or_insert(queried_at).elapsed() >= FAILING_MAX =>
+                {
+                    break (queried_at, problem);
+                }
+                Err(_) => {
+                    sleep(RETRY_EVERY).await;
+                    continue;
+                }
+            };
+            failing_since = None;
+            current.replace(charge);
+            results.send_replace(Some(QueryResult { queried_at, event: Ok(event) }));
+            sleep(PAUSE_MIN.max(queried_at.elapsed() * REST_FACTOR)).await;
+            let changed = async {
+                match &mut notifications {
+                    Some(Notifications::Rows(rows)) => drop(rows.changed().await),
+                    Some(Notifications::Entity(entity)) => entity.changed().await,
+                    None => {}
+                }
+            };
+            tokio::select! {
+                () = changed => {}
+                () = joined.notified() => {}
+                () = sleep(PAUSE_MAX) => {}
+                () = results.closed() => return,
+            }
+        };
+        let event = Err(Arc::new(for_all_subscribers(problem)));
+        results.send_replace(Some(QueryResult { queried_at, event }));
+    }
+}

@@ -1,0 +1,376 @@
+//! Prepares a caller's query on a view or a queryable type, and runs it for one page.
+
+use super::cursor::{Signature, cursor, of_documents, of_groups, read_cursor};
+use super::find_body::{self, Target};
+use super::query_syntax::{self, Facet, Parameters};
+use super::render;
+use super::row_filter::RowFilter;
+use super::wait::{Wait, find_view, naming, unknown_view};
+use crate::protocol::{Code, Problem, request};
+use crate::state::App;
+use quokka_core::{EntityType, Json, LogIdentity};
+use quokka_platform::access::{Access, Right};
+use quokka_views::collection::documents;
+use quokka_views::collection::paths::Paths;
+use quokka_views::definition::value::Value;
+use quokka_views::offload::offload;
+use quokka_views::query::fields::Fields;
+use quokka_views::query::index_or_scan::{Select, Selection};
+use quokka_views::query::scan::{self, Budget, ScanPage};
+use quokka_views::query::warning::Warning;
+use quokka_views::rows::merge::Document;
+use quokka_views::sink::query::{Group, GroupField, GroupOrdering, GroupQuery};
+use quokka_views::{LiveView, Reads, Views};
+use std::sync::Arc;
+
+/// The most values of a facet.
+const FACET_VALUES_MAX: usize = 100;
+
+/// A query as the caller has sent it.
+#[derive(Clone)]
+pub(super) enum QueryText {
+    /// The query string of a `GET`.
+    Url(Option<String>),
+    /// The body of `POST /v1/find`.
+    Body(Json),
+}
+
+impl QueryText {
+    pub(super) fn of_url(query: Option<&str>) -> QueryText {
+        QueryText::Url(query.map(str::to_owned))
+    }
+
+    pub(super) fn as_str(&self) -> Option<&str> {
+        match self {
+            QueryText::Url(query) => query.as_deref(),
+            QueryText::Body(body) => Some(body.as_str()),
+        }
+    }
+}
+
+/// Runs a query without a server. `schema` is the state schema, if the view is that of a type.
+/// Returns the response body or the error detail.
+pub async fn page_of(
+    view: Arc<LiveView>,
+    schema: Option<Json>,
+    log: &LogIdentity,
+    query: &str,
+) -> Result<String, String> {
+    let render = async {
+        let parameters = Parameters::read(fields_of(&view, |_| schema), Some(query))?;
+        let budget = Budget { rows_max: scan::ROWS_DEFAULT_MAX, partitions: None };
+        let page = Page::new(view, &Access::open(), parameters)?;
+        Ok::<_, Problem>(page.render(log, page.first(log, &budget, None).await?).await)
+    };
+    render.await.map_err(|problem| problem.detail().to_owned())
+}
+
+fn fields_of(view: &LiveView, schema_of: impl FnOnce(&str) -> Option<Json>) -> Fields {
+    match documents::type_of(view.name.as_str()) {
+        Some(entity_type) => Fields::of_type(view.definition.clone(), schema_of(entity_type)),
+        None => Fields::of_view(view.definition.clone()),
+    }
+}
+
+/// The view of a type that the caller may read.
+pub(super) fn queryable(app: &App, access: &Access, name: &str) -> Result<EntityType, Problem> {
+    app.types(access).find(name, Right::Read(name))?;
+    let view = Some(documents::view_of(name)).filter(|view| app.views.has_code(view.as_str()));
+    view.ok_or_else(|| Problem::new(Code::InvalidQuery, how_to_query(name)))
+}
+
+/// The view that the body of `POST /v1/find` reads, if the caller may read it.
+pub(super) fn view_in(app: &App, access: &Access, body: &Json) -> Result<String, Problem> {
+    match find_body::target(body)? {
+        Target::Type(name) if !access.allows(Right::Read(&name)) => Err(Problem::forbidden()),
+        Target::Type(name) => Ok(queryable(app, access, &name)?.to_string()),
+        Target::View(name) if !access.allows(Right::View(&name)) => Err(Problem::forbidden()),
+        Target::View(name) if documents::type_of(&name).is_some() => {
+            Err(unknown_view(app, access, &name))
+        }
+        Target::View(name) => Ok(name),
+    }
+}
+
+pub(super) fn how_to_query(name: &str) -> String {
+    format!(
+        "to query {name}, add `export const query = {{}};` to its module (in Rust, Entity::query)"
+    )
+}
+
+/// Parses a query on this generation of a view.
+pub(super) async fn parse(
+    app: &App,
+    view: &LiveView,
+    query: &QueryText,
+) -> Result<Parameters, Problem> {
+    let schema_of = |name: &str| {
+        app.partitions.handlers().get(name).and_then(|it| it.description().schemas.state.clone())
+    };
+    let read = || match query {
+        QueryText::Url(query) => Parameters::read(fields_of(view, schema_of), query.as_deref()),
+        QueryText::Body(body) => find_body::read(fields_of(view, schema_of), body),
+    };
+    offload(query_syntax::weight(query.as_str()), read).await
+}
+
+/// Finds the view, parses the query, and waits until it would see the events up to `min`.
+pub(super) async fn prepare(
+    app: &App,
+    access: &Access,
+    name: &str,
+    query: &QueryText,
+) -> Result<(Arc<LiveView>, Parameters), Problem> {
+    let before = find_view(app, access, name).await?;
+    let mut parameters = parse(app, &before, query).await?;
+    let wait = Wait::new(parameters.token.clone(), parameters.wait.as_deref())?;
+    let has_token = wait.token.is_some();
+    let view = wait.finish(app, access, before.clone()).await?;
+    if has_token {
+        view.sink.refresh().await.map_err(Problem::sink)?;
+    }
+    if view.definition != before.definition {
+        parameters = parse(app, &view, query).await?;
+    }
+    Ok((view, parameters))
+}
+
+/// A caller's query on one generation of a view.
+pub(super) struct Page {
+    pub view: Arc<LiveView>,
+    pub select: Select,
+    pub shows_count: bool,
+    pub limit: Option<usize>,
+    cursor: Option<String>,
+    /// The fields to return, or `None` for all.
+    projection: Option<Vec<String>>,
+    pub facets: Vec<(String, Select)>,
+    /// Those that follow from the query alone.
+    warnings: Vec<Warning>,
+    /// Whether its warnings must be as recent as its result.
+    pub needs_fresh_warnings: bool,
+}
+
+/// All that a response has.
+pub(super) struct Outcome {
+    pub results: Results,
+    /// The values of each facet.
+    facets: Vec<Vec<Group>>,
+    pub warnings: Vec<Warning>,
+}
+
+impl Outcome {
+    /// The approximate size of its values in bytes.
+    pub(super) fn weight(&self) -> usize {
+        self.results.weight()
+            + self.facets.iter().flatten().map(scan::weight_of_group).sum::<usize>()
+    }
+}
+
+/// The result of a query.
+pub(super) enum Results {
+    Rows(ScanPage<Document>),
+    Groups(ScanPage<Group>),
+}
+
+impl Results {
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Results::Rows(found) => found.items.len(),
+            Results::Groups(found) => found.items.len(),
+        }
+    }
+
+    /// The approximate size of its values in bytes.
+    pub(super) fn weight(&self) -> usize {
+        match self {
+            Results::Rows(found) => found.weight(),
+            Results::Groups(found) => found.weight(),
+        }
+    }
+
+    fn take_warnings(&mut self) -> Vec<Warning> {
+        match self {
+            Results::Rows(found) => std::mem::take(&mut found.warnings),
+            Results::Groups(found) => std::mem::take(&mut found.warnings),
+        }
+    }
+
+    /// Takes the position of the next page.
+    pub(super) fn take_next(&mut self) -> Option<Vec<Value>> {
+        match self {
+            Results::Rows(found) => found.next.take(),
+            Results::Groups(found) => found.next.take(),
+        }
+    }
+}
+
+pub(super) fn too_many_queries() -> Problem {
+    Problem::overloaded("too many queries are waiting; retry later")
+}
+
+impl Page {
+    pub(super) fn new(
+        view: Arc<LiveView>,
+        access: &Access,
+        parameters: Parameters,
+    ) -> Result<Page, Problem> {
+        let Parameters { comparisons, mut selection, shows_count, limit, cursor, .. } = parameters;
+        let Parameters { projection, facets, token, .. } = parameters;
+        let name = view.name.as_str();
+        let invalid = |detail: String| naming(Problem::new(Code::InvalidQuery, detail), name);
+        let own = RowFilter::of(access, name, &view.definition)?;
+        if !view.sink.answers_queries() {
+            return Err(invalid(format!(
+                "the rows of this view are in sink {:?}, which only supports reads by key: \
+                 /v1/views/{name}/KEY",
+                view.definition.sink
+            )));
+        }
+        let sink = match own {
+            Some(own) => own.restrict(&mut selection.visible, &view.sink)?,
+            None => view.sink.clone(),
+        };
+        let facet = |Facet { name, fields, column }| {
+            let most = GroupOrdering { field: GroupField::Count, is_descending: true };
+            let order = [vec![most], GroupOrdering::by_columns(1)].concat();
+            let groups = Some(GroupQuery { by: vec![column], order, ..GroupQuery::default() });
+            let counted = Selection { groups, order: Vec::new(), ..selection.clone() };
+            let select = Select::new(fields, sink.clone(), counted);
+            Ok((name.clone(), select.map_err(|it| invalid(format!("the facet {name}: {it}")))?))
+        };
+        let facets = facets.into_iter().map(facet).collect::<Result<_, Problem>>()?;
+        let select = Select::new(comparisons.fields, sink, selection).map_err(invalid)?;
+        let (warnings, needs_fresh_warnings) = (comparisons.warnings, token.is_some());
+        Ok(Page {
+            view,
+            select,
+            shows_count,
+            limit,
+            cursor,
+            projection,
+            facets,
+            warnings,
+            needs_fresh_warnings,
+        })
+    }
+
+    /// Its query, and those of its facets.
+    pub(super) fn selects(&self) -> impl Iterator<Item = &Select> {
+        [&self.select].into_iter().chain(self.facets.iter().map(|(_, select)| select))
+    }
+
+    /// How much it may read.
+    pub(super) fn reads(&self) -> Reads {
+        if self.facets.is_empty() { self.select.reads() } else { Reads::Many }
+    }
+
+    /// Whether the result has this column of a hand-written view.
+    pub(super) fn shows(&self, column: &str) -> bool {
+        self.projection.as_ref().is_none_or(|names| names.iter().any(|name| name == column))
+    }
+
+    fn signature(&self) -> Signature {
+        match self.select.grouping() {
+            Some(groups) => of_groups(self.select.fields(), groups),
+            None => of_documents(self.select.fields(), self.select.order()),
+        }
+    }
+
+    /// The position that the parameter `cursor` stands for.
+    pub(super) fn start(&self, log: &LogIdentity) -> Result<Option<Vec<Value>>, Problem> {
+        read_cursor(log, &self.signature(), self.cursor.as_deref())
+    }
+
+    /// Runs the query. On a server, the caller must hold a query slot or the turn of live queries.
+    pub(super) async fn find(
+        &self,
+        after: Option<Vec<Value>>,
+        limit: usize,
+        budget: &Budget,
+    ) -> Result<Results, Problem> {
+        if self.select.grouping().is_some() {
+            let found = self.select.groups(after, limit, budget).await;
+            return found.map(Results::Groups).map_err(Problem::sink);
+        }
+        let mut found = self.select.rows(after, limit, budget).await.map_err(Problem::sink)?;
+        let state = self.view.definition.column(documents::STATE);
+        let state = state.filter(|_| self.select.fields().is_type());
+        if let (Some(names), Some((at, _))) = (&self.projection, state) {
+            let paths = Paths::new(names.iter().map(|name| documents::steps(name)));
+            let project = |row: &mut Document| {
+                if let Value::Json(state) = &mut row.values[at] {
+                    *state = paths.project(state);
+                }
+            };
+            offload(found.weight(), || found.items.iter_mut().for_each(project)).await;
+        }
+        Ok(Results::Rows(found))
+    }
+
+    /// Runs the query and returns the response as JSON.
+    pub(super) async fn read(&self, app: &App) -> Result<String, Problem> {
+        let _slot = app.views.query_slot(self.reads()).await.ok_or_else(too_many_queries)?;
+        let outcome = self.first(&app.identity, &app.views.budget(), Some(&app.views)).await?;
+        Ok(self.render(&app.identity, outcome).await)
+    }
+
+    /// Like [`Page::complete`], for the page that the parameters select.
+    pub(super) async fn first(
+        &self,
+        log: &LogIdentity,
+        budget: &Budget,
+        views: Option<&Views>,
+    ) -> Result<Outcome, Problem> {
+        let limit = self.limit.map_or_else(|| request::limit(None), Ok)?;
+        self.complete((self.start(log)?, limit), budget, views).await
+    }
+
+    /// Like [`Page::find`], with the facets and the warnings. Without `views`, it has only those of
+    /// the rows that it reads.
+    pub(super) async fn complete(
+        &self,
+        (after, limit): (Option<Vec<Value>>, usize),
+        budget: &Budget,
+        views: Option<&Views>,
+    ) -> Result<Outcome, Problem> {
+        let of_view = async {
+            let Some(views) = views else { return Ok(Vec::new()) };
+            let selects = Vec::from_iter(self.selects());
+            views.warnings(&self.view, &selects, self.needs_fresh_warnings).await
+        };
+        let (results, warnings) = tokio::join!(self.find(after, limit, budget), of_view);
+        let (mut results, mut warnings) = (results?, warnings.map_err(Problem::sink)?);
+        warnings.extend(self.warnings.iter().cloned().chain(results.take_warnings()));
+        let mut facets = Vec::new();
+        for (_, select) in &self.facets {
+            // One more, for the rows without a value.
+            let found = select.groups(None, FACET_VALUES_MAX + 1, budget).await;
+            let found = found.map_err(Problem::sink)?;
+            let values = found.items.into_iter().filter(|group| group.by != [Value::Null]);
+            facets.push(values.take(FACET_VALUES_MAX).collect());
+            warnings.extend(found.warnings);
+        }
+        warnings.sort_by(|one, other| (&one.field, one.code).cmp(&(&other.field, other.code)));
+        warnings.dedup_by(|one, other| (&one.field, one.code) == (&other.field, other.code));
+        Ok(Outcome { results, facets, warnings })
+    }
+
+    /// Returns the response as JSON.
+    pub(super) async fn render(&self, log: &LogIdentity, outcome: Outcome) -> String {
+        offload(outcome.weight(), || {
+            let Outcome { mut results, facets, warnings } = outcome;
+            let next = results.take_next().map(|position| cursor(log, self.signature(), position));
+            let mut out = match results {
+                Results::Rows(found) => render::rows(&self.view, |it| self.shows(it), found, next),
+                Results::Groups(found) => {
+                    render::groups(&self.select, self.shows_count, found, next)
+                }
+            };
+            let names = self.facets.iter().map(|(name, _)| name.as_str());
+            render::add_details(&mut out, names.zip(facets).collect(), &warnings);
+            out
+        })
+        .await
+    }
+}

@@ -1,0 +1,628 @@
+//! Parses the parameters of a query on a view or a queryable type.
+
+use super::comparisons::{Comparisons, Operand, Side, Subject, at_most, no_field};
+use crate::protocol::{Problem, request};
+use jiff::tz::TimeZone;
+use quokka_codegen::FOREIGN;
+use quokka_views::collection::documents;
+use quokka_views::definition::Definition;
+use quokka_views::definition::value::Kind;
+use quokka_views::query::fields::{Fields, SCORE};
+use quokka_views::query::index_or_scan::Selection;
+use quokka_views::query::period::Period;
+use quokka_views::query::predicate::{EXCLUDED_MAX, Predicate};
+use quokka_views::sink::query::{
+    self, Aggregate, Field, GroupField, GroupOrdering, GroupQuery, Ordering,
+};
+
+/// The prefix of log tokens.
+pub(super) const TOKEN: &str = "s_";
+/// The fields of a group other than its grouping columns.
+pub(super) const AGGREGATES: [&str; 5] = ["count", "sum", "avg", "min", "max"];
+/// Limits on the sort or grouping columns, aggregates and search words of a query. Each of them
+/// costs the database time and memory.
+const ORDER_MAX: usize = 8;
+const AGGREGATES_MAX: usize = 16;
+const WORDS_MAX: usize = 100;
+
+/// The approximate memory of a parsed value, comparison or key of a path, excluding its text.
+const PART_BYTES: usize = 64;
+
+/// An upper estimate of the memory of a query and its parsed form, in bytes. It also measures the
+/// work of parsing it.
+pub(super) fn weight(query: Option<&str>) -> usize {
+    let query = query.unwrap_or_default();
+    // A separator may be percent-encoded.
+    let parts =
+        query.bytes().filter(|byte| matches!(byte, b',' | b'&' | b'.' | b'%' | b'{')).count();
+    2 * query.len() + PART_BYTES * (parts + 1)
+}
+
+/// A parsed query.
+pub(super) struct Parameters {
+    pub comparisons: Comparisons,
+    pub selection: Selection,
+    pub shows_count: bool,
+    pub limit: Option<usize>,
+    pub cursor: Option<String>,
+    pub token: Option<String>,
+    pub wait: Option<String>,
+    /// The fields to return, or `None` for all.
+    pub projection: Option<Vec<String>>,
+    pub facets: Vec<Facet>,
+}
+
+/// A field whose values are counted over all matches.
+pub(super) struct Facet {
+    /// As the caller has written it.
+    pub name: String,
+    /// The fields of the filter, and this one.
+    pub fields: Fields,
+    pub column: usize,
+}
+
+impl Parameters {
+    /// A query for all rows.
+    pub(super) fn new(fields: Fields) -> Parameters {
+        Parameters {
+            comparisons: Comparisons::new(fields),
+            selection: Selection::default(),
+            shows_count: false,
+            limit: None,
+            cursor: None,
+            token: None,
+            wait: None,
+            projection: None,
+            facets: Vec::new(),
+        }
+    }
+
+    pub(super) fn fields(&self) -> &Fields {
+        &self.comparisons.fields
+    }
+
+    /// Parses a query string.
+    pub(super) fn read(fields: Fields, query: Option<&str>) -> Result<Parameters, Problem> {
+        Parameters::new(fields).with(request::pairs(query)?)
+    }
+
+    /// Whether these parameters group by a period. Only then is `zone` not a field.
+    pub(super) fn has_period(&self, pairs: &[(String, String)]) -> bool {
+        let by = pairs.iter().filter(|(name, _)| name == "by");
+        by.flat_map(|(_, names)| names.split(',')).any(|name| is_period(self.fields(), name))
+    }
+
+    /// Adds parameters. A reserved name refers to a field if it has a comparison: `limit[eq]=5`.
+    pub(super) fn with(self, mut pairs: Vec<(String, String)>) -> Result<Parameters, Problem> {
+        let (mut found, mut zone, mut excluded) = (self, None, 0);
+        if found.has_period(&pairs) {
+            let mut zones = pairs.extract_if(.., |(name, _)| name == "zone");
+            zones.try_for_each(|(name, value)| set_once(&mut zone, &name, value))?;
+        }
+        let zone = read_zone(zone.as_deref())?;
+        let (mut limit, mut searched, mut orders) = (None, None, Vec::new());
+        for (name, value) in pairs {
+            let is_type = found.fields().is_type();
+            excluded += usize::from(name.ends_with("[ne]"));
+            at_most(&name, excluded, EXCLUDED_MAX, "comparisons with ne")?;
+            match name.as_str() {
+                "limit" => set_once(&mut limit, &name, value)?,
+                "cursor" => set_once(&mut found.cursor, &name, value)?,
+                "wait" => set_once(&mut found.wait, &name, value)?,
+                "q" => set_once(&mut searched, &name, value)?,
+                "min"
+                    if value.starts_with(TOKEN)
+                        && found.fields().definition.column(&value).is_none() =>
+                {
+                    set_once(&mut found.token, &name, value)?
+                }
+                // Parameters of the listing, and of other databases, would match no documents.
+                "min" if is_type && value == "any" => {}
+                "include" if is_type && value == "state" => {}
+                name if is_type && FOREIGN.contains(&name) && !found.fields().declares(name) => {
+                    let detail = format!(
+                        "a query has no parameter {name}: it sorts with order, pages with cursor, \
+                         and returns whole documents. To compare a field, write {name}[eq]=…"
+                    );
+                    return Err(Problem::invalid_query(name, detail));
+                }
+                "count" => found.read_count(&value)?,
+                "order" => orders.push(value),
+                "by" => found.read_by(&value, &zone)?,
+                _ => match aggregate_named(&name) {
+                    Some(aggregate) => found.read_aggregates(aggregate, &name, &value)?,
+                    None => {
+                        let predicate = read_comparison(&mut found.comparisons, &name, &value)?;
+                        found.selection.predicates.push(predicate);
+                    }
+                },
+            }
+        }
+        if let Some(text) = searched.as_ref().filter(|text| !text.trim().is_empty()) {
+            found.selection.words = Some(searched_words(text, &found.fields().definition)?);
+            found.comparisons.fields.search(false).map_err(|it| no_field("q", "q", it))?;
+        }
+        // The valid sort fields depend on whether the query is grouped.
+        for order in orders {
+            found.check_not_filter(&order)?;
+            match found.selection.groups {
+                Some(_) => found.read_group_order(&order)?,
+                None => found.read_order(&order, searched.is_some())?,
+            }
+        }
+        if let Some(groups) = &mut found.selection.groups {
+            // The grouping columns come last, which makes the order total.
+            for ordering in GroupOrdering::by_columns(groups.by.len()) {
+                add_once(&mut groups.order, ordering);
+            }
+        }
+        found.limit = limit.map(|limit| request::limit(Some(&limit))).transpose()?;
+        Ok(found)
+    }
+
+    /// Makes this a query for groups.
+    fn groups(&mut self) -> &mut GroupQuery {
+        self.selection.groups.get_or_insert_default()
+    }
+
+    fn read_count(&mut self, value: &str) -> Result<(), Problem> {
+        if !["", "true"].contains(&value) {
+            return Err(Problem::invalid_query(
+                "count",
+                "count takes no value; to compare a field of that name, write count[eq]=…",
+            ));
+        }
+        self.shows_count = true;
+        self.groups();
+        Ok(())
+    }
+
+    /// `order=o17` on documents with a field `order` was probably meant as a filter. It would
+    /// return all of them, sorted by a field that none has.
+    fn check_not_filter(&self, order: &str) -> Result<(), Problem> {
+        for (name, _) in order.split(',').map(direction) {
+            let is_column =
+                self.fields().definition.column(name).is_some() || documents::is_metadata(name);
+            let is_explicit = is_column || name.contains('.') || ["count", SCORE].contains(&name);
+            if !is_explicit && self.fields().declares("order") && !self.fields().declares(name) {
+                let detail = format!(
+                    "to filter by the field order, write order[eq]={name}; to sort by an \
+                     undeclared field, write order=$.{name}"
+                );
+                return Err(Problem::invalid_query("order", detail));
+            }
+        }
+        Ok(())
+    }
+
+    fn read_order(&mut self, value: &str, has_q: bool) -> Result<(), Problem> {
+        let (Selection { order, words, .. }, fields) =
+            (&mut self.selection, &mut self.comparisons.fields);
+        for (name, is_descending) in value.split(',').map(direction) {
+            let found = match name {
+                SCORE if !has_q => Err(format!("{SCORE} needs a search: add q").into()),
+                // With an empty search, all rows have the same score.
+                SCORE => fields.search(words.is_some()),
+                name => fields.find(name).map(|(field, _)| Some(field)),
+            };
+            let Some(field) = found.map_err(|it| no_field("order", name, it))? else { continue };
+            // A repeated field does not affect the order.
+            if !order.iter().any(|known| known.field == field) {
+                order.push(Ordering { field, is_descending });
+            }
+        }
+        at_most("order", order.len(), ORDER_MAX, "columns")
+    }
+
+    /// Groups are sorted by `count`, by aggregates such as `sum.total`, and by the columns of `by`.
+    /// Sorting by an aggregate also selects it.
+    fn read_group_order(&mut self, value: &str) -> Result<(), Problem> {
+        for (name, is_descending) in value.split(',').map(direction) {
+            let aggregate = name.split_once('.');
+            let field = if name == "count" {
+                self.shows_count = true;
+                GroupField::Count
+            } else if let Some((function, column)) =
+                aggregate.and_then(|(name, column)| Some((aggregate_named(name)?, column)))
+            {
+                GroupField::Figure(self.add_aggregate("order", function, column)?)
+            } else {
+                let by = self.groups().by.clone();
+                let is_named =
+                    |at: &usize| self.fields().name(Field::Column(*at)) == self.spelling(name);
+                let index = by.iter().position(is_named);
+                GroupField::Common(index.ok_or_else(|| {
+                    Problem::invalid_query(
+                        "order",
+                        "groups can be sorted by the columns in by, by count, and by aggregates \
+                         such as sum.price",
+                    )
+                })?)
+            };
+            add_once(&mut self.groups().order, GroupOrdering { field, is_descending });
+        }
+        at_most("order", self.groups().order.len(), ORDER_MAX, "sort columns and aggregates")
+    }
+
+    /// The name of a field as [`Fields::name`] returns it.
+    fn spelling<'n>(&self, name: &'n str) -> &'n str {
+        if self.fields().is_type() { documents::canonical(name) } else { name }
+    }
+
+    fn read_by(&mut self, value: &str, zone: &TimeZone) -> Result<(), Problem> {
+        for name in value.split(',') {
+            if AGGREGATES.contains(&name) {
+                let advice = match self.fields().is_type() {
+                    true => format!("write $.{name}"),
+                    false => "rename the column".into(),
+                };
+                let detail =
+                    format!("{name} is a reserved field of groups: {advice} to group by it");
+                return Err(Problem::invalid_query("by", detail));
+            }
+            let column = grouping_column(&mut self.comparisons.fields, ("by", name), zone)?;
+            if !self.groups().by.contains(&column) {
+                self.groups().by.push(column);
+            }
+        }
+        at_most("by", self.groups().by.len(), ORDER_MAX, "columns")
+    }
+
+    fn read_aggregates(
+        &mut self,
+        aggregate: Aggregate,
+        parameter: &str,
+        value: &str,
+    ) -> Result<(), Problem> {
+        let first = value.split(',').next().unwrap_or_default();
+        let is_unknown =
+            !self.fields().is_type() && self.fields().definition.column(first).is_none();
+        if aggregate == Aggregate::Smallest && is_unknown {
+            return Err(Problem::invalid_query(
+                "min",
+                "min must be a token, which starts with s_, or a column",
+            ));
+        }
+        value
+            .split(',')
+            .try_for_each(|name| self.add_aggregate(parameter, aggregate, name).map(drop))
+    }
+
+    /// Selects an aggregate unless it is already selected, and returns its index.
+    fn add_aggregate(
+        &mut self,
+        parameter: &str,
+        aggregate: Aggregate,
+        name: &str,
+    ) -> Result<usize, Problem> {
+        let (column, kind) = column(&mut self.comparisons.fields, parameter, name)?;
+        if matches!(aggregate, Aggregate::Sum | Aggregate::Average)
+            && !matches!(kind, Kind::Integer | Kind::Number | Kind::Json)
+        {
+            let detail = format!("{name} is not a numeric column");
+            return Err(Problem::invalid_query(parameter, detail));
+        }
+        let aggregates = &mut self.groups().figures;
+        let known = aggregates.iter().position(|known| *known == (aggregate, column));
+        if known.is_none() {
+            aggregates.push((aggregate, column));
+            at_most(parameter, aggregates.len(), AGGREGATES_MAX, "aggregates")?;
+        }
+        Ok(known.unwrap_or(aggregates.len() - 1))
+    }
+}
+
+/// Reads `field=value` and `field[comparison]=value`.
+fn read_comparison(
+    all: &mut Comparisons,
+    parameter: &str,
+    text: &str,
+) -> Result<Predicate, Problem> {
+    let (name, comparison) = match parameter.split_once('[') {
+        Some((name, rest)) => (name, rest.strip_suffix(']').unwrap_or("")),
+        None => (parameter, "eq"),
+    };
+    let (subject, operand) =
+        (Subject { parameter, name, is_in_element: false }, Operand::Text(text));
+    let list = if matches!(comparison, "in" | "all") { listed(text) } else { Vec::new() };
+    let operands = Vec::from_iter(list.iter().map(|text| Operand::Text(text)));
+    let predicate = match (comparison, Side::named(comparison)) {
+        (_, Some(side)) => Some(all.beyond(subject, side, operand)?),
+        ("eq", _) => Some(all.one_of(subject, &[operand])?),
+        ("ne", _) => Some(!all.one_of(subject, &[operand])?),
+        ("in", _) => Some(all.listed(subject, &operands)?),
+        ("all", _) => {
+            let each = operands.chunks(1).map(|one| all.one_of(subject, one));
+            Some(Predicate::All(each.collect::<Result<_, _>>()?))
+        }
+        ("is", _) if text == "null" => Some(all.one_of(subject, &[Operand::NULL])?),
+        ("not", _) if text == "null" => Some(!all.one_of(subject, &[Operand::NULL])?),
+        ("prefix", _) => all.prefix(subject, text)?,
+        _ => None,
+    };
+    predicate.ok_or_else(|| {
+        Problem::invalid_query(
+            parameter,
+            "the comparisons are eq, ne, gt, gte, lt, lte, in, all, is and not (with null) and \
+             prefix (for strings), as in balance[gte]=10",
+        )
+    })
+}
+
+/// Whether a name such as `created:day` is a period, and not a field that has this name.
+fn is_period(fields: &Fields, name: &str) -> bool {
+    Period::split(name).is_some() && !fields.declares(name)
+}
+
+/// The default is UTC.
+pub(super) fn read_zone(name: Option<&str>) -> Result<TimeZone, Problem> {
+    // An unescaped plus sign, as in Etc/GMT+1, was decoded as a space.
+    let find = |name: &str| quokka_core::calendar::zone(&name.replace(' ', "+"));
+    name.map_or(Ok(TimeZone::UTC), find).map_err(|error| {
+        Problem::invalid_query("zone", format!("{error}: use a name such as Europe/Berlin"))
+    })
+}
+
+/// Finds a field or a period to group by.
+pub(super) fn grouping_column(
+    fields: &mut Fields,
+    (parameter, name): (&str, &str),
+    zone: &TimeZone,
+) -> Result<usize, Problem> {
+    match is_period(fields, name).then(|| fields.find_period(name, zone)) {
+        Some(Ok(Field::Column(column))) => Ok(column),
+        Some(Err(error)) => Err(no_field(parameter, name, error)),
+        Some(Ok(Field::Key)) | None => Ok(column(fields, parameter, name)?.0),
+    }
+}
+
+fn column(fields: &mut Fields, parameter: &str, name: &str) -> Result<(usize, Kind), Problem> {
+    match fields.find(name).map_err(|error| no_field(parameter, name, error))? {
+        (Field::Column(column), kind) => Ok((column, kind)),
+        (Field::Key, _) => Err(Problem::invalid_query(
+            parameter,
+            "the key is unique, so it cannot be grouped or aggregated",
+        )),
+    }
+}
+
+fn aggregate_named(name: &str) -> Option<Aggregate> {
+    Some(match name {
+        "sum" => Aggregate::Sum,
+        "avg" => Aggregate::Average,
+        "min" => Aggregate::Smallest,
+        "max" => Aggregate::Largest,
+        _ => return None,
+    })
+}
+
+/// Splits a sort term into its name and whether it is descending.
+fn direction(part: &str) -> (&str, bool) {
+    part.strip_prefix('-').map_or((part, false), |name| (name, true))
+}
+
+/// Appends to a sort order, unless the field is already in it.
+fn add_once(order: &mut Vec<GroupOrdering>, ordering: GroupOrdering) {
+    if order.iter().all(|known| known.field != ordering.field) {
+        order.push(ordering);
+    }
+}
+
+fn set_once(slot: &mut Option<String>, name: &str, value: String) -> Result<(), Problem> {
+    match slot.replace(value) {
+        None => Ok(()),
+        Some(_) => Err(Problem::invalid_query(name, format!("{name} is given more than once"))),
+    }
+}
+
+/// The words of `q`.
+fn searched_words(text: &str, definition: &Definition) -> Result<Vec<String>, Problem> {
+    if definition.search.is_empty() {
+        return Err(Problem::invalid_query(
+            "q",
+            "there are no searchable columns: declare them with search: [\"title\"]",
+        ));
+    }
+    let words = query::words(text, definition)
+        .ok_or_else(|| Problem::invalid_query("q", "q contains no words"))?;
+    at_most("q", words.len(), WORDS_MAX, "words")?;
+    Ok(words)
+}
+
+/// Splits a list at commas. A quoted value may contain commas, and doubles its own quotes. A quote
+/// that does not enclose a whole value is literal.
+fn listed(list: &str) -> Vec<String> {
+    let (mut values, mut rest) = (Vec::new(), Some(list));
+    while let Some(text) = rest {
+        let (value, after) = quoted(text).unwrap_or_else(|| match text.split_once(',') {
+            Some((value, after)) => (value.to_owned(), Some(after)),
+            None => (text.to_owned(), None),
+        });
+        values.push(value);
+        rest = after;
+    }
+    values
+}
+
+/// Parses a quoted value at the start of a list, and returns the rest after its comma.
+fn quoted(list: &str) -> Option<(String, Option<&str>)> {
+    let text = list.strip_prefix('"')?;
+    let mut from = 0;
+    loop {
+        let end = from + text[from..].find('"')?;
+        let rest = &text[end + 1..];
+        if rest.starts_with('"') {
+            from = end + 2;
+            continue;
+        }
+        let value = text[..end].replace("\"\"", "\"");
+        return match rest.strip_prefix(',') {
+            None if !rest.is_empty() => None,
+            after => Some((value, after)),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quokka_views::definition::value::Value;
+    use quokka_views::query::predicate::Check;
+    use quokka_views::sink::query::Test;
+
+    fn tests_of(found: &Parameters) -> Vec<(Field, Test)> {
+        let test = |predicate: &Predicate| match predicate {
+            Predicate::Of(field, Check::Passes(tests)) => (*field, tests[0].clone()),
+            other => panic!("{other:?}"),
+        };
+        found.selection.predicates.iter().map(test).collect()
+    }
+
+    fn read(text: &str) -> Result<Parameters, Problem> {
+        let definition = r#"{"from":["a"],"columns":{"owner":"string","limit":"integer","opened":"time","extra":"json"},"search":["owner"]}"#;
+        read_in(definition, text)
+    }
+
+    fn read_in(definition: &str, text: &str) -> Result<Parameters, Problem> {
+        let definition: Definition = serde_json::from_str(definition).unwrap();
+        Parameters::read(Fields::of_view(definition.into()), Some(text))
+    }
+
+    fn groups_of(text: &str) -> GroupQuery {
+        read(text).unwrap().selection.groups.unwrap()
+    }
+
+    #[test]
+    fn queries_are_read() {
+        let found = read(
+            "owner=b%20ob&limit[gte]=10&limit=5&order=-limit,key&q=hello+there&min=s_x&wait=1s",
+        )
+        .unwrap();
+        let tests = [
+            (Field::Column(3), Test::Equal(Value::Text("b ob".into()))),
+            (Field::Column(1), Test::Above { bound: Value::Integer(10), is_included: true }),
+        ];
+        assert_eq!(tests_of(&found), tests);
+        assert_eq!(found.selection.words.map(|words| words.len()), Some(2));
+        assert_eq!(
+            found.selection.order,
+            [(Field::Column(1), true), (Field::Key, false)]
+                .map(|(field, is_descending)| Ordering { field, is_descending })
+        );
+        assert_eq!(
+            (found.limit, found.token.as_deref(), found.wait.as_deref()),
+            (Some(5), Some("s_x"), Some("1s"))
+        );
+        let groups = groups_of("by=owner&sum=limit&min=limit,opened&count");
+        assert!(groups.by == [3] && read("count").unwrap().shows_count);
+        assert_eq!(
+            groups.figures,
+            [(Aggregate::Sum, 1), (Aggregate::Smallest, 1), (Aggregate::Smallest, 2)]
+        );
+        // Sorting by an aggregate selects it, wherever `order` appears in the query.
+        let ordered = groups_of("order=-sum.limit,count&by=owner,limit&order=-limit&avg=limit");
+        let ordering = |field, is_descending| GroupOrdering { field, is_descending };
+        assert_eq!(
+            ordered.order,
+            [
+                ordering(GroupField::Figure(1), true),
+                ordering(GroupField::Count, false),
+                ordering(GroupField::Common(1), true),
+                ordering(GroupField::Common(0), false),
+            ]
+        );
+        assert_eq!(ordered.figures, [(Aggregate::Average, 1), (Aggregate::Sum, 1)]);
+        assert!(read("by=owner&order=count").unwrap().shows_count);
+        // Repeated parameters have no further effect.
+        let again = groups_of(&format!("by=owner,owner&{}", ["min=limit"; 100].join("&")));
+        assert_eq!((again.by.len(), again.figures.len()), (1, 1));
+        let order = ["limit", "-limit"].repeat(500).join(",");
+        let again = read(&format!("order={order}")).unwrap().selection;
+        assert_eq!(again.order, [Ordering { field: Field::Column(1), is_descending: false }]);
+        let again = groups_of(&format!("by=limit&order={order}"));
+        assert_eq!(again.order, GroupOrdering::by_columns(1));
+    }
+
+    #[test]
+    fn a_plus_sign_is_a_space_except_in_times_and_numbers() {
+        let columns = r#"{"from":["a"],"columns":{"n":"number","s":"string","t":"time"}}"#;
+        // 2025-10-26T01:00:00+02:00
+        let moment = Value::Time(1_761_433_200_000_000);
+        let in_utc = Value::Time(1_761_440_400_000_000);
+        for (query, expected) in [
+            ("s=Anna+Maria", Value::Text("Anna Maria".into())),
+            ("s=Anna%20Maria", Value::Text("Anna Maria".into())),
+            ("s=C%2B%2B+now", Value::Text("C++ now".into())),
+            ("t=2025-10-26T01:00:00+02:00", moment.clone()),
+            ("t=2025-10-26T01%3A00%3A00%2B02%3A00", moment.clone()),
+            ("t=2025-10-26+01:00:00+02:00", moment),
+            ("t=2025-10-26+01:00:00", in_utc.clone()),
+            ("t=2025-10-26T01:00:00Z", in_utc),
+            ("n=1e+3", Value::Number(1000.0)),
+            ("n=%2B5", Value::Number(5.0)),
+        ] {
+            let found = read_in(columns, query).unwrap();
+            assert_eq!(tests_of(&found)[0].1, Test::Equal(expected), "{query}");
+        }
+    }
+
+    #[test]
+    fn values_in_quotes_may_hold_commas() {
+        for (list, expected) in [
+            ("a,b", &["a", "b"][..]),
+            ("", &[""]),
+            ("a,,", &["a", "", ""]),
+            (r#""a,b",c"#, &["a,b", "c"]),
+            (r#"c,"a, ""b"", c""#, &["c", r#"a, "b", c"#]),
+            (r#""","""""#, &["", "\""]),
+            // These values are not quoted, so their quotes are literal.
+            (r#"5",6""#, &["5\"", "6\""]),
+            (r#""a,b"#, &["\"a", "b"]),
+            (r#""a"b,c"#, &["\"a\"b", "c"]),
+        ] {
+            assert_eq!(listed(list), expected, "{list}");
+        }
+        let found = read("owner[in]=%22Maria,+Anna%22,bob").unwrap();
+        let names = ["Maria, Anna", "bob"].map(|name| Value::Text(name.into()));
+        assert_eq!(tests_of(&found), [(Field::Column(3), Test::OneOf(names.into()))]);
+    }
+
+    #[test]
+    fn invalid_queries_are_explained() {
+        for (text, expected) in [
+            ("ownr=bob", "no column \"ownr\""),
+            ("limit[eq]=x", "limit must be a"),
+            ("opened[gt]=tomorrow", "opened must be a"),
+            ("owner[like]=x", "comparisons are"),
+            ("limit[prefix]=1", "comparisons are"),
+            ("extra=1", "cannot be sorted or compared"),
+            ("sum=owner", "not a numeric column"),
+            ("by=key", "the key is unique"),
+            ("order=x", "no column \"x\""),
+            ("order=sum.limit", "no column \"sum.limit\""),
+            ("by=owner&order=limit", "sorted by the columns in by, by count, and by aggregates"),
+            ("by=owner&order=sum.opened", "not a numeric column"),
+            ("q=%21", "q contains no words"),
+            ("order=-$score", "needs a search"),
+            ("by=limit:day,key:day", "key is not a time"),
+            ("by=opened:day&zone=Berlin", "unknown time zone"),
+            ("by=opened&zone=UTC", "no column \"zone\""),
+            ("q=a&q=b", "more than once"),
+            ("count=1", "count[eq]"),
+            ("min=abc", "must be a token"),
+            ("owner[is]=bob", "comparisons are"),
+            (&["owner[gt]=a"; 501].join("&"), "at most 500 comparisons"),
+            (&format!("limit[in]={}", ["1"; 10_001].join(",")), "at most 10000 values"),
+            (
+                &format!(
+                    "q={}",
+                    (0..200).map(|word| format!("w{word}")).collect::<Vec<_>>().join("+")
+                ),
+                "at most 100 words",
+            ),
+        ] {
+            let problem = read(text).err().unwrap();
+            assert!(problem.detail().contains(expected), "{text}: {}", problem.detail());
+        }
+    }
+}
