@@ -22,6 +22,7 @@ use quokka_core::{
     CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json, Needs,
     Partition, ShardCount,
 };
+use quokka_platform::task;
 use quokka_platform::xid;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::store::{self, Store};
@@ -128,7 +129,7 @@ async fn run(args: &Args, url: &str) {
     let before = writer(&server, args, |round| round < ROUNDS);
     let done = Arc::new(AtomicBool::new(false));
     let is_done = done.clone();
-    let running = tokio::spawn(async move {
+    let running = task::run(async move {
         let archived = archive(post).await;
         is_done.store(true, Ordering::Relaxed);
         archived

@@ -19,6 +19,7 @@ mod server;
 use clap::Parser;
 use futures_util::StreamExt;
 use mysql_async::prelude::Queryable;
+use quokka_platform::task;
 use quokka_platform::xid;
 use serde_json::Value;
 use server::Server;
@@ -167,7 +168,7 @@ async fn latencies(client: &reqwest::Client, base: &str, follower: &str) -> Vec<
         .await
         .unwrap();
     let noted = received.clone();
-    let reader = tokio::spawn(async move {
+    let reader = task::run(async move {
         let (mut stream, mut text) = (response.bytes_stream(), String::new());
         while let Some(Ok(chunk)) = stream.next().await {
             let now = Instant::now();
@@ -214,7 +215,7 @@ async fn idle(client: &reqwest::Client, base: &str, url: &str, followers: usize)
         let request = client.get(format!("{base}/v1/feed?types=account&since=now&timeout=60s"));
         let request =
             if number % 2 == 0 { request } else { request.header("accept", "text/event-stream") };
-        waiting.push(tokio::spawn(async move {
+        waiting.push(task::run(async move {
             let mut stream = request.send().await.unwrap().bytes_stream();
             while stream.next().await.is_some() {}
         }));

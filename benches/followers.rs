@@ -13,6 +13,7 @@ mod server;
 
 use axum::body::Bytes;
 use axum::extract::DefaultBodyLimit;
+use quokka_platform::task;
 use reqwest::{Client, Response};
 use serde_json::{Value, json};
 use server::Server;
@@ -220,7 +221,7 @@ async fn main() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let directory = tempfile::tempdir().unwrap();
     write_project(directory.path(), &format!("http://{}", listener.local_addr().unwrap()));
-    tokio::spawn(axum::serve(listener, router.layer(DefaultBodyLimit::disable())).into_future());
+    task::run(axum::serve(listener, router.layer(DefaultBodyLimit::disable())).into_future());
     let settings = directory.path().join("quokka.toml");
     for url in std::env::args().skip(1).filter(|argument| !argument.starts_with("--")) {
         let server = Server::start(&url, &["--config", settings.to_str().unwrap()]);

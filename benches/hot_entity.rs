@@ -22,6 +22,7 @@ use quokka_core::{
     CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json,
     Partition, ShardCount, ShardId,
 };
+use quokka_platform::task;
 use quokka_platform::xid;
 use quokka_storage::store;
 use serde::Serialize;
@@ -385,7 +386,7 @@ impl Bench {
         }
         let start = Instant::now();
         let clients: Vec<_> = (0..connections)
-            .map(|_| tokio::spawn(sql_client(options.clone(), start + self.duration, with_new)))
+            .map(|_| task::run(sql_client(options.clone(), start + self.duration, with_new)))
             .collect();
         let mut times = Vec::new();
         for client in clients {

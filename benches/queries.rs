@@ -13,6 +13,7 @@ mod server;
 
 use clap::Parser;
 use quokka_core::ShardCount;
+use quokka_platform::task;
 use quokka_storage::store::{self, Dialect, Sql, Store};
 use serde_json::{Value, json};
 use server::Server;
@@ -287,7 +288,7 @@ impl<'b> Bench<'b> {
         let mut bench = server::quokka();
         bench.args(["bench", "--json", "--duration", "3s", "--url", &self.server.url()]);
         bench.args(["--type", name, "--command", command, "--request", &request.to_string()]);
-        let output = tokio::task::spawn_blocking(move || bench.output()).await.unwrap().unwrap();
+        let output = task::run_blocking(move || bench.output()).await.unwrap().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
         report["tps"].as_f64().unwrap()

@@ -64,7 +64,7 @@ as_customer() {
 # need_type ENTITY_TYPE: exits unless the server is running and has the type
 need_type() {
   ask -sf -o /dev/null "$BASE/v1/entities/$1" ||
-    fail "no server at $BASE serves $1: run quokka serve, or set BASE=http://HOST:PORT"
+    fail "no server at $BASE serves $1: run 'cargo run -- serve', or set BASE=http://HOST:PORT"
 }
 
 # request STATUS METHOD PATH [curl arguments]: prints the request and its response, and exits if the

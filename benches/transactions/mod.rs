@@ -3,6 +3,7 @@
 
 use super::server::Server;
 use super::{Bench, Measurement, measurement, median, with_suffix};
+use quokka_platform::task;
 use quokka_platform::xid;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -103,7 +104,7 @@ async fn load(case: &Case, servers: &[Server], is_bundle: bool, duration: Durati
     let start = Instant::now();
     let caller = |mut connection| {
         let prefix = prefix.clone();
-        tokio::spawn(async move {
+        task::run(async move {
             let mut times = Vec::new();
             while start.elapsed() < duration {
                 let [from, to] = wallets.map(|wallet| match wallet {

@@ -6,7 +6,7 @@ set -eu
 . "$(dirname "$0")/../requests.sh"
 products=/v1/entities/product
 ask -sf -o /dev/null "$BASE$products" ||
-  fail "no server at $BASE with this type: quokka serve --entities examples/catalog/entities"
+  fail "no server at $BASE with this type: cargo run -- serve --entities examples/catalog/entities"
 own="$(date +%s)-$$"
 
 # put STATUS ID SKU NAME PRICE [FURTHER_FIELDS]

@@ -116,7 +116,7 @@ if command -v "${QUOKKA:-quokka}" >/dev/null; then
   "$(dirname "$0")/provider/try.sh"
 else
   echo "skipped, because quokka is not on the PATH:" \
-    "QUOKKA=target/release/quokka $(dirname "$0")/provider/try.sh"
+    "QUOKKA=target/debug/quokka $(dirname "$0")/provider/try.sh"
 fi
 
 echo

@@ -7,6 +7,7 @@ mod exports;
 mod imports;
 mod layout;
 mod parsers;
+mod profiles;
 mod settings;
 
 use std::path::{Path, PathBuf};

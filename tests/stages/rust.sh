@@ -88,7 +88,7 @@ invariant_modules() {
 # Filters the names of the scenarios. One that exists for several engines runs on SQLite and MySQL.
 # It also runs on MariaDB and Vitess with --long, or if it is named after an invariant (except
 # `bounded`, which does not depend on the engine). The basic suite has those on SQLite, and on
-# MariaDB the conformance suites and those that are named after an invariant.
+# MariaDB the store's conformance suites and faults, and those that are named after an invariant.
 choose_scenarios() {
   local invariants
   invariants=$(invariant_names | sed 's/|::bounded//')
@@ -101,7 +101,7 @@ choose_scenarios() {
         repeats = sub(/::(mariadb|on_vitess)$/, "::mysql", twin) && twin in exists
         is_main = name ~ /^(store|commands|bundles|feed|documents|queries|releases|views)::/
         on_sqlite = name ~ /::sqlite($|::)/
-        is_guard = name ~ /^store::mariadb::/ || name ~ keep && name !~ /::mysql|on_vitess|_defaults::/
+        is_guard = name ~ /^store::(faults::)?mariadb::/ || name ~ /::mariadb($|::)/ && name ~ keep
         if (mode == "quick") runs = is_main && on_sqlite && name !~ /::bounded/
         else if (mode == "basic") runs = on_sqlite || is_guard
         else runs = long || !repeats || name ~ keep
