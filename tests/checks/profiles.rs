@@ -10,7 +10,7 @@ fn what_is_shipped_is_fully_optimized() {
     let table = |profile: &str| manifest["profile"][profile]["package"].as_table().unwrap().clone();
     let mut shipped = table("release");
     shipped.extend(table("dist"));
-
+    // Only QuickJS stays at a lower level.
     let wanted = |name: &str| if name == "rquickjs-sys" { 2 } else { 3 };
     let slow = shipped.iter().filter(|(name, it)| it["opt-level"] != wanted(name).into());
     assert_none(slow.map(|(name, _)| format!("raise {name} in [profile.dist.package]")).collect());

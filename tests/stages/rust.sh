@@ -22,7 +22,7 @@ stage_format() { cargo fmt --all --check; }
 
 # packages CARGO_ARGUMENT...: prints the packages of a build, each with its features.
 packages() {
-  cargo tree "$@" --prefix none --format '{p} {f}' | sed 's/ (\*)$//' | sort -u
+  cargo tree "$@" --color never --prefix none --format '{p} {f}' | sed 's/ (\*)$//' | sort -u
 }
 
 check_dependencies() {
