@@ -78,10 +78,13 @@ pub async fn pointer(store: &dyn SqlStore) -> Result<Pointer, StoreError> {
     Ok(read_with_pointer(store).await?.1)
 }
 
+/// The rules of each type, and the pointer.
+pub type RulesAndPointer = (BTreeMap<EntityType, Rules>, Pointer);
+
 /// The rules and the pointer, as of one moment.
 pub fn read_with_pointer(
     store: &dyn SqlStore,
-) -> BoxFuture<'_, Result<(BTreeMap<EntityType, Rules>, Pointer), StoreError>> {
+) -> BoxFuture<'_, Result<RulesAndPointer, StoreError>> {
     Box::pin(async move {
         let (mut all, mut pointer) = (BTreeMap::new(), Pointer::default());
         if !table::exists(store, TABLE).await? {

@@ -55,7 +55,7 @@ impl Archive {
         Box::pin(async move {
             let _reading = self.reading.lock().await;
             let (known, lost) = (self.known(), self.store.connections_lost());
-            // Read the fence before the list. The list may be newer than the fence, but never older.
+            // Read the fence before the list. The list may be newer than it, but never older.
             let (fence, erased) = self.list.edition().await?;
             let is_same =
                 (known.fence, known.erased, known.connections_lost) == (fence, erased, lost);

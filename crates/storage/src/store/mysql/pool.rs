@@ -397,8 +397,8 @@ impl Pool {
                     Err(Failure::Sent(error))
                 }
                 Err(_) => {
-                    // The idle connections may be dead as well, and each would cost its caller the same
-                    // timeout.
+                    // The idle connections may be dead as well, and each would cost its caller the
+                    // same timeout.
                     self.drop_idle();
                     Err(Failure::TimedOut)
                 }
