@@ -23,9 +23,10 @@ passed_tests() {
 }
 
 finish_basic_suite() {
-  local unit scenarios on_mariadb skipped
+  local unit scenarios on_mariadb on_sqlite skipped
   unit=$(count_passed unit) scenarios=$(count_passed scenarios)
   on_mariadb=$(passed_tests scenarios | grep -c ::mariadb) || true
+  on_sqlite=$((scenarios - on_mariadb))
   skipped=$(cut -d ' ' -f 1 "$TEST_SKIP_LOG" | sort -u | wc -l)
   # With one thread, a skipped test does not know its name.
   grep -q '^main ' "$TEST_SKIP_LOG" || passed_tests scenarios >$passed_record
@@ -37,7 +38,7 @@ finish_basic_suite() {
   cat <<END
 
 == the basic suite passed in $SECONDS s
-It ran $unit unit tests and simulations, $((scenarios - on_mariadb)) scenarios on SQLite, and $on_mariadb on MariaDB.
+It ran $unit unit tests and simulations, $on_sqlite scenarios on SQLite, and $on_mariadb on MariaDB.
 tests/run --all adds the lints, the other scenarios (MySQL, Vitess, etcd, Redis, search, S3), the
 examples, the manual, the console, the clients, and the fault and torture tests. It installs those
 servers and a browser.

@@ -122,10 +122,15 @@ impl CallerEraser {
                     }
                     match self.erase(subject).await {
                         Ok(_) => {
-                            tracing::info!(target: "quokka::audit", subject, resumed = true, "a caller was erased")
+                            tracing::info!(
+                                target: "quokka::audit", subject, resumed = true,
+                                "a caller was erased"
+                            )
                         }
                         Err(error) => {
-                            tracing::warn!(%error, "the erasure of a caller is not complete; retrying")
+                            tracing::warn!(
+                                %error, "the erasure of a caller is not complete; retrying"
+                            )
                         }
                     }
                 }

@@ -50,9 +50,8 @@ pub(crate) fn index(access: &Access) -> Response<Body> {
         Access::Open(_) | Access::Of(_) => {
             let Program { version, commit, schema } = Program::this();
             let optimized = program::is_optimized();
-            format!(
-                r#""version":{version:?},"commit":{commit:?},"schema":{schema},"optimized":{optimized},"#
-            )
+            format!(r#""version":{version:?},"commit":{commit:?},"schema":{schema},"#)
+                + &format!(r#""optimized":{optimized},"#)
         }
     };
     body::response(format!(r#"{{"name":"quokka",{version}"links":{LINKS}}}"#))

@@ -91,7 +91,7 @@ pub fn read_with_pointer(
             return Ok((all, pointer));
         }
         let select = "SELECT entity_type, revision, handler_version, shape, unique_by, \
-        NULLIF(generation, 0), held_by, reshaped_to, looked_at, misfits FROM quokka_rules";
+            NULLIF(generation, 0), held_by, reshaped_to, looked_at, misfits FROM quokka_rules";
         for cells in store.select(Sql::plain(select), usize::MAX).await? {
             let mut cells = Reader(cells.into_iter());
             let entity_type = EntityType::trusted(&cells.text("entity_type")?);

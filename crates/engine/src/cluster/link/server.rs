@@ -75,7 +75,9 @@ pub fn serve(
                         }
                     }
                 }
-                Some(response) = owner.running.next(), if !owner.running.is_empty() => owner.write(&response),
+                Some(response) = owner.running.next(), if !owner.running.is_empty() => {
+                    owner.write(&response);
+                }
                 _ = retries.tick(), if !owner.waiting.is_empty() => owner.retry(),
                 () = storage_is_lost(&mut is_storage_ready) => {
                     owner.write(&FromOwner::NoStorage);
