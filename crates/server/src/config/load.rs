@@ -144,13 +144,15 @@ pub fn load_from(
     }
     let defaults = Figment::from(Serialized::defaults(&known));
     let figment = layers.iter().fold(defaults, |figment, layer| figment.merge(layer));
-    let of_sections = keys_of_sections(&figment);
+    // A lookup in the figment copies all settings, so there is only this one.
+    let merged = figment.find_value("").map_err(of_all_layers)?;
+    let of_sections = keys_of_sections(&merged);
     let of_sections = of_sections.iter().map(|(key, rule)| (key.as_str(), *rule));
     for (key, rule) in RULES.iter().map(|(key, rule)| (*key, Ok(rule))).chain(of_sections) {
-        let value = figment.find_value(key).ok().filter(|value| value.to_empty().is_none());
+        let value = merged.find_ref(key).filter(|value| value.to_empty().is_none());
         let Some(value) = value else { continue };
         let source_of = |key: &str| {
-            let metadata = figment.find_metadata(key);
+            let metadata = figment.get_metadata(merged.find_ref(key)?.tag());
             metadata.map(|metadata| metadata.name.to_string())
         };
         let (source, before) = (source_of(key).unwrap_or_else(|| DEFAULTS.into()), problems.len());
@@ -163,9 +165,9 @@ pub fn load_from(
                 continue;
             }
         };
-        let is_allowed = rule.allows(&figment, key);
+        let is_allowed = rule.allows(value);
         if !is_allowed || !matches!(rule, Rule::Time(..) | Rule::Bytes(..) | Rule::Named(_)) {
-            misleading::find(key, &value, &mut |key, message| {
+            misleading::find(key, value, &mut |key, message| {
                 let source = source_of(key).unwrap_or_else(|| source.clone());
                 problems.push(Problem { key: key.into(), source, message });
             });
@@ -176,7 +178,7 @@ pub fn load_from(
                 source,
                 message: format!(
                     "is {}; allowed: {rule}",
-                    if is_secret(key) { "not allowed".into() } else { shown(key, &value) }
+                    if is_secret(key) { "not allowed".into() } else { shown(key, value) }
                 ),
             });
         }
@@ -184,14 +186,12 @@ pub fn load_from(
     if !problems.is_empty() {
         return Err(ConfigError(problems));
     }
-    let config = figment.extract().map_err(|error: figment::Error| {
-        ConfigError(vec![Problem {
-            key: error.path.join("."),
-            source: "all layers".into(),
-            message: error.kind.to_string(),
-        }])
-    })?;
-    finish(config, &layers)
+    finish(figment.extract().map_err(of_all_layers)?, &layers)
+}
+
+fn of_all_layers(error: figment::Error) -> ConfigError {
+    let (key, message) = (error.path.join("."), error.kind.to_string());
+    ConfigError(vec![Problem { key, source: "all layers".into(), message }])
 }
 
 /// The tree of all keys with their defaults, including the keys without one.

@@ -4,8 +4,7 @@ use super::ranges::{
     HEADERS, Rule, Rules, SECRETS, SECTION_RULES, are_headers, are_secrets, is_given,
 };
 use crate::config::{Call, Hook, Secret};
-use figment::Figment;
-use figment::value::Dict;
+use figment::value::{Dict, Value};
 use quokka_platform::calls::reserved_header;
 use quokka_platform::text_file;
 use quokka_platform::tls::pem;
@@ -14,10 +13,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// Returns every full key in these sections with its rule. An unknown key gets all rules.
-pub(super) fn keys_of_sections(figment: &Figment) -> Vec<(String, Result<&'static Rule, Rules>)> {
+pub(super) fn keys_of_sections(settings: &Value) -> Vec<(String, Result<&'static Rule, Rules>)> {
     let mut keys = Vec::new();
     for (above, rules) in SECTION_RULES {
-        let sections: BTreeMap<String, Dict> = figment.extract_inner(above).unwrap_or_default();
+        let sections = settings.find_ref(above).and_then(|sections| sections.deserialize().ok());
+        let sections: BTreeMap<String, Dict> = sections.unwrap_or_default();
         for (name, section) in sections {
             for key in section.keys() {
                 let rule = rules.iter().find(|(known, _)| known == key).map(|(_, rule)| rule);

@@ -2,8 +2,7 @@
 
 use super::PROCESSES_MAX;
 use crate::config::{Node, Sink, Size, hooks};
-use figment::Figment;
-use figment::value::Dict;
+use figment::value::{Dict, Value};
 use humantime_serde::re::humantime::format_duration;
 use quokka_core::NodeId;
 use quokka_core::tasks::{METHODS, is_header_name};
@@ -40,7 +39,7 @@ pub(in crate::config) enum Rule {
     /// Named sections, and their description. [`SECTION_RULES`] has the keys of each.
     Named(&'static str),
     /// Sections that pass the check, and their description.
-    Sections(fn(&Figment, &str) -> bool, &'static str),
+    Sections(fn(&Value) -> bool, &'static str),
 }
 
 use Rule::{Bytes, Count, Named, Nodes, Ratio, Sections, Sinks, Switch, Text, Texts, Time, Word};
@@ -270,44 +269,42 @@ impl fmt::Display for Rule {
 }
 
 impl Rule {
-    pub(in crate::config) fn allows(&self, figment: &Figment, key: &str) -> bool {
+    pub(in crate::config) fn allows(&self, value: &Value) -> bool {
         match self {
             Count(from, to) => {
-                figment.extract_inner::<u64>(key).is_ok_and(|count| (from..=to).contains(&&count))
+                value.deserialize::<u64>().is_ok_and(|count| (from..=to).contains(&&count))
             }
-            Time(from, to) => figment
-                .extract_inner::<humantime_serde::Serde<Duration>>(key)
+            Time(from, to) => value
+                .deserialize::<humantime_serde::Serde<Duration>>()
                 .is_ok_and(|time| (*from..=*to).contains(&time.into_inner())),
             Bytes(from, to) => {
-                figment.extract_inner::<Size>(key).is_ok_and(|size| (from..=to).contains(&&size))
+                value.deserialize::<Size>().is_ok_and(|size| (from..=to).contains(&&size))
             }
-            Ratio => {
-                figment.extract_inner::<f64>(key).is_ok_and(|ratio| (0.0..=1.0).contains(&ratio))
+            Ratio => value.deserialize::<f64>().is_ok_and(|ratio| (0.0..=1.0).contains(&ratio)),
+            Switch => value.deserialize::<bool>().is_ok(),
+            Word(words) => {
+                value.deserialize::<String>().is_ok_and(|word| words.contains(&word.as_str()))
             }
-            Switch => figment.extract_inner::<bool>(key).is_ok(),
-            Word(words) => figment
-                .extract_inner::<String>(key)
-                .is_ok_and(|word| words.contains(&word.as_str())),
-            Text(check, _) => figment.extract_inner::<String>(key).is_ok_and(|text| check(&text)),
-            Texts(check, _) => figment
-                .extract_inner::<Vec<String>>(key)
+            Text(check, _) => value.deserialize::<String>().is_ok_and(|text| check(&text)),
+            Texts(check, _) => value
+                .deserialize::<Vec<String>>()
                 .is_ok_and(|texts| texts.iter().all(|text| check(text))),
-            Sinks(_) => figment
-                .extract_inner::<BTreeMap<String, Sink>>(key)
+            Sinks(_) => value
+                .deserialize::<BTreeMap<String, Sink>>()
                 .is_ok_and(|sinks| sinks.keys().all(|name| is_sink_name(name))),
-            Named(_) => figment
-                .extract_inner::<BTreeMap<String, Dict>>(key)
+            Named(_) => value
+                .deserialize::<BTreeMap<String, Dict>>()
                 .is_ok_and(|all| all.keys().all(|name| is_section_name(name))),
-            Sections(check, _) => check(figment, key),
-            Nodes(_) => figment.extract_inner::<Vec<Node>>(key).is_ok_and(|nodes| {
+            Sections(check, _) => check(value),
+            Nodes(_) => value.deserialize::<Vec<Node>>().is_ok_and(|nodes| {
                 nodes.iter().all(|node| is_node_name(&node.id) && is_node_url(&node.url))
             }),
         }
     }
 }
 
-fn parses_as<T: DeserializeOwned>(figment: &Figment, key: &str) -> bool {
-    figment.extract_inner::<T>(key).is_ok()
+fn parses_as<T: DeserializeOwned>(value: &Value) -> bool {
+    value.deserialize::<T>().is_ok()
 }
 
 pub(super) fn is_archive_url(url: &str) -> bool {

@@ -28,7 +28,8 @@ use oxc_parser::{ParseOptions, Parser};
 use oxc_span::SourceType;
 use oxc_syntax::scope::{ScopeFlags, ScopeId};
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 /// The syntax allowed at the top level, in addition to names and functions. It can call a function
 /// only to convert an object to a string or number, and nothing that such a call creates survives
@@ -256,14 +257,17 @@ impl<'a> Visit<'a> for Checker {
         if self.refused.is_some() {
             return;
         }
+        static KNOWN: LazyLock<[BTreeSet<&str>; 2]> =
+            LazyLock::new(|| [TOP_LEVEL, FUNCTIONS].map(|list| list.split(' ').collect()));
+        let [top_level, functions] = &*KNOWN;
         let name = format!("{:?}", node.ty());
-        let is_in = |list: &str| list.split_whitespace().any(|known| known == name);
+        let is_in = |names: &BTreeSet<&str>| names.contains(name.as_str());
         let is_known = match node {
             // Accessors and iterators would run at the top level, and could create closures there.
             AstKind::ObjectProperty(member) if self.functions == 0 => {
                 member.kind == PropertyKind::Init && !member.computed
             }
-            _ => is_in(TOP_LEVEL) || self.functions > 0 && is_in(FUNCTIONS),
+            _ => is_in(top_level) || self.functions > 0 && is_in(functions),
         };
         if !is_known {
             self.refuse(format!("it has a {name}"));
