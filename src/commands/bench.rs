@@ -96,9 +96,7 @@ struct Results<'a> {
 }
 
 pub(super) fn run(args: &BenchArgs) -> anyhow::Result<()> {
-    let options = args.options();
-    let outcome = bench::run(&options)?;
-    let not_optimized = &bench::unoptimized(&options);
+    let (outcome, not_optimized) = &bench::measure(&args.options())?;
     let mut summary = outcome.to_string();
     if !not_optimized.is_empty() {
         summary += &format!(

@@ -208,9 +208,15 @@ impl Load {
 /// Runs the load test and verifies the result. Blocks, and shows progress if standard error is a
 /// terminal.
 pub fn run(options: &Options) -> Result<Outcome, BenchError> {
+    Ok(measure(options)?.0)
+}
+
+/// Like [`run`], and also names the programs that are not optimized, which lower the results.
+pub(crate) fn measure(options: &Options) -> Result<(Outcome, Vec<&'static str>), BenchError> {
     let target = Target::new(options)?;
     let connections = options.connections;
-    verify::reach(&target, &options.url)?;
+    let server = verify::reach(&target, &options.url)?.then_some("server");
+    let generator = (!program::is_optimized()).then_some("load generator");
     let started = Instant::now();
     let counts = std::iter::repeat_with(Count::default).take(options.entities).collect();
     let load = Arc::new(Load {
@@ -230,22 +236,13 @@ pub fn run(options: &Options) -> Result<Outcome, BenchError> {
         .transpose()?;
     let checked = verify::verify(&load)?;
     let report = tally.report(started, options, lag.as_ref());
-    Ok(Outcome {
+    let outcome = Outcome {
         report,
         errors: tally.errors(),
         checked: checked.checked,
         disagreements: checked.disagreements,
-    })
-}
-
-/// Names the programs in a load test that are not optimized, and therefore lower its results.
-pub(crate) fn unoptimized(options: &Options) -> Vec<&'static str> {
-    let server = Target::new(options).is_ok_and(|target| verify::is_unoptimized(&target));
-    let programs = [("server", server), ("load generator", !program::is_optimized())];
-    programs
-        .into_iter()
-        .filter_map(|(name, is_unoptimized)| is_unoptimized.then_some(name))
-        .collect()
+    };
+    Ok((outcome, server.into_iter().chain(generator).collect()))
 }
 
 /// Spreads the connections over a few threads, each with its own runtime, and waits for all.

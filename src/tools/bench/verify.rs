@@ -55,22 +55,17 @@ fn get(target: &Target, path: &str) -> Vec<u8> {
     format!("GET {}{path} HTTP/1.1\r\n{}\r\n", target.base, target.greeting).into_bytes()
 }
 
-/// Checks that an HTTP server responds at the address.
-pub(super) fn reach(target: &Target, url: &str) -> Result<(), BenchError> {
-    let versions = runtime()?.block_on(async {
-        Wire::connect(target).await?.request(&get(target, "/health/live")).await
+/// Checks that an HTTP server responds at the address, and returns whether it says that it is not
+/// optimized. Versions up to 0.26.5 do not say.
+pub(super) fn reach(target: &Target, url: &str) -> Result<bool, BenchError> {
+    let index = runtime()?.block_on(async {
+        let mut wire = Wire::connect(target).await?;
+        let mut head = wire.request(&get(target, "/")).await?;
+        Ok(wire.body(&mut head).await.unwrap_or_default())
     });
-    versions
-        .map(drop)
-        .map_err(|error| BenchError::Unreachable { url: url.into(), reason: reason(&error) })
-}
-
-/// Whether the server says that it is not optimized. Versions up to 0.26.5 do not say.
-pub(super) fn is_unoptimized(target: &Target) -> bool {
-    let request = get(target, "/");
-    let index = runtime().map(|runtime| runtime.block_on(read(target, &mut None, &request)));
-    let Ok(Ok((200, body))) = index else { return false };
-    serde_json::from_slice::<serde_json::Value>(&body).is_ok_and(|it| it["optimized"] == false)
+    let body = index
+        .map_err(|error| BenchError::Unreachable { url: url.into(), reason: reason(&error) })?;
+    Ok(serde_json::from_slice::<serde_json::Value>(&body).is_ok_and(|it| it["optimized"] == false))
 }
 
 fn reason(error: &Error) -> String {

@@ -1,8 +1,8 @@
 //! Operations: idle memory, graceful shutdown, readiness and startup checks.
 
-use crate::support::quokka::{client, get, post};
+use crate::support::quokka::{Setup, client, get, post};
 use crate::support::server::Engine;
-use crate::support::test_db::{TestDb, on_each_engine};
+use crate::support::test_db::{TestDb, on_each_engine, on_sqlite};
 use quokka_platform::task;
 
 /// The anonymous memory of an idle server and its handler processes together. The pages of the
@@ -19,6 +19,21 @@ async fn idle_memory(db: TestDb) {
 }
 
 on_each_engine!(bounded_an_idle_server_is_small, idle_memory);
+
+async fn not_optimized(db: TestDb) {
+    let setup = db.setup();
+    let server = setup.start();
+    let is_development = cfg!(debug_assertions);
+    server.has_logged("quokka is ready").await;
+    assert_eq!(server.log().contains("this build is not optimized"), is_development);
+    let index = get(&client(), &server.base, "/").await.unwrap().json();
+    assert_eq!(index["optimized"], !is_development);
+    let (passed, report) = setup.run(&["bench", "--url", &server.base, "--duration", "100ms"]);
+    let says_so = report.contains("not optimized: the server and the load generator");
+    assert!(passed && says_so == is_development, "{report}");
+}
+
+on_sqlite!(a_development_build_says_so_at_startup_and_in_a_load_test, not_optimized);
 
 async fn another_shard_count(db: TestDb) {
     drop(db.setup().start());
@@ -52,7 +67,7 @@ on_each_engine!(durable_before_response_when_the_server_shuts_down, stop_under_l
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readiness_follows_the_database() {
     let Some(database) = Engine::MariaDb.database_alone().await else { return };
-    let server = crate::support::quokka::Setup::on(database.url())
+    let server = Setup::on(database.url())
         .set("storage.retry_for", "100ms")
         .set("commands.timeout", "2s")
         .start();
