@@ -2,7 +2,7 @@
 //!
 //! For each future that must be `Send`, the compiler walks through all fields of all types that the
 //! future refers to, and it compiles their destructors again in each crate. For the components of a
-//! node, that is thousands of types, and it took a third of the time of checking the workspace.
+//! node, that is thousands of types, and it took a fifth of the time of checking the workspace.
 
 use std::borrow::Borrow;
 use std::ops::Deref;

@@ -158,8 +158,7 @@ async fn prepare_code(loader: &Loader, origin: Origin) -> Result<(Code, Pointer)
         };
         Ok((loader.with_tables(code).await?, pointer))
     };
-    // Boxed, or applications that await the server would exceed the compiler's recursion limit.
-    let loaded = Box::pin(retry_within(config.storage.retry_for, CodeError::is_transient, load));
+    let loaded = retry_within(config.storage.retry_for, CodeError::is_transient, load);
     let (mut code, pointer) = extending_timeout(loaded).await?;
     // No version depends on this record, and the user may lack the privilege to create a table.
     if let Err(error) = store::format::record(store).await {
@@ -411,8 +410,7 @@ async fn start_activator(
     let (occasion, _) = at_start(config);
     let passes =
         |error: &RulesError| matches!(error, RulesError::Store(error) if is_transient(error));
-    // Boxed, or applications that await the server would exceed the compiler's recursion limit.
-    let serve = async || Box::pin(activator.serve(&partitions.handlers(), &occasion)).await;
+    let serve = async || activator.serve(&partitions.handlers(), &occasion).await;
     match extending_timeout(retry_within(config.storage.retry_for, passes, serve)).await {
         // A release was activated meanwhile. The handlers cannot write, and will be replaced.
         Err(RulesError::Overtaken) if partitions.log().catalog().release.id.is_some() => {}
