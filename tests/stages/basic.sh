@@ -1,11 +1,12 @@
 # Sourced by tests/run: what only the basic suite does, and how --rest learns what it has passed.
 
-# The scenarios that the last basic suite passed without skipping anything.
+# The scenarios that the last basic suite passed without skipping anything, dated to its start.
 passed_record=target/tests-passed
 
 # Installs MariaDB in the background. Whatever a test does not find, it skips.
 prepare_basic_suite() {
   rm -f $passed_record
+  touch "$scratch/began"
   unset CI TEST_REQUIRE_SERVERS
   export TEST_SKIP_LOG=$scratch/skipped
   : >"$TEST_SKIP_LOG"
@@ -29,7 +30,10 @@ finish_basic_suite() {
   on_sqlite=$((scenarios - on_mariadb))
   skipped=$(cut -d ' ' -f 1 "$TEST_SKIP_LOG" | sort -u | wc -l)
   # With one thread, a skipped test does not know its name.
-  grep -q '^main ' "$TEST_SKIP_LOG" || passed_tests scenarios >$passed_record
+  if ! grep -q '^main ' "$TEST_SKIP_LOG"; then
+    passed_tests scenarios >$passed_record
+    touch -r "$scratch/began" $passed_record
+  fi
   if [ "$skipped" != 0 ]; then
     printf '\n== skipped\n'
     sort -u "$TEST_SKIP_LOG"
@@ -39,17 +43,26 @@ finish_basic_suite() {
 
 == the basic suite passed in $SECONDS s
 It ran $unit unit tests and simulations, $on_sqlite scenarios on SQLite, and $on_mariadb on MariaDB.
-tests/run --all adds the lints, the other scenarios (MySQL, Vitess, etcd, Redis, search, S3), the
-examples, the manual, the console, the clients, and the fault and torture tests. It installs those
-servers and a browser.
+tests/run --all adds the lints, the checks of the repository and of the Rust API, the other
+scenarios (MySQL, Vitess, etcd, Redis, search, S3), the examples, the manual, the console, the
+clients, and the fault and torture tests. It installs those servers and a browser.
 $((unit + scenarios)) passed, 0 failed, $skipped skipped
 END
 }
 
-# Makes the stages leave out what the basic suite has passed. That counts for one run only, because
-# the code may change afterwards. Without a record, the stages run everything.
+# Makes the stages leave out what the basic suite has passed, for one run. They run everything if
+# there is no record, or if a file has changed since.
 take_passed_tests() {
-  [ ! -e $passed_record ] || mv $passed_record "$scratch/passed"
+  local changed
+  [ -e $passed_record ] || return 0
+  changed=$(find . -mindepth 1 \( -name target -o -name .git \) -prune -o \
+    -type f ! -name '*.pyc' -newer $passed_record -print -quit)
+  if [ -z "$changed" ]; then
+    mv $passed_record "$scratch/passed"
+  else
+    echo "$changed has changed since the basic suite began, so its tests run again"
+    rm $passed_record
+  fi
 }
 
 follows_basic_suite() { [ -e "$scratch/passed" ]; }

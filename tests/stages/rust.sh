@@ -54,12 +54,16 @@ stage_lint() {
   fi
 }
 
-unit_targets=(--lib --test checks --test compat)
+# The basic suite tests the product. It leaves the rules for the repository to the rest.
+unit_targets() {
+  follows_basic_suite || echo --lib
+  [ $mode = basic ] || echo --test checks --test compat
+}
 
 stage_build() {
   local targets=()
+  [ -z "$(selected unit)" ] || targets+=($(unit_targets))
   if ! follows_basic_suite; then
-    [ -z "$(selected unit)" ] || targets+=("${unit_targets[@]}")
     mkdir -p target
     : >target/test-durations
   fi
@@ -69,7 +73,9 @@ stage_build() {
 }
 
 stage_unit() {
-  follows_basic_suite || timed_test "${unit_targets[@]}"
+  # The scenarios run meanwhile and take longer. If they ended last, they would leave cores idle.
+  [ $mode != basic ] || renice --priority $(($(nice) + 2)) --pid $BASHPID &>/dev/null || true
+  timed_test $(unit_targets)
   [[ $mode =~ basic|quick ]] || cargo_test --doc
 }
 
