@@ -100,7 +100,7 @@ pub(super) fn run(args: &BenchArgs) -> anyhow::Result<()> {
     let mut summary = outcome.to_string();
     if !not_optimized.is_empty() {
         summary += &format!(
-            "\nbuild        not optimized: the {}. Measure with --release",
+            "\nbuild        not optimized: the {}. Use `cargo build --release`",
             not_optimized.join(" and the ")
         );
     }

@@ -463,7 +463,8 @@ async fn announce(
         callers::announce(&config.auth);
         if !program::is_optimized() {
             tracing::info!(
-                "this build is not optimized: use --release for load tests and production"
+                "this build is not optimized: for load tests and production, \
+                 use `cargo build --release`"
             );
         }
         tracing::info!(node = config.cluster.node, %address, storage, entity_types = types.join(","), version = *program::IN_WORDS, "quokka is ready");
