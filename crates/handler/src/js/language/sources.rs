@@ -202,7 +202,8 @@ pub(crate) fn reachable_texts<'f>(
 
 /// The strings of a source that could be the paths of imports, found without parsing it.
 fn quoted_paths(text: &str) -> impl Iterator<Item = &str> {
-    text.split(['"', '\'']).filter(|quoted| quoted.starts_with('.'))
+    // A search for one character is fast even in a build that is not optimized, unlike one for two.
+    text.split('"').flat_map(|part| part.split('\'')).filter(|quoted| quoted.starts_with('.'))
 }
 
 fn problem(file: &str, message: String) -> Problem {
