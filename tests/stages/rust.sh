@@ -73,8 +73,6 @@ stage_build() {
 }
 
 stage_unit() {
-  # The scenarios run meanwhile and take longer. If they ended last, they would leave cores idle.
-  [ $mode != basic ] || renice --priority $(($(nice) + 2)) --pid $BASHPID &>/dev/null || true
   timed_test $(unit_targets)
   [[ $mode =~ basic|quick ]] || cargo_test --doc
 }
