@@ -2,7 +2,7 @@
 //!
 //! Calls that pass them are found in the source when a module loads, and detected when they run.
 
-use super::sources::location_of;
+use super::sources::{location_of, mentions};
 use crate::js::process::protocol::Problem;
 use oxc_allocator::Allocator;
 use oxc_ast::AstKind;
@@ -47,7 +47,7 @@ pub(super) fn log_on_use<'js>(ctx: &Ctx<'js>, log: impl Fn(&str) + 'js) -> Resul
 
 /// Finds calls with such arguments in a JavaScript source.
 pub(super) fn find(file: &str, source: &str) -> Vec<Problem> {
-    if !METHODS.iter().any(|(method, _)| source.contains(method)) {
+    if !METHODS.iter().any(|(method, _)| mentions(source, method)) {
         return Vec::new();
     }
     let (allocator, mut calls) = (Allocator::default(), Calls(Vec::new()));

@@ -3,6 +3,7 @@
 
 use super::host::Host;
 use super::scratch::Scratch;
+use super::sources::mentions;
 use super::{locale, read_only};
 use rquickjs::function::Rest;
 use rquickjs::{Array, Atom, Ctx, Error, Exception, Function, Object, Persistent};
@@ -108,7 +109,8 @@ fn is_library_loading(ctx: Ctx<'_>) -> bool {
 /// Only then are all methods of `Date` made overridable, which costs memory in each realm.
 fn may_extend_date(source: &str) -> bool {
     let is_extended = |(at, _)| source[..at].trim_end().ends_with("extends");
-    source.contains("Date.prototype") || source.match_indices("Date").any(is_extended)
+    mentions(source, "Date.prototype")
+        || mentions(source, "Date") && source.match_indices("Date").any(is_extended)
 }
 
 /// A [`Prelude`] saved between batches.

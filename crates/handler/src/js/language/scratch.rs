@@ -4,6 +4,7 @@
 //! module, like the module's own variables, so nothing on it survives a command.
 
 use super::script;
+use super::sources::mentions;
 use rquickjs::{Ctx, Error, Function, Object, Undefined, Value};
 
 /// The names of the scratch global.
@@ -17,7 +18,7 @@ impl<'js> Scratch<'js> {
     /// no other way to reach a global object, and the accessors cost memory in each realm.
     pub(crate) fn new(ctx: &Ctx<'js>, sources: &[&String]) -> Result<Scratch<'js>, Error> {
         // An identifier can be spelled with escapes.
-        let may_name = |text: &str| NAMES.iter().chain(&["\\u"]).any(|name| text.contains(name));
+        let may_name = |text: &str| NAMES.iter().chain(&["\\u"]).any(|name| mentions(text, name));
         if !sources.iter().any(|text| may_name(text)) {
             let holder = Object::new(ctx.clone())?;
             holder.set("current", Undefined)?;

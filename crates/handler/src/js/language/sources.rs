@@ -141,7 +141,7 @@ impl Sources {
     /// hashed and stored with the modules that import it, and a stored copy is not replaced.
     pub(crate) fn with_built_in(mut self) -> Sources {
         let (name, source) = DOCUMENTS;
-        if self.files.values().any(|text| text.contains(name)) {
+        if self.files.values().any(|text| mentions(text, name)) {
             self.files.entry(name.into()).or_insert_with(|| source.into());
         }
         self
@@ -197,7 +197,14 @@ pub(crate) fn reachable_texts<'f>(
     let reached = reachable(files, vec![file.to_owned()]);
     let texts: Vec<&String> = reached.iter().filter_map(|file| files.get(file)).collect();
     // The argument of a dynamic import can be computed.
-    if texts.iter().any(|text| text.contains("import(")) { files.values().collect() } else { texts }
+    let is_dynamic = texts.iter().any(|text| mentions(text, "import("));
+    if is_dynamic { files.values().collect() } else { texts }
+}
+
+/// Whether a source contains `part`. `str::contains` is compiled into its caller, and takes a tenth
+/// of a second for a large library in a build that is not optimized.
+pub(crate) fn mentions(source: &str, part: &str) -> bool {
+    memchr::memmem::find(source.as_bytes(), part.as_bytes()).is_some()
 }
 
 /// The strings of a source that could be the paths of imports, found without parsing it.

@@ -1,6 +1,6 @@
 //! Finds `context.cancel("name")` if the type's code cannot set a task of that name.
 
-use super::sources::location_of;
+use super::sources::{location_of, mentions};
 use crate::js::process::protocol::Problem;
 use oxc_allocator::Allocator;
 use oxc_ast::AstKind;
@@ -23,7 +23,7 @@ struct Names {
 
 /// Takes the paths and sources of a module and its imports.
 pub(super) fn find(files: &[(&String, &String)]) -> Vec<Problem> {
-    if !files.iter().any(|(_, source)| source.contains(".cancel(")) {
+    if !files.iter().any(|(_, source)| mentions(source, ".cancel(")) {
         return Vec::new();
     }
     let (mut names, mut cancelled) = (Names::default(), Vec::new());

@@ -6,6 +6,7 @@
 //! previous statement has none. Line numbers are preserved, and so are columns except on the first
 //! line.
 
+use crate::js::language::sources::mentions;
 use oxc_allocator::Allocator;
 use oxc_ast::ast::{
     AssignmentTargetPropertyIdentifier, BindingIdentifier, Declaration, ExportDefaultDeclaration,
@@ -75,7 +76,7 @@ pub(super) fn parse(source: &str) -> Result<Parsed, String> {
     if let Some(error) = module.errors.first() {
         return Err(error.to_string());
     }
-    if source.contains("<!--") {
+    if mentions(source, "<!--") {
         // The function is evaluated as a script, in which this starts a comment.
         return Err("it contains `<!--`, which starts a comment in scripts".into());
     }

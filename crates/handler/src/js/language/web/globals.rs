@@ -4,13 +4,11 @@ use super::{encoding, url};
 use crate::js::language::script;
 use crate::random::{RandomBytes, uuid};
 use quokka_core::CollectTree;
-use regex::Regex;
 use rquickjs::object::Property;
 use rquickjs::{Ctx, Error, Exception, Function, Object, TypedArray};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::sync::LazyLock;
 
 /// Each script, with the globals that it defines.
 const SCRIPTS: [(&str, &[&str]); 5] = [
@@ -20,12 +18,6 @@ const SCRIPTS: [(&str, &[&str]); 5] = [
     (include_str!("clone.js"), &["structuredClone"]),
     (include_str!("crypto.js"), &["crypto"]),
 ];
-
-/// Matches any of the globals as a word, also in strings: `globalThis["URL"]` must work.
-static NAMES: LazyLock<Option<Regex>> = LazyLock::new(|| {
-    let names: Vec<&str> = SCRIPTS.iter().flat_map(|(_, names)| *names).copied().collect();
-    Regex::new(&format!(r"(?-u:\b)({})(?-u:\b)", names.join("|"))).ok()
-});
 
 /// The source of the bytes that `crypto` returns.
 pub(crate) trait Random {
@@ -67,9 +59,16 @@ pub(crate) fn install<'js>(
     Ok(())
 }
 
-fn named<'s>(sources: &[&'s String]) -> BTreeSet<&'s str> {
-    let found = sources.iter().flat_map(|text| NAMES.iter().flat_map(|it| it.find_iter(text)));
-    found.map(|name| name.as_str()).collect_tree()
+/// The globals that the sources contain as words, also in strings: `globalThis["URL"]` must work.
+fn named(sources: &[&String]) -> BTreeSet<&'static str> {
+    let has_word = |text: &[u8], name: &str| {
+        let in_word =
+            |at| text.get(at).is_some_and(|it: &u8| it.is_ascii_alphanumeric() || *it == b'_');
+        memchr::memmem::find_iter(text, name)
+            .any(|at| !at.checked_sub(1).is_some_and(in_word) && !in_word(at + name.len()))
+    };
+    let names = SCRIPTS.iter().flat_map(|(_, names)| *names).copied();
+    names.filter(|name| sources.iter().any(|text| has_word(text.as_bytes(), name))).collect_tree()
 }
 
 fn offer_random<'js>(host: &Object<'js>, random: Rc<dyn Random>) -> Result<(), Error> {
