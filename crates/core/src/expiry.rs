@@ -7,6 +7,7 @@
 
 use crate::{CommandName, Json};
 use jiff::Timestamp;
+use jiff::fmt::temporal::Pieces;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -22,24 +23,30 @@ pub(crate) const INVALID: &str = "the expiry must be null, milliseconds (not sec
     or a time such as 2027-01-01T00:00:00Z";
 /// An earlier time is probably in seconds, or the zero value of some language.
 const TIME_MIN: f64 = 1e10;
+/// The last time of the year 9999 in any zone. A later one is probably in microseconds.
+const TIME_MAX: f64 = 253_402_300_799_999.0 + 86_400_000.0;
 
 /// Whether this is the command of an expiry timer.
 pub fn is_command(name: &CommandName) -> bool {
     name.as_str() == EXPIRED
 }
 
-/// Converts a result of `expires` to milliseconds since 1970.
+/// Converts a result of `expires` to milliseconds since 1970. The last days of the year 9999, which
+/// timers cannot represent, are a common way to say never.
 pub(crate) fn time(result: &Json) -> Result<Option<i64>, &'static str> {
     let time = match result.parse() {
         Ok(Value::Null) => return Ok(None),
         Ok(Value::Number(number)) => number.as_f64(),
-        Ok(Value::String(text)) => {
-            text.parse().ok().map(|it: Timestamp| it.as_millisecond() as f64)
-        }
+        Ok(Value::String(text)) => match text.parse::<Timestamp>() {
+            Ok(time) => Some(time.as_millisecond() as f64),
+            Err(_) => Pieces::parse(&text)
+                .is_ok_and(|it| it.offset().is_some() && it.date().year() == 9999)
+                .then_some(TIME_MAX),
+        },
         _ => None,
     };
-    let valid = TIME_MIN..Timestamp::MAX.as_millisecond() as f64;
-    time.map(f64::ceil).filter(|it| valid.contains(it)).map(|it| Some(it as i64)).ok_or(INVALID)
+    let time = time.map(f64::ceil).filter(|it| (TIME_MIN..=TIME_MAX).contains(it)).ok_or(INVALID)?;
+    Ok(Some(time as i64).filter(|time| *time < Timestamp::MAX.as_millisecond()))
 }
 
 /// The options of the timer.
@@ -80,7 +87,10 @@ mod tests {
         for text in ["1798761600000", "1798761599999.5", r#""2027-01-01T01:00:00+01:00""#] {
             assert_eq!(time(&Json::trusted(text)), Ok(Some(1_798_761_600_000)), "{text}");
         }
-        let strings = ["", "2027-01-01", "2027-01-01T00:00:00", "0001-01-01T00:00:00Z"];
+        for never in ["null", r#""9999-12-31T23:59:59Z""#, "253402300799999"] {
+            assert_eq!(time(&Json::trusted(never)), Ok(None), "{never}");
+        }
+        let strings = ["9999-12-31T23:59:59", "", "2027-01-01", "2027-01-01T00:00:00", "0001-01-01T00:00:00Z"];
         let others = ["0", "-1", "1798761600", "1e18", "false", "{}"].map(String::from);
         for text in strings.map(|it| format!("{it:?}")).into_iter().chain(others) {
             assert!(time(&Json::trusted(text.clone())).is_err(), "{text}");

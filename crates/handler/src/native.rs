@@ -12,6 +12,8 @@
 mod code;
 mod context;
 mod failure;
+#[path = "../assets/finite.rs"]
+mod finite;
 mod merge;
 mod rejection;
 mod tasks;
@@ -285,7 +287,9 @@ impl Entity {
     ) -> Entity {
         self.lifetime.expires = true;
         self.expires = Some(Box::new(move |state| {
-            write(&time(read(state, Failure::StateInvalid)?), Failure::StateInvalid)
+            let time = time(read(state, Failure::StateInvalid)?);
+            // NaN is as invalid as any other value that is not a time.
+            Ok(tasks::exact(&time).unwrap_or_else(|_| Json::empty_object()))
         }));
         self
     }

@@ -169,7 +169,7 @@ impl<'a> Context<'a> {
         command: &str,
         request: &impl Serialize,
     ) -> Result<T, Rejection> {
-        match Json::from_serialize(request) {
+        match super::tasks::exact(&request) {
             Ok(request) => self.request(entity_type, id, Some(command), request),
             Err(error) => self.fail(format!("the request for {entity_type}.{command}: {error}")),
         }

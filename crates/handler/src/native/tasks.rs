@@ -1,10 +1,17 @@
 //! Timers and outgoing calls for Rust handlers. They produce the same options as in JavaScript, and
 //! get the same validation after the handler returns.
 
+use super::finite::is_finite;
 use quokka_core::Json;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// Serializes a value. Fails for NaN and infinity, which would become `null`.
+pub(super) fn exact(value: &impl Serialize) -> Result<Json, String> {
+    let json = Json::from_serialize(value)?;
+    if is_finite(value) { Ok(json) } else { Err("NaN and infinity are not valid JSON".into()) }
+}
 
 /// The fields of a JSON object, each serialized or with its serialization error.
 #[derive(Debug, Clone, Default)]
@@ -12,7 +19,7 @@ pub(super) struct Fields(BTreeMap<String, Result<Json, String>>);
 
 impl Fields {
     fn with(mut self, name: &str, value: impl Serialize) -> Fields {
-        self.0.insert(name.to_owned(), Json::from_serialize(&value));
+        self.0.insert(name.to_owned(), exact(&value));
         self
     }
 

@@ -124,7 +124,7 @@ impl Execute for Session<'_, '_> {
         self.within_limits(|session| {
             let (exports, state) = session.without_command(state)?;
             let function = exports.get::<_, Value<'_>>("expires");
-            let time = function.and_then(|it| session.prelude.unique.call((it, state)));
+            let time = function.and_then(|it| session.prelude.expires.call((it, state)));
             let time = time.map_err(|error| session.engine_failure(error))?;
             match session.write(time, Document::State) {
                 // Such as NaN, which is as invalid as any other value that is not a time.

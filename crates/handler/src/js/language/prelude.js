@@ -229,9 +229,9 @@
       return value;
     }
     if (Array.isArray(value)) {
-      return value.map(copy);
+      return Array.from(value, copyElement);
     }
-    if (typeof value.toJSON === "function") {
+    if (typeof assertValidTime(value).toJSON === "function") {
       return copy(value.toJSON());
     }
     const prototype = getPrototypeOf(value);
@@ -434,5 +434,29 @@
   };
   harden(each);
 
-  return { renew, invoke, reshape, unique, unbox };
+  // JSON has `null` for these values, which would get a meaning that the handler did not intend.
+  // The invalid times of date libraries are like an invalid `Date`.
+  const isInvalidTime = (value) =>
+    typeof value?.toJSON === "function" && typeof value.valueOf === "function" && Number.isNaN(value.valueOf());
+  const assertValidTime = (value) => {
+    if (isInvalidTime(value)) {
+      throw new TypeError("a task or a request cannot contain an invalid Date");
+    }
+    return value;
+  };
+  const copyElement = (element) => {
+    const value = copy(element);
+    if (["undefined", "function", "symbol"].includes(typeof value)) {
+      throw new TypeError(`an array in a task or a request cannot contain ${value === undefined ? "undefined" : `a ${typeof value}`}`);
+    }
+    return value;
+  };
+
+  // Runs the function `expires`.
+  const expires = (timeOf, state) => {
+    const time = unique(timeOf, state);
+    return isInvalidTime(time) ? NaN : time;
+  };
+
+  return { renew, invoke, reshape, unique, expires, unbox };
 });

@@ -30,6 +30,8 @@ pub(crate) struct Prelude<'js> {
     pub reshape: Function<'js>,
     /// Runs a function of `unique`.
     pub unique: Function<'js>,
+    /// Runs the function `expires`.
+    pub expires: Function<'js>,
     /// Extracts the primitive from a wrapper object.
     pub unbox: Function<'js>,
     /// `Object.prototype`.
@@ -89,6 +91,7 @@ impl<'js> Prelude<'js> {
             invoke: made.get("invoke")?,
             reshape: made.get("reshape")?,
             unique: made.get("unique")?,
+            expires: made.get("expires")?,
             unbox: made.get("unbox")?,
             plain,
         })
@@ -119,6 +122,7 @@ pub(crate) struct SavedPrelude {
     invoke: Persistent<Function<'static>>,
     reshape: Persistent<Function<'static>>,
     unique: Persistent<Function<'static>>,
+    expires: Persistent<Function<'static>>,
     unbox: Persistent<Function<'static>>,
     plain: Persistent<Object<'static>>,
 }
@@ -130,6 +134,7 @@ impl SavedPrelude {
             invoke: Persistent::save(ctx, prelude.invoke),
             reshape: Persistent::save(ctx, prelude.reshape),
             unique: Persistent::save(ctx, prelude.unique),
+            expires: Persistent::save(ctx, prelude.expires),
             unbox: Persistent::save(ctx, prelude.unbox),
             plain: Persistent::save(ctx, prelude.plain),
         }
@@ -141,6 +146,7 @@ impl SavedPrelude {
             invoke: self.invoke.clone().restore(ctx)?,
             reshape: self.reshape.clone().restore(ctx)?,
             unique: self.unique.clone().restore(ctx)?,
+            expires: self.expires.clone().restore(ctx)?,
             unbox: self.unbox.clone().restore(ctx)?,
             plain: self.plain.clone().restore(ctx)?,
         })

@@ -1,0 +1,1 @@
+../../../clients/rust/finite.rs
