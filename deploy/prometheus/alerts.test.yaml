@@ -295,3 +295,18 @@ tests:
         eval_time: 12m
         exp_samples:
           - { labels: '{alertname="QuokkaJobPanics", component="feed"}', value: 1 }
+
+  - name: deletions are held, and a clock is wrong for a moment
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_expiry_held_documents{instance="a"}', values: 0x30 }
+      - { series: 'quokka_expiry_held_documents{instance="b"}', values: 0x9 200x20 }
+      - { series: 'quokka_clock_disagreements_total{instance="a"}', values: 0x9 3x20 }
+      - { series: 'quokka_clock_disagreements_total{instance="b"}', values: 0x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="QuokkaExpiryHeld"}', value: 1 }
+          - { labels: '{alertname="QuokkaClocksDisagree", instance="a"}', value: 1 }

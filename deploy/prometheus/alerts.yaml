@@ -123,6 +123,19 @@ groups:
         annotations:
           summary: Timers or calls are no longer retried. Run `quokka tasks list --state stuck`.
 
+      - alert: QuokkaExpiryHeld
+        expr: max without (instance) (quokka_expiry_held_documents) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: A new expires would delete stored documents at once. See docs/guides/expiry.md.
+
+      # The alert stays active for a while, because a clock may be wrong for only a moment.
+      - alert: QuokkaClocksDisagree
+        expr: increase(quokka_clock_disagreements_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The clocks of a node and the database differ by more than 5 seconds.
+
       # Anybody can send an unsigned request, so those count only if no delivery is recorded.
       - alert: QuokkaWebhooksFail
         expr: >-

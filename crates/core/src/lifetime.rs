@@ -15,6 +15,9 @@ const RETENTION_MAX: Duration = Duration::from_secs(36_525 * DAY);
 pub struct Lifetime {
     /// Whether documents can expire.
     pub expires: bool,
+    /// Whether `expires` uses anything else of its module, such as a constant. Any change of the
+    /// module may then change its results.
+    pub expiry_uses_module: bool,
     /// The age at which events are dropped, or `None` to keep them forever.
     pub history: Option<Duration>,
 }

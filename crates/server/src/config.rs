@@ -164,6 +164,8 @@ pub struct Entities {
     pub path: Option<PathBuf>,
     /// The shortest `retention` that the node's own code may give each type, as `TYPE:PERIOD`.
     pub allow_retention: Vec<String>,
+    /// The code whose `expires` may delete stored documents at once, as `TYPE:VERSION` or `*`.
+    pub allow_expiry: Vec<String>,
 }
 
 /// `[views]`: projections of events.
@@ -500,7 +502,7 @@ impl Default for Settings {
                 statement_timeout: Duration::from_secs(8),
                 retry_for: Duration::from_secs(2),
             },
-            entities: Entities { path: None, allow_retention: Vec::new() },
+            entities: Entities { path: None, allow_retention: Vec::new(), allow_expiry: Vec::new() },
             views: Views {
                 scan_max: ROWS_DEFAULT_MAX,
                 path: None,

@@ -46,6 +46,7 @@ pub(crate) fn config(wanted: &Settings, directory: &Path) -> Settings {
     // This lets other subcommands open the database with the same configuration.
     config.storage.shards = wanted.storage.shards;
     config.handlers.dev = true;
+    config.entities.allow_expiry = vec!["*".into()];
     // It always serves files.
     config.handlers.deploy = false;
     config.calls.retain(|_, call| is_on_this_machine(call));

@@ -9,7 +9,7 @@ use crate::expiry;
 use crate::json::Json;
 use crate::origin::Origin;
 use crate::system_command::SystemCommand;
-use crate::tasks::{CANCELLED, cancellation};
+use crate::tasks::{CANCELLED, Cause, Firing, cancellation};
 use crate::unique::{UniqueChange, UniqueValue};
 
 impl Work {
@@ -159,7 +159,8 @@ fn run_system_command(
     Ok(Outcome::Accepted { response, state: state.into(), unique, tasks: None })
 }
 
-/// Deletes a document if a timer has fired and its time has come. Otherwise returns that time.
+/// Deletes a document if its time has come by two clocks: the database's, which has found its timer
+/// due, and that of this node. Otherwise returns that time.
 fn expire(
     entity: &LoadedEntity,
     task: &Invocation,
@@ -179,8 +180,9 @@ fn expire(
     };
     let invalid = |reason| HandlerFault::new(HandlerFaultKind::Exception, reason);
     let time = expiry::time(&handlers.expires(&state)?);
+    let due = Firing::of(&task.command_id).filter(|firing| firing.cause == Cause::Due);
     Ok(match time.map_err(|reason| Failure::HandlerFailed(invalid(reason)))? {
-        Some(time) if time <= task.now && task.command_id.origin().is_task() => {
+        Some(time) if due.is_some_and(|firing| time <= firing.planned.min(task.now)) => {
             let before = Some(handlers.unique(&state).unwrap_or_default());
             let unique = Some(Box::new(UniqueChange { before, after: Vec::new() }));
             Outcome::Accepted {

@@ -1,7 +1,7 @@
 //! One run of a task. The id of the fired command encodes all its fields: see [`crate::origin`].
 
 use super::schedule::Times;
-use crate::{CommandName, EntityKey, Json, Version};
+use crate::{CommandName, EntityKey, Json, Version, expiry};
 use std::fmt;
 
 /// The command that records an operator's cancellation of a task. No handler can have this name.
@@ -68,9 +68,11 @@ impl Firing {
         Firing { next, missed: missed.unwrap_or(0), origin, ..self }
     }
 
-    /// The time that its handler sees, on a node whose clock shows `now`.
+    /// The time that its handler sees, on a node whose clock shows `now`. An expiry sees that clock
+    /// alone, as a second opinion.
     pub fn handler_time(&self, now: i64) -> i64 {
-        if self.cause == Cause::Due { now.max(self.planned) } else { now }
+        let is_expiry = self.task.name.as_str() == expiry::TASK;
+        if self.cause == Cause::Due && !is_expiry { now.max(self.planned) } else { now }
     }
 
     /// The `tasks` field of its event, if this is a cancellation.

@@ -68,7 +68,9 @@ impl ActiveHandlers {
     pub(super) fn may_write(&self, catalog: &Catalog) -> bool {
         let none = Rules::default();
         let rules = catalog.rules.get(self.handlers.entity_type()).unwrap_or(&none);
-        self.release == catalog.release.id && rules.held_by == 0 && keeps(&*self.handlers, rules)
+        self.release == catalog.release.id
+            && rules.held_by == 0
+            && is_active(&*self.handlers, rules, self.release.is_some())
     }
 
     /// The maximum number of bundle commands in the next call.
@@ -171,4 +173,17 @@ fn make_unknown(invocation: &mut Invocation) {
 pub fn keeps(handlers: &dyn Handlers, rules: &Rules) -> bool {
     let description = handlers.description();
     description.shape == rules.shape && description.unique == rules.unique
+}
+
+/// Like [`keeps`]. An `expires` that uses other parts of its module also makes the version of that
+/// module part of the rules.
+pub(crate) fn matches_rules(handlers: &dyn Handlers, rules: &Rules) -> bool {
+    keeps(handlers, rules)
+        && (!handlers.lifetime().expiry_uses_module || *handlers.version() == rules.handler_version)
+}
+
+/// Whether handlers may run under these rules. The pointer already decides the versions of a
+/// release, which the rules may not name if an earlier version of quokka has activated it.
+pub(crate) fn is_active(handlers: &dyn Handlers, rules: &Rules, is_of_release: bool) -> bool {
+    if is_of_release { keeps(handlers, rules) } else { matches_rules(handlers, rules) }
 }

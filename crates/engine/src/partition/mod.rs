@@ -69,6 +69,7 @@ pub use command::{
 };
 pub(crate) use failed::describe;
 pub use handlers::keeps;
+pub(crate) use handlers::{is_active, matches_rules};
 pub(crate) use handoff::Handoff;
 pub(crate) use job_filters::IF_MATCHING;
 pub use partitions::Partitions;

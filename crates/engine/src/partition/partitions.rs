@@ -6,7 +6,7 @@ use super::bundle::{BundleContext, Gathering};
 use super::cache::Caches;
 use super::cached_reads::CachedDocument;
 use super::command::{BundleResult, Bundled, Command, CommandError, WhenFull};
-use super::handlers::keeps;
+use super::handlers::is_active;
 use super::handoff::{Handoff, OfferedStates};
 use super::in_flight::UnderWay;
 use super::queue::{self, Envelope, HeldUntilResponse, Pending, Request};
@@ -403,7 +403,8 @@ impl Partitions {
     /// match its rules or the active release, for longer than it takes to load that code.
     pub fn check_code(&self) -> bool {
         let lacks_code = self.handlers().iter().any(|(entity_type, handlers)| {
-            !handlers.is_retired() && !keeps(&**handlers, &self.log().rules(entity_type))
+            let rules = self.log().rules(entity_type);
+            !handlers.is_retired() && !is_active(&**handlers, &rules, self.release().is_some())
         });
         let lacks_code = lacks_code || self.release() != self.log().catalog().release.id;
         let mut since = self.0.lacks_code_since.lock();

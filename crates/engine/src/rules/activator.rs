@@ -9,7 +9,7 @@ use super::own::{self, Admission, Own};
 use super::stored::Stored;
 use super::switch::{self, HOLD_MAX, Switch};
 use super::{active, dry_run};
-use crate::partition::{Partitions, keeps};
+use crate::partition::{Partitions, keeps, matches_rules};
 use quokka_core::{CollectTree, EntityType, NodeId};
 use quokka_handler::js;
 use quokka_handler::{HandlerSet, Handlers};
@@ -60,7 +60,7 @@ impl Provenance {
     /// For code that does not satisfy the rules: its history if those are the rules of newer code,
     /// or `None` if it is to replace them.
     fn outdated(
-        self,
+        &self,
         handlers: &Arc<dyn Handlers>,
         rules: &Rules,
         occasion: &Occasion,
@@ -69,8 +69,8 @@ impl Provenance {
         if *occasion == Occasion::StartAlone && handlers.description().shape >= rules.shape {
             return None;
         }
-        let own = match self {
-            Provenance::Unchanged(own) => own,
+        let own = match *self {
+            Provenance::Unchanged(ref own) => own.clone(),
             Provenance::Stored(revision) if revision < rules.revision => {
                 Own { handlers: handlers.clone(), revision, lineage: Vec::new() }
             }
@@ -225,11 +225,12 @@ impl RuleActivator {
                 stored_at.map_or(Provenance::New, Provenance::Stored)
             }
         };
+        let needs_rules = !matches_rules(&**handlers, rules);
+        if needs_rules && let Some(own) = provenance.outdated(handlers, rules, occasion) {
+            return Ok(Admission::Behind(own));
+        }
         if !keeps(&**handlers, rules) {
-            return match provenance.outdated(handlers, rules, occasion) {
-                Some(own) => Ok(Admission::Behind(own)),
-                None => self.admit_new_rules(handlers, rules, occasion, warnings).await,
-            };
+            return self.admit_new_rules(handlers, rules, occasion, warnings).await;
         }
         match provenance {
             // It was tested when it was first served.
@@ -242,6 +243,9 @@ impl RuleActivator {
                     return Ok(Admission::Next);
                 }
             }
+        }
+        if needs_rules {
+            return Ok(Admission::Next);
         }
         if stored_at != Some(rules.revision) {
             self.store_code(&**handlers, rules.revision).await;
@@ -428,12 +432,12 @@ impl RuleActivator {
         let mut lost = Vec::new();
         for (entity_type, own) in all.iter() {
             let rules = self.partitions.log().rules(entity_type);
-            let matches_rules = |one: &Arc<dyn Handlers>| one.is_retired() || keeps(&**one, &rules);
-            if !matches_rules(&own.handlers) && !own.is_behind(&rules) {
+            let fits = |one: &Arc<dyn Handlers>| one.is_retired() || matches_rules(&**one, &rules);
+            if !fits(&own.handlers) && !own.is_behind(&rules) {
                 lost.push(own.handlers.clone());
-            } else if self.partitions.handlers().get(entity_type).is_none_or(matches_rules) {
+            } else if self.partitions.handlers().get(entity_type).is_none_or(fits) {
                 continue;
-            } else if matches_rules(&own.handlers) {
+            } else if fits(&own.handlers) {
                 self.serve_if_matching(own.handlers.clone(), &rules);
             } else if own.handlers.module_source().is_some() {
                 self.serve_if_matching(self.instead_of(&own.handlers, &rules).await?, &rules);
@@ -468,7 +472,7 @@ impl RuleActivator {
     }
 
     fn serve_if_matching(&self, handlers: Arc<dyn Handlers>, rules: &Rules) {
-        if handlers.is_retired() || keeps(&*handlers, rules) {
+        if handlers.is_retired() || matches_rules(&*handlers, rules) {
             let mut served = HandlerSet::clone(&self.partitions.handlers());
             served.insert(handlers.entity_type().clone(), handlers);
             self.partitions.replace_handlers(served);
@@ -484,7 +488,7 @@ impl RuleActivator {
         let newest = stored.read(&mut &stored.changed_last().await?[..]).await?;
         let versions = newest.into_iter().map(|event| event.handler_version).take(1);
         for handler_version in versions.chain([rules.handler_version.clone()]) {
-            if self.partitions.handlers().get(entity_type).is_some_and(|one| keeps(&**one, &rules))
+            if self.partitions.handlers().get(entity_type).is_some_and(|it| matches_rules(&**it, &rules))
             {
                 break;
             }

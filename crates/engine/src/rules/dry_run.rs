@@ -1,20 +1,20 @@
 //! Tests code on stored documents without writing anything (a dry run).
 
 use super::error::{RulesError, refuse_misfits};
-use super::stored::{PAGE, Stored, run};
+use super::expiry_page::ExpiryPage;
+use super::stored::{Stored, run};
 use quokka_core::unique::{Holders, UniqueValue};
 use quokka_core::{CollectTree, EntityId, Json, SystemCommand};
-use quokka_handler::{Handlers, system_commands};
-use quokka_platform::clock::now_micros;
+use quokka_handler::Handlers;
 use quokka_storage::log::Log;
+use quokka_storage::store::tasks::expiry::later_clock;
 use quokka_storage::store::{Store, StoreError};
 use std::collections::BTreeMap;
 
 /// The maximum number of incompatible documents listed per type.
 const NAMED_MAX: usize = 100;
-/// The maximum number of pages that a sample reads. A page can have few documents or none, because
-/// of long histories, deleted entities or several database shards.
-const SAMPLE_PAGES_MAX: usize = 20;
+/// The maximum number of reads in a trial of `expires`, each of up to 1,000 ids or 4 MiB.
+const EXPIRY_READS_MAX: usize = 20;
 
 /// The result of checking all documents of a type.
 #[derive(Debug, Default)]
@@ -99,37 +99,47 @@ pub async fn newest_states(
     Ok(each.filter_map(|(event, made)| Some((event.entity_id, made.ok()?.state))).collect())
 }
 
-/// Tries `expires` on the first documents in the order of their ids, and returns warnings. Recently
-/// changed ones would be the least likely to expire.
+/// What new code's `expires` does to stored documents.
+#[derive(Debug)]
+pub struct ExpiryTrial {
+    /// The time of the trial, in milliseconds since 1970.
+    pub time: i64,
+    /// A sentence about the documents that it deletes at once, if there are any.
+    pub deletions: Option<String>,
+    /// A sentence about a document on which it fails.
+    pub failure: Option<String>,
+}
+
+/// Tries `expires` on the first documents in the order of their ids. Recently changed ones would be
+/// the least likely to expire. The scan holds the deletions that this misses.
 pub async fn expiry(
     store: &dyn Store,
     log: &Log,
     handlers: &dyn Handlers,
-) -> Result<Vec<String>, StoreError> {
+) -> Result<ExpiryTrial, StoreError> {
     let stored = Stored { store, log, entity_type: handlers.entity_type() };
-    let (mut times, mut next) = (BTreeMap::new(), Stored::beginning());
-    for _ in 0..SAMPLE_PAGES_MAX {
-        let Some(after) = next else { break };
-        let (ids, last) = stored.ids_after(&after).await?;
+    let (time, mut page) = (later_clock(store).await?, ExpiryPage::default());
+    let (mut ids, mut next, mut reads) = (Vec::new(), Stored::beginning(), 0);
+    let is_complete = loop {
+        if let Some(after) = next.as_ref().filter(|_| ids.is_empty()) {
+            (ids, next) = stored.ids_after(after).await?;
+        }
+        if ids.is_empty() || reads == EXPIRY_READS_MAX {
+            break ids.is_empty();
+        }
         let mut unread = ids.as_slice();
-        let mut events = stored.read(&mut unread).await?;
-        events.truncate(PAGE - times.len());
-        let found = system_commands::expiry_times(handlers, &Vec::from_iter(&events)).await;
-        let found = found.map_err(|error| StoreError::Unavailable(error.to_string()))?;
-        times.extend(events.into_iter().map(|event| event.entity_id).zip(found));
-        // A read that reaches its size limit also ends the sample.
-        next = last.filter(|_| unread.is_empty() && times.len() < PAGE);
-    }
-    let (name, tried, now) = (stored.entity_type, times.len(), now_micros() / 1000);
-    let mut warnings = Vec::new();
-    if let due @ 1.. = times.values().flatten().flatten().filter(|time| **time <= now).count() {
-        warnings
-            .push(format!("{name}: expires deletes {due} of {tried} sampled documents at once"));
-    }
-    if let Some((id, reason)) = times.into_iter().find_map(|(id, time)| Some((id, time.err()?))) {
-        warnings.push(format!("{name}/{id} cannot expire: {reason}"));
-    }
-    Ok(warnings)
+        page.read(stored, handlers, &mut unread, Some(time)).await?;
+        (ids, reads) = (unread.to_vec(), reads + 1);
+    };
+    let (ExpiryPage { documents, held, failures, .. }, name) = (page, stored.entity_type);
+    let which = if is_complete { "" } else { "the first " };
+    Ok(ExpiryTrial {
+        time,
+        deletions: (held > 0).then(|| {
+            format!("{name}: expires deletes {held} of {which}{documents} documents at once")
+        }),
+        failure: failures.first().map(|(id, why)| format!("{name}/{id} cannot expire: {why}")),
+    })
 }
 
 /// Rejects code that is incompatible with the most recently changed documents. `before` is the code

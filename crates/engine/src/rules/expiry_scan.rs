@@ -3,14 +3,21 @@
 //! `expires` is part of the rules, so from their activation on, every command that changes its
 //! result also changes the timer. The scan starts after that and covers the rest. It writes no
 //! events, and any node can resume it.
+//!
+//! Only the scan can make new code delete a stored document sooner than earlier code would have. It
+//! sets no timer that would do so at once, until a deploy or a setting has allowed that.
 
+use super::expiry_page::ExpiryPage;
 use super::stored::Stored;
 use crate::cluster::Cluster;
-use crate::partition::keeps;
-use quokka_core::EntityType;
-use quokka_handler::{Handlers, system_commands};
+use crate::partition::is_active;
+use quokka_core::{EntityId, EntityType};
+use quokka_handler::Handlers;
+use quokka_platform::metrics::node::EXPIRY_HELD;
 use quokka_platform::task::BoxFuture;
+use quokka_storage::store::table::IfExists;
 use quokka_storage::store::tasks::expiry;
+use quokka_storage::store::tasks::expiry_holds::{Activation, Hold};
 use quokka_storage::store::{ServerPin, Store, StoreError};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,36 +27,61 @@ use tokio::time::{Instant, sleep};
 /// The polling interval while there is no work.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Scans the types whose names hash to this node's shards. Never returns.
-pub fn scan_for_expiry(store: Arc<dyn Store>, cluster: Cluster) -> BoxFuture<'static, ()> {
+/// What this node knows about the scan of one type.
+struct Scan {
+    /// The code, the rules and the log that it is for.
+    name: String,
+    pin: ServerPin,
+    /// Whether `entities.allow_expiry` names the code, and that is not stored yet.
+    must_allow: bool,
+    progress: Progress,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Progress {
+    is_complete: bool,
+    held: u64,
+}
+
+/// Scans the types whose names hash to this node's shards. `allowed` is `entities.allow_expiry`.
+/// Never returns.
+pub fn scan_for_expiry(
+    store: Arc<dyn Store>,
+    cluster: Cluster,
+    allowed: Vec<String>,
+) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let partitions = cluster.router().partitions();
-        let (log, mut finished) =
-            (partitions.log(), HashMap::<EntityType, (String, ServerPin)>::new());
+        let (log, mut scans) = (partitions.log(), HashMap::<EntityType, Scan>::new());
         loop {
             let (began, commits, mut has_worked) =
                 (Instant::now(), log.published().commits(), false);
-            finished.retain(|_, (_, pin)| !store.has_server_changed(*pin));
-            let all = partitions.handlers();
+            let (all, mut before) = (partitions.handlers(), std::mem::take(&mut scans));
             for (entity_type, handlers) in all.iter().filter(|(_, it)| it.lifetime().expires) {
-                let (rules, restored) = (log.rules(entity_type), log.identity().times_restored());
-                let code = format!("{} {} {restored}", handlers.version(), rules.revision);
-                if finished.get(entity_type).is_some_and(|(done, _)| *done == code)
-                    || !cluster.owns(entity_type.as_str())
-                    || !keeps(&**handlers, &rules)
-                {
+                let (catalog, version) = (log.catalog(), handlers.version());
+                let Some(rules) = catalog.rules.get(entity_type) else { continue };
+                if !is_active(&**handlers, rules, partitions.release().is_some()) {
                     continue;
                 }
-                let (stored, pin) = (Stored { store: &*store, log, entity_type }, ServerPin::now());
-                match pin.scope(scan_page(stored, &**handlers, &code)).await {
-                    Ok(true) => has_worked = true,
-                    Ok(false) => drop(finished.insert(entity_type.clone(), (code, pin))),
+                let code = Activation { entity_type, version, revision: rules.revision };
+                let name = format!("{code} {}", log.identity().times_restored());
+                let is_valid = |it: &Scan| it.name == name && !store.has_server_changed(it.pin);
+                let mut scan = before.remove(entity_type).filter(is_valid).unwrap_or_else(|| {
+                    let must_allow = allowed.iter().any(|it| *it == "*" || *it == setting(code));
+                    Scan { name, pin: ServerPin::now(), must_allow, progress: Progress::default() }
+                });
+                let (stored, pin) = (Stored { store: &*store, log, entity_type }, scan.pin);
+                let is_own = cluster.owns(entity_type.as_str());
+                match pin.scope(scan.step(stored, &**handlers, code, is_own)).await {
+                    Ok(()) => has_worked |= is_own && !scan.progress.is_complete,
                     Err(error) => {
                         tracing::warn!(%entity_type, %error, "cannot set expiry timers; will retry")
                     }
                 }
+                scans.insert(entity_type.clone(), scan);
             }
             drop(all);
+            EXPIRY_HELD.set(scans.values().map(|it| it.progress.held).sum::<u64>() as f64);
             if !has_worked {
                 sleep(POLL_INTERVAL).await;
             } else if log.published().commits() != commits {
@@ -59,35 +91,94 @@ pub fn scan_for_expiry(store: Arc<dyn Store>, cluster: Cluster) -> BoxFuture<'st
     })
 }
 
-/// Returns whether a page was left.
-async fn scan_page(
-    stored: Stored<'_>,
-    handlers: &dyn Handlers,
-    code: &str,
-) -> Result<bool, StoreError> {
-    let Stored { store, entity_type, .. } = stored;
-    let Some(after) = expiry::cursor(store, entity_type, code).await? else { return Ok(false) };
-    let (ids, next) = stored.ids_after(&after).await?;
-    let (mut ids, mut wanted, mut failures) = (&ids[..], HashMap::new(), Vec::new());
-    while !ids.is_empty() {
-        let events = stored.read(&mut ids).await?;
-        let times = system_commands::expiry_times(handlers, &Vec::from_iter(&events)).await;
-        let times = times.map_err(|error| StoreError::Unavailable(error.to_string()))?;
-        for (event, time) in events.into_iter().zip(times) {
-            match time {
-                Ok(time) => wanted.extend(time.map(|at| (event.entity_id, (event.version, at)))),
-                Err(reason) => failures.push((event.entity_id, reason)),
-            }
+/// The entry of `entities.allow_expiry` for this code.
+fn setting(Activation { entity_type, version, .. }: Activation<'_>) -> String {
+    format!("{entity_type}:{version}")
+}
+
+impl Scan {
+    async fn step(
+        &mut self,
+        stored: Stored<'_>,
+        handlers: &dyn Handlers,
+        code: Activation<'_>,
+        is_own: bool,
+    ) -> Result<(), StoreError> {
+        if self.must_allow {
+            code.set_arrival(stored.store, None, IfExists::Update).await?;
+            self.must_allow = false;
         }
+        let before = self.progress;
+        if before == (Progress { is_complete: true, held: 0 }) {
+            return Ok(());
+        }
+        self.progress = match is_own {
+            true => self.scan_page(stored, handlers, code).await?,
+            false => Progress::default(),
+        };
+        let Progress { is_complete, held } = self.progress;
+        if held > 0 && (before.held == 0 || is_complete != before.is_complete) {
+            tracing::warn!(
+                entity_type = %code.entity_type, documents = held, is_complete,
+                allow_expiry = setting(code),
+                "the new expires deletes stored documents at once, so their deletion is held: \
+                 correct it, deploy with --allow expiry, or set entities.allow_expiry"
+            );
+        }
+        Ok(())
     }
-    if let Some((first, reason)) = failures.first() {
-        let documents = failures.len();
-        tracing::warn!(%entity_type, documents, %first, reason, "some documents cannot expire");
+
+    async fn scan_page(
+        &self,
+        stored: Stored<'_>,
+        handlers: &dyn Handlers,
+        code: Activation<'_>,
+    ) -> Result<Progress, StoreError> {
+        let (Stored { store, entity_type, .. }, beginning) = (stored, Stored::beginning());
+        let mut after = expiry::cursor(store, entity_type, &self.name).await?;
+        let Hold { arrived_at, mut documents } = hold(store, code, after.as_ref()).await?;
+        let is_released = arrived_at.is_none() && documents > 0;
+        if is_released || (after == beginning && documents > 0) {
+            expiry::save_cursor(store, entity_type, &self.name, beginning.as_ref()).await?;
+            code.set_documents(store, 0).await?;
+            (after, documents) = (beginning, 0);
+        }
+        let Some(after) = after else { return Ok(Progress { is_complete: true, held: documents }) };
+        let (ids, next) = stored.ids_after(&after).await?;
+        let (mut ids, mut page) = (&ids[..], ExpiryPage::default());
+        while !ids.is_empty() {
+            page.read(stored, handlers, &mut ids, arrived_at).await?;
+        }
+        if let Some((first, reason)) = page.failures.first() {
+            let documents = page.failures.len();
+            tracing::warn!(%entity_type, documents, %first, reason, "some documents cannot expire");
+        }
+        expiry::ensure_timers(store, entity_type, page.times).await?;
+        let held = documents + page.held;
+        if page.held > 0 {
+            code.set_documents(store, held).await?;
+        }
+        expiry::save_cursor(store, entity_type, &self.name, next.as_ref()).await?;
+        if next.is_none() && held == 0 {
+            tracing::info!(%entity_type, "the expiry timers of stored documents are set");
+        }
+        Ok(Progress { is_complete: next.is_none(), held })
     }
-    expiry::ensure_timers(store, entity_type, wanted).await?;
-    expiry::save_cursor(store, entity_type, code, next.as_ref()).await?;
-    if next.is_none() {
-        tracing::info!(%entity_type, "the expiry timers of stored documents are set");
+}
+
+/// The hold of code whose scan is at this position. Unless a deploy has stored it, it begins now.
+async fn hold(
+    store: &dyn Store,
+    code: Activation<'_>,
+    after: Option<&EntityId>,
+) -> Result<Hold, StoreError> {
+    if let Some(hold) = code.hold(store).await? {
+        return Ok(hold);
     }
-    Ok(true)
+    // Otherwise a version without holds has begun the scan, so the code is already active.
+    let is_new = after == Stored::beginning().as_ref();
+    let arrived_at = Some(expiry::later_clock(store).await?).filter(|_| is_new);
+    code.set_arrival(store, arrived_at, IfExists::Keep).await?;
+    let lost = || StoreError::Unavailable("the database has lost the hold".into());
+    code.hold(store).await?.ok_or_else(lost)
 }

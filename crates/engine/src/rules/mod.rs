@@ -11,6 +11,7 @@ pub mod active;
 mod checkpoint;
 pub mod dry_run;
 mod error;
+mod expiry_page;
 mod expiry_scan;
 mod migrations;
 mod migrator;

@@ -8,14 +8,17 @@ use super::active;
 use super::error::RulesError;
 use super::stored::Stored;
 use super::switch::{self, Switch};
-use crate::partition::keeps;
+use crate::partition::matches_rules;
 use futures_util::future::try_join_all;
 use quokka_core::EntityType;
 use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::task::BoxFuture;
 use quokka_storage::store::releases::{Pointer, ReleaseId};
 use quokka_storage::store::rules::{self, Rules};
+use quokka_storage::store::table::IfExists;
+use quokka_storage::store::tasks::expiry_holds::Activation;
 use quokka_storage::store::{ServerPin, Store, StoreError, sources};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How many types are recorded concurrently.
@@ -26,6 +29,9 @@ const STATEMENTS_MAX: usize = 8;
 pub struct Checked {
     /// Changes that may be unintended.
     pub warnings: Vec<String>,
+    /// For the types whose `expires` was checked, the time of that check. `None` allows it to
+    /// delete stored documents at once.
+    pub expiry: BTreeMap<EntityType, Option<i64>>,
     /// The code that needs new rules, with the rules that it was checked against.
     changed: Vec<(Arc<dyn Handlers>, Rules)>,
     /// The code that satisfies the rules, with their revision.
@@ -45,7 +51,7 @@ impl RuleActivator {
             let served = self.partitions.handlers();
             for (entity_type, handlers) in code {
                 let rules = self.partitions.log().rules(entity_type);
-                let mut needs_rules = !keeps(&**handlers, &rules);
+                let mut needs_rules = !matches_rules(&**handlers, &rules);
                 let is_served = served.get(entity_type).is_some_and(|served| {
                     !served.is_retired() && served.version() == handlers.version()
                 });
@@ -83,6 +89,15 @@ impl RuleActivator {
                 all.unchanged.push((handlers.entity_type().clone(), *revision));
             }
             record(store, &code.unchanged).await?;
+            let changed = code.changed.iter().map(|(code, rules)| (code, rules.revision + 1));
+            let unchanged = code.unchanged.iter().map(|(code, revision)| (code, *revision));
+            for (handlers, revision) in Vec::from_iter(changed.chain(unchanged)) {
+                let (entity_type, version) = (handlers.entity_type(), handlers.version());
+                if let Some(arrived_at) = code.expiry.get(entity_type) {
+                    let activation = Activation { entity_type, version, revision };
+                    activation.set_arrival(store, *arrived_at, IfExists::Update).await?;
+                }
+            }
             let mut switches = Vec::new();
             for (handlers, rules) in &code.changed {
                 let stored = Stored { store, log, entity_type: handlers.entity_type() };
@@ -97,6 +112,19 @@ impl RuleActivator {
             ServerPin::now().scope(switch::give_up(&mut switches, &switched)).await;
             switched
         })
+    }
+
+    /// Allows the served code to delete the stored documents whose expiry is held.
+    pub async fn allow_expiry(&self) -> Result<(), StoreError> {
+        let (all, log) = (self.partitions.handlers(), self.partitions.log());
+        for (entity_type, handlers) in all.iter() {
+            if handlers.lifetime().expires {
+                let (version, revision) = (handlers.version(), log.rules(entity_type).revision);
+                let activation = Activation { entity_type, version, revision };
+                activation.set_arrival(&*self.store, None, IfExists::Update).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Serves the handlers of a release instead of the node's own code.

@@ -7,6 +7,7 @@
 use super::error::RulesError;
 use super::stored::Stored;
 use super::unique_index::Building;
+use crate::partition::keeps;
 use quokka_core::EntityType;
 use quokka_handler::Handlers;
 use quokka_storage::store::rules::{self, Rules};
@@ -41,7 +42,7 @@ pub(super) async fn release(
 pub(super) async fn prepare(switches: &mut [Switch<'_>]) -> Result<(), RulesError> {
     for Switch { stored, handlers, rules, building } in &mut *switches {
         rules::prepare(stored.store, stored.entity_type).await?;
-        if !handlers.description().functions.unique.is_empty() {
+        if !handlers.description().functions.unique.is_empty() && !keeps(*handlers, rules) {
             let building =
                 building.insert(Building::begin(*stored, *handlers, rules.revision).await?);
             building.fill().await?;
@@ -100,7 +101,8 @@ impl<'s> Switch<'s> {
         let revision = self.rules.revision + 1;
         let files = self.handlers.copy_files();
         sources::keep(store, entity_type, &code.version, revision, files.as_ref()).await?;
-        let index = self.building.as_ref().map(|building| building.index.clone());
+        let kept = self.rules.index.clone().filter(|_| keeps(self.handlers, &self.rules));
+        let index = self.building.as_ref().map(|building| building.index.clone()).or(kept);
         let (handler_version, shape, unique) =
             (code.version.clone(), code.shape, code.unique.clone());
         Ok(Rules { revision, handler_version, shape, unique, index, ..Rules::default() })

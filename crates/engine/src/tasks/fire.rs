@@ -155,7 +155,12 @@ impl Tasks {
             }
             // The document expires later, or never.
             Ok((answer, _)) if !answer.is_recorded() && expiry::is_command(&answer.command) => {
-                return self.end(row, answer.response.parse().ok()).await;
+                match answer.response.parse().ok() {
+                    Some(time) if time <= row.planned_at && row.due_at >= Some(row.planned_at) => {
+                        ("the clock of the node that runs it has not reached its time".into(), false)
+                    }
+                    time => return self.end(row, time).await,
+                }
             }
             Ok((answer, _)) if !answer.is_recorded() => ("the command only reads".into(), true),
             Err(Unrecorded::Erased) => return self.end(row, None).await,

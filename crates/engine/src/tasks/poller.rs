@@ -11,6 +11,8 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use quokka_core::ShardId;
 use quokka_core::tasks::TaskKey;
+use quokka_platform::clock::now_micros;
+use quokka_platform::metrics::node::record_clock_offset;
 use quokka_storage::store::tasks::{self, Due, Row, TIMERS};
 use quokka_storage::store::{ServerPin, StoreError};
 use std::collections::HashMap;
@@ -160,7 +162,9 @@ impl TaskPoller {
         let mut since = 0;
         if self.is_helping && address == TIMERS {
             let found = tasks::first_due(&*store, all).await?;
-            let oldest = found.iter().filter_map(|(now, first)| Some(now - (*first)?)).max();
+            // By the earlier clock, or an expiry that waits for it would hold up all timers.
+            let here = now_micros() / 1000;
+            let oldest = found.iter().filter_map(|(now, first)| Some(here.min(*now) - (*first)?)).max();
             since = oldest.map_or(0, |age| age - ABANDONED_AFTER).max(0);
             self.is_helping = since > 0;
         }
@@ -168,7 +172,14 @@ impl TaskPoller {
         if !own.is_empty() {
             let wanted =
                 Due { shards: Some(&own[..]).filter(|_| !has_all), from: self.from, ..all };
+            let before = now_micros() / 1000;
             let found = tasks::first_due(&*store, wanted).await?;
+            let there = found.iter().map(|(now, _)| *now).max().unwrap_or(before);
+            // The round trip does not count as an offset.
+            let ahead = there.max(before).min(now_micros() / 1000) - there;
+            if address == TIMERS {
+                record_clock_offset(ahead as f64 / 1e3);
+            }
             let is_empty = has_all && found.iter().all(|(_, first)| first.is_none());
             self.empty_at = is_empty.then_some(changes);
             let begins =
@@ -176,7 +187,10 @@ impl TaskPoller {
             self.from = found.iter().map(begins).min().unwrap_or(0);
             match found.iter().filter_map(|(now, first)| Some((*first)? - now)).min() {
                 Some(left) if left <= -since => {
-                    return Ok(self.begin(work, wanted, since).await?.0);
+                    // If there are none, the first is an expiry that waits for this node's clock.
+                    let (more, are_any) = self.begin(work, wanted, since).await?;
+                    let behind = Duration::from_millis(ahead.min(0).unsigned_abs());
+                    return Ok(if are_any { more } else { behind });
                 }
                 Some(left) => wait = Duration::from_millis(left.max(0).unsigned_abs()),
                 None => {}

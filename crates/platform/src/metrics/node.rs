@@ -1,9 +1,13 @@
 //! The node as a whole: its build, its process, its database and its limits.
 
 use super::names::BUILD_INFO;
-use metrics::{describe_gauge, gauge};
+use metrics::{counter, describe_counter, describe_gauge, gauge};
 
 pub use super::process::measure_process;
+
+const CLOCK_DISAGREEMENTS: &str = "quokka_clock_disagreements_total";
+/// The difference between two clocks that counts as a disagreement, in seconds.
+const CLOCK_OFFSET_MAX: f64 = 5.0;
 
 /// A rarely updated gauge: its name and help text.
 pub struct NodeGauge(&'static str, &'static str);
@@ -23,6 +27,11 @@ pub const STORAGE_CONNECTIONS_MAX: NodeGauge = NodeGauge(
 pub const CLOCK_OFFSET: NodeGauge = NodeGauge(
     "quokka_storage_clock_offset_seconds",
     "How far this node's clock is ahead of the database's.",
+);
+/// The deletions that wait for an operator, in the types that this node scans.
+pub const EXPIRY_HELD: NodeGauge = NodeGauge(
+    "quokka_expiry_held_documents",
+    "Documents that a new expires would delete at once, until that is allowed.",
 );
 /// How close a partition is to its queue limit.
 pub const QUEUE_LONGEST: NodeGauge =
@@ -55,6 +64,7 @@ pub(super) fn describe() {
         STORAGE_CONNECTIONS,
         STORAGE_CONNECTIONS_MAX,
         CLOCK_OFFSET,
+        EXPIRY_HELD,
         QUEUE_LONGEST,
         QUEUE_MAX,
         CONNECTIONS_MAX,
@@ -64,6 +74,21 @@ pub(super) fn describe() {
     ] {
         describe_gauge!(gauge.0, gauge.1);
         gauge.set(0.0);
+    }
+    describe_counter!(CLOCK_DISAGREEMENTS, "Times this node's clock differed from the database's.");
+    counter!(CLOCK_DISAGREEMENTS).increment(0);
+}
+
+/// Records by how many seconds this node's clock is ahead of the database's, and reports a
+/// disagreement.
+pub fn record_clock_offset(seconds: f64) {
+    CLOCK_OFFSET.set(seconds);
+    if seconds.abs() > CLOCK_OFFSET_MAX {
+        counter!(CLOCK_DISAGREEMENTS).increment(1);
+        tracing::warn!(
+            node_ahead_seconds = seconds.round(),
+            "the clocks of this node and the database disagree; expiry and retention wait for both"
+        );
     }
 }
 

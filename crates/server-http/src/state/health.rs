@@ -53,7 +53,7 @@ impl Health {
         let (is_ready, offset) = tokio::join!(self.is_storage_ready(), offset);
         node::STORAGE_UP.set(is_ready.into());
         if let Ok(Some(offset)) = offset {
-            node::CLOCK_OFFSET.set(offset);
+            node::record_clock_offset(offset);
         }
     }
 

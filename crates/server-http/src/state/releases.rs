@@ -65,12 +65,14 @@ pub enum Override {
     Tasks,
     /// No retention period is added or shortened.
     Retention,
+    /// No changed `expires` deletes stored documents at once.
+    Expiry,
 }
 
 impl Override {
     /// All of them.
     pub const ALL: &[Override] =
-        &[Override::Callers, Override::Hooks, Override::Tasks, Override::Retention];
+        &[Override::Callers, Override::Hooks, Override::Tasks, Override::Retention, Override::Expiry];
 
     /// The name in requests and on the command line.
     pub fn name(self) -> &'static str {
@@ -79,6 +81,7 @@ impl Override {
             Override::Hooks => "hooks",
             Override::Tasks => "tasks",
             Override::Retention => "retention",
+            Override::Expiry => "expiry",
         }
     }
 }

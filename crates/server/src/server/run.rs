@@ -305,7 +305,10 @@ async fn run(
             .spawn(partitions.clone(), |it| async move { it.failures().follow(it.log()).await }),
         Job::Deliveries.spawn(deliveries.clone(), |it| async move { it.run().await }),
         Job::Migrations.spawn(migrator.clone(), |it| async move { it.follow().await }),
-        Job::Migrations.spawn(migrator.clone(), |it| scan_for_expiry(it.store, it.cluster)),
+        Job::Migrations
+            .spawn((migrator.clone(), config.entities.allow_expiry.clone()), |(it, allowed)| {
+                scan_for_expiry(it.store, it.cluster, allowed)
+            }),
     ];
     let policy = Arc::new(ArchivePolicy { cluster: cluster.clone(), views: views.clone() });
     let archiver = archiver(&config, &archive, &store, policy, &deliveries);

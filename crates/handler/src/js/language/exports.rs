@@ -2,6 +2,7 @@
 
 use super::migration_names::duplicate_name;
 use super::prelude::Prelude;
+use super::self_contained::is_self_contained;
 use super::sources::locate;
 use crate::CommandSchemas;
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
@@ -148,7 +149,10 @@ pub(crate) fn read<'js>(
             "unique" => exports.unique = reader.unique(value).unwrap_or_default(),
             "query" => exports.query = reader.query(value),
             "expires" => match text_of(value) {
-                Some(text) => (exports.expires, exports.lifetime.expires) = (Some(text), true),
+                Some(text) => {
+                    exports.lifetime.expiry_uses_module = !is_self_contained(&text);
+                    (exports.expires, exports.lifetime.expires) = (Some(text), true);
+                }
                 None => reader.problem(&["expires"], NO_FUNCTION),
             },
             "retention" => exports.lifetime.history = reader.retention(value),

@@ -21,6 +21,7 @@ mod read_only;
 pub(super) mod runtime;
 mod scratch;
 mod script;
+mod self_contained;
 pub(super) mod set_fields;
 pub(super) mod sources;
 mod task_names;

@@ -128,6 +128,7 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("storage.retry_for", Time(s(0), s(600))),
     ("entities.path", Text(is_given, "the path of a directory")),
     ("entities.allow_retention", Texts(is_retention, "a list such as [\"cart:90days\"]")),
+    ("entities.allow_expiry", Texts(is_code, "a list such as [\"cart:5f0c2a9d41e7b386\"]")),
     ("views.path", Text(is_given, "the path of a directory")),
     ("views.poll", Time(ms(10), s(60))),
     ("views.scan_max", Count(1, 1_000_000)),
@@ -335,6 +336,10 @@ pub(super) fn are_secrets(text: &str) -> bool {
 
 fn is_retention(text: &str) -> bool {
     text.split_once(':').and_then(|(_, it)| quokka_core::lifetime::parse_period(it)).is_some()
+}
+
+fn is_code(text: &str) -> bool {
+    text == "*" || text.split_once(':').is_some_and(|(name, it)| is_given(name) && is_given(it))
 }
 
 fn is_method(text: &str) -> bool {

@@ -9,7 +9,8 @@ use super::switch::Serving;
 use crate::server::code::refuse_imports;
 use crate::server::retention;
 use quokka_core::EntityType;
-use quokka_engine::rules::{Checked, RulesError, dry_run};
+use quokka_engine::rules::dry_run::{self, ExpiryTrial};
+use quokka_engine::rules::{Checked, RulesError};
 use quokka_engine::tasks::{Unrunnable, unrunnable};
 use quokka_server_http::job_filter;
 use quokka_server_http::releases::{Override, ReleaseRequest};
@@ -51,6 +52,13 @@ impl Serving {
             unrunnable(store, handlers, Some(&served), Some(job_filter)).await?;
         let of_task = |message| Finding { check: Some(Override::Tasks), message };
         found.extend(reasons.into_iter().map(of_task).chain(unchecked.map(Finding::warning)));
+        let is_allowed = request.allow.contains(&Override::Expiry);
+        for (name, trial) in self.try_expiry(code, &tables, is_allowed).await? {
+            let of_expiry = |message| Finding { check: Some(Override::Expiry), message };
+            found.extend(trial.deletions.map(of_expiry));
+            found.extend(trial.failure.map(Finding::warning));
+            checked.expiry.insert(name, Some(trial.time).filter(|_| !is_allowed));
+        }
         let is_rollback = request.rollback.is_some();
         let warnings =
             shared_checks::judge(found, &request.allow, is_rollback).map_err(|mut refusals| {
@@ -75,8 +83,29 @@ impl Serving {
         Ok((code, checked.warnings))
     }
 
-    /// Warns if the most recently changed documents do not fit the columns of a changed `query`, if
-    /// a changed view needs dropped events, or if a changed `expires` deletes documents.
+    /// Tries the `expires` of the changed types, or else of all, on stored documents.
+    pub(super) async fn try_expiry(
+        &self,
+        code: &Code,
+        tables: &[EntityType],
+        includes_unchanged: bool,
+    ) -> Result<Vec<(EntityType, ExpiryTrial)>, StoreError> {
+        let (store, log) = (&*self.parts.loader.store, self.partitions().log());
+        let (served, mut trials) = (self.partitions().handlers(), Vec::new());
+        for (name, handlers) in &code.handlers {
+            let is_same = served.get(name).is_some_and(|it| it.version() == handlers.version());
+            if handlers.lifetime().expires
+                && (includes_unchanged || !is_same)
+                && tables.contains(name)
+            {
+                trials.push((name.clone(), dry_run::expiry(store, log, &**handlers).await?));
+            }
+        }
+        Ok(trials)
+    }
+
+    /// Warns if the most recently changed documents do not fit the columns of a changed `query`, or
+    /// if a changed view needs dropped events.
     pub(super) async fn unfit_documents(
         &self,
         code: &Code,
@@ -93,13 +122,6 @@ impl Serving {
                 let states = dry_run::newest_states(store, log, &**handlers).await?;
                 let bytes = states.iter().map(|(_, state)| state.len()).sum();
                 warnings.extend(offload(bytes, || generated::unfit_in(view, &states)).await);
-            }
-        }
-        let before = self.partitions().handlers();
-        for (name, handlers) in code.handlers.iter().filter(|(_, it)| it.lifetime().expires) {
-            let is_same = before.get(name).is_some_and(|it| it.version() == handlers.version());
-            if !is_same && tables.contains(name) {
-                warnings.extend(dry_run::expiry(store, log, &**handlers).await?);
             }
         }
         Ok(warnings)

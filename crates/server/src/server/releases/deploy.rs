@@ -11,7 +11,7 @@ use quokka_core::{Member, NodeId};
 use quokka_engine::rules::Checked;
 use quokka_handler::HandlerSet;
 use quokka_platform::clock::now_micros;
-use quokka_server_http::releases::{CodeRequest, Deployed, ReleaseRequest};
+use quokka_server_http::releases::{CodeRequest, Deployed, Override, ReleaseRequest};
 use quokka_storage::store::releases::{self, Pointer, Release};
 use quokka_storage::store::{ServerPin, format};
 use std::time::Duration;
@@ -80,6 +80,15 @@ impl Serving {
             // This may be the retry of a deploy whose commit is visible, but not durable yet.
             if !log.is_durable_since(read_start).await? {
                 return Err(CodeError::Overtaken);
+            }
+            if request.allow.contains(&Override::Expiry) {
+                let tables = loader.store.tables().await?;
+                let trials = Box::pin(self.try_expiry(&code, &tables, true)).await?;
+                deployed.warnings.extend(trials.into_iter().filter_map(|(_, it)| it.deletions));
+                if !request.dry_run {
+                    self.parts.activator.allow_expiry().await?;
+                    tracing::info!(target: "quokka::audit", caller, "held expiry was allowed");
+                }
             }
             let nodes = reachable(reports).unwrap_or_default();
             return Ok(match request.dry_run {

@@ -238,10 +238,14 @@ impl Serving {
             false => (self.findings(&code), shared_checks::lints(&code).collect()),
         };
         let tables = Vec::from_iter(code.handlers.keys().cloned());
-        let unfit = match arrival {
-            Arrival::Reload => Box::pin(self.unfit_documents(&code, &tables)).await?,
-            Arrival::StartAlone | Arrival::Join | Arrival::Release(_) => Vec::new(),
-        };
+        let mut unfit = Vec::new();
+        if matches!(arrival, Arrival::Reload) {
+            unfit = Box::pin(self.unfit_documents(&code, &tables)).await?;
+            for (_, trial) in Box::pin(self.try_expiry(&code, &tables, false)).await? {
+                let held = trial.deletions.map(|it| format!("{it}, if entities.allow_expiry allows it"));
+                unfit.extend(held.into_iter().chain(trial.failure));
+            }
+        }
         // Boxed, or the futures that contain it would exceed the compiler's recursion limit.
         let served = Box::pin(activator.serve(&code.handlers, &occasion)).await;
         let mut warnings =

@@ -5,7 +5,8 @@ use super::row::{Row, now, select_all};
 use crate::store::scan::Reader;
 use crate::store::table::text;
 use crate::store::{Dialect, Sql, SqlStore, StoreError};
-use quokka_core::ShardId;
+use quokka_core::{ShardId, expiry};
+use quokka_platform::clock::now_micros;
 
 /// The size limit of one poll of one server.
 const BYTES_MAX: usize = 32 << 20;
@@ -62,7 +63,7 @@ pub async fn first_due(
 }
 
 /// Tasks that have been due for `since` milliseconds, earliest first, and at most `limit` per
-/// server.
+/// server. An expiry also waits for this node's clock, unless an operator runs it early.
 pub async fn due(
     store: &dyn SqlStore,
     wanted: Due<'_>,
@@ -71,9 +72,12 @@ pub async fn due(
 ) -> Result<Vec<Row>, StoreError> {
     let dialect = store.dialect();
     let (select, condition, now) = (Row::select(dialect), wanted.condition(dialect), now(dialect));
+    let (expiry, here) = (expiry::TASK, now_micros() / 1000);
     let select = Sql {
         text: format!(
-            "{select} {condition} AND due_at <= {now} - {since} ORDER BY due_at LIMIT {limit}"
+            "{select} {condition} AND due_at <= {now} - {since} \
+             AND (name <> '{expiry}' OR planned_at <= {here} OR due_at < planned_at) \
+             ORDER BY due_at LIMIT {limit}"
         ),
         values: vec![text(wanted.address)],
     };

@@ -1,12 +1,13 @@
 //! The expiry timers of documents that existed before their code, and the progress of setting them.
 
 use super::change::move_on;
-use super::row::{Row, clock};
+use super::row::{Row, clock, exists};
 use super::transfer::write;
 use crate::store::table::{self, IfExists, text};
 use crate::store::{Sql, SqlStore, Store, StoreError};
 use quokka_core::tasks::{First, NewTask, TaskKey};
 use quokka_core::{CommandName, EntityId, EntityKey, EntityType, Json, Version, expiry};
+use quokka_platform::clock::now_micros;
 use sea_query::Value;
 use std::collections::HashMap;
 
@@ -40,6 +41,28 @@ pub async fn save_cursor(
         .await
 }
 
+/// The later of the database's and this node's time, in milliseconds since 1970.
+pub async fn later_clock(store: &dyn SqlStore) -> Result<i64, StoreError> {
+    Ok(clock(store).await?.max(now_micros() / 1000))
+}
+
+/// The expiry timers of those entities that have one.
+pub async fn timers(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    ids: &[EntityId],
+) -> Result<Vec<Row>, StoreError> {
+    if ids.is_empty() || !exists(store).await? {
+        return Ok(Vec::new());
+    }
+    let (select, marks) = (Row::select(store.dialect()), vec!["?"; ids.len()].join(","));
+    let values = [entity_type.as_str(), expiry::TASK].into_iter();
+    let values = values.chain(ids.iter().map(EntityId::as_str)).map(text).collect();
+    let text = format!("{select} WHERE entity_type = ? AND name = ? AND entity_id IN ({marks})");
+    let found = store.select_everywhere(Sql { text, values }, usize::MAX).await?;
+    found.into_iter().flatten().map(Row::read).collect()
+}
+
 /// Ensures that each entity has a timer that fires no later than the expiry of this version of it.
 pub async fn ensure_timers(
     store: &dyn Store,
@@ -49,15 +72,7 @@ pub async fn ensure_timers(
     if wanted.is_empty() {
         return Ok(());
     }
-    let (dialect, marks) = (store.dialect(), vec!["?"; wanted.len()].join(","));
-    let values = [entity_type.as_str(), expiry::TASK].into_iter();
-    let values = values.chain(wanted.keys().map(EntityId::as_str)).map(text).collect();
-    let text = format!(
-        "{} WHERE entity_type = ? AND name = ? AND entity_id IN ({marks})",
-        Row::select(dialect)
-    );
-    for cells in store.select_everywhere(Sql { text, values }, usize::MAX).await?.concat() {
-        let row = Row::read(cells)?;
+    for row in timers(store, entity_type, &Vec::from_iter(wanted.keys().cloned())).await? {
         let Some((version, at)) = wanted.remove(&row.task.entity.entity_id) else { continue };
         // Never later, because this node's code may be outdated. Any change keeps a run under
         // earlier code from ending the timer afterwards.

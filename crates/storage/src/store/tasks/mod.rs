@@ -2,11 +2,13 @@
 //!
 //! Appends write the table together with their events ([`quokka_core::tasks::Effects`]). This
 //! module reads it and records failed attempts. A row is stored on the same server as the events of
-//! the entity that set it. Only the database's clock determines what is due.
+//! the entity that set it. The database's clock determines what is due. An expiry must also be due
+//! by this node's clock.
 
 mod change;
 mod due;
 pub mod expiry;
+pub mod expiry_holds;
 mod hold;
 pub mod jobs;
 mod listing;
