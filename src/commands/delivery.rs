@@ -1,4 +1,4 @@
-//! `quokka delivery`: shows the deliveries of the feed, or resets one.
+//! `quokka delivery`: shows the deliveries of the feed, or resets or drops one.
 
 use super::cluster::ClusterArgs;
 use super::tasks::escaped;
@@ -34,6 +34,13 @@ pub(crate) enum DeliveryAction {
         #[command(flatten)]
         server: ClusterArgs,
     },
+    /// Forget the position of a delivery whose section was removed, so that retention continues
+    Drop {
+        /// Name of the delivery
+        name: String,
+        #[command(flatten)]
+        server: ClusterArgs,
+    },
 }
 
 pub(super) async fn run(action: DeliveryAction) -> anyhow::Result<()> {
@@ -49,6 +56,11 @@ pub(super) async fn run(action: DeliveryAction) -> anyhow::Result<()> {
             let response: Value = server.trust.client(&server.url)?.post(&path, &()).await?;
             let left = counted(&response["lag_events"], "event");
             print_response(server.json, &response, format!("{name} was reset; {left} left"))
+        }
+        DeliveryAction::Drop { name, server } => {
+            let path = format!("/v1/admin/deliveries/{}", escaped(&name));
+            let response: Value = server.trust.client(&server.url)?.delete(&path).await?;
+            print_response(server.json, &response, format!("{name} was dropped"))
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `quokka each`: starts a job and follows it, or tries it.
 
 use super::cluster::ClusterArgs;
-use super::jobs::{describe, follow, path};
+use super::jobs::{describe, follow, path, warning};
 use super::run::json;
 use crate::tools::client::Client;
 use crate::tools::develop::show::{differences, short};
@@ -9,6 +9,7 @@ use crate::tools::terminal::{print_response, progress_bar};
 use anyhow::ensure;
 use clap::Args;
 use quokka_core::Json;
+use quokka_core::tasks::JobWarning;
 use quokka_engine::tasks::jobs::{DryRun, JobState, JobStatus, Sample};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -83,8 +84,9 @@ pub(super) async fn run(args: EachArgs) -> anyhow::Result<()> {
         let tried = try_all(&client, &path, &options).await?;
         let samples = String::from_iter(tried.samples.iter().map(|it| sample(entity_type, it)));
         let DryRun { examined, matching, .. } = &tried;
+        let warnings = String::from_iter(tried.warnings.iter().map(|it| warning(it) + "\n"));
         let text =
-            format!("{samples}{examined} examined, {matching} matching; nothing was changed");
+            format!("{samples}{warnings}{examined} examined, {matching} matching; nothing was changed");
         print_response(server.json, &tried, text)?;
         let has_run = |it: &Sample| matches!(&*it.outcome, "accepted" | "rejected");
         ensure!(tried.samples.iter().all(has_run), "the command fails on a sample");
@@ -94,6 +96,7 @@ pub(super) async fn run(args: EachArgs) -> anyhow::Result<()> {
     if job.state != JobState::Running {
         eprintln!("a job of this name has already ended, and does not run again without --retry");
     } else if !args.detach {
+        job.warnings.iter().for_each(|it| eprintln!("{}", warning(it)));
         job = follow(&client, job).await?;
     }
     print_response(server.json, &job, describe(&job))?;
@@ -113,6 +116,13 @@ async fn try_all(client: &Client, path: &str, options: &Options<'_>) -> anyhow::
         all.samples.extend(more.samples);
         all.samples.truncate(SAMPLES_MAX);
         all.next = more.next;
+        // A field is unknown only if no range has it.
+        let is_unknown = |it: &JobWarning| it.code == "unknown-field";
+        all.warnings.retain(|it| !is_unknown(it) || more.examined == 0 || more.warnings.contains(it));
+        for new in more.warnings {
+            let is_known = all.warnings.iter().any(|it| (&it.code, &it.field) == (&new.code, &new.field));
+            all.warnings.extend((!is_known && !is_unknown(&new)).then_some(new));
+        }
     }
     Ok(all)
 }

@@ -1,4 +1,4 @@
-//! `quokka jobs`: lists, shows or cancels jobs.
+//! `quokka jobs`: lists, shows, resumes or cancels jobs.
 
 use super::cluster::ClusterArgs;
 use super::tasks::escaped;
@@ -6,7 +6,7 @@ use crate::tools::client::Client;
 use crate::tools::terminal::{PROGRESS_EVERY, print_response, progress_bar};
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use quokka_core::tasks::JobReport;
+use quokka_core::tasks::{JobReport, JobWarning};
 use quokka_engine::tasks::jobs::{JobState, JobStatus};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
@@ -30,6 +30,8 @@ pub(crate) enum JobsAction {
     List(ClusterArgs),
     /// Show the progress of one job
     Show(NamedJob),
+    /// Let a job continue after a migration of its type
+    Resume(NamedJob),
     /// Cancel a job, and wait until it has ended
     Cancel(NamedJob),
 }
@@ -51,6 +53,7 @@ struct JobList {
 pub(super) async fn run(action: JobsAction) -> anyhow::Result<()> {
     let (JobsAction::List(server)
     | JobsAction::Show(NamedJob { server, .. })
+    | JobsAction::Resume(NamedJob { server, .. })
     | JobsAction::Cancel(NamedJob { server, .. })) = &action;
     let client = server.trust.client(&server.url)?;
     let job = match &action {
@@ -64,6 +67,7 @@ pub(super) async fn run(action: JobsAction) -> anyhow::Result<()> {
             );
         }
         JobsAction::Show(job) => client.get(&path(&job.name)).await?,
+        JobsAction::Resume(job) => client.post(&(path(&job.name) + "?resume=true"), &()).await?,
         JobsAction::Cancel(job) => follow(&client, client.delete(&path(&job.name)).await?).await?,
     };
     print_response(server.json, &job, describe(&job))
@@ -98,12 +102,17 @@ fn progress(JobStatus { examined, report, reason, .. }: &JobStatus) -> String {
         + &reason.unwrap_or_default()
 }
 
+pub(super) fn warning(JobWarning { code, message, .. }: &JobWarning) -> String {
+    format!("warning: {code}: {message}").replace(char::is_control, " ")
+}
+
 pub(super) fn describe(job: &JobStatus) -> String {
     let JobStatus { name, entity_type, run, state, report, started_at, .. } = job;
     let state = format!("{state:?}").to_lowercase();
     let mut text =
         format!("{name} ({entity_type}.{run}, {started_at:.19}Z): {state}: {}", progress(job));
     text.extend(job.options.iter().map(|options| format!("\n  {options}")));
+    text.extend(job.warnings.iter().map(|it| format!("\n  {}", warning(it))));
     for (what, ids) in [("rejected", &report.rejected_ids), ("failed", &report.failed_ids)] {
         if !ids.is_empty() {
             text += &format!("\n  first {what}:");

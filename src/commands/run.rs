@@ -77,6 +77,9 @@ pub(super) async fn run(args: RunArgs) -> anyhow::Result<()> {
             }
             match problem["code"].as_str() {
                 _ if error.is_transient() => bail!("{error}\nto retry safely, add --id {key}"),
+                _ if error.is_mismatch => {
+                    bail!("nothing has run: another command or request has used the id {key}")
+                }
                 Some("rejected") => bail!("the command was rejected: {}", problem["rejection"]),
                 Some("unknown-command") if !args.internal => {
                     bail!("{error}\nif the command is internal, add --internal")

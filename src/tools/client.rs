@@ -45,6 +45,8 @@ pub struct Client {
 pub(crate) struct RequestError {
     url: String,
     pub cause: PeerError,
+    /// Whether the response is that of another command with the same id.
+    pub is_mismatch: bool,
 }
 
 impl Trust {
@@ -86,16 +88,19 @@ impl Client {
         &self,
         request: Request<Full<Bytes>>,
     ) -> Result<(HeaderMap, String), RequestError> {
+        let mut is_mismatch = false;
         let exchange = async {
             let response = self.connect().await?.send_last(request).await?;
             if !response.status().is_success() {
+                is_mismatch = response.headers().contains_key("idempotency-mismatch");
                 return Ok((HeaderMap::new(), peer::read(response).await?));
             }
             let (parts, body) = response.into_parts();
             let body = body.collect().await?.to_bytes();
             Ok((parts.headers, String::from_utf8_lossy(&body).trim_end().to_owned()))
         };
-        exchange.await.map_err(|cause| self.failed(cause))
+        let result = exchange.await;
+        result.map_err(|cause| RequestError { is_mismatch, ..self.failed(cause) })
     }
 
     /// Builds a request. `body` is the media type and the content.
@@ -136,7 +141,7 @@ impl Client {
     }
 
     fn failed(&self, cause: PeerError) -> RequestError {
-        RequestError { url: self.url.clone(), cause }
+        RequestError { url: self.url.clone(), cause, is_mismatch: false }
     }
 }
 
@@ -166,7 +171,7 @@ impl std::error::Error for RequestError {}
 
 impl fmt::Display for RequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let RequestError { url, cause } = self;
+        let RequestError { url, cause, .. } = self;
         if let PeerError::Refused { status, body } = cause
             && let Ok(problem) = serde_json::from_str::<Value>(body)
             && let (Some(code), Some(detail)) =

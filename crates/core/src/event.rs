@@ -217,14 +217,13 @@ impl Event {
         self.outcome == EventOutcome::Accepted && self.state_column().is_none()
     }
 
-    /// A copy with the same position and no content.
-    #[must_use]
-    pub fn erased(&self) -> Event {
+    /// An erased event at this position.
+    pub fn empty(event_id: u64, entity_id: EntityId, version: Version) -> Event {
         Event {
-            event_id: self.event_id,
-            entity_id: self.entity_id.clone(),
-            version: self.version,
-            command_id: erased_id(self.version),
+            event_id,
+            entity_id,
+            version,
+            command_id: erased_id(version),
             command: CommandName::trusted(ERASED),
             outcome: EventOutcome::Rejected,
             handler_version: HandlerVersion(Default::default()),
@@ -232,12 +231,22 @@ impl Event {
             response: Json::null(),
             state: None,
             patch: None,
-            handled_at: self.handled_at,
-            bundle: self.bundle.clone(),
+            handled_at: 0,
+            bundle: None,
             caller: None,
             shape: 0,
             tasks: None,
             needs: Needs::default(),
+        }
+    }
+
+    /// A copy with the same position and no content.
+    #[must_use]
+    pub fn erased(&self) -> Event {
+        Event {
+            handled_at: self.handled_at,
+            bundle: self.bundle.clone(),
+            ..Event::empty(self.event_id, self.entity_id.clone(), self.version)
         }
     }
 

@@ -1,6 +1,7 @@
 //! The interface of the `where` of a job. The crates that know queries implement it.
 
 use crate::Handlers;
+use quokka_core::tasks::JobWarning;
 use quokka_core::{EntityId, Json, Version};
 
 /// A document as a filter sees it.
@@ -16,8 +17,15 @@ pub struct Subject<'s> {
     pub state: &'s Json,
 }
 
-/// Returns whether a document matches, or `None` if that takes too much work to decide.
-pub type JobFilter = Box<dyn Fn(Subject<'_>) -> Option<bool> + Send + Sync>;
+/// A compiled filter. It notes what kinds of values it meets.
+pub trait JobFilter: Send + Sync {
+    /// Returns whether a document matches, or `None` if that takes too much work to decide.
+    fn matches(&self, document: Subject<'_>) -> Option<bool>;
+
+    /// The warnings that a query would have for the documents so far. `earlier` has the notes of
+    /// other instances of this filter, and receives those of this one.
+    fn warnings(&self, earlier: &mut Vec<u8>) -> Vec<JobWarning>;
+}
 
 /// Compiles a filter for the documents of a type. The error is a message for the developer.
-pub type CompileFilter = fn(&dyn Handlers, &Json) -> Result<JobFilter, String>;
+pub type CompileFilter = fn(&dyn Handlers, &Json) -> Result<Box<dyn JobFilter>, String>;

@@ -236,6 +236,7 @@ async fn call(
         (Statistics, _) => statistics::show(shared, query).boxed(),
         (ListDeliveries, _) => deliveries::list(shared, query).boxed(),
         (ResetDelivery, [name, ..]) => deliveries::reset(shared, name, query).boxed(),
+        (DropDelivery, [name, ..]) => deliveries::drop(shared, name, query).boxed(),
         (ClusterStatus, _) => cluster::status(shared, query).boxed(),
         (ArchiveStatus, _) => archive::status(app, query).boxed(),
         (ArchiveFiles, _) => archive::files(app, query).boxed(),

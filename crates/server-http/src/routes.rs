@@ -153,6 +153,8 @@ routes! {
     ListDeliveries: [GET HEAD] "/v1/admin/deliveries", "admin", [Json], |_| admin(Area::Tasks);
     ResetDelivery: [POST] "/v1/admin/deliveries/{name}/reset", "admin", [Json],
         |_| admin(Area::Tasks);
+    DropDelivery: [DELETE] "/v1/admin/deliveries/{name}", "admin", [Json NotEmpty],
+        |_| admin(Area::Tasks);
     ClusterStatus: [GET HEAD] "/v1/cluster", "cluster", [Json], |_| admin(Area::Cluster);
     ArchiveStatus: [GET HEAD] "/v1/admin/archive", "admin", [Json], |_| admin(Area::Archive);
     ArchiveFiles: [GET HEAD] "/v1/admin/archive/files", "admin", [Json], |_| admin(Area::Archive);

@@ -268,6 +268,13 @@ impl Catalog {
         self.update(VIEWS, [("status", status.into())], Expr::col("view").eq(view.as_str())).await
     }
 
+    /// Marks the generations that are being built as replaced.
+    pub(crate) async fn abandon_builds(&self, view: &EntityType) -> Result<(), StoreError> {
+        let is_building = Expr::col("status").eq(GenerationStatus::Building.as_str());
+        let status = [("status", Expr::val(GenerationStatus::Old.as_str()))];
+        self.update(VIEWS, status, Expr::col("view").eq(view.as_str()).and(is_building)).await
+    }
+
     async fn delete(&self, table: &str, condition: Expr) -> Result<(), StoreError> {
         let mut delete = Query::delete();
         delete.from_table(name(table)).and_where(condition);

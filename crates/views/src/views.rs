@@ -191,10 +191,10 @@ impl Views {
         self.0.live.load_full()
     }
 
-    /// The budget of one scan.
+    /// The budget of one query.
     pub fn budget(&self) -> Budget {
         let partitions = Some(self.0.parts.partitions.clone());
-        Budget { rows_max: self.0.parts.scan_max.max(1), partitions }
+        Budget::new(self.0.parts.scan_max.max(1), partitions)
     }
 
     /// The warnings of a caller's queries that do not depend on the rows that they read. Unless

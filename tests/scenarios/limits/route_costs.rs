@@ -279,6 +279,7 @@ fn refusals() -> Vec<Case> {
         refused("MoveClock", "/v1/admin/clock", 404),
         case("ReadClock", "GET /v1/admin/clock", 404),
         case("ResetDelivery", "POST /v1/admin/deliveries/all/reset?since=beginning", 404),
+        case("DropDelivery", "DELETE /v1/admin/deliveries/none", 404),
         case("DropView", "DELETE /v1/admin/views/texts", 409),
     ]
 }

@@ -214,6 +214,7 @@ fn add_for_jobs(draft: &mut Draft<'_>) {
             .into_iter()
             .fold(it, |it, name| it.parameter(query(name, "boolean")))
             .parameter(query("after", "string"))
+            .parameter(query("resume", "boolean"))
             .takes(JSON, named("AdminJobOptions"))
             .returns(json!({"oneOf": [named("AdminJobStatus"), named("AdminJobDryRun")]}))
             .problems(&[504])
@@ -255,6 +256,12 @@ fn add_for_deliveries(draft: &mut Draft<'_>) {
             .parameter(name_in_path())
             .parameter(since)
             .returns(named("DeliveryReset"))
+            .problems(&[404])
+    });
+    draft.add("DELETE /v1/admin/deliveries/{name}", "admin_drop_delivery", |it, _| {
+        it.about("admin", "Forget the position of a delivery that is no longer configured")
+            .parameter(name_in_path())
+            .returns(named("AdminDroppedDelivery"))
             .problems(&[404])
     });
 }

@@ -90,6 +90,17 @@ impl fmt::Display for JobId {
     }
 }
 
+/// Why the filter of a job may not be what was meant, as a query would say it. It is stored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobWarning {
+    /// Its cause, such as `unknown-field`.
+    pub code: String,
+    /// The field.
+    pub field: Option<String>,
+    /// What was found.
+    pub message: String,
+}
+
 /// What a job has done so far. It is stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobReport {

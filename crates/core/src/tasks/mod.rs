@@ -25,7 +25,7 @@ pub use effects::{CHAIN_PAUSE, Effects, NewTask, Pending, PendingTasks, first_ov
 pub use effects::{EndedTasks, IfIdentical, remove_from};
 pub use firing::{CANCELLED, Cause, Firing, TaskKey, cancellation};
 pub use http::{HttpOptions, METHODS, OWN_HEADERS, is_form, is_header_name};
-pub use job::{JOBS, JobId, JobOptions, JobReport, OPERATORS};
+pub use job::{JOBS, JobId, JobOptions, JobReport, JobWarning, OPERATORS};
 pub use names::{TASK_NAME_MAX, task_name};
 pub use options::{OutsideCall, Timer, Wanted, changes, check};
 pub use requested::Requested;

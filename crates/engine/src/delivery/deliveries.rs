@@ -6,8 +6,8 @@ use crate::feed::{Feed, FeedError, Follower, Freshness, Rejected, Scope, Selecti
 use crate::tasks::Tasks;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use quokka_core::EntityType;
 use quokka_core::feed_token::Cut;
+use quokka_core::{EntityType, Partition, ShardId};
 use quokka_storage::store::{ServerPin, Store, StoreError, deliveries};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -194,23 +194,50 @@ impl Deliveries {
     }
 
     /// For each delivery of a type, the last acknowledged event in each shard. A position that is
-    /// missing or invalid has none.
+    /// missing or invalid has none. That includes a delivery that this node has no section for, as
+    /// long as it could continue.
     pub async fn acknowledged(
         &self,
         entity_type: &EntityType,
     ) -> Result<Vec<(String, Vec<u64>)>, StoreError> {
-        let (all, log, mut found) =
-            (self.configured.borrow().clone(), self.feed.tail().log(), Vec::new());
-        for (name, _) in all.into_iter().filter(|(_, it)| it.types.contains(entity_type)) {
-            let token = deliveries::of(&*self.store, &name).await?.map(|it| it.token);
-            let cut = token.map(|it| Cut::read(&it, &log.identity(), log.shards().get().into()));
-            let positions = match cut {
-                Some(Ok(Cut::Types(mut cut))) => cut.positions.remove(entity_type),
-                _ => None,
-            };
-            found.push((name, positions.unwrap_or_default()));
+        let (all, tokens) = (self.configured.borrow().clone(), deliveries::tokens(&*self.store).await?);
+        let positions = |name: &String| self.positions(tokens.get(name)?, entity_type);
+        let configured = all.iter().filter(|(_, it)| it.types.contains(entity_type));
+        let configured = configured.map(|(name, _)| (name.clone(), positions(name).unwrap_or_default()));
+        let paused = tokens.keys().filter(|name| !all.contains_key(*name));
+        let paused = paused.filter_map(|name| Some((name.clone(), positions(name)?)));
+        Ok(configured.chain(paused.filter(|(_, it)| !self.has_missed(entity_type, it))).collect())
+    }
+
+    /// The position of a valid token in each shard of a type.
+    fn positions(&self, token: &str, entity_type: &EntityType) -> Option<Vec<u64>> {
+        let log = self.feed.tail().log();
+        match Cut::read(token, &log.identity(), log.shards().get().into()) {
+            Ok(Cut::Types(mut cut)) => cut.positions.remove(entity_type),
+            _ => None,
         }
-        Ok(found)
+    }
+
+    /// Whether retention has dropped events after these positions.
+    fn has_missed(&self, entity_type: &EntityType, positions: &[u64]) -> bool {
+        let catalog = self.feed.tail().log().catalog();
+        let partition = |shard| Partition { entity_type: entity_type.clone(), shard: ShardId(shard) };
+        (0..).zip(positions).any(|(shard, position)| *position < catalog.dropped(&partition(shard)))
+    }
+
+    /// Whether this node has a section for a delivery.
+    pub fn is_configured(&self, name: &str) -> bool {
+        self.configured.borrow().contains_key(name)
+    }
+
+    /// Forgets the position of a delivery. Returns whether it had one.
+    pub async fn remove(&self, name: &str) -> Result<bool, StoreError> {
+        let has_position = deliveries::tokens(&*self.store).await?.contains_key(name);
+        if has_position {
+            deliveries::prepare(&*self.store).await?;
+            deliveries::remove(&*self.store, name).await?;
+        }
+        Ok(has_position)
     }
 
     /// The status of each delivery, whichever node runs it.
@@ -221,7 +248,17 @@ impl Deliveries {
     }
 
     async fn status_of(&self, name: String, delivery: Delivery) -> Status {
-        let (status, lag_events, reason) = match self.verify(&name, &delivery).await {
+        let verified = self.verify(&name, &delivery).await.and_then(|verified| {
+            let has_missed = |entity_type: &&EntityType| {
+                let positions = self.positions(&verified.position.token, entity_type);
+                self.has_missed(entity_type, &positions.unwrap_or_default())
+            };
+            match delivery.types.iter().find(has_missed) {
+                Some(entity_type) => Err(StoreError::dropped(entity_type).into()),
+                None => Ok(verified),
+            }
+        });
+        let (status, lag_events, reason) = match verified {
             Ok(verified) => {
                 let reason = verified.position.reason;
                 let status = if reason.is_some() { State::Failing } else { State::Running };

@@ -13,7 +13,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 impl Partitions {
     /// Appends an entity's final event unless it exists, and returns its position. Returns `None`
-    /// if the entity has no events.
+    /// if the entity has no events, unless retention may have forgotten it.
     pub async fn close(&self, entity: &EntityKey) -> Result<Option<EventPosition>, StoreError> {
         let (log, store) = (self.log(), self.store());
         let partition = log.partition_of(entity);
@@ -30,29 +30,31 @@ impl Partitions {
                 index.map(|index| Claims::release(index, std::slice::from_ref(&entity.entity_id)));
             let guards =
                 Guards { claims: claims.into_iter().collect(), ..Guards::default() }.into_needed();
-            let Some((newest, has_row)) = Box::pin(log.last_stored_seen(entity)).await? else {
-                log.refresh_catalog().await?;
-                if log.catalog().fence == fence {
-                    return Ok(None);
+            let newest = Box::pin(log.last_stored_seen(entity)).await?;
+            match &newest {
+                Some((newest, true)) if newest.event.is_erased() => return Ok(Some(newest.place())),
+                None if catalog.dropped(&partition) == 0 => {
+                    log.refresh_catalog().await?;
+                    if log.catalog().fence == fence {
+                        return Ok(None);
+                    }
+                    continue;
                 }
-                continue;
-            };
-            if newest.event.is_erased() && has_row {
-                return Ok(Some(newest.place()));
+                Some(_) | None => {}
             }
             let read_start = log.read_start();
             let head = log.heads_of(std::slice::from_ref(&partition)).await?.pop().flatten();
             let event_id = Head::id_of(head.as_ref()) + 1;
             let needs = Needs {
                 event_before: head,
-                version_before: has_row.then_some(newest.committed_at),
+                version_before: newest.as_ref().and_then(|(it, has_row)| has_row.then_some(it.committed_at)),
                 archive: fence,
                 guards,
             };
-            let next =
-                Event { event_id, version: newest.event.version + 1, bundle: None, ..newest.event }
-                    .erased();
-            let next = Event { needs, ..next };
+            let (version, handled_at) =
+                newest.map_or((0, 0), |(it, _)| (it.event.version, it.event.handled_at));
+            let empty = Event::empty(event_id, entity.entity_id.clone(), version + 1);
+            let next = Event { handled_at, needs, ..empty };
             match store.append(&partition, std::slice::from_ref(&next)).await {
                 Ok(()) => {
                     log.published().publish(read_start.beginning, &partition, Head::from(&next))

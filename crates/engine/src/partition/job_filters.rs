@@ -32,12 +32,13 @@ impl Shared {
         let matches = async {
             let (store, compile) = self.job_filters.get()?;
             let job = jobs::of(&**store, &JobId::of(&invocation.command_id)?).await.ok()??;
+            job.progress.shape.is_none_or(|it| it == code.description().shape).then_some(())?;
             let filter = compile(code, &JobOptions::parse(&job.options).ok()?.filter?).ok()?;
             let LoadedEntity { id, version, shape, seen, .. } = entity;
             let state =
                 entity.state.as_ref()?.text().filter(|_| *shape == code.description().shape)?;
             let committed_at = seen.unwrap_or_else(now_micros);
-            filter(Subject { id, version: *version, committed_at, state })
+            filter.matches(Subject { id, version: *version, committed_at, state })
         };
         if Box::pin(matches).await == Some(true) {
             invocation.precondition = Some(Precondition::Version(entity.version));

@@ -13,6 +13,8 @@ pub(super) const PAGE: usize = 1000;
 const BYTES_MAX: usize = 4 << 20;
 /// The maximum number of events that one statement scans.
 const EVENTS_MAX: u64 = 20_000;
+/// The maximum number of events whose entities are in memory at once.
+const CHANGED_MAX: u64 = 100_000;
 /// The maximum number of partitions that are read concurrently.
 const READS_MAX: usize = 8;
 
@@ -55,27 +57,29 @@ impl Stored<'_> {
         Ok(heads.partitions.into_iter().collect())
     }
 
-    /// Returns the entities with events after these heads, and advances the heads.
+    /// Advances the heads towards `until`, by a bounded number of events. Returns the entities of
+    /// those events.
     pub(super) async fn changed_since(
         &self,
         heads: &mut HashMap<Partition, u64>,
+        until: &HashMap<Partition, u64>,
     ) -> Result<BTreeSet<EntityId>, StoreError> {
-        let (mut ids, before) = (BTreeSet::new(), heads.clone());
-        for (partition, head) in self.heads().await? {
+        let (mut ids, mut ranges, mut left) = (BTreeSet::new(), Vec::new(), CHANGED_MAX);
+        for (partition, head) in until {
             let after = heads.entry(partition.clone()).or_default();
-            while *after < head {
-                let last = head.min(*after + EVENTS_MAX);
-                let changed = scan::changed(self.store, &partition, *after + 1..=last).await?;
+            while *after < *head && left > 0 {
+                let last = Ord::min(*head, *after + EVENTS_MAX.min(left));
+                let changed = scan::changed(self.store, partition, *after + 1..=last).await?;
                 ids.extend(changed.into_iter().map(|(_, id)| id));
-                *after = last;
+                ranges.push((partition, *after, last));
+                (left, *after) = (left - (last - *after), last);
             }
         }
         // An entity that was deleted since may have no row left.
         self.log.refresh_catalog().await?;
         let catalog = self.log.catalog();
-        for partition in heads.keys() {
-            let mut after = before.get(partition).copied().unwrap_or(0);
-            while after < catalog.end(partition) {
+        for (partition, mut after, last) in ranges {
+            while after < catalog.end(partition).min(last) {
                 let rows = self.log.rows_seen(partition, after, PAGE, BYTES_MAX).await?;
                 after += rows.len().max(1) as u64;
                 ids.extend(rows.into_iter().map(|stored| stored.event.entity_id));

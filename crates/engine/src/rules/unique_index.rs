@@ -139,24 +139,35 @@ impl<'b> Building<'b> {
 
     /// Reindexes the documents that changed or could not be indexed. Returns their number.
     async fn round(&mut self) -> Result<usize, RulesError> {
-        let mut ids = match self.stored.changed_since(&mut self.heads).await {
-            // The build began before the retention period, so it starts again.
-            Err(error) if error.is_dropped() => {
-                self.abandon(false).await?;
-                return Err(RulesError::Overtaken);
+        let (until, mut count) = (self.stored.heads().await?, 0);
+        loop {
+            let mut ids = match self.stored.changed_since(&mut self.heads, &until).await {
+                // The build began before the retention period, so it starts again.
+                Err(error) if error.is_dropped() => {
+                    self.abandon(false).await?;
+                    return Err(RulesError::Overtaken);
+                }
+                ids => ids?,
+            };
+            // A value may seem taken until the last part has released it.
+            let is_last = until.iter().all(|(partition, head)| self.heads[partition] >= *head);
+            if is_last {
+                ids.extend(self.doubtful.keys().cloned());
             }
-            ids => ids?,
-        };
-        ids.extend(std::mem::take(&mut self.doubtful).into_keys());
-        let ids: Vec<EntityId> = ids.into_iter().collect();
-        for ids in ids.chunks(PAGE) {
-            self.change(&Claims::release(&self.index, ids)).await?;
+            self.doubtful.retain(|id, _| !ids.contains(id));
+            let ids: Vec<EntityId> = ids.into_iter().collect();
+            for ids in ids.chunks(PAGE) {
+                self.change(&Claims::release(&self.index, ids)).await?;
+            }
+            for ids in ids.chunks(PAGE) {
+                let (claims, _) = self.claims_of(ids).await?;
+                self.change(&claims).await?;
+            }
+            count += ids.len();
+            if is_last {
+                return Ok(count);
+            }
         }
-        for ids in ids.chunks(PAGE) {
-            let (claims, _) = self.claims_of(ids).await?;
-            self.change(&claims).await?;
-        }
-        Ok(ids.len())
     }
 
     /// The values that the documents of a page can take, and the number of those documents.

@@ -1,7 +1,7 @@
 //! Finds pending tasks that new code cannot run, before they fall due.
 
 use quokka_core::EntityType;
-use quokka_core::tasks::OPERATORS;
+use quokka_core::tasks::{JOBS, JobOptions, OPERATORS};
 use quokka_handler::job_filter::CompileFilter;
 use quokka_handler::{HandlerSet, Targets};
 use quokka_platform::task::BoxFuture;
@@ -51,6 +51,16 @@ pub fn unrunnable<'a>(
 ) -> BoxFuture<'a, Result<Unrunnable, StoreError>> {
     Box::pin(async move {
         let targets = |handlers| Targets::new(handlers).with_filters(compile);
+        let shape = |all: &HandlerSet, name: &EntityType| Some(all.get(name)?.description().shape);
+        let keeps_shape = |row: &Row| {
+            let job = (row.address == JOBS).then(|| JobOptions::parse(&row.options).ok()).flatten();
+            match job.map(|job| job.entity_type).zip(before) {
+                Some((name, before)) if shape(before, &name) != shape(handlers, &name) => Err(format!(
+                    "{name} gets another schema version: the job would wait for `quokka jobs resume`"
+                )),
+                _ => Ok(()),
+            }
+        };
         let (targets, before, mut checked) = (targets(handlers), before.map(targets), 0);
         // By reason, without its details: how many tasks, and the warning for the first.
         let mut found: BTreeMap<String, (u64, String)> = BTreeMap::new();
@@ -62,7 +72,7 @@ pub fn unrunnable<'a>(
             let owner = &row.task.entity.entity_type;
             let run =
                 |targets: &Targets| row.wanted().and_then(|wanted| targets.check(owner, &wanted));
-            if let Err(reason) = run(&targets)
+            if let Err(reason) = run(&targets).and_then(|()| keeps_shape(&row))
                 && before.as_ref().is_none_or(|before| run(before).is_ok())
             {
                 let kind = reason.split(": ").next().unwrap_or_default().to_owned();

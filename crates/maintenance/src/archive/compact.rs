@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 /// The size of the states that are rebuilt at once.
 const STATES_BYTES_MAX: usize = 4 << 20;
 /// How long a view takes to save its offsets.
-const SAVED_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const SAVED_WITHIN: Duration = Duration::from_secs(2);
 /// The number of events from which a group of entries is complete. Each group changes the fences.
 const GROUP_EVENTS: u64 = 50_000;
 

@@ -11,8 +11,9 @@ use quokka_storage::log::archive::file::{self, Encoded, Filter};
 use quokka_storage::log::archive::list::directory_of;
 
 /// A new name for a file of these events.
-pub(super) fn new_name(partition: &Partition, (first, last): (u64, u64)) -> String {
-    format!("{}/{first:012}-{last:012}-{}.jsonl.zst", directory_of(partition), xid::new())
+pub(super) fn new_name(partition: &Partition, (first, last): (u64, u64), events: &[StoredEvent]) -> String {
+    let (directory, mark) = (directory_of(partition), file::history_mark(events));
+    format!("{directory}/{first:012}-{last:012}-{}-{mark}.jsonl.zst", xid::new())
 }
 
 impl Archiver {

@@ -80,7 +80,7 @@ impl Archiver {
         for part in parts {
             events.extend(self.archive.whole(part).await?);
         }
-        let (name, callers) = (new_name(partition, ids), Callers::of(&events));
+        let (name, callers) = (new_name(partition, ids, &events), Callers::of(&events));
         let (bytes, filter) = self.write_events(partition, &name, events).await?;
         let whole = Arc::new(File::new(partition, ids, name, bytes));
         let is_listed = self.archive.list.replace(parts, &whole, Some(&filter)).await?;

@@ -4,7 +4,7 @@ use super::archiver::{Archiver, Stopped, Throttle};
 use super::clear::{self, Versions};
 use quokka_core::{EntityId, EntityType, Version};
 use quokka_storage::log::archive::list::{Changes, File, TableRows};
-use quokka_storage::store::StoreError;
+use quokka_storage::store::{StoreError, summaries};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -69,6 +69,7 @@ impl Archiver {
                 let closed = needed.iter().filter(|(_, (_, is_closed))| *is_closed);
                 let closed = closed.map(|(id, (last, _))| (id.clone(), *last)).collect();
                 erased.extend(self.ready_for_files(&file.partition.entity_type, closed).await?);
+                self.save_dropped_states(file, entities).await?;
                 for (id, first, last) in entities {
                     // Keep the newest version, and the earlier ones that its state is rebuilt from.
                     let (needed, is_closed) = needed.get(*id).copied().unwrap_or_default();
@@ -105,6 +106,23 @@ impl Archiver {
         }
         self.archive.reload(Changes::of(files)).await?;
         Ok(())
+    }
+
+    /// Saves the states that the first events of a file delete, if their own events were dropped.
+    /// Their rows are then the only copies.
+    async fn save_dropped_states(
+        &self,
+        File { partition, .. }: &File,
+        entities: &[(&EntityId, Version, Version)],
+    ) -> Result<(), StoreError> {
+        // Retention may begin to drop the file of such a state at any time, and then saves it.
+        let dropped = self.archive.known().dropped(partition);
+        let earlier = entities.iter().filter(|(_, first, _)| dropped > 0 && *first > 1);
+        let earlier = Vec::from_iter(earlier.map(|(id, first, _)| ((*id).clone(), first - 1)));
+        let mut rows = summaries::of_versions(&*self.store, partition, &earlier).await?;
+        rows.retain(|row| row.event_id <= dropped);
+        let versions = Vec::from_iter(rows.into_iter().map(|row| (row.id, row.version)));
+        self.log.save_last_states(&*self.store, partition, &versions).await
     }
 
     /// Deletes ranges of versions. Each range comes with its approximate number of rows.

@@ -37,6 +37,11 @@ pub trait Removal: Send + Sync + 'static {
     /// How far the views of a type are.
     async fn views(&self, entity_type: &EntityType) -> Result<Followers, String>;
 
+    /// How far those of them are that read states from the log.
+    async fn indexes_without_states(&self, _: &EntityType) -> Result<Followers, String> {
+        Ok(Followers::default())
+    }
+
     /// How far its deliveries are.
     async fn deliveries(&self, entity_type: &EntityType) -> Result<Followers, String>;
 

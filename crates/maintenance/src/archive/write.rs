@@ -302,7 +302,7 @@ impl Archiver {
         events: Vec<StoredEvent>,
     ) -> Result<Option<Arc<File>>, Stopped> {
         self.find_earlier_files(Some(partition)).await?;
-        let name = new_name(partition, (first, last));
+        let name = new_name(partition, (first, last), &events);
         let callers = Callers::of(&events);
         let (bytes, filter) = self.write_events(partition, &name, events).await?;
         let file = File::new(partition, (first, last), name, bytes);

@@ -5,7 +5,7 @@ use quokka_core::{EntityId, EntityKey, EventPosition, Partition, Version};
 use quokka_engine::partition::Partitions;
 use quokka_platform::task::BoxFuture;
 use quokka_storage::log::archive::Archive;
-use quokka_storage::log::{Log, Tail};
+use quokka_storage::log::{Log, Tail, last_states};
 use quokka_storage::store::erasures::{self, Erasure, StaleViews, Step};
 use quokka_storage::store::prune::{self, Versions};
 use quokka_storage::store::{ServerPin, SqlStore, StoreError, tasks, unique};
@@ -65,7 +65,8 @@ impl Eraser {
         self.partitions.log()
     }
 
-    /// Erases an entity and returns its last version, or none if it has no events.
+    /// Erases an entity and returns its last version, or none if it is known never to have had an
+    /// event. One that retention may have forgotten is closed at version 1.
     pub fn erase<'a>(
         &'a self,
         entity: &'a EntityKey,
@@ -85,25 +86,16 @@ impl Eraser {
     async fn attempt(&self, entity: &EntityKey) -> Result<Option<Version>, EraseError> {
         if erasures::of(&*self.store, entity).await?.is_none() {
             self.check_possible(entity).await?;
-            if self.last(entity).await?.is_none() && !self.erase_forgotten(entity).await? {
+            let (last, partition) = (self.last(entity).await?, self.log().partition_of(entity));
+            if last.is_none() && self.log().catalog().dropped(&partition) == 0 {
+                // Nodes may list failures of its commands.
+                self.archive.list.count_erased().await?;
                 return Ok(None);
             }
             self.begin(entity).await?;
         }
         self.run(entity).await?;
         Ok(self.last(entity).await?.map(|last| last.version))
-    }
-
-    /// Removes what may outlive the events of an entity that retention has forgotten. Returns
-    /// whether the entity was created meanwhile, in which case that is erased too.
-    async fn erase_forgotten(&self, entity: &EntityKey) -> Result<bool, EraseError> {
-        if self.log().catalog().dropped(&self.log().partition_of(entity)) == 0 {
-            return Ok(false);
-        }
-        tasks::erase(&*self.store, entity).await?;
-        self.empty_files(entity).await?;
-        self.clean_up(entity, &StaleViews::new(), None).await?;
-        Ok(self.last(entity).await?.is_some())
     }
 
     /// Checks everything that could prevent the erasure from finishing, because it cannot be
@@ -121,7 +113,7 @@ impl Eraser {
         Ok(())
     }
 
-    /// Stores the erasure of an entity that has events.
+    /// Stores the erasure of an entity.
     pub(super) async fn begin(&self, entity: &EntityKey) -> Result<(), EraseError> {
         let EntityKey { entity_type, entity_id } = entity;
         // Older versions would treat the entity as nonexistent, and run its retried commands again.
@@ -178,7 +170,6 @@ impl Eraser {
         let (entity, done) = (&erasure.entity, erasure.step);
         // In every step, because on Vitess a shard may lose the last event while the step is kept.
         let Some(last) = self.partitions.close(entity).await? else {
-            self.erase_forgotten(entity).await?;
             return Ok(erasures::finish(&*self.store, entity, done).await?);
         };
         erasure.step = match done {
@@ -259,6 +250,7 @@ impl Eraser {
             let versions = Versions { id: entity_id.clone(), from, to };
             prune::erase(&*self.store, entity_type, &versions).await?;
         }
+        last_states::erase(&*self.store, entity).await?;
         // Indexes that are not active may have hashes of its values.
         unique::erase(&*self.store, entity_type, entity_id).await
     }

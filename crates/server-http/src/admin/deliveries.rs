@@ -1,4 +1,4 @@
-//! The status of the deliveries of the feed, and resetting one.
+//! The status of the deliveries of the feed, and resetting or dropping one.
 
 use crate::protocol::{Code, HttpResult, Problem, json, request, uncached};
 use crate::state::Shared;
@@ -49,4 +49,20 @@ pub(crate) async fn reset(shared: &Shared, name: &str, query: Option<&str>) -> H
         })?,
     };
     json::respond(&serde_json::json!({"delivery": name, "lag_events": lag})).map(uncached)
+}
+
+/// `DELETE /v1/admin/deliveries/{name}`.
+pub(crate) async fn drop(shared: &Shared, name: &str, query: Option<&str>) -> HttpResult {
+    request::parameters(query, [])?;
+    let not_found = || Problem::new(Code::NotFound, "no delivery of that name has a position");
+    let deliveries = shared.app.deliveries.as_ref().ok_or_else(not_found)?;
+    if deliveries.is_configured(name) {
+        let detail = "the delivery is in use: first remove its section on all nodes";
+        return Err(Problem::invalid_request(detail));
+    }
+    if !deliveries.remove(name).await.map_err(Problem::store)? {
+        return Err(not_found());
+    }
+    tracing::info!(target: "quokka::audit", delivery = name, "a delivery was dropped");
+    json::respond(&serde_json::json!({"delivery": name})).map(uncached)
 }

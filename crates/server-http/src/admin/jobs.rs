@@ -1,4 +1,4 @@
-//! Starts, tries, lists and cancels jobs.
+//! Starts, tries, lists, resumes and cancels jobs.
 //!
 //! Starting a job needs the rules that single requests would. Its commands have no caller, though.
 
@@ -26,6 +26,7 @@ fn allows_on_all(access: &Access, right: Right<'_>) -> bool {
 fn visible(access: &Access, mut job: JobStatus) -> JobStatus {
     if !allows_on_all(access, Right::Read(job.entity_type.as_str())) {
         (job.position, job.report.rejected_ids, job.report.failed_ids) = Default::default();
+        job.warnings.clear();
         job.reason = job.reason.map(|_| format!("the reason needs read:{}", job.entity_type));
     }
     if !allows_on_all(access, Right::History(job.entity_type.as_str())) {
@@ -63,13 +64,19 @@ pub(crate) async fn start(
     parts: &Parts,
     body: impl RequestBody,
 ) -> HttpResult {
-    let [dry_run, retry, internal, after] =
-        request::parameters(parts.uri.query(), ["dry_run", "retry", "internal", "after"])?;
+    let names = ["dry_run", "retry", "internal", "after", "resume"];
+    let [dry_run, retry, internal, after, resumes] = request::parameters(parts.uri.query(), names)?;
     let flag = |name, value: Option<&str>| {
         let invalid = |_| Problem::invalid_query(name, format!("{name} must be true or false"));
         value.map_or(Ok(false), |text| text.parse().map_err(invalid))
     };
     let (is_dry, retry) = (flag("dry_run", dry_run.as_deref())?, flag("retry", retry.as_deref())?);
+    if flag("resume", resumes.as_deref())? {
+        if is_dry || retry {
+            return Err(Problem::invalid_query("resume", "resume excludes dry_run and retry"));
+        }
+        return resume(&shared.app, access, name).await;
+    }
     let after = after.map(|id| EntityId::new(&id, ENTITY_ID_LIMIT).ok().filter(|_| is_dry));
     let invalid = || Problem::invalid_query("after", "after must be `next` from a dry run");
     let after = after.map(|id| id.ok_or_else(invalid)).transpose()?;
@@ -105,6 +112,19 @@ pub(crate) async fn start(
         tried.samples.clear();
     }
     json::respond(&tried)
+}
+
+/// Needs the rules that starting the job would.
+async fn resume(app: &App, access: &Access, name: &str) -> HttpResult {
+    let not_found = || Problem::new(Code::NotFound, "no unfinished job has that name");
+    let id = JobId::parse(name).ok_or_else(not_found)?;
+    let job = app.tasks.options_of_job(&id).await.map_err(Problem::store)?.ok_or_else(not_found)?;
+    let handlers = app.partitions.handlers();
+    let internal = handlers.get(&job.entity_type).is_some_and(|code| code.is_internal(&job.run));
+    check(app, access, &JobOptions { then: None, ..job }, internal)?;
+    tracing::info!(target: "quokka::audit", caller = access.name(), job = name, "job resumed");
+    let job = app.tasks.resume_job(&id).await.map_err(Problem::store)?.ok_or_else(not_found)?;
+    json::respond(&visible(access, job))
 }
 
 fn check(app: &App, access: &Access, job: &JobOptions, internal: bool) -> Result<(), Problem> {

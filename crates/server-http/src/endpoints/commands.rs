@@ -110,13 +110,7 @@ pub(crate) async fn run(
     let (entity_type, mut command) = shared.resolve(access, Instant::now(), find).await?;
     if is_operator {
         shared.confirm_code(Instant::now()).boxed().await?;
-        let handlers = app.partitions.handlers();
-        // Any other command keeps its id, so that it runs once even if it is sent both ways.
-        if handlers.get(&entity_type).is_some_and(|code| code.is_internal(&command.name)) {
-            let too_long = || Problem::new(Code::InvalidCommandId, "the command id is too long");
-            command.command_id =
-                CommandId::of_operator(&command.command_id).ok_or_else(too_long)?;
-        }
+        command.command_id = id_of_operator(app, &entity_type, &command).boxed().await?;
     }
     command.caller = access.caller().cloned();
     shared.singles.note();
@@ -158,6 +152,27 @@ pub(crate) async fn run(
         response.headers_mut().insert(LOCATION, location);
     }
     Ok(response)
+}
+
+/// The id of an operator's command. That of an internal command differs from those of clients. Any
+/// other keeps its id, so that it runs once even if it is sent both ways.
+async fn id_of_operator(
+    app: &App,
+    entity_type: &EntityType,
+    Command { entity_id, command_id, name, .. }: &Command,
+) -> Result<CommandId, Problem> {
+    let is_internal = app.partitions.handlers().get(entity_type).is_some_and(|it| it.is_internal(name));
+    let (plain, internal) = (Some(command_id.clone()), CommandId::of_operator(command_id));
+    let (own, other) = if is_internal { (internal, plain) } else { (plain, internal) };
+    // A deploy may have changed whether the command is internal since an earlier attempt.
+    if let Some(other) = other {
+        let key = [(entity_id.clone(), other.clone())];
+        let found = app.partitions.log().find(entity_type, &key).await.map_err(Problem::store)?;
+        if found.iter().flatten().any(|stored| stored.event.command == *name) {
+            return Ok(other);
+        }
+    }
+    own.ok_or_else(|| Problem::new(Code::InvalidCommandId, "the command id is too long"))
 }
 
 /// Waits until the sync views have applied a command's event, and the others of its transaction.

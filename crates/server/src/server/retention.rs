@@ -104,6 +104,12 @@ impl archive::Removal for Removal {
         Ok(Followers(all.into_iter().map(|(name, it)| (format!("view {name}"), it)).collect()))
     }
 
+    async fn indexes_without_states(&self, entity_type: &EntityType) -> Result<Followers, String> {
+        let all = self.policy.views.processed_without_states(entity_type).await;
+        let all = all.map_err(|it| it.to_string())?;
+        Ok(Followers(all.into_iter().map(|(name, it)| (name.to_string(), it)).collect()))
+    }
+
     async fn deliveries(&self, entity_type: &EntityType) -> Result<Followers, String> {
         let all = self.deliveries.acknowledged(entity_type).await.map_err(|it| it.to_string())?;
         Ok(Followers(all.into_iter().map(|(name, it)| (format!("delivery {name}"), it)).collect()))

@@ -25,6 +25,7 @@ mod deprecated;
 mod durable;
 mod entry;
 mod filter;
+pub mod last_states;
 mod own_commit;
 mod prefix;
 mod published;

@@ -254,10 +254,18 @@ impl Log {
             }
         };
         if let Some(version) = version.filter(|version| *version > 0) {
-            let found = self
-                .forwards(&Sequence::Entity(entity, Content::Whole), version - 1, 1, 1)
-                .await?
-                .pop();
+            let sequence = Sequence::Entity(entity, Content::Whole);
+            let found = match self.forwards(&sequence, version - 1, 1, 1).await {
+                Err(error) if error.is_dropped() => {
+                    let saved = Box::pin(self.last_state(entity, version)).await?;
+                    // A search by time ends at the last dropped version, however early the time is.
+                    let is_then = |it: &StoredEvent| {
+                        !matches!(when, When::Time(time) if time < it.committed_at)
+                    };
+                    Some(saved.filter(is_then).ok_or(error)?)
+                }
+                found => found?.pop(),
+            };
             if let Some(stored) = found.filter(|stored| stored.event.state.is_some()) {
                 return Ok(VersionLookup::Event(Box::new(stored)));
             }
@@ -562,6 +570,16 @@ impl Log {
     ) -> Result<Option<Head>, StoreError> {
         let (mut ends, _) = self.store().table().ends(&[(partition.clone(), event_id)]).await?;
         Ok(ends.pop().and_then(|end| end.known))
+    }
+
+    /// The event with this id as the table stores it, if it has a row. It may not be durable yet.
+    pub async fn table_row_seen(
+        &self,
+        partition: &Partition,
+        event_id: u64,
+    ) -> Result<Option<StoredEvent>, StoreError> {
+        let mut rows = self.store().table().read(partition, event_id - 1, 1, 1).await?;
+        Ok(rows.pop().filter(|stored| stored.event.event_id == event_id))
     }
 
     /// The highest event id of a partition, or 0 if it is empty. It may not be durable yet.

@@ -6,6 +6,7 @@ use super::scan::Reader;
 use super::table::{self, IfExists, number, text};
 use super::{Dialect, Sql, SqlStore, StoreError};
 use sea_query::Value;
+use std::collections::BTreeMap;
 
 const TABLE: &str = "quokka_deliveries";
 const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_deliveries.sql");
@@ -86,6 +87,29 @@ pub async fn of(store: &dyn SqlStore, name: &str) -> Result<Option<Position>, St
         resets: cells.number("resets")?,
         reason: cells.optional("reason")?,
     }))
+}
+
+/// The token of each delivery that has started, by its name. This needs no [`prepare`].
+pub async fn tokens(store: &dyn SqlStore) -> Result<BTreeMap<String, String>, StoreError> {
+    if !table::exists(store, TABLE).await? {
+        return Ok(BTreeMap::new());
+    }
+    let select = Sql::plain(format!("SELECT name, token FROM {TABLE}"));
+    let mut all = BTreeMap::new();
+    for cells in store.select(select, usize::MAX).await? {
+        let mut cells = Reader(cells.into_iter());
+        all.insert(cells.text("name")?, cells.text("token")?);
+    }
+    Ok(all)
+}
+
+/// Removes the position and the claim of a delivery.
+pub async fn remove(store: &dyn SqlStore, name: &str) -> Result<(), StoreError> {
+    for table in [CLAIMS, TABLE] {
+        let values = vec![text(name)];
+        store.execute(vec![Sql { text: format!("DELETE FROM {table} WHERE name = ?"), values }]).await?;
+    }
+    Ok(())
 }
 
 /// Stores the first position, unless the delivery has one.

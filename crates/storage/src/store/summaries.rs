@@ -31,6 +31,8 @@ pub struct Summary {
     pub version: Version,
     /// Its commit time.
     pub committed_at: i64,
+    /// The time that its handler saw, in milliseconds since 1970.
+    pub handled_at: i64,
     /// What it stores.
     pub holds: Holds,
 }
@@ -76,7 +78,8 @@ async fn select(
         Dialect::MySql | Dialect::MariaDb => (COMMIT_MICROS, format!("FORCE INDEX ({index})")),
     };
     let text = format!(
-        "SELECT event_id, entity_id, version, {time}, CASE WHEN state_base IS NOT NULL THEN 0 \
+        "SELECT event_id, entity_id, version, {time}, handled_at, \
+         CASE WHEN state_base IS NOT NULL THEN 0 \
          WHEN state IS NOT NULL THEN 1 WHEN command_name = '{ERASED}' THEN 2 ELSE 3 END \
          FROM `{table}` {by} WHERE {rest}"
     );
@@ -87,6 +90,7 @@ async fn select(
             id: EntityId::trusted(&cells.text("entity_id")?),
             version: cells.number("version")?,
             committed_at: cells.number("committed_at")?,
+            handled_at: cells.optional("handled_at")?.unwrap_or(0),
             holds: [Holds::Patch, Holds::State, Holds::Erasure, Holds::Absence]
                 [cells.number::<usize>("state")?],
         })

@@ -33,6 +33,12 @@ impl RecordedEvent<'_> {
         self.0.event().version
     }
 
+    /// The position of the event in its shard. Unlike a version, it never repeats for an entity,
+    /// even if retention has forgotten that entity.
+    pub fn event_id(&self) -> u64 {
+        self.0.event().event_id
+    }
+
     /// The command that produced the event.
     pub fn command(&self) -> &CommandName {
         &self.0.event().command

@@ -191,9 +191,9 @@ impl Views {
     async fn refresh(&self, modules: &Modules) -> Result<(), StoreError> {
         let mut generations = self.0.catalog.generations().await?;
         for (view, module) in &modules.by_name {
-            let newest = generations.get(view).and_then(|generations| generations.first());
-            if self.is_missing(modules, module, newest) {
-                self.insert_own(modules, module, newest).await?;
+            let known = generations.get(view).map(Vec::as_slice).unwrap_or_default();
+            if self.is_missing(modules, module, known) {
+                self.insert_own(modules, module, known).await?;
             }
         }
         generations.retain(|view, _| modules.by_name.contains_key(view));

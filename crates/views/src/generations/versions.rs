@@ -103,7 +103,7 @@ impl Views {
     ) -> Result<bool, StoreError> {
         let (store, served) = (&*self.0.parts.store, EntityType::trusted(SERVED));
         let (view, file) = (&module.name, modules.files.get(&module.name));
-        if known.first().is_none_or(|newest| newest.version != module.version) {
+        if newest(known).is_none_or(|newest| newest.version != module.version) {
             let is_old = was_served && !known.is_empty() && modules.release.is_none();
             if is_old && !self.0.requested.lock().contains(view) {
                 tracing::warn!(
@@ -113,7 +113,7 @@ impl Views {
                 );
                 return Ok(true);
             }
-            if !self.insert_own(modules, module, known.first()).await? {
+            if !self.insert_own(modules, module, known).await? {
                 return Ok(false);
             }
             if is_old {
@@ -131,18 +131,30 @@ impl Views {
         Ok(true)
     }
 
-    /// Inserts the generation after `newest`, with this node's code. Returns `false` if that code
-    /// is not of the active release. The pointer is read after the generations, so an outdated node
-    /// cannot replace a generation of a later release.
+    /// Inserts the generation after the `known` ones, with this node's code. Returns `false` if that
+    /// code is not of the active release. The pointer is read after the generations, so an outdated
+    /// node cannot replace a generation of a later release.
     pub(crate) async fn insert_own(
         &self,
         modules: &Modules,
         module: &Module,
-        newest: Option<&Generation>,
+        known: &[Generation],
     ) -> Result<bool, StoreError> {
         if rules::pointer(&*self.0.parts.store).await?.id != modules.release {
             return Ok(false);
         }
+        // A rollback keeps the current generation if it could not be built again.
+        let is_own = |it: &&Generation| it.version == module.version;
+        let current = known.iter().find(|it| it.status == GenerationStatus::Current);
+        if let Some(current) = current.filter(is_own)
+            && newest(known).filter(is_own).is_none()
+            && self.cannot_build(&module.name, &module.definition).is_some()
+        {
+            self.0.catalog.abandon_builds(&module.name).await?;
+            self.0.own_generations.lock().insert(module.name.clone(), current.number);
+            return Ok(true);
+        }
+        let newest = known.first();
         let (number, status) = newest.map_or((1, GenerationStatus::Current), |newest| {
             (newest.number + 1, GenerationStatus::Building)
         });
@@ -166,9 +178,9 @@ impl Views {
         &self,
         modules: &Modules,
         module: &Module,
-        newest: Option<&Generation>,
+        known: &[Generation],
     ) -> bool {
-        let Some(newest) = newest else { return true };
+        let Some(newest) = newest(known) else { return true };
         let (mut own, mut superseded) = (self.0.own_generations.lock(), self.0.superseded.lock());
         superseded.remove(&module.name);
         if newest.version == module.version {
@@ -192,9 +204,8 @@ impl Views {
         number: u32,
     ) -> Result<u32, StoreError> {
         let generations = self.0.catalog.generations().await?;
-        let Some(newest) = generations.get(view).and_then(|generations| generations.first()) else {
-            return Ok(number);
-        };
+        let known = generations.get(view).map(Vec::as_slice).unwrap_or_default();
+        let Some(newest) = known.first() else { return Ok(number) };
         let modules = self.0.modules.load_full();
         let Some(module) = modules.by_name.get(view).filter(|_| newest.number == number) else {
             return Ok(newest.number);
@@ -204,13 +215,18 @@ impl Views {
             let (number, status) = (number + 1, GenerationStatus::Building);
             let next = Generation { number, status, reason: None, ..newest.clone() };
             self.0.catalog.insert_generation(view, &next, code.as_ref()).await?;
-        } else if !self.insert_own(&modules, module, Some(newest)).await? {
+        } else if !self.insert_own(&modules, module, known).await? {
             // The code of a view in Rust is not stored, so only this node's can run here.
             return Ok(number);
         }
         self.0.refresh_now.notify_one();
         Ok(number + 1)
     }
+}
+
+/// The newest of the generations, unless its build was abandoned.
+fn newest(known: &[Generation]) -> Option<&Generation> {
+    known.iter().find(|it| it.status != GenerationStatus::Old).or(known.first())
 }
 
 /// The file of a generated view is that of its type, so that any edit there makes it new code.

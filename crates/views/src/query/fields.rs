@@ -29,6 +29,7 @@ pub struct Fields {
     paths: Vec<VirtualColumn>,
     /// The stored columns that come from the state, and on which the result depends.
     named: ColumnSet,
+    is_of_states: bool,
 }
 
 /// A column that a scan computes.
@@ -71,12 +72,22 @@ impl From<String> for FieldError {
 impl Fields {
     /// The fields of a hand-written view.
     pub fn of_view(definition: Arc<Definition>) -> Fields {
-        Fields { definition, schema: None, paths: Vec::new(), named: 0 }
+        Fields { definition, schema: None, paths: Vec::new(), named: 0, is_of_states: false }
     }
 
     /// The fields of a queryable type with this state schema.
     pub fn of_type(definition: Arc<Definition>, schema: Option<Json>) -> Fields {
-        Fields { definition, schema: Some((schema, Arc::default())), paths: Vec::new(), named: 0 }
+        Fields { schema: Some((schema, Arc::default())), ..Fields::of_view(definition) }
+    }
+
+    /// Like [`Fields::of_type`], for the filter of a job, which reads no field from a column.
+    pub fn of_states(definition: Arc<Definition>, schema: Option<Json>) -> Fields {
+        Fields { is_of_states: true, ..Fields::of_type(definition, schema) }
+    }
+
+    /// Whether these are [`Fields::of_states`].
+    pub fn is_of_states(&self) -> bool {
+        self.is_of_states
     }
 
     /// Whether these are the fields of a queryable type.
@@ -134,7 +145,9 @@ impl Fields {
         if !self.is_type() || !self.is_stored(field) || documents::is_metadata(name) {
             return Ok((field, kind));
         }
-        self.named = before;
+        if !self.is_of_states {
+            self.named = before;
+        }
         self.add(name, kind, Source::State { is_scalar: true })
     }
 
@@ -212,7 +225,7 @@ impl Fields {
     fn add(&mut self, name: &str, kind: Kind, source: Source) -> Result<(Field, Kind), FieldError> {
         let column = VirtualColumn { name: name.to_owned(), kind, source };
         let at = self.paths.iter().position(|known| *known == column).unwrap_or(self.paths.len());
-        if at == PATHS_MAX {
+        if at >= PATHS_MAX + if self.is_of_states { self.named.count_ones() as usize } else { 0 } {
             return Err(
                 format!("a query may name at most {PATHS_MAX} fields without a column").into()
             );

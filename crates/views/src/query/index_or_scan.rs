@@ -94,8 +94,12 @@ impl Select {
             // A scan that computes virtual columns has already loaded the states.
             if !(self.fields.needs_states() && matches!(self.route.method, Method::Scan(_))) {
                 if states::load(definition, budget.partitions.as_ref(), &mut page.items).await? {
-                    page.next = page.items.last().map(|last| scan::position(last, self.order()));
+                    page.next = page.items.last().map(|last| match &self.route.method {
+                        Method::Sink(..) => scan::position(last, self.order()),
+                        Method::Scan(scan) => scan.cursor(last),
+                    });
                 }
+                page.items.iter_mut().for_each(|row| row.values.truncate(definition.columns.len()));
                 page.items.retain(|row| states::has_state(definition, row));
             }
             Ok(page)

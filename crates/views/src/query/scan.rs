@@ -29,6 +29,8 @@ use observed::Observed;
 use plan::Source;
 use quokka_engine::partition::Partitions;
 use std::collections::{BTreeMap, HashSet};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 use virtual_columns::VirtualColumns;
 
@@ -38,20 +40,30 @@ pub const ROWS_DEFAULT_MAX: usize = 50_000;
 const BYTES_MAX: usize = 32 << 20;
 /// How many rows are read at once.
 const PAGE: usize = 500;
-/// A result ends with the row that reaches this size.
-const RESULT_BYTES_MAX: usize = 8 << 20;
+/// A scan gives way after this many bytes, which also ends it if its client has left.
+const SLICE_BYTES: usize = 1 << 20;
+/// A result ends with the row that reaches this size. All facets together may be as large.
+pub const RESULT_BYTES_MAX: usize = 8 << 20;
 /// The work for one comparison or virtual column of one row, as a number of bytes.
 const STEP_BYTES: usize = 16;
 /// While commands are running, a scan pauses for this multiple of its working time.
 const REST_FACTOR: u32 = 5;
 
-/// How much of a node a scan may use.
-#[derive(Clone)]
+/// How much of a node one query may use, together with its facets.
 pub struct Budget {
-    /// The most rows that it reads.
+    /// The most rows that each of its scans reads.
     pub rows_max: usize,
     /// The workers whose commands take precedence.
     pub partitions: Option<Partitions>,
+    /// What its filters have used of [`BYTES_MAX`], beyond reading the rows.
+    filtered: AtomicUsize,
+}
+
+impl Budget {
+    /// The budget of a query that has not begun.
+    pub fn new(rows_max: usize, partitions: Option<Partitions>) -> Budget {
+        Budget { rows_max, partitions, filtered: AtomicUsize::new(0) }
+    }
 }
 
 /// A page of rows or groups.
@@ -152,6 +164,16 @@ impl Scan {
         &self.advice
     }
 
+    /// The cursor after a row of [`Scan::rows`].
+    pub(crate) fn cursor(&self, row: &Document) -> Vec<Value> {
+        let values = position(row, self.order());
+        match self.source.sorted {
+            Some(_) => SortKey::of(values, std::iter::repeat(false)).into_values(),
+            None => values,
+        }
+    }
+
+    /// Rows that still lack their states keep their virtual columns, for [`Scan::cursor`].
     pub(crate) async fn rows(
         &self,
         fields: &Fields,
@@ -161,7 +183,9 @@ impl Scan {
         budget: &Budget,
     ) -> Result<ScanPage<Document>, SinkError> {
         let stored = |mut row: Document| {
-            row.values.truncate(fields.definition.columns.len());
+            if fields.needs_states() {
+                row.values.truncate(fields.definition.columns.len());
+            }
             row
         };
         let Some(order) = &self.source.sorted else {
@@ -262,7 +286,8 @@ impl Scan {
     ) -> Result<Pass, SinkError> {
         let Source { filter, plan, .. } = &self.source;
         let mut query = Query { filter: filter.clone(), plan: plan.clone(), after, limit: 0 };
-        let (mut scanned, mut bytes, mut observed) = (0, 0, Observed::new(fields));
+        let (mut scanned, mut observed) = (0, Observed::new(fields));
+        let mut bytes = budget.filtered.load(Relaxed);
         let columns = VirtualColumns::new(fields, &self.keys, words_of(filter));
         let mut steps = fields.paths().len();
         self.condition.for_each_check(&mut |_, _| steps += 1);
@@ -276,22 +301,34 @@ impl Scan {
                 page.has_more |= states::load(definition, partitions, &mut page.documents).await?;
             }
             let has_more = page.has_more && !page.documents.is_empty();
-            let work = page.documents.iter().map(|row| weight(row) + steps * STEP_BYTES).sum();
-            let mut rows = page.documents.into_iter();
-            let examine = || -> Result<bool, SinkError> {
-                for mut row in rows.by_ref() {
-                    query.after = Some(position(&row, &query.plan.order));
-                    let is_erased = needs_states && !states::has_state(definition, &row);
-                    let (matches, examined) = self.examine(&mut row, &columns, &mut observed)?;
-                    (scanned, bytes) = (scanned + 1, bytes + examined);
-                    let wants_more = is_erased || !matches || visit(row);
-                    if !wants_more || scanned >= budget.rows_max || bytes >= BYTES_MAX {
-                        return Ok(true);
+            // Each step may pass over all arrays of a state.
+            let passes = if needs_states { steps } else { 1 };
+            let work = |row| weight(row) * passes + steps * STEP_BYTES;
+            let work = page.documents.iter().map(work).sum();
+            let (mut rows, mut is_stopped) = (page.documents.into_iter(), false);
+            while !is_stopped && rows.len() > 0 {
+                let slice_end = bytes + SLICE_BYTES;
+                let examine = || -> Result<bool, SinkError> {
+                    while bytes < slice_end
+                        && let Some(mut row) = rows.next()
+                    {
+                        query.after = Some(position(&row, &query.plan.order));
+                        let is_erased = needs_states && !states::has_state(definition, &row);
+                        let (matches, examined) =
+                            self.examine(&mut row, &columns, &mut observed, budget)?;
+                        (scanned, bytes) = (scanned + 1, bytes + examined);
+                        let wants_more = is_erased || !matches || visit(row);
+                        if !wants_more || scanned >= budget.rows_max || bytes >= BYTES_MAX {
+                            return Ok(true);
+                        }
                     }
+                    Ok(false)
+                };
+                is_stopped = offload(work, examine).await?;
+                if bytes >= slice_end {
+                    yield_now().await;
                 }
-                Ok(false)
-            };
-            let is_stopped = offload(work, examine).await?;
+            }
             if is_stopped || !has_more {
                 let next = query.after.filter(|_| has_more || rows.len() > 0);
                 let warnings = match scanned {
@@ -314,6 +351,7 @@ impl Scan {
         row: &mut Document,
         columns: &VirtualColumns<'_>,
         observed: &mut Observed,
+        budget: &Budget,
     ) -> Result<(bool, usize), SinkError> {
         let computed = columns.compute(row, RESULT_BYTES_MAX).ok_or_else(keys_too_large)?;
         let work = observed.add(columns, row, &computed).into();
@@ -325,7 +363,9 @@ impl Scan {
                 WORK_MAX >> 20
             )));
         }
-        let examined = weight(row).max(computed.bytes).max(work / 2);
+        let read = weight(row).max(computed.bytes);
+        let examined = read.max(work / 2);
+        budget.filtered.fetch_add(examined - read, Relaxed);
         let values = computed.values;
         row.values.extend(values);
         Ok((matches, examined))

@@ -203,12 +203,22 @@ impl Views {
         }
         let mut waiting = None;
         for (view, generation) in self.generations_of(entity_type).await? {
-            if let Some(last) = stale.get(&view).filter(|last| generation.number <= **last) {
+            if let Some(last) = stale.get(&view).filter(|last| generation.number <= **last)
+                && !self.is_irreplaceable(&view, &generation)
+            {
                 self.replace_generation(&view, *last).await?;
                 waiting = Some(view);
             }
         }
         Ok(waiting)
+    }
+
+    /// Whether a rebuild would be impossible, or lose the rows of dropped events. The source index
+    /// then finds the rows of the entity instead.
+    fn is_irreplaceable(&self, view: &EntityType, generation: &Generation) -> bool {
+        let has_index = self.sink(view, generation).is_ok_and(|it| it.source_index().is_some());
+        self.lacks_events(view, &generation.definition)
+            && (has_index || !generation.definition.partial)
     }
 
     /// Removes the rows of generations that were replaced before the entity could be removed from
@@ -248,6 +258,7 @@ impl Views {
     ) -> Result<(), StoreError> {
         for (view, generation) in self.generations_of(entity_type).await? {
             if !known.contains_key(&(view.clone(), generation.number))
+                && !self.is_irreplaceable(&view, &generation)
                 && self.replace_generation(&view, generation.number).await? == generation.number
             {
                 tracing::warn!(

@@ -42,12 +42,15 @@ impl LiveView {
 impl Views {
     /// The reason, if retention has made it impossible to build a view.
     pub fn cannot_build(&self, view: &EntityType, definition: &Definition) -> Option<String> {
-        let catalog = self.0.parts.tail.log().catalog();
-        let needs_history = documents::type_of(view.as_str()).is_none() && !definition.partial;
-        let has_dropped =
-            definition.from.iter().any(|it| catalog.has_dropped(&EntityType::trusted(it)));
-        (needs_history && has_dropped)
+        (self.lacks_events(view, definition) && !definition.partial)
             .then(|| format!("the view {view} cannot be built: {NEEDS_HISTORY}"))
+    }
+
+    /// Whether a view is computed from events, and some of them were dropped.
+    pub(super) fn lacks_events(&self, view: &EntityType, definition: &Definition) -> bool {
+        let catalog = self.0.parts.tail.log().catalog();
+        documents::type_of(view.as_str()).is_none()
+            && definition.from.iter().any(|it| catalog.has_dropped(&EntityType::trusted(it)))
     }
 
     /// Like [`Views::cannot_build`], for the code that this node serves.
@@ -74,8 +77,26 @@ impl Views {
         &self,
         entity_type: &EntityType,
     ) -> Result<Vec<(EntityType, Vec<u64>)>, Stopped> {
+        self.processed_of(self.followers(entity_type).await?, entity_type).await
+    }
+
+    /// Like [`Views::processed`], for the generations that read states from the log.
+    pub async fn processed_without_states(
+        &self,
+        entity_type: &EntityType,
+    ) -> Result<Vec<(EntityType, Vec<u64>)>, Stopped> {
+        let mut followers = self.followers(entity_type).await?;
+        followers.retain(|(_, generation)| generation.definition.omits_states);
+        self.processed_of(followers, entity_type).await
+    }
+
+    async fn processed_of(
+        &self,
+        followers: Vec<(EntityType, Generation)>,
+        entity_type: &EntityType,
+    ) -> Result<Vec<(EntityType, Vec<u64>)>, Stopped> {
         let mut found = Vec::new();
-        for (view, generation) in self.followers(entity_type).await? {
+        for (view, generation) in followers {
             let processed = self.processed_by(&view, &generation, entity_type).await;
             found.push((view.clone(), processed.map_err(|error| in_view(&view, &error))?));
         }

@@ -68,6 +68,8 @@ pub(super) struct Bundle {
     pub prefetch: Option<CancellationToken>,
     /// The entities that a transaction used in its latest run, except that of its root.
     pub discovered: Vec<EntityKey>,
+    /// Whether that run may have seen a stand-in, so that their ids can reveal another entity.
+    pub has_guessed: bool,
     /// The callee that the failure or the rejection of that run comes from.
     pub failed_in: Option<String>,
     /// Whether a transaction was too slow or too large for a group, or may have killed a process.
@@ -134,6 +136,7 @@ impl Bundle {
             expected: Vec::new(),
             prefetch: None,
             discovered: Vec::new(),
+            has_guessed: false,
             failed_in: None,
             is_slow: false,
             misses: 0,
@@ -184,7 +187,7 @@ impl Bundle {
                 entity_type: it.entity_type.clone(),
                 entity_id: it.command.entity_id.clone(),
             });
-            named.chain(self.discovered.iter().cloned()).collect()
+            named.chain(self.discovered.iter().filter(|_| !self.has_guessed).cloned()).collect()
         };
         // A bundle is one failure, under the command that caused it or else under its first.
         let cause = if let Err(BundleError::Refused { index, .. }) = result { index } else { 0 };

@@ -80,7 +80,7 @@ struct Rounds<'g> {
 
 /// What the runs of a transaction have shown. See the fields of its `Bundle`.
 struct Progress {
-    discovered: Option<(Vec<EntityKey>, Option<String>)>,
+    discovered: Option<(Vec<EntityKey>, bool, Option<String>)>,
     is_slow: bool,
     misses: u32,
     was_accepted: bool,
@@ -133,7 +133,9 @@ impl Group {
         for (bundle, progress) in self.bundles.iter_mut().zip(progress) {
             let Progress { discovered, is_slow, misses, was_accepted, .. } = progress;
             (bundle.is_slow, bundle.misses, bundle.was_accepted) = (is_slow, misses, was_accepted);
-            discovered.into_iter().for_each(|it| (bundle.discovered, bundle.failed_in) = it);
+            if let Some(discovered) = discovered {
+                (bundle.discovered, bundle.has_guessed, bundle.failed_in) = discovered;
+            }
         }
         match finished {
             Ok((run, entities)) => {
@@ -218,7 +220,8 @@ impl<'g> Rounds<'g> {
         let mut tainted = Tainted::default();
         for (bundle, (finished, time)) in pending.into_iter().zip(finished) {
             let progress = &mut self.progress[bundle];
-            let discovered = (finished.used[1..].to_vec(), finished.failed_in.clone());
+            let has_guessed = finished.is_scout || tainted.affects(&finished);
+            let discovered = (finished.used[1..].to_vec(), has_guessed, finished.failed_in.clone());
             (progress.discovered, progress.time) = (Some(discovered), time);
             std::mem::take(&mut progress.was_accepted)
                 .then(|| metrics.discard(Discarded::Conflict));

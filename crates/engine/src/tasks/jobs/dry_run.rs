@@ -6,7 +6,7 @@ use crate::partition::describe;
 use crate::tasks::runner::Tasks;
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use quokka_core::tasks::{JobId, JobOptions};
+use quokka_core::tasks::{JobId, JobOptions, JobWarning};
 use quokka_core::transaction::{Fetched, Revisions, Root, Setup, Wanted};
 use quokka_core::{
     CollectTree, EntityId, EntityKey, Invocation, Json, LoadedEntity, Outcome, State,
@@ -24,8 +24,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How many documents are read at once, and for how long one request continues.
+/// How many documents are read at once, how many are tested between two checks of the time, and for
+/// how long one request continues.
 const PAGE: usize = 500;
+const PART: usize = 50;
 const TIME_MAX: Duration = Duration::from_secs(1);
 /// The most samples of one request, and the size of the documents that each may show.
 const SAMPLES_MAX: usize = 3;
@@ -40,6 +42,9 @@ pub struct DryRun {
     pub matching: u64,
     /// The results for the first of them.
     pub samples: Vec<Sample>,
+    /// The warnings of the filter for these documents.
+    #[serde(default)]
+    pub warnings: Vec<JobWarning>,
     /// The id after which to continue, unless this is the last range.
     pub next: Option<EntityId>,
 }
@@ -122,17 +127,23 @@ impl Tasks {
             loop {
                 let (began, mut page) =
                     (Instant::now(), selection.page(run.next.as_ref(), &last, PAGE).await?);
-                (run.next, run.examined) =
-                    (page.last().map(|it| it.0.clone()), run.examined + page.len() as u64);
-                selection.decide(&mut page).await?;
-                for (entity_id, verdict) in page {
-                    run.matching += u64::from(matches!(verdict, Some(Verdict::Matches(_))));
-                    if verdict != Some(Verdict::Excluded) && run.samples.len() < SAMPLES_MAX {
-                        run.samples.push(self.sample(id, options, entity_id).await?);
+                run.next = None;
+                for part in page.chunks_mut(PART) {
+                    selection.decide(part).await?;
+                    for (document, verdict) in &*part {
+                        run.matching += u64::from(matches!(verdict, Some(Verdict::Matches(_))));
+                        if *verdict != Some(Verdict::Excluded) && run.samples.len() < SAMPLES_MAX {
+                            run.samples.push(self.sample(id, options, document.clone()).await?);
+                        }
+                    }
+                    run.next = part.last().map(|it| it.0.clone());
+                    run.examined += part.len() as u64;
+                    if Instant::now() >= end {
+                        break;
                     }
                 }
                 if run.next.is_none() || Instant::now() >= end {
-                    return Ok(run);
+                    return Ok(DryRun { warnings: selection.warnings(&mut Vec::new()), ..run });
                 }
                 if self.alarms().has_clients() {
                     sleep(began.elapsed()).await;

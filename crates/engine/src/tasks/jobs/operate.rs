@@ -1,17 +1,20 @@
-//! Operator actions on jobs: start, list and cancel.
+//! Operator actions on jobs: start, list, resume and cancel.
 
 use super::selection::Selection;
 use crate::tasks::runner::Tasks;
 use crate::tasks::status::time;
 use quokka_core::lifetime::RETENTION_MIN;
-use quokka_core::tasks::{JOBS, JobId, JobOptions, JobReport};
+use quokka_core::tasks::{JOBS, JobId, JobOptions, JobReport, JobWarning};
 use quokka_core::{CommandName, EntityId, EntityType, Json};
 use quokka_platform::clock::now_micros;
-use quokka_storage::store::tasks::Row;
 use quokka_storage::store::tasks::jobs::{self, Job};
-use quokka_storage::store::{ServerPin, StoreError};
+use quokka_storage::store::tasks::{self, Retry, Row};
+use quokka_storage::store::{ServerPin, StoreError, scan};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+
+/// How many documents a filter is tried on, for the warnings that a job starts with.
+const FIRST_PAGE: usize = 100;
 
 /// Why a job was not started or tried.
 #[derive(Debug, thiserror::Error)]
@@ -54,6 +57,9 @@ pub struct JobStatus {
     pub state: JobState,
     /// Why it cannot continue at the moment.
     pub reason: Option<String>,
+    /// The warnings of its filter, for the documents so far.
+    #[serde(default)]
+    pub warnings: Vec<JobWarning>,
     /// How many ids it has passed.
     pub examined: u64,
     /// The last of them.
@@ -77,8 +83,14 @@ impl Tasks {
         retry: bool,
     ) -> Result<JobStatus, JobError> {
         let parsed = JobOptions::parse(&options).map_err(JobError::Invalid)?;
-        Selection::new(self, &parsed).map_err(JobError::Invalid)?;
-        let (store, new) = (self.store(), Job::new(id, options, now_micros() / 1000));
+        let selection = Selection::new(self, &parsed).map_err(JobError::Invalid)?;
+        let (store, mut new) = (self.store(), Job::new(id, options, now_micros() / 1000));
+        new.progress.shape = Some(selection.shape());
+        if parsed.filter.is_some() {
+            let last = scan::last_id(store, &parsed.entity_type).await?;
+            selection.decide(&mut selection.page(None, &last, FIRST_PAGE).await?).await?;
+            new.progress.warnings = selection.warnings(&mut new.progress.observed);
+        }
         let start = async {
             if retry && jobs::of(store, &new.id).await?.is_none() {
                 return Err(JobError::Invalid(format!("there is no job {} to retry", new.id)));
@@ -91,7 +103,7 @@ impl Tasks {
             }
             if retry && (job.ended_at.is_some() || job.is_cancelled) {
                 self.check_remembered(&parsed, job.started_at).await?;
-                jobs::reopen(store, &job.id).await?;
+                jobs::reopen(store, &job).await?;
                 job = jobs::ensure(store, &new).await?;
             }
             if job.ended_at.is_some() {
@@ -143,6 +155,31 @@ impl Tasks {
         Ok(all)
     }
 
+    /// The options of a job that has not ended.
+    pub async fn options_of_job(&self, id: &JobId) -> Result<Option<JobOptions>, StoreError> {
+        let job = jobs::of(self.store(), id).await?.filter(|job| job.ended_at.is_none());
+        job.map(|job| JobOptions::parse(&job.options).map_err(StoreError::Corrupt)).transpose()
+    }
+
+    /// Lets a job continue under the current schema version of its type.
+    pub async fn resume_job(&self, id: &JobId) -> Result<Option<JobStatus>, StoreError> {
+        self.partitions().log().refresh_catalog().await?;
+        while let Some(mut job @ Job { ended_at: None, .. }) = jobs::of(self.store(), id).await? {
+            let options = JobOptions::parse(&job.options).map_err(StoreError::Corrupt)?;
+            // What its filter has noted is of the earlier documents.
+            (job.progress.shape, job.progress.observed) = (Some(self.shape_of(&options)), Vec::new());
+            if jobs::save(self.store(), &job).await? {
+                break;
+            }
+        }
+        if let Some(row) = self.find(&id.0).await?.filter(|it| it.address == JOBS && it.attempts > 0) {
+            let now = Retry { after: Some(0), attempts: 0, reason: None, answer: None };
+            tasks::retry(self.store(), &row, now).await?;
+            self.alarms().ring(JOBS);
+        }
+        self.job(id).await
+    }
+
     /// Makes a job end after its current slice.
     pub async fn cancel_job(&self, id: &JobId) -> Result<Option<JobStatus>, StoreError> {
         let Some(job) = self.stored_or_pending(id).await? else { return Ok(None) };
@@ -187,6 +224,7 @@ impl JobStatus {
                 None => JobState::Stopped,
             },
             reason: task.and_then(|row| row.reason),
+            warnings: job.progress.warnings,
             examined: job.progress.examined,
             position: job.progress.after,
             report: job.progress.report,

@@ -2,7 +2,7 @@
 
 use crate::partition::Handoff;
 use crate::tasks::runner::Tasks;
-use quokka_core::tasks::JobOptions;
+use quokka_core::tasks::{JobOptions, JobWarning};
 use quokka_core::{
     EntityId, EventPosition, Head, Json, LoadedEntity, StoredEvent, SystemCommand, Version,
 };
@@ -12,9 +12,12 @@ use quokka_platform::task;
 use quokka_storage::store::StoreError;
 use quokka_storage::store::scan::{self, NewestState};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// The maximum size of the states that are read at once.
 const BYTES_MAX: usize = 4 << 20;
+/// How long the documents of a page are tested. The others are left to smaller windows.
+const PAGE_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Whether a job covers a document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +38,7 @@ pub(super) struct Selection<'s> {
     pub tasks: &'s Tasks,
     pub options: &'s JobOptions,
     code: Arc<dyn Handlers>,
-    filter: Option<Arc<JobFilter>>,
+    filter: Option<Arc<dyn JobFilter>>,
     handoff: Option<Handoff<'s>>,
 }
 
@@ -50,7 +53,17 @@ impl<'s> Selection<'s> {
             Some(filter) => Some(compile.ok_or("this server has no filters")?(&*code, filter)?),
             None => None,
         };
-        Ok(Selection { tasks, options, code, filter: filter.map(Arc::new), handoff: None })
+        Ok(Selection { tasks, options, code, filter: filter.map(Arc::from), handoff: None })
+    }
+
+    /// The schema version in which it sees the documents.
+    pub(super) fn shape(&self) -> u32 {
+        self.code.description().shape
+    }
+
+    /// As [`JobFilter::warnings`].
+    pub(super) fn warnings(&self, earlier: &mut Vec<u8>) -> Vec<JobWarning> {
+        self.filter.as_ref().map(|filter| filter.warnings(earlier)).unwrap_or_default()
     }
 
     /// Passes the matching states that it reads by id on to the commands that follow.
@@ -77,9 +90,10 @@ impl<'s> Selection<'s> {
             |event: &Head, time| self.tasks.partitions().cached_state(entity_type, event, time);
         let mut found = log.states_after_cached(store, entity_type, &after, limit, &cache).await?;
         found.retain(|(id, _)| id <= last);
+        let began = Instant::now();
         let test = move |(id, newest): (EntityId, Option<NewestState>)| {
-            let current = newest.filter(|it| it.shape == shape);
-            let verdict = current.map(|it| verdict(Some(&filter), &id, it.position, &it.state));
+            let current = newest.filter(|it| it.shape == shape && began.elapsed() < PAGE_TIME_MAX);
+            let verdict = current.map(|it| verdict(Some(&*filter), &id, it.position, &it.state));
             (id, verdict)
         };
         map_blocking(found, test).await
@@ -145,17 +159,21 @@ impl<'s> Selection<'s> {
     }
 }
 
+/// The work ends early if the future is dropped.
 async fn map_blocking<T: Send + 'static, U: Send + 'static>(
     items: Vec<T>,
     map: impl Fn(T) -> U + Send + 'static,
 ) -> Result<Vec<U>, StoreError> {
-    let mapped = task::run_blocking(|| items.into_iter().map(map).collect());
+    let waiting = Arc::new(());
+    let waiter = Arc::downgrade(&waiting);
+    let items = items.into_iter().take_while(move |_| waiter.strong_count() > 0);
+    let mapped = task::run_blocking(|| items.map(map).collect());
     mapped.await.map_err(|it| StoreError::Unavailable(it.to_string()))
 }
 
-fn verdict(filter: Option<&JobFilter>, id: &EntityId, at: EventPosition, state: &Json) -> Verdict {
+fn verdict(filter: Option<&dyn JobFilter>, id: &EntityId, at: EventPosition, state: &Json) -> Verdict {
     let subject = Subject { id, version: at.version, committed_at: at.committed_at, state };
-    match filter.map_or(Some(true), |filter| filter(subject)) {
+    match filter.map_or(Some(true), |filter| filter.matches(subject)) {
         Some(true) => Verdict::Matches(at.version),
         Some(false) => Verdict::Excluded,
         None => Verdict::Undecidable,

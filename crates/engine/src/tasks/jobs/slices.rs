@@ -60,7 +60,10 @@ impl Work for Jobs {
 impl Tasks {
     async fn run_slice(&self, row: &Row) -> Result<(), StoreError> {
         let (store, id) = (self.store(), JobId(row.task.clone()));
-        let mut job = jobs::ensure(store, &Job::new(id, row.options.clone(), row.now)).await?;
+        let mut new = Job::new(id, row.options.clone(), row.now);
+        let options = JobOptions::parse(&row.options).ok();
+        new.progress.shape = options.map(|options| self.shape_of(&options));
+        let mut job = jobs::ensure(store, &new).await?;
         let claimed = Instant::now();
         if !tasks::take(store, row, CLAIM).await? {
             // Its entity may have been erased since the task was read.
@@ -108,17 +111,47 @@ impl Tasks {
         self.partitions().failures().record(kind, &format!("the job {id} {message}"), owner);
     }
 
+    /// The newest schema version of a job's type that this node knows of.
+    pub(super) fn shape_of(&self, JobOptions { entity_type, .. }: &JobOptions) -> u32 {
+        let served = self.partitions().handlers().get(entity_type).map(|it| it.description().shape);
+        self.partitions().log().rules(entity_type).shape.max(served.unwrap_or(0))
+    }
+
+    /// Fails unless the type still has the schema version that the job's options are meant for.
+    fn check_shape(&self, id: &JobId, selection: &Selection<'_>, own: u32) -> Result<(), String> {
+        match self.shape_of(selection.options) {
+            shape if shape != own => Err(format!(
+                "it began under schema version {own}, and its type now has {shape}: if its filter \
+                 and request still fit, run `quokka jobs resume {id}`, and otherwise cancel it"
+            )),
+            shape if shape != selection.shape() => Err("this node lacks the newest code".into()),
+            _ => Ok(()),
+        }
+    }
+
     /// Runs windows. The progress covers those that are complete, even after an error.
     /// `claimed` is when the statement began that has just claimed the task.
     async fn advance(
         &self,
-        Job { id, progress, started_at, .. }: &mut Job,
+        job: &mut Job,
         options: &JobOptions,
         claimed: Instant,
     ) -> Result<(), String> {
         let commit_time = claimed.elapsed();
-        let deadline = claimed + Duration::from_millis(CLAIM as u64);
         let selection = Selection::new(self, options)?.with_handoff();
+        let ended = self.run_windows(job, &selection, (claimed, commit_time)).await;
+        job.progress.warnings = selection.warnings(&mut job.progress.observed);
+        ended
+    }
+
+    async fn run_windows(
+        &self,
+        Job { id, progress, started_at, .. }: &mut Job,
+        selection: &Selection<'_>,
+        (claimed, commit_time): (Instant, Duration),
+    ) -> Result<(), String> {
+        let (options, deadline) = (selection.options, claimed + Duration::from_millis(CLAIM as u64));
+        let shape = *progress.shape.get_or_insert_with(|| self.shape_of(options));
         let text = |it: StoreError| it.to_string();
         self.check_servers(options, *started_at, progress).await?;
         let last = match progress.last.clone() {
@@ -132,6 +165,7 @@ impl Tasks {
         let mut ahead = Vec::new();
         let (mut throttle, mut page_length) = (Throttle::new(commit_time), None);
         while throttle.admit_window().await {
+            self.check_shape(id, selection, shape)?;
             let has_clients = others_have_clients || self.alarms().has_clients();
             let (pace, began) = (if has_clients { WITH_CLIENTS } else { ALONE }, Instant::now());
             let size = pace.limit(progress.window.min(room));
@@ -159,7 +193,7 @@ impl Tasks {
                 return self.check_servers(options, *started_at, progress).await;
             };
             let (command_id, report) = (id.command_id(), progress.report.clone());
-            let window = Window { selection: &selection, command_id, report, deadline };
+            let window = Window { selection, command_id, report, deadline };
             let read_ahead = async {
                 if ahead.is_empty() && !has_clients && throttle.expects_next_window() {
                     // After an error, the next window reads again, and reports it.
@@ -201,7 +235,8 @@ impl Tasks {
         }
         progress.is_complete = is_complete;
         if servers != progress.servers {
-            *progress = Progress { servers, last: progress.last.take(), ..Progress::default() };
+            let (last, shape) = (progress.last.take(), progress.shape);
+            *progress = Progress { servers, last, shape, ..Progress::default() };
         }
         Ok(())
     }

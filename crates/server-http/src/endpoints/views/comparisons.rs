@@ -162,6 +162,10 @@ impl Comparisons {
         let fraction =
             operand.text().parse::<f64>().ok().filter(|it| it.is_finite() && it.fract() != 0.0);
         let bound = match fraction.filter(|_| kind == Kind::Integer) {
+            // A state may have a fraction where a column cannot.
+            Some(number) if !self.fields.is_stored(field) && self.fields.is_of_states() => {
+                Value::Number(number)
+            }
             Some(number) => {
                 is_included = true;
                 Value::Integer(if is_above { number.ceil() } else { number.floor() } as i64)
@@ -244,7 +248,8 @@ impl Comparisons {
     ) -> Result<(Field, Kind), Problem> {
         let is_long = |it: &Operand<'_>| it.text().chars().count() > INDEXED_MAX;
         let is_indexed = self.fields.definition.is_indexed(documents::canonical(name));
-        let found = match is_in_element || (is_indexed && operands.iter().any(is_long)) {
+        let needs_state = is_in_element || self.fields.is_of_states();
+        let found = match needs_state || (is_indexed && operands.iter().any(is_long)) {
             true => self.fields.find_in_state(name),
             false => self.fields.find(name),
         };

@@ -58,7 +58,7 @@ pub async fn page_of(
 ) -> Result<String, String> {
     let render = async {
         let parameters = Parameters::read(fields_of(&view, |_| schema), Some(query))?;
-        let budget = Budget { rows_max: scan::ROWS_DEFAULT_MAX, partitions: None };
+        let budget = Budget::new(scan::ROWS_DEFAULT_MAX, None);
         let page = Page::new(view, &Access::open(), parameters)?;
         Ok::<_, Problem>(page.render(log, page.first(log, &budget, None).await?).await)
     };
@@ -342,11 +342,17 @@ impl Page {
         let (results, warnings) = tokio::join!(self.find(after, limit, budget), of_view);
         let (mut results, mut warnings) = (results?, warnings.map_err(Problem::sink)?);
         warnings.extend(self.warnings.iter().cloned().chain(results.take_warnings()));
-        let mut facets = Vec::new();
-        for (_, select) in &self.facets {
+        let (mut facets, mut bytes) = (Vec::new(), 0);
+        for (name, select) in &self.facets {
             // One more, for the rows without a value.
             let found = select.groups(None, FACET_VALUES_MAX + 1, budget).await;
             let found = found.map_err(Problem::sink)?;
+            bytes += found.weight();
+            if bytes > scan::RESULT_BYTES_MAX {
+                let most = scan::RESULT_BYTES_MAX >> 20;
+                let detail = format!("with {name}, the values of the facets exceed {most} MiB");
+                return Err(Problem::invalid_query("facets", detail));
+            }
             let values = found.items.into_iter().filter(|group| group.by != [Value::Null]);
             facets.push(values.take(FACET_VALUES_MAX).collect());
             warnings.extend(found.warnings);

@@ -50,9 +50,9 @@ fn operand(json: &str) -> Result<Operand<'_>, Problem> {
 }
 
 /// Compiles the `where` of a job.
-pub fn job_filter(code: &dyn Handlers, filter: &Json) -> Result<JobFilter, String> {
+pub fn job_filter(code: &dyn Handlers, filter: &Json) -> Result<Box<dyn JobFilter>, String> {
     let (definition, description) = (generated::for_filters(code)?, code.description());
-    let fields = Fields::of_type(definition.into(), description.schemas.state.clone());
+    let fields = Fields::of_states(definition.into(), description.schemas.state.clone());
     let mut all = Comparisons::new(fields);
     let predicate = read_filter(&mut all, filter.as_str(), None)
         .map_err(|problem| format!("{PARAMETER}: {}", problem.detail()))?;

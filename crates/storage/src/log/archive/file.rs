@@ -20,6 +20,7 @@ use quokka_core::{
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -286,6 +287,14 @@ impl<B: AsRef<[u8]>> Compressed<B> {
         }
         Ok(events)
     }
+}
+
+/// Tells events from those that a lost history has at the same positions. An erasure does not change
+/// it. It is the last part of a file's name, unless a version before 0.28.0 wrote the file.
+pub fn history_mark(events: &[StoredEvent]) -> String {
+    let mut hash = Sha256::new();
+    events.iter().for_each(|stored| hash.update(stored.committed_at.to_be_bytes()));
+    data_encoding::HEXLOWER.encode(&hash.finalize()[..8])
 }
 
 /// Decodes all events of a file.

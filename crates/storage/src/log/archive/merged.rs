@@ -12,7 +12,7 @@ impl Archive {
     /// Returns the contents of a missing file, if another file has its events.
     ///
     /// After a rollback, the directory may hold other events at the same positions. So the other
-    /// file must either be listed, or match the filter of the missing one.
+    /// file must either be listed, or match the filter of the missing one, and have its mark.
     pub(super) async fn extract(&self, file: &File) -> Result<Option<Bytes>, StoreError> {
         let (directory, partition) = (self.directory(file)?, &file.partition);
         let filter = self.list.filters(&[file]).await?.remove(&file.name);
@@ -35,6 +35,8 @@ impl Archive {
         let others = Vec::from_iter(
             names.iter().filter_map(|it| File::unlisted(partition, it)).filter(covers),
         );
+        let parts = file.name.trim_end_matches(".jsonl.zst").rsplit('/').next();
+        let mark = parts.and_then(|parts| parts.split('-').nth(3));
         for other in others {
             let bytes = directory.read_all(&other.name).await;
             let bytes = bytes.map_err(|error| self.unreadable(&other, &error))?;
@@ -49,7 +51,7 @@ impl Archive {
                 (!entities.insert(&event.entity_id) || event.patch.is_none())
                     && filter.as_ref().is_none_or(|filter| filter.may_hold(key))
             });
-            if is_same {
+            if is_same && mark.is_none_or(|mark| mark == file::history_mark(&events)) {
                 let partition = partition.clone();
                 let encode = move || file::encode(&partition, &events).map_err(|_| Damage::Index);
                 return Ok(Some(self.decode(file, encode).await?.bytes.into()));

@@ -5,7 +5,7 @@ use super::transfer::put;
 use crate::store::scan::Reader;
 use crate::store::table::{self, IfExists, number, text};
 use crate::store::{Cells, Sql, SqlStore, Store, StoreError};
-use quokka_core::tasks::{First, JOBS, JobId, JobOptions, JobReport, NewTask};
+use quokka_core::tasks::{First, JOBS, JobId, JobOptions, JobReport, JobWarning, NewTask};
 use quokka_core::{EntityId, EntityKey, Json, Version};
 use sea_query::Value;
 use serde::{Deserialize, Serialize};
@@ -58,6 +58,12 @@ pub struct Progress {
     /// The version and the first time of the task that last worked on it. A version alone can recur
     /// after retention.
     pub task: (Version, i64),
+    /// The schema version of the type that its options are meant for.
+    pub shape: Option<u32>,
+    /// What its filter has noted about the documents, and the warnings that follow from that.
+    pub observed: Vec<u8>,
+    /// See `observed`.
+    pub warnings: Vec<JobWarning>,
 }
 
 impl Job {
@@ -165,10 +171,13 @@ pub async fn cancel(store: &dyn SqlStore, id: &JobId) -> Result<(), StoreError> 
 }
 
 /// Makes a job that has ended, or is about to, begin at the first id again.
-pub async fn reopen(store: &dyn SqlStore, id: &JobId) -> Result<(), StoreError> {
-    let update = "UPDATE quokka_jobs SET progress = '{}', is_cancelled = 0, ended_at = NULL, \
-                  revision = revision + 1 WHERE (ended_at IS NOT NULL OR is_cancelled = 1)";
-    change(store, id, update).await
+pub async fn reopen(store: &dyn SqlStore, job: &Job) -> Result<(), StoreError> {
+    let progress = serde_json::json!({"shape": job.progress.shape});
+    let update = format!(
+        "UPDATE quokka_jobs SET progress = '{progress}', is_cancelled = 0, ended_at = NULL, \
+         revision = revision + 1 WHERE (ended_at IS NOT NULL OR is_cancelled = 1)"
+    );
+    change(store, &job.id, &update).await
 }
 
 /// Removes a job that has made no progress.

@@ -1,7 +1,7 @@
 //! Evaluates a [`Predicate`] on a row.
 
 use super::compare::{Comparable, Comparison, is_same};
-use super::virtual_columns::{Computed, VirtualColumns, read};
+use super::virtual_columns::{Computed, VirtualColumns};
 use crate::collection::paths::{Located, elements};
 use crate::definition::value::Kind;
 use crate::query::predicate::{Check, Predicate};
@@ -11,6 +11,8 @@ use std::cell::Cell;
 
 /// The most bytes of arrays that are examined for one row, counting each comparison.
 pub(super) const WORK_MAX: usize = 16 << 20;
+/// The work for one part of a condition on one element of an array, as a number of bytes.
+const ELEMENT_STEP_BYTES: usize = 4;
 
 /// A [`Predicate`] that is ready to be applied.
 pub(super) type Condition = Predicate<Comparison>;
@@ -29,13 +31,40 @@ type Element<'e> = (&'e str, usize);
 
 impl Condition {
     pub(super) fn all(predicates: &[Predicate]) -> Condition {
-        Condition::All(predicates.iter().map(Condition::new).collect())
+        Condition::list(predicates, true)
+    }
+
+    /// All or any of the predicates, without those that are constant. Only the others count against
+    /// the limits of a query.
+    fn list(predicates: &[Predicate], is_all: bool) -> Condition {
+        let mut parts = Vec::new();
+        for part in predicates.iter().map(Condition::new) {
+            match part.constant() {
+                Some(value) if value == is_all => {}
+                Some(_) => return part,
+                None => parts.push(part),
+            }
+        }
+        match parts.len() {
+            1 => parts.remove(0),
+            _ if is_all => Condition::All(parts),
+            _ => Condition::Any(parts),
+        }
+    }
+
+    fn constant(&self) -> Option<bool> {
+        match self {
+            Condition::All(all) => all.is_empty().then_some(true),
+            Condition::Any(any) => any.is_empty().then_some(false),
+            Condition::Not(negated) => negated.constant().map(|value| !value),
+            Condition::Of(..) => None,
+        }
     }
 
     fn new(predicate: &Predicate) -> Condition {
         let (field, check) = match predicate {
-            Predicate::All(all) => return Condition::all(all),
-            Predicate::Any(any) => return Condition::Any(any.iter().map(Condition::new).collect()),
+            Predicate::All(all) => return Condition::list(all, true),
+            Predicate::Any(any) => return Condition::list(any, false),
             Predicate::Not(negated) => return Condition::Not(Condition::new(negated).into()),
             Predicate::Of(field, check) => (*field, check),
         };
@@ -72,6 +101,9 @@ impl Condition {
 impl Candidate<'_> {
     /// Whether a condition holds for the row, or for an element of one of its arrays.
     pub(super) fn meets(&self, condition: &Condition, within: Option<Element<'_>>) -> bool {
+        if within.is_some() {
+            self.work.set(self.work.get() + ELEMENT_STEP_BYTES);
+        }
         match condition {
             Condition::All(all) => all.iter().all(|it| self.meets(it, within)),
             Condition::Any(any) => any.iter().any(|it| self.meets(it, within)),
@@ -119,7 +151,7 @@ impl Candidate<'_> {
         match check {
             Check::Passes(comparisons) => {
                 values.filter(|it| !it.starts_with(['[', '{'])).any(|it| {
-                    let value = read(kind, it);
+                    let value = self.columns.read(kind, it);
                     comparisons.iter().all(|comparison| comparison.holds(&Comparable::of(&value)))
                 })
             }

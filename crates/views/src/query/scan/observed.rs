@@ -62,6 +62,16 @@ impl Observed {
         Observed(vec![0; fields.paths().len()])
     }
 
+    /// The set for each virtual column.
+    pub(super) fn types(&self) -> &[Types] {
+        &self.0
+    }
+
+    /// Adds the result of [`Observed::types`] for other rows.
+    pub(super) fn merge(&mut self, other: &[Types]) {
+        self.0.iter_mut().zip(other).for_each(|(own, other)| *own |= other);
+    }
+
     /// Notes the values of a row. Returns the size of the arrays that it has examined.
     pub(super) fn add(
         &mut self,

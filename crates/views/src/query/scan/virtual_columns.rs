@@ -81,7 +81,7 @@ impl<'q> VirtualColumns<'q> {
                         field => field.json(),
                     };
                     bytes = Some(bytes + json.len()).filter(|bytes| *bytes <= bytes_max)?;
-                    read(column.kind, json)
+                    self.read(column.kind, json)
                 }
                 Source::Period(field, period, zone) => {
                     let time = time_of(self.value_of(*field, row, &values));
@@ -92,6 +92,14 @@ impl<'q> VirtualColumns<'q> {
             values.push(value);
         }
         Some(Computed { located, values, bytes })
+    }
+
+    /// Like [`read`]. In the filter of a job, a value that is not a time is not `null` either.
+    pub(super) fn read(&self, kind: Kind, json: &str) -> Value {
+        match read(kind, json) {
+            Value::Null if self.fields.is_of_states() => documents::untyped(json),
+            value => value,
+        }
     }
 
     /// The value of a stored column, or of a virtual one among `computed`.

@@ -121,6 +121,16 @@ pub(super) async fn offsets_at(
         found.extend(is_dropped.then(|| (partition.clone(), (offset, now_micros()))));
         !is_dropped
     });
+    // The newest event of a partition keeps its row, so a view that has caught up needs no file.
+    for (partition, event_id) in left.clone() {
+        if event_id <= catalog.end(&partition)
+            && let Some(stored) = tail.log().table_row_seen(&partition, event_id).await?
+        {
+            let offset = Offset { event_id, fingerprint: fingerprint(&stored, restored) };
+            left.remove(&partition);
+            found.insert(partition, (offset, stored.committed_at));
+        }
+    }
     while !left.is_empty() {
         let ranges = left.iter().map(|(partition, event_id)| EventRange {
             partition: partition.clone(),

@@ -30,7 +30,7 @@ impl World {
             let (version, committed_at) =
                 (entity.version, self.test.entities.changed_at(&key) * 1000);
             let subject = Subject { id: &entity.id, version, committed_at, state };
-            match filter.as_ref().map_or(Some(true), |filter| filter(subject)) {
+            match filter.as_ref().map_or(Some(true), |filter| filter.matches(subject)) {
                 Some(true) => self.commands += 1,
                 Some(false) => continue,
                 None => anyhow::bail!("{key} is too large for the filter of the job {id}"),
@@ -44,6 +44,9 @@ impl World {
             report.count(&key.entity_id, outcome);
             self.commit(None);
             self.settle_if_over_limit().await?;
+        }
+        for warning in filter.iter().flat_map(|filter| filter.warnings(&mut Vec::new())) {
+            say(format!("warning: the filter of the job {id}: {}", warning.message));
         }
         Ok(self.test.jobs.entry(task.clone()).or_insert(report).request(false, false))
     }
