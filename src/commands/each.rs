@@ -85,8 +85,9 @@ pub(super) async fn run(args: EachArgs) -> anyhow::Result<()> {
         let samples = String::from_iter(tried.samples.iter().map(|it| sample(entity_type, it)));
         let DryRun { examined, matching, .. } = &tried;
         let warnings = String::from_iter(tried.warnings.iter().map(|it| warning(it) + "\n"));
-        let text =
-            format!("{samples}{warnings}{examined} examined, {matching} matching; nothing was changed");
+        let text = format!(
+            "{samples}{warnings}{examined} examined, {matching} matching; nothing was changed"
+        );
         print_response(server.json, &tried, text)?;
         let has_run = |it: &Sample| matches!(&*it.outcome, "accepted" | "rejected");
         ensure!(tried.samples.iter().all(has_run), "the command fails on a sample");
@@ -118,9 +119,11 @@ async fn try_all(client: &Client, path: &str, options: &Options<'_>) -> anyhow::
         all.next = more.next;
         // A field is unknown only if no range has it.
         let is_unknown = |it: &JobWarning| it.code == "unknown-field";
-        all.warnings.retain(|it| !is_unknown(it) || more.examined == 0 || more.warnings.contains(it));
+        all.warnings
+            .retain(|it| !is_unknown(it) || more.examined == 0 || more.warnings.contains(it));
         for new in more.warnings {
-            let is_known = all.warnings.iter().any(|it| (&it.code, &it.field) == (&new.code, &new.field));
+            let is_known =
+                all.warnings.iter().any(|it| (&it.code, &it.field) == (&new.code, &new.field));
             all.warnings.extend((!is_known && !is_unknown(&new)).then_some(new));
         }
     }

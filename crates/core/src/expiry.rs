@@ -45,7 +45,8 @@ pub(crate) fn time(result: &Json) -> Result<Option<i64>, &'static str> {
         },
         _ => None,
     };
-    let time = time.map(f64::ceil).filter(|it| (TIME_MIN..=TIME_MAX).contains(it)).ok_or(INVALID)?;
+    let time =
+        time.map(f64::ceil).filter(|it| (TIME_MIN..=TIME_MAX).contains(it)).ok_or(INVALID)?;
     Ok(Some(time as i64).filter(|time| *time < Timestamp::MAX.as_millisecond()))
 }
 
@@ -90,7 +91,13 @@ mod tests {
         for never in ["null", r#""9999-12-31T23:59:59Z""#, "253402300799999"] {
             assert_eq!(time(&Json::trusted(never)), Ok(None), "{never}");
         }
-        let strings = ["9999-12-31T23:59:59", "", "2027-01-01", "2027-01-01T00:00:00", "0001-01-01T00:00:00Z"];
+        let strings = [
+            "9999-12-31T23:59:59",
+            "",
+            "2027-01-01",
+            "2027-01-01T00:00:00",
+            "0001-01-01T00:00:00Z",
+        ];
         let others = ["0", "-1", "1798761600", "1e18", "false", "{}"].map(String::from);
         for text in strings.map(|it| format!("{it:?}")).into_iter().chain(others) {
             assert!(time(&Json::trusted(text.clone())).is_err(), "{text}");

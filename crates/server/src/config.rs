@@ -502,7 +502,11 @@ impl Default for Settings {
                 statement_timeout: Duration::from_secs(8),
                 retry_for: Duration::from_secs(2),
             },
-            entities: Entities { path: None, allow_retention: Vec::new(), allow_expiry: Vec::new() },
+            entities: Entities {
+                path: None,
+                allow_retention: Vec::new(),
+                allow_expiry: Vec::new(),
+            },
             views: Views {
                 scan_max: ROWS_DEFAULT_MAX,
                 path: None,

@@ -9,7 +9,7 @@ const FUTURE: &str = "2200-01-01T00:00:00Z";
 on_each_engine!(stored_and_new_documents_expire_with_an_ordinary_event, expiring, on_vitess);
 async fn expiring(db: TestDb) {
     let code = users("");
-    let server = code.on(&db).start();
+    let server = code.on(&db).set("entities.allow_expiry", "['*']").start();
     let node = Api::at(&server.base);
     let times = [json!(PAST), json!(FUTURE), json!(null), json!(1_600_000_000)];
     let make = |it: usize| {
@@ -23,7 +23,7 @@ async fn expiring(db: TestDb) {
     shows_euros(&node, 40).await;
     code.export(&format!("{UNIQUE} {QUERY} {EXPIRES}"));
     let reloaded = node.reload().await;
-    has(&reloaded, 200, "expires deletes 10 of 40 sampled documents");
+    has(&reloaded, 200, "expires deletes 10 of 40 documents");
     has(&reloaded, 200, "user/u11 cannot expire");
     shows_euros(&node, 30).await;
     let events = feed(&server, "entity=user/u0").await;
@@ -61,7 +61,7 @@ async fn the_sample_continues_after_a_page_without_documents() {
     to_each(&node, "remove", 0..1000).await;
     node.ok("user/z/make", json!({"until": PAST})).await;
     code.export(EXPIRES);
-    has(&node.reload().await, 200, "expires deletes 1 of 1 sampled documents");
+    has(&node.reload().await, 200, "expires deletes 1 of 1 documents");
 }
 
 #[tokio::test]
@@ -75,7 +75,7 @@ async fn a_changed_function_applies_to_stored_documents() {
     code.export("export const expires = (state) => state.other;");
     // This timer fires although its document no longer expires.
     assert!(execute(&db, "UPDATE quokka_tasks SET due_at = 0 WHERE entity_id = 'b'").await);
-    let server = code.on(&db).start();
+    let server = code.on(&db).set("entities.allow_expiry", "['*']").start();
     let node = Api::at(&server.base);
     until("the timers have ended", async || rows(&db, "quokka_tasks").await == 0).await;
     has(&node.get("entities/user/a").await, 404, "");

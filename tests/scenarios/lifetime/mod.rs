@@ -2,6 +2,7 @@
 
 mod compaction;
 mod expiry;
+mod mistakes;
 mod retention;
 
 use crate::archive::{feed, rows, run, with_archive};

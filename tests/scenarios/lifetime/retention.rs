@@ -132,6 +132,163 @@ async fn events_stay_until_deliveries_and_views_have_processed_them() {
 }
 
 #[tokio::test]
+async fn a_delivery_without_its_section_holds_up_retention_until_it_is_dropped() {
+    let (db, code, mut receiver) =
+        (TestDb::sqlite().unwrap(), Code::new(AT_ONCE), Provider::start().await);
+    let setup = on(&code, &db).set("calls.copy.url", &receiver.url);
+    let with_section = setup.clone().set("deliveries.all", "{types=['user'],to='copy'}");
+    let server = with_section.start();
+    let drop_it = |server: &Server| setup.run(&["delivery", "drop", "all", "--url", &server.base]);
+    Api::at(&server.base).make_users(1).await;
+    receiver.next().await.respond(503, "");
+    assert_output(drop_it(&server), false, &["in use"]);
+    drop(server);
+    let server = setup.start();
+    until("the delivery is named", async || {
+        assert_eq!(dropped_after_a_run(&server).await, 0);
+        server.log().contains("delivery all")
+    })
+    .await;
+    assert!(execute(&db, "CREATE TABLE position AS SELECT * FROM quokka_deliveries").await == 0);
+    assert_output(drop_it(&server), true, &["all was dropped"]);
+    assert_output(drop_it(&server), false, &["404"]);
+    until_dropped(&server, 1).await;
+    drop(server);
+
+    // An earlier version would have kept the position.
+    execute(&db, "INSERT INTO quokka_deliveries SELECT * FROM position").await;
+    let server = with_section.start();
+    has(&Api::at(&server.base).get("admin/deliveries").await, 200, r#""status":"stopped""#);
+}
+
+on_each_engine!(safe_deletion_a_state_stays_as_long_as_its_deletion, last_states);
+async fn last_states(db: TestDb) {
+    let (code, files) = (Code::new(""), tempfile::tempdir().unwrap());
+    let setup = on(&code, &db).set("storage.shards", "1");
+    let period = "export const retention = { history: '1day' };";
+    // Each phase has its own users. Their states are dropped while only the deletion is recent.
+    for (phase, is_archived) in [("rows", false), ("file", true), ("pruned", true)] {
+        code.export(period);
+        let setup =
+            if is_archived { with_archive(setup.clone(), files.path()) } else { setup.clone() };
+        let server = setup.start();
+        let node = Api::at(&server.base);
+        let [deleted, erased, changed] = ["d", "e", "c"].map(|it| format!("user/{phase}-{it}"));
+        for user in [&deleted, &erased, &changed] {
+            node.ok(&format!("{user}/make"), json!({"text": "x".repeat(3000)})).await;
+            node.ok(&format!("{user}/set"), json!({"euros": 7})).await;
+        }
+        let end: u64 = select(&db, "SELECT MAX(event_id) FROM user").await.parse().unwrap();
+        let earlier = match db {
+            TestDb::Sqlite(_) => "172800000000",
+            _ => "INTERVAL 2 DAY",
+        };
+        server.stop();
+        let age = format!(
+            "UPDATE user SET committed_at = committed_at - {earlier}, handled_at = 0 \
+             WHERE entity_id LIKE '{phase}-%'"
+        );
+        execute(&db, &age).await;
+        code.export(if phase == "pruned" { period } else { "" });
+        let server = setup.start();
+        let node = Api::at(&server.base);
+        match phase {
+            "pruned" => until_dropped(&server, end).await,
+            _ => _ = run(&server).await,
+        }
+        for (user, command) in [(&deleted, "remove"), (&erased, "remove"), (&changed, "add")] {
+            node.ok(&format!("{user}/{command}"), Value::Null).await;
+        }
+        run(&server).await;
+        code.export(period);
+        has(&node.reload().await, 200, "");
+        until_dropped(&server, end).await;
+        for user in [&deleted, &erased] {
+            has(
+                &node.get(&format!("entities/{user}?version=2")).await,
+                200,
+                r#""euros":7,"text":"xx"#,
+            );
+        }
+        has(&node.get(&format!("entities/{deleted}?version=1")).await, 410, "history-dropped");
+        has(&node.get(&format!("entities/{changed}?version=2")).await, 410, "history-dropped");
+        node.erase(&erased).await;
+        assert_eq!(
+            select(&db, "SELECT entity_id FROM quokka_last_states").await,
+            format!("{phase}-d")
+        );
+        code.export(AT_ONCE);
+        has(&node.reload().await, 200, "");
+        until_dropped(&server, end + 4).await;
+        assert_eq!(rows(&db, "quokka_last_states").await, 0);
+    }
+}
+
+#[tokio::test]
+async fn the_erasure_of_a_forgotten_entity_is_recorded() {
+    let (db, code) = (TestDb::sqlite().unwrap(), users(AT_ONCE));
+    let setup = on(&code, &db).set("storage.shards", "1");
+    let server = setup.start();
+    let node = Api::at(&server.base);
+    node.make_users(2).await;
+    to_each(&node, "remove", 0..1).await;
+    to_each(&node, "add", 1..2).await;
+    until_dropped(&server, 4).await;
+    node.erase("user/u0").await;
+    let feed = node.get("feed?types=user&since=oldest&erased=true").await.json();
+    let event = &feed["events"][0];
+    assert_eq!([&event["entity_id"], &event["erased"]], [&json!("u0"), &json!(true)], "{feed}");
+    server.has_logged("an entity was erased").await;
+    has(&node.command("user/u0/make", "", json!({})).await, 410, "erased");
+    assert_output(setup.run(&["verify"]), true, &[]);
+    assert_output(
+        on(&code, &copied(&code, &setup)).set("storage.shards", "6").run(&["verify"]),
+        true,
+        &[],
+    );
+}
+
+#[tokio::test]
+async fn a_rollback_keeps_a_view_that_cannot_be_built_again() {
+    let (db, code) = (TestDb::sqlite().unwrap(), users(AT_ONCE));
+    let server = on(&code, &db).start();
+    let node = Api::at(&server.base);
+    node.make_users(2).await;
+    until_dropped(&server, 2).await;
+    for (options, is_running) in [("/* changed */", false), ("", true)].repeat(2) {
+        code.write("views/names.js", &names(options));
+        has(&node.reload().await, 200, "");
+        let runs = |view: &Value| view["status"] == "running";
+        node.until("views", |it| it["views"].as_array().unwrap().iter().all(runs) == is_running)
+            .await;
+    }
+    to_each(&node, "add", 0..2).await;
+    shows_euros(&node, 4).await;
+}
+
+#[tokio::test]
+async fn an_index_without_states_keeps_the_versions_that_it_has() {
+    let query = "export const query = { columns: { euros: 'integer' }, copy: false };";
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new(query));
+    let server = on(&code, &db).set("storage.shards", "1").start();
+    let node = Api::at(&server.base);
+    node.make_users(2).await;
+    let offset = "SELECT MAX(event_id) FROM quokka_views_offsets";
+    node.until("entities/user?count", |it| it["groups"][0]["count"] == 2).await;
+    until("the offset is saved", async || select(&db, offset).await == "2").await;
+    let stop =
+        "CREATE TRIGGER stop BEFORE INSERT ON quokka_v1__user BEGIN SELECT RAISE(FAIL, 'no'); END";
+    execute(&db, stop).await;
+    to_each(&node, "add", 0..1).await;
+    code.export(&format!("{query}{AT_ONCE}"));
+    has(&node.reload().await, 200, "");
+    until_dropped(&server, 2).await;
+    has(&node.get("entities/user?euros=1").await, 200, r#""entity_id":"u0""#);
+    execute(&db, "DROP TRIGGER stop").await;
+    shrinks_to(&server, &db, 2).await;
+}
+
+#[tokio::test]
 async fn adding_or_shortening_a_period_takes_an_explicit_step() {
     let period = |days: u32| format!("export const retention = {{ history: '{days}days' }};");
     let (db, code) = (TestDb::sqlite().unwrap(), Code::new(&period(30)));
@@ -232,7 +389,7 @@ async fn a_run_that_died_while_forgetting_entities_is_completed() {
             create("k").await
         },
     );
-    has(&erased, 404, "entity-not-found");
+    has(&erased, 200, r#""version":1"#);
     has(&created, 200, r#""version":1,"#);
     assert_output(setup.run(&["verify"]), true, &[]);
 }

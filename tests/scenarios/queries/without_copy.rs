@@ -70,15 +70,18 @@ async fn a_state_is_migrated_like_the_columns_of_its_row() {
 
 #[tokio::test]
 async fn a_page_of_large_documents_ends_at_its_size_and_continues() {
-    let (db, code) = (TestDb::sqlite().unwrap(), items(QUERY));
+    let query = QUERY.replace("'integer' }", "'integer', title: 'string' }, search: ['title']");
+    let (db, code) = (TestDb::sqlite().unwrap(), items(&query));
     let server = code.on(&db).start();
     let node = Api::at(&server.base);
     let text = "x".repeat(500_000);
-    node.put_items((0..40).map(|n| (format!("i{n:02}"), json!({"n": n, "text": text})))).await;
+    let state =
+        |n| json!({"n": n, "text": text, "title": format!("jazz {} {n:02}", "y".repeat(300))});
+    node.put_items((0..40).map(|n| (format!("i{n:02}"), state(n)))).await;
     let first = node.get("entities/item?order=n").await.json();
     // As many as with a copy: up to the one that reaches 16 MiB.
     assert_eq!(first["entities"].as_array().unwrap().len(), 34);
-    for query in ["order=n", "order=n&other[is]=null"] {
+    for query in ["order=n", "order=n&other[is]=null", "q=jazz&order=-$score,n", "q=jazz&order=n"] {
         let found = node.pages(&format!("entities/item?{query}")).await;
         assert!(
             found.iter().map(|it| &it["state"]["n"]).eq(&Vec::from_iter((0..40).map(Value::from)))

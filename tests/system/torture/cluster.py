@@ -142,6 +142,8 @@ class Cluster:
         self.load_held = asyncio.Lock()  # clients and operators wait while this is locked
         self.used = []  # commands that may be sent again
         self.state = history.Record()  # state that features keep during the run
+        self.environment = {}  # for all nodes, in addition to their settings
+        self.ticket = {"level": 0, "build": 0}  # the code of `features.mistakes`
         self.phases = {"start": 0}  # the start time of each phase
         self.nonces = itertools.count(1)
         self.choose()
@@ -260,7 +262,7 @@ class Cluster:
             directory,
             port,
             config,
-            {f"QUOKKA_{name}": value for name, value in settings.items()},
+            {f"QUOKKA_{name}": value for name, value in settings.items()} | self.environment,
         )
         self.set_up_node(node, number)
         return node
@@ -273,6 +275,7 @@ class Cluster:
             node.write_module(entity_type, model.migrated_source(entity_type))
         for entity_type in model.EXPIRING:
             node.write_module(entity_type, model.expiring_source(entity_type))
+        node.write_module("ticket", model.ticket_source(**self.ticket))
 
     async def ready(self, seconds):
         me, end = client.Client(self, "ready"), self.history.now() + seconds

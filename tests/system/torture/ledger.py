@@ -8,7 +8,7 @@ import json
 
 import model
 
-EVENT_TABLES = (*model.TYPES, *model.EXPIRING)
+EVENT_TABLES = (*model.TYPES, *model.EXPIRING, "ticket")
 TABLES = (*EVENT_TABLES, "quokka_tasks")
 EVENT_COLUMNS = """shard event_id entity_id version command_id command_name outcome handler_version
     request response state handled_at committed_at state_base bundle_id bundle_size bundle_index

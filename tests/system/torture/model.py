@@ -60,6 +60,16 @@ def expiring_source(entity_type: str) -> str:
     return (ENTITIES / "expiring.js").read_text() + export
 
 
+def ticket_source(level: int, build: int, is_wrong: bool = False) -> str:
+    """`level` is the length of `reshape`. The wrong `expires` would delete all open tickets."""
+    steps = "".join(f"  (state) => rename(state, {n}),\n" for n in range(level))
+    field = "created_at" if is_wrong else "until"
+    return (
+        f'// build {build}\nconst LEVEL = {level};\nconst EXPIRES_AT = "{field}";\n'
+        f"export const reshape = [\n{steps}];\n"
+    ) + (ENTITIES / "ticket.js").read_text()
+
+
 def view_sources(variant: int = 0) -> dict[str, str]:
     """The files of the views. `variant` changes the keys of one."""
     change = ("const VARIANT = 0;", f"const VARIANT = {variant};")

@@ -200,10 +200,12 @@ impl Deliveries {
         &self,
         entity_type: &EntityType,
     ) -> Result<Vec<(String, Vec<u64>)>, StoreError> {
-        let (all, tokens) = (self.configured.borrow().clone(), deliveries::tokens(&*self.store).await?);
+        let (all, tokens) =
+            (self.configured.borrow().clone(), deliveries::tokens(&*self.store).await?);
         let positions = |name: &String| self.positions(tokens.get(name)?, entity_type);
         let configured = all.iter().filter(|(_, it)| it.types.contains(entity_type));
-        let configured = configured.map(|(name, _)| (name.clone(), positions(name).unwrap_or_default()));
+        let configured =
+            configured.map(|(name, _)| (name.clone(), positions(name).unwrap_or_default()));
         let paused = tokens.keys().filter(|name| !all.contains_key(*name));
         let paused = paused.filter_map(|name| Some((name.clone(), positions(name)?)));
         Ok(configured.chain(paused.filter(|(_, it)| !self.has_missed(entity_type, it))).collect())
@@ -221,7 +223,8 @@ impl Deliveries {
     /// Whether retention has dropped events after these positions.
     fn has_missed(&self, entity_type: &EntityType, positions: &[u64]) -> bool {
         let catalog = self.feed.tail().log().catalog();
-        let partition = |shard| Partition { entity_type: entity_type.clone(), shard: ShardId(shard) };
+        let partition =
+            |shard| Partition { entity_type: entity_type.clone(), shard: ShardId(shard) };
         (0..).zip(positions).any(|(shard, position)| *position < catalog.dropped(&partition(shard)))
     }
 

@@ -32,7 +32,9 @@ impl Partitions {
                 Guards { claims: claims.into_iter().collect(), ..Guards::default() }.into_needed();
             let newest = Box::pin(log.last_stored_seen(entity)).await?;
             match &newest {
-                Some((newest, true)) if newest.event.is_erased() => return Ok(Some(newest.place())),
+                Some((newest, true)) if newest.event.is_erased() => {
+                    return Ok(Some(newest.place()));
+                }
                 None if catalog.dropped(&partition) == 0 => {
                     log.refresh_catalog().await?;
                     if log.catalog().fence == fence {
@@ -47,7 +49,9 @@ impl Partitions {
             let event_id = Head::id_of(head.as_ref()) + 1;
             let needs = Needs {
                 event_before: head,
-                version_before: newest.as_ref().and_then(|(it, has_row)| has_row.then_some(it.committed_at)),
+                version_before: newest
+                    .as_ref()
+                    .and_then(|(it, has_row)| has_row.then_some(it.committed_at)),
                 archive: fence,
                 guards,
             };

@@ -488,7 +488,11 @@ impl RuleActivator {
         let newest = stored.read(&mut &stored.changed_last().await?[..]).await?;
         let versions = newest.into_iter().map(|event| event.handler_version).take(1);
         for handler_version in versions.chain([rules.handler_version.clone()]) {
-            if self.partitions.handlers().get(entity_type).is_some_and(|it| matches_rules(&**it, &rules))
+            if self
+                .partitions
+                .handlers()
+                .get(entity_type)
+                .is_some_and(|it| matches_rules(&**it, &rules))
             {
                 break;
             }

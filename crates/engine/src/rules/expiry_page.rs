@@ -3,8 +3,9 @@
 use super::stored::Stored;
 use quokka_core::{EntityId, Version};
 use quokka_handler::{Handlers, system_commands};
+use quokka_platform::clock::now_micros;
 use quokka_storage::store::StoreError;
-use quokka_storage::store::tasks::expiry;
+use quokka_storage::store::tasks::{Row, expiry};
 use std::collections::{HashMap, HashSet};
 
 /// What `expires` returns for some documents.
@@ -46,9 +47,13 @@ impl ExpiryPage {
             }
         }
         // Such a timer shows that earlier code, or a command, has already decided the deletion.
-        let timers = expiry::timers(store, entity_type, &past).await?;
-        let due = timers.into_iter().filter(|it| Some(it.planned_at) <= arrived_at.max(Some(it.now)));
-        let due: HashSet<_> = due.map(|it| it.task.entity.entity_id).collect();
+        let is_decided = |timer: &Row| {
+            let time = self.times.get(&timer.task.entity.entity_id).map(|(_, at)| *at);
+            Some(timer.planned_at) <= time.max(Some(timer.now.min(now_micros() / 1000)))
+        };
+        let timers =
+            expiry::timers(store, entity_type, &past).await?.into_iter().filter(is_decided);
+        let due: HashSet<_> = timers.map(|timer| timer.task.entity.entity_id).collect();
         past.retain(|id| !due.contains(id));
         if past.is_empty() {
             return Ok(());

@@ -11,6 +11,7 @@ use crate::partition::keeps;
 use quokka_core::EntityType;
 use quokka_handler::Handlers;
 use quokka_storage::store::rules::{self, Rules};
+use quokka_storage::store::tasks::jobs;
 use quokka_storage::store::{Store, StoreError, sources};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -49,6 +50,9 @@ pub(super) async fn prepare(switches: &mut [Switch<'_>]) -> Result<(), RulesErro
             building.catch_up().await?;
         }
     }
+    for switch in &*switches {
+        switch.record_jobs().await?;
+    }
     for Switch { stored, building, .. } in &mut *switches {
         stored.store.fence_shapeless_writers(stored.entity_type).await?;
         if let Some(building) = building {
@@ -71,6 +75,16 @@ pub(super) async fn prepare(switches: &mut [Switch<'_>]) -> Result<(), RulesErro
 impl<'s> Switch<'s> {
     pub(super) fn new(stored: Stored<'s>, handlers: &'s dyn Handlers, rules: Rules) -> Switch<'s> {
         Switch { stored, handlers, rules: Rules { held_by: 0, ..rules }, building: None }
+    }
+
+    /// A job takes its schema version from its first slice, which may be after the switch. So this
+    /// runs before the switch, and again for the jobs that were started meanwhile.
+    async fn record_jobs(&self) -> Result<(), StoreError> {
+        let Stored { store, entity_type, .. } = self.stored;
+        match self.handlers.description().shape == self.rules.shape {
+            true => Ok(()),
+            false => jobs::ensure_pending(store, entity_type, self.rules.shape).await,
+        }
     }
 
     async fn wait_for_others(&self) -> Result<(), StoreError> {
@@ -126,6 +140,9 @@ pub(super) async fn commit(
         return Err(RulesError::Overtaken);
     }
     for (switch, (entity_type, expected, next)) in switches.iter_mut().zip(all.changes) {
+        if let Err(error) = switch.record_jobs().await {
+            tracing::warn!(%entity_type, %error, "cannot look for jobs that have just been started");
+        }
         if expected.index.is_some() && next.index.is_none() {
             tracing::warn!(%entity_type, "the new code drops all unique constraints");
         }

@@ -55,9 +55,11 @@ pub fn unrunnable<'a>(
         let keeps_shape = |row: &Row| {
             let job = (row.address == JOBS).then(|| JobOptions::parse(&row.options).ok()).flatten();
             match job.map(|job| job.entity_type).zip(before) {
-                Some((name, before)) if shape(before, &name) != shape(handlers, &name) => Err(format!(
-                    "{name} gets another schema version: the job would wait for `quokka jobs resume`"
-                )),
+                Some((name, before)) if shape(before, &name) != shape(handlers, &name) => {
+                    Err(format!(
+                        "{name} gets another schema version: the job would wait for `quokka jobs resume`"
+                    ))
+                }
                 _ => Ok(()),
             }
         };

@@ -156,9 +156,10 @@ impl Tasks {
             // The document expires later, or never.
             Ok((answer, _)) if !answer.is_recorded() && expiry::is_command(&answer.command) => {
                 match answer.response.parse().ok() {
-                    Some(time) if time <= row.planned_at && row.due_at >= Some(row.planned_at) => {
-                        ("the clock of the node that runs it has not reached its time".into(), false)
-                    }
+                    Some(time) if time <= row.planned_at && row.due_at >= Some(row.planned_at) => (
+                        "the clock of the node that runs it has not reached its time".into(),
+                        false,
+                    ),
                     time => return self.end(row, time).await,
                 }
             }

@@ -164,7 +164,8 @@ impl TaskPoller {
             let found = tasks::first_due(&*store, all).await?;
             // By the earlier clock, or an expiry that waits for it would hold up all timers.
             let here = now_micros() / 1000;
-            let oldest = found.iter().filter_map(|(now, first)| Some(here.min(*now) - (*first)?)).max();
+            let oldest =
+                found.iter().filter_map(|(now, first)| Some(here.min(*now) - (*first)?)).max();
             since = oldest.map_or(0, |age| age - ABANDONED_AFTER).max(0);
             self.is_helping = since > 0;
         }

@@ -11,7 +11,11 @@ use quokka_storage::log::archive::file::{self, Encoded, Filter};
 use quokka_storage::log::archive::list::directory_of;
 
 /// A new name for a file of these events.
-pub(super) fn new_name(partition: &Partition, (first, last): (u64, u64), events: &[StoredEvent]) -> String {
+pub(super) fn new_name(
+    partition: &Partition,
+    (first, last): (u64, u64),
+    events: &[StoredEvent],
+) -> String {
     let (directory, mark) = (directory_of(partition), file::history_mark(events));
     format!("{directory}/{first:012}-{last:012}-{}-{mark}.jsonl.zst", xid::new())
 }

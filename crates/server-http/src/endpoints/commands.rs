@@ -161,7 +161,8 @@ async fn id_of_operator(
     entity_type: &EntityType,
     Command { entity_id, command_id, name, .. }: &Command,
 ) -> Result<CommandId, Problem> {
-    let is_internal = app.partitions.handlers().get(entity_type).is_some_and(|it| it.is_internal(name));
+    let is_internal =
+        app.partitions.handlers().get(entity_type).is_some_and(|it| it.is_internal(name));
     let (plain, internal) = (Some(command_id.clone()), CommandId::of_operator(command_id));
     let (own, other) = if is_internal { (internal, plain) } else { (plain, internal) };
     // A deploy may have changed whether the command is internal since an earlier attempt.

@@ -71,8 +71,13 @@ pub enum Override {
 
 impl Override {
     /// All of them.
-    pub const ALL: &[Override] =
-        &[Override::Callers, Override::Hooks, Override::Tasks, Override::Retention, Override::Expiry];
+    pub const ALL: &[Override] = &[
+        Override::Callers,
+        Override::Hooks,
+        Override::Tasks,
+        Override::Retention,
+        Override::Expiry,
+    ];
 
     /// The name in requests and on the command line.
     pub fn name(self) -> &'static str {

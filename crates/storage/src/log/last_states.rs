@@ -21,8 +21,7 @@ use std::sync::Arc;
 const TABLE: &str = "quokka_last_states";
 const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_last_states.sql");
 const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_last_states.sql");
-const INDEX_ON_SQLITE: &str =
-    "CREATE INDEX IF NOT EXISTS quokka_last_states_deletion \
+const INDEX_ON_SQLITE: &str = "CREATE INDEX IF NOT EXISTS quokka_last_states_deletion \
      ON quokka_last_states (entity_type, shard, deletion_id)";
 const KEYS: [&str; 2] = ["entity_type", "entity_id"];
 const COLUMNS: [&str; 7] =
@@ -62,7 +61,9 @@ impl Log {
         insert(store, rows).await?;
         // An erasure may have passed the table since the states were read.
         let ids = Vec::from_iter(deleted.into_iter().map(|(id, ..)| id));
-        for (entity_id, (_, is_erased)) in prune::needed(store, &partition.entity_type, &ids).await? {
+        for (entity_id, (_, is_erased)) in
+            prune::needed(store, &partition.entity_type, &ids).await?
+        {
             if is_erased {
                 let entity_type = partition.entity_type.clone();
                 erase(store, &EntityKey { entity_type, entity_id }).await?;
@@ -89,9 +90,11 @@ impl Log {
                         Some(known) => known,
                         None => known.insert(archive.refresh().await?),
                     };
-                    let next = archive.versions(known, partition, id, *version, (1, 1), Content::Whole);
+                    let next =
+                        archive.versions(known, partition, id, *version, (1, 1), Content::Whole);
                     let next = next.await?.pop().map(|stored| stored.event);
-                    next.filter(|it| it.version == version + 1 && it.is_deletion()).map(|it| it.event_id)
+                    next.filter(|it| it.version == version + 1 && it.is_deletion())
+                        .map(|it| it.event_id)
                 }
                 (None, None) => None,
             };
@@ -112,8 +115,10 @@ impl Log {
             Err(error) if error.is_dropped() => None,
             found => found?.pop(),
         };
-        let Some(StoredEvent { event: Event { state: Some(state), event_id, shape, .. }, committed_at }) =
-            stored
+        let Some(StoredEvent {
+            event: Event { state: Some(state), event_id, shape, .. },
+            committed_at,
+        }) = stored
         else {
             return Ok(None);
         };

@@ -107,7 +107,9 @@ pub async fn tokens(store: &dyn SqlStore) -> Result<BTreeMap<String, String>, St
 pub async fn remove(store: &dyn SqlStore, name: &str) -> Result<(), StoreError> {
     for table in [CLAIMS, TABLE] {
         let values = vec![text(name)];
-        store.execute(vec![Sql { text: format!("DELETE FROM {table} WHERE name = ?"), values }]).await?;
+        store
+            .execute(vec![Sql { text: format!("DELETE FROM {table} WHERE name = ?"), values }])
+            .await?;
     }
     Ok(())
 }

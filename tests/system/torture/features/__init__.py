@@ -21,7 +21,7 @@ import importlib
 
 NAMES = """service commands bundles mixed log responses reads feed unique reshape erasure timers
     calls webhooks transactions archive views totals deliveries queries secrets releases
-    lifetime jobs tools""".split()
+    lifetime jobs mistakes tools""".split()
 
 
 def modules():

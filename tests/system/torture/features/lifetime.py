@@ -76,7 +76,8 @@ ACTIONS = {erase_any: 6}
 
 async def pending(me):
     engine = me.cluster.engine
-    if timers := await engine.rows("SELECT * FROM quokka_tasks WHERE name = 'quokka-expiry'"):
+    condition = f"name = 'quokka-expiry' AND entity_type IN {model.EXPIRING}"
+    if timers := await engine.rows(f"SELECT * FROM quokka_tasks WHERE {condition}"):
         return f"documents have not expired: {timers[:3]}"
     _, sizes = await me.read(me.any_node(), "/v1/admin/archive?sizes=true")
     me.history.dropped[:] = [one["dropped_events"] for one in sizes.get("tables", {}).values()]

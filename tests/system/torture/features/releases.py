@@ -35,14 +35,15 @@ async def change(me, kind, builds, method, body=None):
     return entry
 
 
-async def deploy(me):
+async def deploy(me, is_wrong=False):
     build, code = next(me.cluster.state.builds), me.cluster.state.code
     entities = {f"{name}.js": model.source(name, build) for name in model.MODELLED}
     entities |= {f"{name}.js": model.migrated_source(name, **code) for name in model.MIGRATED}
     entities |= {f"{name}.js": model.expiring_source(name) for name in model.EXPIRING}
+    entities["ticket.js"] = model.ticket_source(**me.cluster.ticket, is_wrong=is_wrong)
     views = model.view_sources(code["variant"])
-    # Removing an index removes a column, which callers may have used.
-    body = {"entities": entities, "views": views, "allow": ["callers"]}
+    # Removing an index removes a column, which callers may have used. A job may wait.
+    body = {"entities": entities, "views": views, "allow": ["callers", "tasks"]}
     return await change(me, "deploy", [build], "POST", body)
 
 

@@ -167,12 +167,15 @@ impl Tasks {
         while let Some(mut job @ Job { ended_at: None, .. }) = jobs::of(self.store(), id).await? {
             let options = JobOptions::parse(&job.options).map_err(StoreError::Corrupt)?;
             // What its filter has noted is of the earlier documents.
-            (job.progress.shape, job.progress.observed) = (Some(self.shape_of(&options)), Vec::new());
+            (job.progress.shape, job.progress.observed) =
+                (Some(self.shape_of(&options)), Vec::new());
             if jobs::save(self.store(), &job).await? {
                 break;
             }
         }
-        if let Some(row) = self.find(&id.0).await?.filter(|it| it.address == JOBS && it.attempts > 0) {
+        if let Some(row) =
+            self.find(&id.0).await?.filter(|it| it.address == JOBS && it.attempts > 0)
+        {
             let now = Retry { after: Some(0), attempts: 0, reason: None, answer: None };
             tasks::retry(self.store(), &row, now).await?;
             self.alarms().ring(JOBS);

@@ -171,7 +171,12 @@ async fn map_blocking<T: Send + 'static, U: Send + 'static>(
     mapped.await.map_err(|it| StoreError::Unavailable(it.to_string()))
 }
 
-fn verdict(filter: Option<&dyn JobFilter>, id: &EntityId, at: EventPosition, state: &Json) -> Verdict {
+fn verdict(
+    filter: Option<&dyn JobFilter>,
+    id: &EntityId,
+    at: EventPosition,
+    state: &Json,
+) -> Verdict {
     let subject = Subject { id, version: at.version, committed_at: at.committed_at, state };
     match filter.map_or(Some(true), |filter| filter.matches(subject)) {
         Some(true) => Verdict::Matches(at.version),

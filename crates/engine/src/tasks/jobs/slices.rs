@@ -150,7 +150,8 @@ impl Tasks {
         selection: &Selection<'_>,
         (claimed, commit_time): (Instant, Duration),
     ) -> Result<(), String> {
-        let (options, deadline) = (selection.options, claimed + Duration::from_millis(CLAIM as u64));
+        let (options, deadline) =
+            (selection.options, claimed + Duration::from_millis(CLAIM as u64));
         let shape = *progress.shape.get_or_insert_with(|| self.shape_of(options));
         let text = |it: StoreError| it.to_string();
         self.check_servers(options, *started_at, progress).await?;

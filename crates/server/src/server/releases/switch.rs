@@ -242,7 +242,8 @@ impl Serving {
         if matches!(arrival, Arrival::Reload) {
             unfit = Box::pin(self.unfit_documents(&code, &tables)).await?;
             for (_, trial) in Box::pin(self.try_expiry(&code, &tables, false)).await? {
-                let held = trial.deletions.map(|it| format!("{it}, if entities.allow_expiry allows it"));
+                let held =
+                    trial.deletions.map(|it| format!("{it}, if entities.allow_expiry allows it"));
                 unfit.extend(held.into_iter().chain(trial.failure));
             }
         }

@@ -1,12 +1,12 @@
 //! The table `quokka_jobs`, which the first job creates. A job runs while it has a task.
 
-use super::row::{Row, clock};
+use super::row::{Row, clock, exists, select_all};
 use super::transfer::put;
 use crate::store::scan::Reader;
 use crate::store::table::{self, IfExists, number, text};
 use crate::store::{Cells, Sql, SqlStore, Store, StoreError};
 use quokka_core::tasks::{First, JOBS, JobId, JobOptions, JobReport, JobWarning, NewTask};
-use quokka_core::{EntityId, EntityKey, Json, Version};
+use quokka_core::{EntityId, EntityKey, EntityType, Json, Version};
 use sea_query::Value;
 use serde::{Deserialize, Serialize};
 
@@ -148,6 +148,27 @@ pub async fn ensure(store: &dyn SqlStore, new: &Job) -> Result<Job, StoreError> 
             None => write(store, new, IfExists::Keep).await?,
         }
     }
+}
+
+/// Stores the pending jobs on a type that have no row yet, as begun under this schema version.
+pub async fn ensure_pending(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    shape: u32,
+) -> Result<(), StoreError> {
+    if !exists(store).await? {
+        return Ok(());
+    }
+    let select = format!("{} WHERE address = ?", Row::select(store.dialect()));
+    for cells in select_all(store, select, vec![text(JOBS)]).await? {
+        let Row { task, options, now, .. } = Row::read(cells)?;
+        if JobOptions::parse(&options).is_ok_and(|job| job.entity_type == *entity_type) {
+            let mut job = Job::new(JobId(task), options, now);
+            job.progress.shape = Some(shape);
+            write(store, &job, IfExists::Keep).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Stores the progress and the end of a job, if its row still has its revision.
