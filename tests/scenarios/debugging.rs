@@ -200,3 +200,32 @@ async fn mistakes_are_reported_and_a_node_needs_no_files() {
     assert_output(cli.run(&["check", "--url"]), true, &["no changes"]);
     assert_output(absent.run(&["check"]), true, &["release 1"]);
 }
+
+#[tokio::test]
+async fn an_erasure_removes_the_failures_of_an_entity_without_events() {
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    has(&node.command("order/a/pass", "", json!("throw")).await, 500, "");
+    has(&node.get("admin/failures").await, 200, "the secret of throw");
+    let erased = send(node.0.delete(format!("{}/v1/entities/order/throw", node.1))).await;
+    has(&erased.unwrap(), 404, "entity-not-found");
+    node.until("admin/failures", |it| !it.to_string().contains("secret")).await;
+}
+
+#[tokio::test]
+async fn a_command_of_an_operator_runs_once_if_a_deploy_changes_who_may_send_it() {
+    let (db, code) = (TestDb::sqlite().unwrap(), code());
+    let server = code.on(&db).start();
+    let (node, cli) = (Api::at(&server.base), db.setup().env("QUOKKA_URL", &server.base));
+    let run = |id, how| cli.run(&["run", "order/a", "settle", how, "--internal", "--id", id]);
+    for (id, is_internal) in [("one", "internal: false"), ("two", "internal: true")] {
+        assert_output(run(id, "1"), true, &[]);
+        code.write("entities/order.js", &ORDER.replace("internal: true", is_internal));
+        has(&node.reload().await, 200, "");
+        assert_output(run(id, "1"), true, &["had already run"]);
+    }
+    has(&node.get("entities/order/a").await, 200, r#""count":2"#);
+    assert_output(run("three", r#""reject""#), false, &["was rejected"]);
+    assert_output(run("three", "1"), false, &["nothing has run"]);
+}

@@ -3,7 +3,7 @@
 mod disabling;
 pub mod faults;
 mod mixed_cluster;
-mod restored;
+pub mod restored;
 
 use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
 use crate::support::test_db::{TestDb, on_each_engine};

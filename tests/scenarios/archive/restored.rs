@@ -8,7 +8,7 @@ use serde_json::json;
 use std::process::{Command, Stdio};
 
 /// Takes a backup and returns a function that restores it. Call that while no server is running.
-fn back_up(db: &TestDb) -> Box<dyn FnOnce()> {
+pub fn back_up(db: &TestDb) -> Box<dyn FnOnce()> {
     match db {
         TestDb::Sqlite(directory) => {
             let (file, copy) =

@@ -3,6 +3,7 @@
 mod compaction;
 mod expiry;
 mod mistakes;
+mod restores;
 mod retention;
 
 use crate::archive::{feed, rows, run, with_archive};
@@ -14,6 +15,23 @@ use crate::support::test_db::on_each_engine;
 
 const QUERY: &str =
     "export const query = { columns: { euros: 'integer' }, totals: [{ by: [], sum: ['euros'] }] };";
+
+const AT_ONCE: &str = "export const retention = { history: '1ms' };";
+
+/// Allows any period, and applies it only on request.
+fn on(code: &Code, db: &TestDb) -> Setup {
+    code.on(db).set("handlers.dev", "true").set("archive.every", "1day")
+}
+
+async fn dropped_after_a_run(server: &Server) -> Value {
+    run(server).await;
+    let sizes = Api::at(&server.base).get("admin/archive?sizes=true").await;
+    sizes.json()["tables"]["user"]["dropped_events"].clone()
+}
+
+async fn until_dropped(server: &Server, events: u64) {
+    until("events are dropped", async || dropped_after_a_run(server).await == events).await;
+}
 
 /// A view of `user` with one row for each name.
 fn names(options: &str) -> String {

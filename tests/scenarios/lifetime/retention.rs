@@ -4,13 +4,6 @@ use super::*;
 use crate::archive::execute;
 use crate::tasks::provider::Provider;
 
-const AT_ONCE: &str = "export const retention = { history: '1ms' };";
-
-/// Allows any period, and applies it only on request.
-fn on(code: &Code, db: &TestDb) -> Setup {
-    code.on(db).set("handlers.dev", "true").set("archive.every", "1day")
-}
-
 on_each_engine!(rows_are_dropped_and_nobody_skips_them, of_rows, on_vitess);
 async fn of_rows(db: TestDb) {
     let code = users("");
@@ -90,16 +83,6 @@ async fn dropping(db: &TestDb, code: &Code, setup: Setup) {
     shows_euros(&node, 22).await;
     until_dropped(&server, 607).await;
     assert_output(setup.run(&["verify"]), true, &[]);
-}
-
-async fn dropped_after_a_run(server: &Server) -> Value {
-    run(server).await;
-    let sizes = Api::at(&server.base).get("admin/archive?sizes=true").await;
-    sizes.json()["tables"]["user"]["dropped_events"].clone()
-}
-
-async fn until_dropped(server: &Server, events: u64) {
-    until("events are dropped", async || dropped_after_a_run(server).await == events).await;
 }
 
 #[tokio::test]

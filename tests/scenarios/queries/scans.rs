@@ -90,6 +90,30 @@ async fn bounded_scans_count_each_copy_of_nested_fields() {
     has(&node.get(&sorted).await, 400, "32 MiB");
 }
 
+#[tokio::test]
+async fn bounded_a_query_has_one_budget_for_its_filters_and_facets() {
+    let (db, code) = (TestDb::sqlite().unwrap(), items("export const query = {};"));
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    let text = |n: u8| json!({"a": {"a": {"a": format!("{n}{}", "x".repeat(1_000_000))}}});
+    let array = ("array".into(), json!({"all": vec![json!({}); 20_000]}));
+    node.put_items((0..3).map(|n| (format!("i{n}"), text(n))).chain([array])).await;
+    let find = async |facets: &[&str]| {
+        node.post("find", json!({"type": "item", "limit": 1, "facets": facets})).await
+    };
+    assert_eq!(find(&["a", "a.a"]).await.status, 200);
+    has(&find(&["a", "a.a", "a.a.a"]).await, 400, "the values of the facets exceed 8 MiB");
+
+    // Empty conditions cost nothing, and each other one counts for every element.
+    let each = |all| json!({"type": "item", "where": {"all": {"$elemMatch": {"$and": all}}}});
+    let mut empty = vec![json!({}); 9900];
+    empty.push(json!({"x": 1}));
+    has(&node.post("find", each(empty)).await, 200, r#""entities":[]"#);
+    let mut absent = vec![json!({"x": {"$exists": false}}); 400];
+    absent.push(json!({"x": 1}));
+    has(&node.post("find", each(absent)).await, 400, "16 MiB");
+}
+
 on_each_engine!(every_field_can_be_named_and_every_document_is_accepted, fields);
 async fn fields(db: TestDb) {
     let code = items(

@@ -284,6 +284,23 @@ async fn timers_and_calls_have_the_options_and_rules_of_those_in_javascript() {
 }
 
 #[tokio::test]
+async fn nan_in_a_task_does_not_become_null() {
+    fn plan(usage: u8, _: &mut Balance, context: &Context<'_>) -> Result<(), Rejection> {
+        let (value, later) = (BTreeMap::from([("a", [f64::NAN])]), std::time::Duration::ZERO);
+        match usage {
+            0 => context.schedule("a", Timer::after(later).run("put").request(value)),
+            1 => context.call("a", Call::to("mail").body(value)),
+            _ => context.each("a", Job::new("account", "put").filter(value)),
+        }
+        Ok(())
+    }
+    let commands = [("plan", "0"), ("plan", "1"), ("plan", "2")];
+    for outcome in run(account().command("plan", plan), Some(r#"{"balance":1}"#), &commands).await {
+        assert!(outcome.contains("NaN and infinity are not valid JSON"), "{outcome}");
+    }
+}
+
+#[tokio::test]
 async fn calls_need_no_name_and_deleting_can_cancel_all_tasks() {
     fn close(_: (), _: &mut Balance, context: &Context<'_>) -> Result<(), Rejection> {
         context.call_unnamed(Call::to("mail").body(1));

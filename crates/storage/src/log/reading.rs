@@ -259,8 +259,8 @@ impl Log {
                 Err(error) if error.is_dropped() => {
                     let saved = Box::pin(self.last_state(entity, version)).await?;
                     // A search by time ends at the last dropped version, however early the time is.
-                    let is_then = |it: &StoredEvent| !matches!(when, When::Time(time) if time < it.committed_at);
-                    Some(saved.filter(is_then).ok_or(error)?)
+                    let is_later = |at| matches!(when, When::Time(time) if time < at);
+                    Some(saved.filter(|it| !is_later(it.committed_at)).ok_or(error)?)
                 }
                 found => found?.pop(),
             };

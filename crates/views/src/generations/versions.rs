@@ -131,9 +131,9 @@ impl Views {
         Ok(true)
     }
 
-    /// Inserts the generation after the `known` ones, with this node's code. Returns `false` if that
-    /// code is not of the active release. The pointer is read after the generations, so an outdated
-    /// node cannot replace a generation of a later release.
+    /// Inserts the generation after the `known` ones, with this node's code. Returns `false` if
+    /// that code is not of the active release. The pointer is read after the generations, so an
+    /// outdated node cannot replace a generation of a later release.
     pub(crate) async fn insert_own(
         &self,
         modules: &Modules,

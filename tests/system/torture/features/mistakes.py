@@ -27,7 +27,8 @@ async def configure(cluster):
         source = model.ENTITIES.parent / "shifted_clock.c"
         subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
         cluster.state.clock.write_bytes(bytes(8))
-        cluster.environment |= {"LD_PRELOAD": str(library), "SHIFTED_CLOCK": str(cluster.state.clock)}
+        cluster.environment["LD_PRELOAD"] = str(library)
+        cluster.environment["SHIFTED_CLOCK"] = str(cluster.state.clock)
     return {}
 
 

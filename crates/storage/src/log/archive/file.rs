@@ -289,8 +289,8 @@ impl<B: AsRef<[u8]>> Compressed<B> {
     }
 }
 
-/// Tells events from those that a lost history has at the same positions. An erasure does not change
-/// it. It is the last part of a file's name, unless a version before 0.28.0 wrote the file.
+/// Tells events from those that a lost history has at the same positions. An erasure does not
+/// change it. It is the last part of a file's name, unless a version before 0.28.0 wrote the file.
 pub fn history_mark(events: &[StoredEvent]) -> String {
     let mut hash = Sha256::new();
     events.iter().for_each(|stored| hash.update(stored.committed_at.to_be_bytes()));
