@@ -110,6 +110,8 @@ async fn documents_that_are_overdue_need_no_permission_after_another_change() {
     code.export(&format!("{} // a comment", expires_at("until")));
     let server = code.on(&db).start();
     server.has_logged(ARE_SET).await;
+    // The earlier code would get a new hold if it returned.
+    assert_eq!(rows(&db, "quokka_expiry_holds").await, 1);
     assert!(execute(&db, "DROP TRIGGER stop").await);
     until_left(&Api::at(&server.base), 0).await;
 }
@@ -255,6 +257,8 @@ async fn safe_deletion_a_job_waits_for_an_operator_after_a_migration() {
     until("the table exists", async || execute(&db, later).await).await;
     has(&node.post("admin/jobs/j", job.clone()).await, 200, "");
     node.ok("shop/s/start", job).await;
+    // As a version before 0.28.0 has stored it.
+    assert!(execute(&db, "UPDATE quokka_jobs SET progress = '{}'").await);
     code.export(&in_cents());
     assert_output(cli.run(&["deploy", "--dry-run"]), false, &["schema version", "--allow tasks"]);
     has(&node.reload().await, 200, "");

@@ -195,6 +195,13 @@ async fn last_states(db: TestDb) {
         }
         has(&node.get(&format!("entities/{deleted}?version=1")).await, 410, "history-dropped");
         has(&node.get(&format!("entities/{changed}?version=2")).await, 410, "history-dropped");
+        execute(&db, &format!("CREATE TABLE {phase}_states AS SELECT * FROM quokka_last_states"))
+            .await;
+        node.erase(&erased).await;
+        // A row that an earlier version leaves is never served, and goes with the next erasure.
+        let left = format!("SELECT * FROM {phase}_states WHERE entity_id = '{phase}-e'");
+        execute(&db, &format!("INSERT INTO quokka_last_states {left}")).await;
+        assert_eq!(node.get(&format!("entities/{erased}?version=2")).await.status, 410);
         node.erase(&erased).await;
         assert_eq!(
             select(&db, "SELECT entity_id FROM quokka_last_states").await,

@@ -163,7 +163,8 @@ impl RuleActivator {
                     Admission::Behind(own) => {
                         warnings.push(format!(
                         "{entity_type}: this node's code is not active because newer code has a \
-                         different reshape or unique; to activate it anyway, change its file"
+                         different reshape, unique or expires; \
+                         to activate it anyway, change its file"
                     ));
                         served
                             .insert(entity_type.clone(), self.instead_of(handlers, &rules).await?);
@@ -351,14 +352,14 @@ impl RuleActivator {
         let Some(loaded) = loaded else {
             tracing::warn!(
                 %entity_type, %version,
-                "newer code has a different reshape or unique; \
+                "newer code has a different reshape, unique or expires; \
                  this node accepts no commands for the type"
             );
             return Ok(own.clone());
         };
         tracing::warn!(
             %entity_type, %version,
-            "newer code has a different reshape or unique; \
+            "newer code has a different reshape, unique or expires; \
              serving it from the database instead of this node's file"
         );
         Ok(loaded)
@@ -456,7 +457,7 @@ impl RuleActivator {
             Err(error @ RulesError::Refused(..)) => {
                 tracing::error!(
                     %error,
-                    "the database has lost this node's reshape or unique, which cannot be \
+                    "the database has lost this node's reshape, unique or expires, which cannot be \
                      reactivated yet; serving the earlier code"
                 );
                 for own in lost.iter().filter(|own| own.module_source().is_some()) {

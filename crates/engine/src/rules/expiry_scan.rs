@@ -137,6 +137,9 @@ impl Scan {
         let (Stored { store, entity_type, .. }, beginning) = (stored, Stored::beginning());
         let mut after = expiry::cursor(store, entity_type, &self.name).await?;
         let Hold { arrived_at, mut documents } = hold(store, code, after.as_ref()).await?;
+        if after == beginning {
+            code.remove_others(store).await?;
+        }
         let is_released = arrived_at.is_none() && documents > 0;
         if is_released || (after == beginning && documents > 0) {
             expiry::save_cursor(store, entity_type, &self.name, beginning.as_ref()).await?;

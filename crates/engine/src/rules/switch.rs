@@ -141,7 +141,7 @@ pub(super) async fn commit(
     }
     for (switch, (entity_type, expected, next)) in switches.iter_mut().zip(all.changes) {
         if let Err(error) = switch.record_jobs().await {
-            tracing::warn!(%entity_type, %error, "cannot look for jobs that have just been started");
+            tracing::warn!(%entity_type, %error, "cannot look for new jobs");
         }
         if expected.index.is_some() && next.index.is_none() {
             tracing::warn!(%entity_type, "the new code drops all unique constraints");

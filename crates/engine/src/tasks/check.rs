@@ -57,7 +57,8 @@ pub fn unrunnable<'a>(
             match job.map(|job| job.entity_type).zip(before) {
                 Some((name, before)) if shape(before, &name) != shape(handlers, &name) => {
                     Err(format!(
-                        "{name} gets another schema version: the job would wait for `quokka jobs resume`"
+                        "{name} gets another schema version: \
+                         the job would wait for `quokka jobs resume`"
                     ))
                 }
                 _ => Ok(()),

@@ -317,7 +317,8 @@ impl Archiver {
             let mut continued = versions.to_vec();
             continued.retain(|(id, _)| {
                 let first = rows.iter().find(|row| row.id == *id);
-                first.is_none_or(|row| row.event_id > entry.last && row.holds == Holds::Absence)
+                let is_end = |row: &Summary| matches!(row.holds, Holds::Absence | Holds::Erasure);
+                first.is_none_or(|row| row.event_id > entry.last && is_end(row))
             });
             self.log.save_last_states(&*self.store, partition, &continued).await?;
             let patched = rows.iter().filter(|row| row.holds == Holds::Patch);

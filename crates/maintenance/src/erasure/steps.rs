@@ -83,13 +83,16 @@ impl Eraser {
         })
     }
 
+    /// Makes all nodes drop their caches, and the failures of entities without events.
+    pub async fn announce(&self) -> Result<(), StoreError> {
+        self.archive.list.count_erased().await
+    }
+
     async fn attempt(&self, entity: &EntityKey) -> Result<Option<Version>, EraseError> {
         if erasures::of(&*self.store, entity).await?.is_none() {
             self.check_possible(entity).await?;
             let (last, partition) = (self.last(entity).await?, self.log().partition_of(entity));
             if last.is_none() && self.log().catalog().dropped(&partition) == 0 {
-                // Nodes may list failures of its commands.
-                self.archive.list.count_erased().await?;
                 return Ok(None);
             }
             self.begin(entity).await?;

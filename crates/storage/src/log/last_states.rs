@@ -42,10 +42,11 @@ impl Log {
         versions: &[(EntityId, Version)],
     ) -> Result<(), StoreError> {
         let deleted = self.deletions_after(store, partition, versions).await?;
-        if deleted.is_empty() {
+        if !deleted.is_empty() {
+            table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE, INDEX_ON_SQLITE]).await?;
+        } else if versions.is_empty() || !table::exists(store, TABLE).await? {
             return Ok(());
         }
-        table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE, INDEX_ON_SQLITE]).await?;
         let (mut rows, mut bytes) = (Vec::new(), 0);
         for deleted in deleted.chunks(READS_MAX) {
             let reads = deleted.iter().map(|it| self.row_of_last_state(partition, it));
@@ -59,8 +60,8 @@ impl Log {
             }
         }
         insert(store, rows).await?;
-        // An erasure may have passed the table since the states were read.
-        let ids = Vec::from_iter(deleted.into_iter().map(|(id, ..)| id));
+        // An erasure may have passed the table since this or an interrupted run read the states.
+        let ids = Vec::from_iter(versions.iter().map(|(id, _)| id.clone()));
         for (entity_id, (_, is_erased)) in
             prune::needed(store, &partition.entity_type, &ids).await?
         {
@@ -136,6 +137,11 @@ impl Log {
     ) -> Result<Option<StoredEvent>, StoreError> {
         let Some(store) = self.store().archive().map(|it| &*it.store) else { return Ok(None) };
         if !table::exists(store, TABLE).await? {
+            return Ok(None);
+        }
+        // The row of an erased entity remains for a while if it was being saved at the time.
+        let newest = self.last_stored_seen(entity).await?;
+        if newest.is_some_and(|(stored, _)| stored.event.is_erased()) {
             return Ok(None);
         }
         let dropped = self.catalog().dropped(&self.partition_of(entity));

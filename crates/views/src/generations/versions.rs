@@ -186,7 +186,7 @@ impl Views {
         if newest.version == module.version {
             own.insert(module.name.clone(), newest.number);
         } else if modules.release.is_some()
-            || own.get(&module.name).is_some_and(|own| *own > newest.number)
+            || own.get(&module.name).is_some_and(|own| *own > known[0].number)
         {
             return true;
         } else {

@@ -109,6 +109,10 @@ impl Tasks {
             if job.ended_at.is_some() {
                 return Ok(JobStatus::new(job, None)?);
             }
+            // Nothing shows which migrations such a job has missed, so it may have missed all.
+            if job.progress.shape.is_none() && self.find(&job.id.0).await?.is_none() {
+                job = jobs::ensure_shape(store, &new, 0).await?;
+            }
             let task = jobs::schedule(store, &job).await?;
             self.alarms().ring(JOBS);
             Ok(JobStatus::new(job, Some(task))?)

@@ -71,6 +71,16 @@ impl Activation<'_> {
             .await
     }
 
+    /// Removes the holds of the type's other code, which would be outdated if that code returned.
+    /// Those of the next revision stay, since a deploy stores them before it switches.
+    pub async fn remove_others(&self, store: &dyn SqlStore) -> Result<(), StoreError> {
+        let next = self.revision + 1;
+        let text = format!(
+            "DELETE FROM {TABLE} WHERE entity_type = ? AND code <> ? AND code NOT LIKE '% {next}'"
+        );
+        store.execute(vec![Sql { text, values: self.key() }]).await.map(drop)
+    }
+
     /// Stores [`Hold::documents`].
     pub async fn set_documents(&self, store: &dyn SqlStore, count: u64) -> Result<(), StoreError> {
         let text =

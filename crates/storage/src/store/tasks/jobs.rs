@@ -150,7 +150,7 @@ pub async fn ensure(store: &dyn SqlStore, new: &Job) -> Result<Job, StoreError> 
     }
 }
 
-/// Stores the pending jobs on a type that have no row yet, as begun under this schema version.
+/// Records this schema version for the pending jobs on a type that have none yet.
 pub async fn ensure_pending(
     store: &dyn SqlStore,
     entity_type: &EntityType,
@@ -163,12 +163,24 @@ pub async fn ensure_pending(
     for cells in select_all(store, select, vec![text(JOBS)]).await? {
         let Row { task, options, now, .. } = Row::read(cells)?;
         if JobOptions::parse(&options).is_ok_and(|job| job.entity_type == *entity_type) {
-            let mut job = Job::new(JobId(task), options, now);
-            job.progress.shape = Some(shape);
-            write(store, &job, IfExists::Keep).await?;
+            let mut new = Job::new(JobId(task), options, now);
+            new.progress.shape = Some(shape);
+            ensure_shape(store, &new, shape).await?;
         }
     }
     Ok(())
+}
+
+/// Like [`ensure`]. A job that a version before 0.28.0 has stored also gets this schema version.
+pub async fn ensure_shape(store: &dyn SqlStore, new: &Job, shape: u32) -> Result<Job, StoreError> {
+    loop {
+        let mut job = ensure(store, new).await?;
+        if job.progress.shape.is_some() {
+            return Ok(job);
+        }
+        job.progress.shape = Some(shape);
+        save(store, &job).await?;
+    }
 }
 
 /// Stores the progress and the end of a job, if its row still has its revision.
