@@ -97,6 +97,12 @@ async fn every_node_shows_the_failures_and_the_handler_times_of_all() {
     other.erase("order/throw").await;
     let left = one.until("admin/failures", |it| it.to_string().contains("order/reject")).await;
     assert!(!left.to_string().contains("secret of throw"), "{left}");
+    // These orders have no events.
+    for (node, id) in [(&one, "reject"), (&other, "hang")] {
+        let erased = send(node.0.delete(format!("{}/v1/entities/order/{id}", node.1))).await;
+        has(&erased.unwrap(), 404, "entity-not-found");
+        has(&one.get(&format!("admin/failures?entity=order/{id}")).await, 200, r#""failures":[]"#);
+    }
     nodes.kill(1);
     assert!(one.get("admin/failures").await.json()["missing_nodes"][0].is_string());
 }
@@ -199,18 +205,6 @@ async fn mistakes_are_reported_and_a_node_needs_no_files() {
     assert_output(cli.run(&["deploy"]), true, &["active"]);
     assert_output(cli.run(&["check", "--url"]), true, &["no changes"]);
     assert_output(absent.run(&["check"]), true, &["release 1"]);
-}
-
-#[tokio::test]
-async fn an_erasure_removes_the_failures_of_an_entity_without_events() {
-    let (db, code) = (TestDb::sqlite().unwrap(), code());
-    let server = code.on(&db).start();
-    let node = Api::at(&server.base);
-    has(&node.command("order/a/pass", "", json!("throw")).await, 500, "");
-    has(&node.get("admin/failures").await, 200, "the secret of throw");
-    let erased = send(node.0.delete(format!("{}/v1/entities/order/throw", node.1))).await;
-    has(&erased.unwrap(), 404, "entity-not-found");
-    node.until("admin/failures", |it| !it.to_string().contains("secret")).await;
 }
 
 #[tokio::test]

@@ -131,8 +131,7 @@ struct Entries {
 #[derive(Default)]
 pub struct Failures {
     groups: Mutex<BTreeMap<Kind, Entries>>,
-    /// Held during a sweep. It has the number of erasures at the last one.
-    sweeping: tokio::sync::Mutex<u64>,
+    sweeping: tokio::sync::Mutex<()>,
 }
 
 /// Shortens untrusted text, and makes it safe for a terminal.
@@ -201,10 +200,15 @@ impl Failures {
         }
     }
 
-    /// Removes old failures, and the examples that touched an erased entity. The erasure of an
-    /// entity without events leaves no trace, so each erasure removes the examples of all those.
+    /// Removes the examples that touched an entity. A sweep cannot notice the erasure of an entity
+    /// without events, which leaves no trace.
+    pub fn forget(&self, entity: &EntityKey) {
+        self.retain(|entry| !entry.entities.contains(entity));
+    }
+
+    /// Removes old failures, and the examples that touched an erased entity.
     pub async fn sweep(&self, log: &Log) -> Result<(), StoreError> {
-        let mut swept = self.sweeping.lock().await;
+        let _only = self.sweeping.lock().await;
         let (erasures, oldest) = (log.catalog().erased, now_micros() - AGE_MAX);
         self.groups.lock().retain(|_, group| group.seen.last > oldest);
         let mut unchecked = BTreeSet::new();
@@ -214,8 +218,7 @@ impl Failures {
             }
             entry.seen.last > oldest
         });
-        let erased = erased_among(log, &unchecked, *swept != erasures).await?;
-        *swept = erasures;
+        let erased = erased_among(log, &unchecked).await?;
         self.retain(|entry| {
             if entry.entities.iter().all(|it| unchecked.contains(it)) {
                 entry.intact_at = Some(erasures);
@@ -227,7 +230,6 @@ impl Failures {
 
     /// Sweeps periodically. Never returns.
     pub async fn follow(&self, log: &Log) {
-        *self.sweeping.lock().await = log.catalog().erased;
         loop {
             tokio::time::sleep(SWEEP_EVERY).await;
             if let Err(error) = self.sweep(log).await {
@@ -240,7 +242,6 @@ impl Failures {
 async fn erased_among(
     log: &Log,
     entities: &BTreeSet<EntityKey>,
-    includes_unknown: bool,
 ) -> Result<HashSet<EntityKey>, StoreError> {
     let (mut by_type, mut erased) = (BTreeMap::<_, Vec<EntityId>>::new(), HashSet::new());
     for EntityKey { entity_type, entity_id } in entities {
@@ -251,7 +252,7 @@ async fn erased_among(
             let page = &ids[..ids.len().min(READ_MAX)];
             let found = log.entities_seen(entity_type, page, READ_BYTES_MAX).await?;
             for (entity_id, newest) in ids.drain(..found.len()).zip(found) {
-                if newest.map_or(includes_unknown, |stored| stored.event.is_erased()) {
+                if newest.is_some_and(|stored| stored.event.is_erased()) {
                     erased.insert(EntityKey { entity_type: entity_type.clone(), entity_id });
                 }
             }

@@ -193,7 +193,15 @@ async fn call(
         (ListEntities, _) => read_type(shared, access, entity_type, parts).boxed(),
         (ReadEntity, _) => documents::one(app, entity(Right::Read).await?, parts).boxed(),
         (EraseEntity, _) => {
-            erase::run(shared, access, entity(Right::Erase).await?, query, request_id).boxed()
+            let entity = entity(Right::Erase).await?;
+            let erase = async move {
+                let erased = erase::run(shared, access, entity.clone(), query, request_id).await;
+                if erased.as_ref().is_err_and(|it| it.code() == Code::EntityNotFound) {
+                    failures::forget(app, entity).await;
+                }
+                erased
+            };
+            erase.boxed()
         }
         (EraseCaller, [name, ..]) => erase::caller(shared, access, name, query, request_id).boxed(),
         (EntityEvents, _) => reads::events(shared, entity(Right::History).await?, parts).boxed(),

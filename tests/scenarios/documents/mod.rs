@@ -166,12 +166,14 @@ pub async fn execute(db: &TestDb, statement: &str) -> bool {
 }
 
 pub async fn open(db: &TestDb) -> std::sync::Arc<dyn store::Store> {
-    let shards = quokka_core::ShardCount::new(6).unwrap();
-    let options = store::Options {
+    let options = |shards| store::Options {
         url: db.url(),
-        shards,
+        shards: quokka_core::ShardCount::new(shards).unwrap(),
         pool: 2,
         statement_timeout: Duration::from_secs(30),
     };
-    store::open_as_it_is(&options).await.unwrap()
+    match store::open_as_it_is(&options(6)).await {
+        Err(store::OpenError::Shards { .. }) => store::open_as_it_is(&options(1)).await.unwrap(),
+        opened => opened.unwrap(),
+    }
 }

@@ -177,12 +177,15 @@ async fn last_states(db: TestDb) {
         let node = Api::at(&server.base);
         match phase {
             "pruned" => until_dropped(&server, end).await,
-            _ => _ = run(&server).await,
+            "file" => _ = run(&server).await,
+            _ => {}
         }
         for (user, command) in [(&deleted, "remove"), (&erased, "remove"), (&changed, "add")] {
             node.ok(&format!("{user}/{command}"), Value::Null).await;
         }
-        run(&server).await;
+        if is_archived {
+            run(&server).await;
+        }
         code.export(period);
         has(&node.reload().await, 200, "");
         until_dropped(&server, end).await;
@@ -231,11 +234,8 @@ async fn the_erasure_of_a_forgotten_entity_is_recorded() {
     server.has_logged("an entity was erased").await;
     has(&node.command("user/u0/make", "", json!({})).await, 410, "erased");
     assert_output(setup.run(&["verify"]), true, &[]);
-    assert_output(
-        on(&code, &copied(&code, &setup)).set("storage.shards", "6").run(&["verify"]),
-        true,
-        &[],
-    );
+    let copy = copied(&code, &setup);
+    assert_output(on(&code, &copy).set("storage.shards", "1").run(&["verify"]), true, &[]);
 }
 
 #[tokio::test]

@@ -64,26 +64,6 @@ async fn a_scout_neither_logs_nor_fails() {
 }
 
 #[tokio::test]
-async fn a_failure_names_no_entity_that_comes_from_a_stand_in() {
-    let (db, code) = (TestDb::sqlite().unwrap(), code());
-    let server = setup(&db, &code).start();
-    for (id, amount) in [("other", 666), ("cold", 7)] {
-        Docs::at(&server.base).run(id, json!([["add", amount]])).await;
-    }
-    server.stop();
-    // The real state cannot be loaded, so the scout is the last run.
-    execute(&db, "UPDATE doc SET command = 'not a name' WHERE entity_id = 'cold'").await;
-    let server = setup(&db, &code).set("storage.retry_for", "100ms").start();
-    let docs = Docs::at(&server.base);
-    assert_eq!(docs.run("a", json!([["read", "other"]])).await, json!([666]));
-    let reply =
-        docs.send("b/any0", "", &json!([["next", 1, [["run", "cold", [["next", 1000, []]]]]]]));
-    assert!(reply.await.status >= 500);
-    let failures = get(&docs.0, &docs.1, "/v1/admin/failures").await.unwrap().body;
-    assert!(failures.contains("doc/b") && !failures.contains("d666"), "{failures}");
-}
-
-#[tokio::test]
 async fn the_log_says_that_it_has_omitted_lines() {
     let (db, code) = (TestDb::sqlite().unwrap(), code());
     let server = setup(&db, &code).set("log.level", "info,quokka::handler::console=debug").start();

@@ -200,8 +200,8 @@ impl Deliveries {
         &self,
         entity_type: &EntityType,
     ) -> Result<Vec<(String, Vec<u64>)>, StoreError> {
-        let (all, tokens) =
-            (self.configured.borrow().clone(), deliveries::tokens(&*self.store).await?);
+        let tokens = deliveries::tokens(&*self.store).await?;
+        let all = self.configured.borrow().clone();
         let positions = |name: &String| self.positions(tokens.get(name)?, entity_type);
         let configured = all.iter().filter(|(_, it)| it.types.contains(entity_type));
         let configured =

@@ -83,11 +83,6 @@ impl Eraser {
         })
     }
 
-    /// Makes all nodes drop their caches, and the failures of entities without events.
-    pub async fn announce(&self) -> Result<(), StoreError> {
-        self.archive.list.count_erased().await
-    }
-
     async fn attempt(&self, entity: &EntityKey) -> Result<Option<Version>, EraseError> {
         if erasures::of(&*self.store, entity).await?.is_none() {
             self.check_possible(entity).await?;

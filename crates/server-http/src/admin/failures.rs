@@ -46,18 +46,28 @@ pub(crate) async fn list(app: &App, access: &Access, query: Option<&str>) -> Htt
     json::respond(&FailureList { failures: failures::merge(groups), missing_nodes }).map(uncached)
 }
 
-/// Whether any node lists a failure of an entity, or does not respond.
-pub(crate) async fn may_name(app: &App, entity: &EntityKey) -> bool {
-    let entity = Some(entity);
-    let others = ask_others::<Vec<Group>>(app, FAILURES_PATH, &entity);
-    let (own, others) = tokio::join!(of_this_node(app, entity), others);
-    !own.is_empty() || others.into_iter().any(|(_, it)| it.is_none_or(|it| !it.is_empty()))
+/// Removes the examples of an entity without events from all nodes that respond.
+pub(crate) async fn forget(app: &App, erased: EntityKey) {
+    app.partitions.failures().forget(&erased);
+    ask_others::<Vec<Group>>(app, FAILURES_PATH, &NodeRequest::Forget { erased }).await;
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum NodeRequest {
+    Forget { erased: EntityKey },
+    List(Option<EntityKey>),
 }
 
 /// `POST /v1/cluster/failures`.
 pub(crate) async fn report(shared: &Shared, parts: &Parts, body: impl RequestBody) -> HttpResult {
-    let entity: Option<EntityKey> = read_node_request(shared, parts, body).await?;
-    json::respond(&of_this_node(&shared.app, entity.as_ref()).await)
+    json::respond(&match read_node_request(shared, parts, body).await? {
+        NodeRequest::List(entity) => of_this_node(&shared.app, entity.as_ref()).await,
+        NodeRequest::Forget { erased } => {
+            shared.app.partitions.failures().forget(&erased);
+            Vec::new()
+        }
+    })
 }
 
 async fn of_this_node(app: &App, entity: Option<&EntityKey>) -> Vec<Group> {

@@ -112,6 +112,7 @@ async fn every_route_admits_only_authorized_callers() {
         ("GET /v1/admin/statistics", "admin monitor"),
         ("GET /v1/admin/deliveries", "admin"),
         ("POST /v1/admin/deliveries/copy/reset", "admin"),
+        ("DELETE /v1/admin/deliveries/copy", "admin"),
         ("GET /v1/cluster", "admin"),
         ("GET /v1/admin/archive", "admin"),
         ("GET /v1/admin/archive/files", "admin"),

@@ -1,7 +1,6 @@
 //! Erases an entity or a caller permanently.
 
 use super::reads;
-use crate::admin::failures;
 use crate::protocol::{Code, HttpResult, Problem, RequestId, json, request};
 use crate::routes::ALL_TYPES;
 use crate::state::Shared;
@@ -41,12 +40,7 @@ pub(crate) async fn run(
                 &serde_json::json!({ "entity_type": entity_type.as_str(), "entity_id": entity_id.as_str(), "version": version, "erased": true }),
             )
         }
-        Ok(None) => {
-            if failures::may_name(&shared.app, &entity).await {
-                shared.app.eraser.announce().await.map_err(Problem::store)?;
-            }
-            Err(reads::entity_not_found(&entity))
-        }
+        Ok(None) => Err(reads::entity_not_found(&entity)),
         Err(error) => Err(incomplete(error)),
     }
 }
