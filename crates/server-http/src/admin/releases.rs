@@ -8,6 +8,7 @@ use crate::transport::Client;
 use hyper::http::request::Parts;
 use quokka_platform::access::Access;
 use quokka_platform::task::{self, Task};
+use quokka_views::offload::offload;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -39,7 +40,8 @@ pub(crate) async fn deploy(
     let is_small = body.size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BYTES_MAX);
     let upload = if is_small { None } else { Some(shared.deploys.upload.lock().await) };
     let text = shared.read_body(body, BODY_BYTES_MAX).await?;
-    let (request, bytes) = (parse(&text)?, text.len());
+    let bytes = text.len();
+    let request = offload(bytes, || parse(&text)).await?;
     drop(text);
     let caller = access.name().map(str::to_owned);
     if request.dry_run {

@@ -31,7 +31,9 @@ impl Serving {
         request: &ReleaseRequest,
     ) -> Result<Checked, CodeError> {
         let (store, handlers) = (&*self.parts.loader.store, &code.handlers);
-        self.parts.loader.rows(code)?;
+        let texts = handlers.values().filter_map(|it| it.texts());
+        let bytes = texts.map(|it| it.values().map(|text| text.len()).sum::<usize>()).sum();
+        offload(bytes, || self.parts.loader.rows(code).map(drop)).await?;
         if let reasons @ [_, ..] = &retention::too_short(&self.parts.loader.config, handlers)[..] {
             return Err(CodeError::refused(reasons.to_vec()));
         }

@@ -15,6 +15,7 @@ use quokka_storage::store::{Store, StoreError};
 use quokka_views::Module;
 use quokka_views::code::{generated, module};
 use quokka_views::collection::documents;
+use quokka_views::offload::offload;
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -90,8 +91,13 @@ impl Loader {
             Sources::uploaded(files, directory)
                 .map_err(|all| within(directory)(LoadError::Sources(all)))
         };
-        let views = if views.is_empty() { Sources::default() } else { read(views, VIEWS)? };
-        self.sources(read(entities, ENTITIES)?, views, true).await
+        let bytes = entities.values().chain(views.values()).map(String::len).sum();
+        let both = || -> Result<_, CodeError> {
+            let views = if views.is_empty() { Sources::default() } else { read(views, VIEWS)? };
+            Ok((read(entities, ENTITIES)?, views))
+        };
+        let (entities, views) = offload(bytes, both).await?;
+        self.sources(entities, views, true).await
     }
 
     /// Loads a stored release or draft. See [`Loader::manifest`] for `is_strict`.
