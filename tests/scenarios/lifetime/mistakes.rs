@@ -176,7 +176,8 @@ async fn safe_deletion_null_is_never_invented() {
     );
     let module = r#"
       const values = [new Date(NaN), [undefined], [, 1], [() => 1], NaN,
-        { toJSON: () => null, valueOf: () => NaN }, undefined, { toJSON: () => null }];
+        { toJSON: () => null, valueOf: () => NaN }, undefined, { toJSON: () => null },
+        { toJSON: () => 1, valueOf() { throw new TypeError("as in Temporal"); } }];
       const uses = [
         (value, context) => context.schedule("t", { in: "1h", run: "store", request: { value } }),
         (value, context) => context.call({ to: "mail", body: { value } }),
@@ -191,9 +192,9 @@ async fn safe_deletion_null_is_never_invented() {
     code.write("entities/probe.js", module);
     let server = code.on(&db).set("calls.mail.url", "http://127.0.0.1:1").start();
     let node = Api::at(&server.base);
-    for (usage, value) in (0..4).flat_map(|usage| (0..8).map(move |value| (usage, value))) {
+    for (usage, value) in (0..4).flat_map(|usage| (0..9).map(move |value| (usage, value))) {
         // An undefined field is omitted, which only a filter must not do.
-        let status = if value == 7 || (value == 6 && usage < 3) { 200 } else { 500 };
+        let status = if value >= 7 || (value == 6 && usage < 3) { 200 } else { 500 };
         let reply = node.command("probe/p/use", "", json!([usage, value])).await;
         assert_eq!(reply.status, status, "{usage} {value}: {}", reply.body);
     }

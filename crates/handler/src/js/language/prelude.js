@@ -435,9 +435,15 @@
   harden(each);
 
   // JSON has `null` for these values, which would get a meaning that the handler did not intend.
-  // The invalid times of date libraries are like an invalid `Date`.
-  const isInvalidTime = (value) =>
-    typeof value?.toJSON === "function" && typeof value.valueOf === "function" && Number.isNaN(value.valueOf());
+  // The invalid times of date libraries are like an invalid `Date`. Those of Temporal are always
+  // valid, and throw in `valueOf`.
+  const isInvalidTime = (value) => {
+    try {
+      return typeof value?.toJSON === "function" && Number.isNaN(value.valueOf());
+    } catch {
+      return false;
+    }
+  };
   const assertValidTime = (value) => {
     if (isInvalidTime(value)) {
       throw new TypeError("a task or a request cannot contain an invalid Date");
