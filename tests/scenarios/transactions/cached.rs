@@ -64,6 +64,34 @@ async fn a_scout_neither_logs_nor_fails() {
 }
 
 #[tokio::test]
+async fn a_failure_names_no_entity_whose_id_came_from_a_stand_in() {
+    let order = r#"export const commands = { place: { creates: true, uses: ["link"],
+        handle(state, id, context) {
+          const { to } = context.read("link", [...id].reverse().join(""));
+          state.to = context.read("link", to);
+        } } };"#;
+    let link = "export const commands = \
+        { make: { creates: true, handle(state, to) { state.to = to; } } };";
+    let (db, code) =
+        (TestDb::sqlite().unwrap(), Directory::new(&[("order.js", order), ("link.js", link)]));
+    let setup = setup(&db, &code).set("storage.retry_for", "100ms");
+    let run = async |base: &str, path: &str, id: &str| {
+        post(&client(), base, path, "", &format!("{id:?}")).await.unwrap().status
+    };
+    let server = setup.start();
+    for (id, to) in [("foreign", "secret"), ("secret", "secret"), ("own", "own")] {
+        assert_eq!(run(&server.base, &format!("link/{id}/make"), to).await, 200);
+    }
+    server.stop();
+    let server = setup.start();
+    assert_eq!(run(&server.base, "order/a/place", "ngierof").await, 200);
+    execute(&db, "ALTER TABLE link RENAME TO away").await;
+    assert_eq!(run(&server.base, "order/b/place", "nwo").await, 503);
+    let listed = Docs::at(&server.base).get("admin/failures").await.body;
+    assert!(listed.contains("order/b") && !listed.contains("secret"), "{listed}");
+}
+
+#[tokio::test]
 async fn the_log_says_that_it_has_omitted_lines() {
     let (db, code) = (TestDb::sqlite().unwrap(), code());
     let server = setup(&db, &code).set("log.level", "info,quokka::handler::console=debug").start();

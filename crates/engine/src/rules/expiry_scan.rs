@@ -122,7 +122,7 @@ impl Scan {
                 entity_type = %code.entity_type, documents = held, is_complete,
                 allow_expiry = setting(code),
                 "the new expires deletes stored documents at once, so their deletion is held: \
-                 correct it, deploy with --allow expiry, or set entities.allow_expiry"
+                 correct it, deploy with --allow expiry, or set entities.allow_expiry and restart"
             );
         }
         Ok(())

@@ -79,7 +79,11 @@ pub fn unrunnable<'a>(
                 && before.as_ref().is_none_or(|before| run(before).is_ok())
             {
                 let kind = reason.split(": ").next().unwrap_or_default().to_owned();
-                found.entry(kind).or_insert_with(|| (0, format!("{}: {reason}", row.task))).0 += 1;
+                let first = match owner.as_str() {
+                    OPERATORS => format!("{} (a job): {reason}", row.task.name),
+                    _ => format!("{}: {reason}", row.task),
+                };
+                found.entry(kind).or_insert((0, first)).0 += 1;
             }
             Ok(())
         };

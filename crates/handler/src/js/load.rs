@@ -99,6 +99,8 @@ fn start<'a>(
             resident_min: options.resident_min,
             plain_after_useless: options.plain_after_useless,
         };
+        let steps = load.steps();
+        let load = blocking(move || protocol::frame(&Message::Load(load))).await?;
         // Processes start in a different directory, so make a relative path absolute. A bare name
         // is looked up in PATH as usual.
         let is_path = options.program.components().nth(1).is_some();
@@ -110,9 +112,8 @@ fn start<'a>(
         let start = Start {
             program: program.map_err(|error| LoadError::Process(error.to_string()))?,
             label: label.to_owned(),
-            steps: load.steps(),
-            load: protocol::frame(&Message::Load(load))
-                .map_err(|error| LoadError::Process(error.to_string()))?,
+            steps,
+            load: load.map_err(|error| LoadError::Process(error.to_string()))?,
             stall_limit: options.stall_limit,
             is_quiet: options.is_quiet,
             resident_min: options.resident_min,
