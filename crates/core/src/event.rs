@@ -362,7 +362,8 @@ pub struct LoadedEntity {
     /// As [`Event::shape`].
     pub shape: u32,
     /// The commit time of its newest event, if that was read from the database and could still be
-    /// lost in a crash. `None` if this node committed it, or if it has no row.
+    /// lost in a crash. `None` if this node committed it or a later event of its partition, or if
+    /// it has no row.
     pub seen: Option<i64>,
     /// Whether it was erased. An erased entity accepts no commands.
     pub is_erased: bool,

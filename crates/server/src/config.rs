@@ -174,6 +174,8 @@ pub struct Entities {
 pub struct Views {
     /// The most documents or rows that a query without a suitable index examines.
     pub scan_max: usize,
+    /// The most queries that run concurrently. If unset, it follows the cores and the pool.
+    pub queries_max: Option<usize>,
     /// The directory of view modules. If unset, there are no views.
     pub path: Option<PathBuf>,
     /// The interval at which the database is polled for events that other nodes committed.
@@ -509,6 +511,7 @@ impl Default for Settings {
             },
             views: Views {
                 scan_max: ROWS_DEFAULT_MAX,
+                queries_max: None,
                 path: None,
                 poll: Duration::from_millis(100),
             },
@@ -577,6 +580,14 @@ impl Default for Settings {
             log: Log { format: logging::Format::Human, level: "info".into() },
             traces: Traces::default(),
         }
+    }
+}
+
+impl Settings {
+    /// `views.queries_max`, or its default on this machine.
+    pub fn queries_max(&self) -> usize {
+        let default = || quokka_views::default_queries_max(cores(), self.storage.pool);
+        self.views.queries_max.unwrap_or_else(default)
     }
 }
 

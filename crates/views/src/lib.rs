@@ -39,7 +39,7 @@ pub use definition::Definition;
 pub use generations::removal::DropError;
 pub use generations::versions::Arrival;
 pub use owners::{Owners, ProgressRequest};
-pub use query::slots::{QuerySlot, Reads};
+pub use query::slots::{QuerySlot, Reads, default_queries_max};
 pub use rows::journal::{Changes, ChangesRequest};
 pub use updating::erase::Generations;
 pub use updating::error::Stopped;

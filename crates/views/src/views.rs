@@ -52,6 +52,8 @@ pub struct Parts {
     pub js: js::Options,
     /// The most rows that a scan reads.
     pub scan_max: usize,
+    /// The most queries that run concurrently.
+    pub queries_max: usize,
     /// How often the log is polled, at least, once there are views.
     pub poll: Duration,
 }

@@ -266,7 +266,7 @@ impl Views {
         // This node's own commits reach the tail without polling.
         let unknown = positions.iter().filter(|(partition, event_id)| {
             tail.recent().head(partition) < *event_id
-                && !tail.log().published().is_durable(partition, *event_id)
+                && tail.log().published().last_own_id(partition) < *event_id
         });
         let types = Vec::from_iter(unknown.map(|(partition, _)| partition.entity_type.clone()));
         if !types.is_empty() {

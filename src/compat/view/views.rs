@@ -74,7 +74,17 @@ impl Views {
         let handlers = partitions.handlers();
         let sinks = sinks.into_iter().map(|(name, factory)| (name, adapt(factory))).collect_tree();
         let (scan_max, poll) = (ROWS_DEFAULT_MAX, Duration::MAX);
-        let parts = internal::Parts { store, tail, partitions, owners, sinks, js, scan_max, poll };
+        let parts = internal::Parts {
+            store,
+            tail,
+            partitions,
+            owners,
+            sinks,
+            js,
+            scan_max,
+            queries_max: 4,
+            poll,
+        };
         let modules = modules.into_iter().map(Module::into).collect();
         Views(internal::Views::start(parts, modules, &handlers, Arrival::StartAlone))
     }

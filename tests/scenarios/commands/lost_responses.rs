@@ -54,6 +54,42 @@ async fn cut(database: Database) {
     );
 }
 
+async fn cut_reads(database: Database) {
+    let proxy = Proxy::start(database.server().port()).await;
+    let setup = Setup::on(&database.url_through(proxy.port()));
+    let (server, client) = (setup.set("storage.retry_for", "10s").start(), client());
+    assert_eq!(post(&client, &server.base, "account/a/open", "o", "").await.unwrap().status, 200);
+    for path in [
+        "entities/account/a",
+        "entities/account/a/events",
+        "entities/account",
+        "feed?types=account",
+    ] {
+        for fault in [Fault::CutBeforeRequest("FROM `account`"), Fault::CutReply("FROM `account`")]
+        {
+            let cuts = proxy.cuts();
+            proxy.set(fault);
+            let repair = async {
+                while proxy.cuts() < cuts + 2 {
+                    tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+                }
+                proxy.set(Fault::PassThrough);
+                std::future::pending().await
+            };
+            let path = format!("/v1/{path}");
+            let reply = tokio::select! {
+                reply = get(&client, &server.base, &path) => reply.unwrap(),
+                never = repair => never,
+            };
+            assert!(
+                reply.status == 200 && reply.body.contains(r#""version":1"#),
+                "{path}: {reply:?}"
+            );
+            assert!(proxy.cuts() > cuts, "{path}");
+        }
+    }
+}
+
 /// The database stops responding to a statement. The caller gets `outcome-unknown`, and a later
 /// retry gets the real outcome.
 async fn silent(database: Database) {
@@ -109,4 +145,5 @@ macro_rules! on_each_server {
 }
 
 on_each_server!(durable_before_response_wherever_the_connection_is_cut, cut);
+on_each_server!(a_read_whose_connection_is_cut_is_repeated, cut_reads);
 on_each_server!(an_unknown_outcome_is_reported_as_unknown, silent);

@@ -140,6 +140,5 @@ async fn cached_versions_are_validated(database: Database) {
     assert_eq!(newest(300).await, Some(vec![Some(300), None]));
     assert_eq!(newest(290).await, Some(vec![Some(300), None]));
     assert_eq!(newest(301).await, Some(vec![None, None]));
-    // It does not read a long history.
-    assert_eq!(newest(1).await, None);
+    assert_eq!(newest(1).await, Some(vec![Some(300), None]));
 }

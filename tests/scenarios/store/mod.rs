@@ -2,6 +2,7 @@
 
 mod faults;
 mod guards;
+mod histories;
 mod literals;
 pub mod old_schemas;
 mod privileges;

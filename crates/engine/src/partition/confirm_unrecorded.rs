@@ -10,8 +10,7 @@
 use super::shared::Shared;
 use super::snapshot::{Accept, RunHandlers, Snapshot};
 use futures_util::future::try_join_all;
-use quokka_core::{EntityId, EntityType, EventPosition, Head, LoadedEntity, Partition};
-use quokka_storage::log::Log;
+use quokka_core::{EntityType, LoadedEntity, Partition};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,41 +65,17 @@ impl Shared {
         for entity in entities {
             by_type.entry(&entity.partition.entity_type).or_default().push(*entity);
         }
-        let reads = by_type.iter().map(|(name, entities)| positions(&self.log, name, entities));
-        let positions = try_join_all(reads).await?.into_iter().flatten();
+        let reads = by_type.iter().map(|(name, entities)| async {
+            self.are_unchanged(name, &Vec::from_iter(entities.iter().map(|it| it.before))).await
+        });
+        let verdicts = try_join_all(reads).await?.into_iter().flatten();
         let mut changed = BTreeSet::new();
-        for (entity, position) in by_type.values().flatten().zip(positions) {
-            if !entity.before.is_still(position) {
+        for (entity, is_unchanged) in by_type.values().flatten().zip(verdicts) {
+            if !is_unchanged {
                 self.caches.evict_state(entity.partition, &entity.before.id);
                 changed.insert(entity.number);
             }
         }
         Ok(changed)
     }
-}
-
-/// The position of each entity's newest event. It may be `None` if that is older than what was
-/// read.
-async fn positions(
-    log: &Log,
-    entity_type: &EntityType,
-    entities: &[ReadEntity<'_>],
-) -> Result<Vec<Option<EventPosition>>, StoreError> {
-    let versions =
-        Vec::from_iter(entities.iter().map(|it| (it.before.id.clone(), it.before.version)));
-    let position = |(Head { version, event_id, .. }, committed_at)| EventPosition {
-        version,
-        event_id,
-        committed_at,
-    };
-    // The archive may have the version of a deleted entity.
-    let lacks_row =
-        |(newest, (_, version)): (&Option<_>, &(_, u64))| newest.is_none() && *version > 0;
-    if let Some(newest) = log.newest_since(entity_type, &versions).await?
-        && !newest.iter().zip(&versions).any(lacks_row)
-    {
-        return Ok(newest.into_iter().map(|newest| newest.map(position)).collect());
-    }
-    let ids: Vec<EntityId> = versions.into_iter().map(|(id, _)| id).collect();
-    log.newest_places_seen(entity_type, &ids).await
 }

@@ -10,8 +10,8 @@ use super::cache::CachedState;
 use super::command::CommandError;
 use super::run::Run;
 use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
-use super::snapshot::{Accept, Stale};
-use quokka_core::{CommandResponse, EntityId, Event, LoadedEntity, Replay, State, StoredEvent};
+use super::snapshot::{Accept, HandlersByType, Snapshot, Stale};
+use quokka_core::{CommandResponse, EntityId, Event, LoadedEntity, Replay, StoredEvent};
 use std::sync::Arc;
 
 /// An append that conflicted on a unique key.
@@ -109,12 +109,12 @@ impl PartitionContext {
 
     /// Caches the current states of a run's entities. Returns whether any may have changed.
     async fn refresh_states(&self, run: &Run) -> Result<bool, CommandError> {
-        let (log, caches) = (&self.shared.log, &self.shared.caches);
-        let (archived, beginning) =
-            (log.catalog().end(&self.partition), log.read_start().beginning);
+        let caches = &self.shared.caches;
+        let snapshot = Snapshot::take(&self.shared.log, HandlersByType::new());
         let ids: Vec<EntityId> = run.bases.iter().map(|base| base.before.id.clone()).collect();
         let Some(newest) = self.read_newest(&ids).await? else {
             ids.iter().for_each(|id| caches.evict_state(&self.partition, id));
+            run.snapshot.handlers.creations.note(false);
             return Ok(true);
         };
         let mut have_moved = false;
@@ -122,28 +122,20 @@ impl PartitionContext {
             // The next run reports an error.
             let (is_read, stored) = (stored.is_ok(), stored.ok().flatten());
             let is_still = base.before.is_still(stored.as_ref().map(|(stored, _)| stored.place()));
-            let LoadedEntity { id, version, state, shape, seen, rows, .. } =
-                LoadedEntity::read(base.before.id.clone(), stored);
-            let has_lost_row = base.before.seen.is_some() && seen.is_none();
+            let entity = LoadedEntity::read(base.before.id.clone(), stored);
+            let has_lost_row = base.before.seen.is_some() && entity.seen.is_none();
             if is_read && is_still && !has_lost_row {
                 continue;
             }
             have_moved = true;
-            if let Some(State::Whole(state)) = state {
-                let state = Some(state);
-                let cached = CachedState {
-                    version,
-                    state,
-                    shape,
-                    seen,
-                    fingerprint: None,
-                    rows,
-                    archived,
-                    beginning,
-                };
-                caches.cache_state(&self.partition, &id, cached);
+            if base.before.version == 0 {
+                run.snapshot.handlers.creations.note(false);
+            }
+            if entity.state.is_some() {
+                let cached = CachedState::read(&self.partition, &entity, &snapshot);
+                caches.cache_state(&self.partition, &entity.id, cached);
             } else {
-                caches.evict_state(&self.partition, &id);
+                caches.evict_state(&self.partition, &entity.id);
             }
         }
         Ok(have_moved)

@@ -1,7 +1,10 @@
 //! The active handlers of an entity type, and statistics of their calls.
 
+use super::creations::Creations;
 use quokka_core::expiry::EXPIRED;
-use quokka_core::{CommandName, Failure, Invocation, Json, Origin, Outcome, SystemCommand, Work};
+use quokka_core::{
+    CommandName, Creates, Failure, Invocation, Json, Origin, Outcome, SystemCommand, Work,
+};
 use quokka_handler::{Handlers, Ran, Targets};
 use quokka_platform::metrics::CommandCounters;
 use quokka_storage::log::Catalog;
@@ -26,6 +29,7 @@ const SINGLE_REFUSALS_MAX: usize = 4;
 pub(super) struct ActiveHandlers {
     pub handlers: Arc<dyn Handlers>,
     pub counters: CommandCounters,
+    pub creations: Creations,
     /// The release that they belong to, or `None` for the node's own code.
     release: Option<ReleaseId>,
     targets: Arc<Targets>,
@@ -52,6 +56,7 @@ impl ActiveHandlers {
         ActiveHandlers {
             handlers: handlers.clone(),
             counters,
+            creations: Creations::default(),
             release,
             targets: targets.clone(),
             largest_state: AtomicUsize::new(0),
@@ -87,6 +92,10 @@ impl ActiveHandlers {
         } else if commands >= most {
             self.commands_per_call.store((most * CALL_GROWTH).min(CALL_MAX), Ordering::Relaxed);
         }
+    }
+
+    pub(super) fn can_create(&self, command: &CommandName) -> bool {
+        self.handlers.commands().get(command).is_some_and(|it| *it != Creates::Never)
     }
 
     pub(super) fn is_transaction(&self, command: &CommandName) -> bool {

@@ -24,6 +24,7 @@ mod command;
 mod commit;
 mod confirm_unrecorded;
 mod conflict;
+mod creations;
 mod erasure;
 mod failed;
 #[cfg(test)]
@@ -41,6 +42,8 @@ mod order_tests;
 mod partitions;
 mod quarantine;
 mod queue;
+#[cfg(test)]
+mod read_tests;
 mod registry;
 mod respond;
 mod run;

@@ -17,6 +17,7 @@ use crate::failures::Failures;
 use quokka_core::transaction::Limits;
 use quokka_core::{
     CommandId, CommandName, CommandResponse, EntityId, EntityKey, EntityType, Head, Json, ShardId,
+    StoredEvent,
 };
 use quokka_handler::job_filter::CompileFilter;
 use quokka_handler::{HandlerSet, Handlers};
@@ -24,7 +25,7 @@ use quokka_platform::jobs::Job;
 use quokka_platform::metrics::BatchMetrics;
 use quokka_platform::opaque::Opaque;
 use quokka_platform::task;
-use quokka_storage::log::Log;
+use quokka_storage::log::{Log, Validator};
 use quokka_storage::store::releases::ReleaseId;
 use quokka_storage::store::{EventStore, SqlStore, StoreError};
 use std::sync::Arc;
@@ -70,6 +71,7 @@ impl Partitions {
         let caches = Caches::new(options.cache_bytes_max);
         let shared = Shared {
             offered: OfferedStates::default(),
+            validator: Validator::new(log.clone()),
             options,
             log,
             store,
@@ -281,6 +283,16 @@ impl Partitions {
     ) -> Result<Vec<CachedDocument>, StoreError> {
         let shape = self.handlers().get(entity_type).map_or(0, |code| code.description().shape);
         self.0.shared.read_cached(entity_type, ids, shape, bytes_max).await
+    }
+
+    /// Like [`Log::entities`], and caches the states for [`Partitions::read_cached`].
+    pub(crate) async fn read_and_cache(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        Box::pin(self.0.shared.read_and_cache(entity_type, ids, bytes_max)).await
     }
 
     /// The cached state of an entity, if it is the one after this event.

@@ -32,7 +32,10 @@ impl PartitionContext {
             batch,
             batch.undecided(),
             self.shared.options.batch_bytes_max,
-            |id| self.known(id, &run.snapshot),
+            |command| {
+                let known = self.known(&command.entity_id, &run.snapshot);
+                known.or_else(|| self.probably_new(command, &run.snapshot))
+            },
         );
         run.take(chunk.execute(self.clone(), handlers.clone(), true).await?);
         Ok(run)
@@ -224,6 +227,9 @@ impl PartitionContext {
             }
             return Ok(());
         };
+        if changed.iter().any(|entity| run.bases[*entity].before.version == 0) {
+            run.snapshot.handlers.creations.note(false);
+        }
         for (at, outcome) in run.outcomes.into_iter().enumerate() {
             let index = run.indices[at];
             if batch.is_decided(index) || changed.contains(&run.entities[at]) {

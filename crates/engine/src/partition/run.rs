@@ -1,9 +1,10 @@
 //! One run of the handlers over the commands of a batch, in one or several chunks, and the events
 //! that result.
 //!
-//! Entities come from the cache or from their newest rows. A database crash may roll back a row
-//! that was only read, and a failover may lose a committed one. Each event therefore names the rows
-//! that it builds on ([`Needs`]), and its append fails if one of them is gone.
+//! Entities come from the cache or from their newest rows, or are assumed to be new. A database
+//! crash may roll back a row that was only read, and a failover may lose a committed one. Each
+//! event therefore names the rows that it builds on ([`Needs`]), and its append fails if one of
+//! them is gone.
 //!
 //! Every accepted or rejected command produces one event: the next version of its entity, at the
 //! partition's next event id. For a large state, the row holds only a JSON Patch: the one that the
@@ -12,6 +13,7 @@
 //! state itself, or number 500 ([`StateRows`]).
 
 use super::batch::{Batch, Verdict};
+use super::cache::read_entity;
 use super::command::{Command, CommandError};
 use super::handlers::ActiveHandlers;
 use super::queue::Envelope;
@@ -81,12 +83,13 @@ pub(super) struct FinishedChunk {
 }
 
 impl PendingChunk {
-    /// Creates a chunk of the commands at `indices`. `known` supplies entities that need no read.
+    /// Creates a chunk of the commands at `indices`. `known` supplies entities that need no read,
+    /// given their first command.
     pub(super) fn new(
         batch: &Batch,
         indices: Vec<usize>,
         bytes_left: usize,
-        known: impl Fn(&EntityId) -> Option<LoadedEntity>,
+        known: impl Fn(&Command) -> Option<LoadedEntity>,
     ) -> PendingChunk {
         let mut numbers: HashMap<&EntityId, usize> = HashMap::new();
         let mut wanted = Vec::new();
@@ -95,7 +98,7 @@ impl PendingChunk {
         for index in &indices {
             let Envelope { command, now, .. } = &batch.first_attempts[*index];
             let entity = *numbers.entry(&command.entity_id).or_insert_with(|| {
-                wanted.push((command.entity_id.clone(), known(&command.entity_id)));
+                wanted.push((command.entity_id.clone(), known(command)));
                 wanted.len() - 1
             });
             entities.push(entity);
@@ -185,7 +188,8 @@ impl PendingChunk {
         context: &PartitionContext,
         handlers: &ActiveHandlers,
     ) -> Result<(Vec<(LoadedEntity, bool)>, bool), CommandError> {
-        let mut is_cut = false;
+        let (own, mut is_cut) =
+            (context.shared.log.published().last_own_id(&context.partition), false);
         let read = loop {
             let unknown = self.wanted.iter().filter(|(_, known)| known.is_none());
             let missing: Vec<EntityId> = unknown.map(|(id, _)| id.clone()).collect();
@@ -210,10 +214,16 @@ impl PendingChunk {
                     self.unreadable.insert(id.clone(), error);
                     None
                 });
-                (LoadedEntity::read(id, newest.flatten()), true)
+                (read_entity(id, newest.flatten(), own), true)
             }
         });
-        Ok((found.collect(), is_cut))
+        let found: Vec<(LoadedEntity, bool)> = found.collect();
+        for task in self.tasks.iter().filter(|task| handlers.can_create(&task.command)) {
+            if let (entity, true) = &found[task.entity] {
+                handlers.creations.note(entity.version == 0);
+            }
+        }
+        Ok((found, is_cut))
     }
 
     /// Keeps the first half of the commands, and their entities.

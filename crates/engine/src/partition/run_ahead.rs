@@ -1,7 +1,7 @@
 //! The next batch of a partition, which is gathered and run while another one commits.
 
 use super::batch::Batch;
-use super::command::CommandError;
+use super::command::{Command, CommandError};
 use super::queue::{LookUp, Request};
 use super::run::{FinishedChunk, PendingChunk, Run};
 use super::shared::{Options, PartitionContext};
@@ -74,11 +74,13 @@ impl Prepared {
             let read_start = context.shared.log.read_start();
             Run::new(Snapshot { read_start, catalog: catalog.clone(), handlers: handlers.clone() })
         });
-        let known = |id: &EntityId| {
+        let known = |command: &Command| {
+            let id = &command.entity_id;
             run.after(id)
                 .or_else(|| ahead.get(id).copied())
                 .cloned()
                 .or_else(|| context.known(id, &run.snapshot))
+                .or_else(|| context.probably_new(command, &run.snapshot))
         };
         let indices = (from..self.batch.first_attempts.len()).collect();
         let chunk = PendingChunk::new(

@@ -3,7 +3,7 @@
 use super::alarms::Alarms;
 use super::cache::{CachedState, Caches};
 use super::cause::CODE_DIFFERS;
-use super::command::CommandError;
+use super::command::{Command, CommandError};
 use super::handlers::{ActiveHandlers, keeps};
 use super::handoff::OfferedStates;
 use super::in_flight::UnderWay;
@@ -19,7 +19,7 @@ use quokka_handler::job_filter::CompileFilter;
 use quokka_platform::backoff::Backoff;
 use quokka_platform::metrics::BatchMetrics;
 use quokka_platform::task;
-use quokka_storage::log::{Catalog, Log, Newest};
+use quokka_storage::log::{Catalog, Log, Newest, Validator};
 use quokka_storage::store::{EventStore, SqlStore, StoreError};
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
@@ -61,7 +61,7 @@ pub struct Options {
     pub row_bytes_max: usize,
     /// Whether a command id that was used for a different request fails instead of being replayed.
     pub refuse_reuse: bool,
-    /// The maximum size of the state cache and the response cache together.
+    /// The maximum size of all cached states and responses together.
     pub cache_bytes_max: u64,
     /// How long a batch that definitely failed is retried before its callers get the error.
     pub retry_for: Duration,
@@ -77,6 +77,7 @@ pub(super) struct Shared {
     /// For appends.
     pub store: Arc<dyn EventStore>,
     pub caches: Caches,
+    pub validator: Validator,
     pub offered: OfferedStates,
     pub metrics: BatchMetrics,
     pub under_way: UnderWay,
@@ -182,8 +183,21 @@ impl PartitionContext {
     pub(super) fn known(&self, id: &EntityId, snapshot: &Snapshot) -> Option<LoadedEntity> {
         let PartitionContext { shared, partition, .. } = self;
         shared.cached(partition, id, snapshot).or_else(|| {
-            shared.offered.take(&partition.entity_type, id)?.loaded(partition, id, snapshot)
+            let offered = shared.offered.take(&partition.entity_type, id);
+            let read = offered.or_else(|| shared.caches.just_read(&partition.entity_type, id));
+            read?.loaded(partition, id, snapshot)
         })
+    }
+
+    /// The entity as a new one, if the command probably creates it and a key would prove otherwise.
+    pub(super) fn probably_new(
+        &self,
+        Command { entity_id, name, .. }: &Command,
+        Snapshot { handlers, catalog, .. }: &Snapshot,
+    ) -> Option<LoadedEntity> {
+        let is_likely = handlers.creations.are_likely() && handlers.can_create(name);
+        (is_likely && catalog.end(&self.partition) == 0)
+            .then(|| LoadedEntity::new(entity_id.clone()))
     }
 
     /// Reads the newest events of entities. They may not be durable, so events that build on them

@@ -70,8 +70,7 @@ impl Migrator {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        let log = self.partitions().log();
-        let found = log.entities(entity_type, ids, bytes_max).await?;
+        let found = self.partitions().read_and_cache(entity_type, ids, bytes_max).await?;
         let Some(handlers) = self.partitions().handlers().get(entity_type).cloned() else {
             return Ok(found);
         };
@@ -90,7 +89,7 @@ impl Migrator {
         let ids = &ids[..found.len()];
         drop(found);
         let _ = timeout(READ_WAIT_MAX, self.migrate(entity_type, shape, &behind)).await;
-        let mut found = log.entities(entity_type, ids, bytes_max).await?;
+        let mut found = self.partitions().read_and_cache(entity_type, ids, bytes_max).await?;
         let left: Vec<_> = found.iter_mut().flatten().filter(|stored| is_behind(stored)).collect();
         let events: Vec<_> = left.iter().map(|stored| stored.event.clone()).collect();
         for (stored, made) in

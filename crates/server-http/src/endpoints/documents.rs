@@ -8,11 +8,14 @@ use crate::protocol::{Code, HttpResult, Media, Problem, RequestBody, body, reque
 use crate::state::{App, Shared};
 use crate::transport::Outgoing;
 use hyper::http::request::Parts;
-use quokka_core::{EntityId, EntityKey, EntityType, Json, StoredEvent};
+use quokka_core::{
+    EntityId, EntityKey, EntityType, Event, EventPosition, Json, StoredEvent, Version,
+};
 use quokka_engine::partition::CachedDocument;
 use quokka_platform::access::{Access, Right};
 use quokka_storage::log::{Source, When};
-use quokka_storage::store::StoreError;
+use quokka_storage::store::scan::NewestState;
+use quokka_storage::store::{Listing, StoreError};
 use quokka_views::offload::offload;
 use serde::Deserialize;
 use serde_json::json;
@@ -24,6 +27,8 @@ use tokio::time::Instant;
 const ENTITIES_MAX: usize = 1000;
 /// How much of a page may come from the cache at once.
 const CACHED_BYTES_MAX: usize = 1 << 20;
+/// The typical size of a document's fields other than its state.
+const FIELDS_BYTES: usize = 192;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -54,16 +59,17 @@ async fn newest(
 pub(crate) async fn one(app: &App, entity: EntityKey, parts: &Parts) -> HttpResult {
     let (entity @ EntityKey { entity_type, entity_id }, query) = (&entity, parts.uri.query());
     let source = min_token::source(app, query, reads::OF_ENTITY)?;
-    if shape_of(app, entity_type) == 0 || reads::when(query)? != When::Now {
-        return reads::entity(&source, entity, query, &parts.headers).await;
+    if reads::when(query)? != When::Now {
+        return Box::pin(reads::entity(&source, entity, query, &parts.headers)).await;
     }
-    let found =
-        newest(app, &source, entity_type, std::slice::from_ref(entity_id), usize::MAX).await;
-    match found.map_err(Problem::store)?.pop().flatten() {
-        Some(stored) if stored.event.state.is_some() => {
-            Ok(reads::respond(entity_type, &stored, &parts.headers))
+    let (ids, all) = (std::slice::from_ref(entity_id), (usize::MAX, usize::MAX));
+    let found = read_some(app, &source, entity_type, ids, all).await.map_err(Problem::store)?;
+    match found.into_iter().next() {
+        Some((_, Document::Found(found))) => {
+            let write = |out: &mut String| found.write(out, entity_type, entity_id);
+            Ok(reads::respond(found.version, &parts.headers, write))
         }
-        Some(stored) if stored.event.is_erased() => {
+        Some((_, Document::Absent(Code::Erased))) => {
             Err(Problem::erased().with_entity(entity_type, entity_id))
         }
         _ => Err(reads::entity_not_found(entity)),
@@ -80,24 +86,37 @@ pub(crate) async fn list(
     let (app, query) = (&shared.app, parts.uri.query());
     let types = app.types(access);
     let source = min_token::source(app, query, listing::PARAMETERS)?;
-    let (entity_type, listing, shows_states) =
-        listing::find(&source, access, &types, entity_type, query).await?;
-    if !shows_states {
-        return listing::respond(&listing);
+    let request = listing::Request::parse(&types, entity_type, query)?;
+    if !request.shows_states {
+        return listing::respond(&request.find(&source, access).await?.0);
     }
-    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
-    let ids: Vec<EntityId> = listing.entities.into_iter().map(|(id, _)| id).collect();
-    let found =
-        newest(app, &source, &entity_type, &ids, PAGE_BYTES).await.map_err(Problem::store)?;
-    let next =
-        if found.len() < ids.len() { ids[..found.len()].last() } else { listing.next.as_ref() };
-    let mut out = String::from("{\"entities\":[");
-    let bytes = found.iter().flatten().map(|stored| stored.event.weight()).sum();
-    let existing = found.into_iter().flatten().filter(|stored| stored.event.state.is_some());
+    let (turn, entity_type) =
+        (Outgoing::page_turn(parts, &shared.stop).await?, &request.entity_type);
+    let (Listing { entities, mut next }, states) = request.find(&source, access).await?;
+    let shape = shape_of(app, entity_type);
+    let states = states.into_iter().filter(|(_, it)| it.shape >= shape);
+    let mut found: HashMap<EntityId, Document> = states.map(|(id, it)| (id, it.into())).collect();
+    let mut unread = Vec::from_iter(entities.iter().map(|(id, _)| id.clone()));
+    unread.retain(|id| !found.contains_key(id));
+    let mut bytes: usize = found.values().map(Document::weight).sum();
+    let limits = (CACHED_BYTES_MAX, PAGE_BYTES.saturating_sub(bytes));
+    let read = read_some(app, &source, entity_type, &unread, limits).await;
+    for (id, document) in read.map_err(Problem::store)? {
+        bytes += document.weight();
+        found.insert(id, document);
+    }
+    let count = entities.iter().take_while(|(id, _)| found.contains_key(id)).count();
+    if count < entities.len() {
+        next = entities[..count].last().map(|(id, _)| id.clone());
+    }
+    let mut out = String::with_capacity(bytes + (count + 1) * FIELDS_BYTES);
+    out.push_str("{\"entities\":[");
     offload(bytes, || {
-        for (number, stored) in existing.enumerate() {
-            out.push_str(if number > 0 { "," } else { "" });
-            reads::write_entity(&mut out, &entity_type, &stored);
+        for (id, _) in &entities[..count] {
+            if let Some(Document::Found(found)) = found.remove(id) {
+                out.push_str(if out.ends_with('[') { "" } else { "," });
+                found.write(&mut out, entity_type, id);
+            }
         }
     })
     .await;
@@ -105,39 +124,85 @@ pub(crate) async fn list(
     Ok(turn.with(body::response(out)))
 }
 
+/// The result of reading an entity.
 enum Document {
-    Cached(CachedDocument),
-    Stored(Option<Box<StoredEvent>>),
+    Found(Found),
+    Absent(Code),
 }
 
-impl Document {
-    fn weight(&self) -> usize {
-        match self {
-            Document::Cached(cached) => cached.state.len(),
-            Document::Stored(newest) => newest.as_ref().map_or(0, |stored| stored.event.weight()),
+struct Found {
+    version: Version,
+    state: Json,
+    shape: u32,
+    committed_at: i64,
+}
+
+impl From<Option<StoredEvent>> for Document {
+    fn from(newest: Option<StoredEvent>) -> Document {
+        match newest {
+            Some(StoredEvent { event, .. }) if event.is_erased() => Document::Absent(Code::Erased),
+            Some(StoredEvent {
+                event: Event { version, state: Some(state), shape, .. },
+                committed_at,
+            }) => Document::Found(Found { version, state, shape, committed_at }),
+            _ => Document::Absent(Code::EntityNotFound),
         }
     }
 }
 
-/// Reads about `bytes_max` of the documents, including the first one.
+impl From<NewestState> for Document {
+    fn from(NewestState { position, shape, state }: NewestState) -> Document {
+        let EventPosition { version, committed_at, .. } = position;
+        Document::Found(Found { version, state, shape, committed_at })
+    }
+}
+
+impl Found {
+    fn write(&self, out: &mut String, entity_type: &EntityType, entity_id: &EntityId) {
+        out.reserve(FIELDS_BYTES + self.state.len());
+        reads::write_name(out, entity_type, entity_id);
+        reads::write_state(out, self.version, self.state.as_str(), self.committed_at, self.shape);
+    }
+}
+
+impl Document {
+    fn weight(&self) -> usize {
+        if let Document::Found(found) = self { found.state.len() } else { 0 }
+    }
+
+    /// Appends it as `POST /v1/reads` lists it.
+    fn write(&self, out: &mut String, EntityKey { entity_type, entity_id }: &EntityKey) {
+        match self {
+            Document::Found(found) => found.write(out, entity_type, entity_id),
+            Document::Absent(code) => {
+                reads::write_name(out, entity_type, entity_id);
+                let _ = write!(out, ",\"code\":\"{}\"}}", code.as_str());
+            }
+        }
+    }
+}
+
+/// Reads some of the documents, including the first one: up to `cached_max` bytes from the cache,
+/// and about `bytes_max` from the database.
 async fn read_some(
     app: &App,
     source: &Source,
     entity_type: &EntityType,
-    mut ids: Vec<EntityId>,
-    bytes_max: usize,
-) -> Result<HashMap<EntityId, Document>, StoreError> {
-    let mut found = HashMap::new();
+    ids: &[EntityId],
+    (cached_max, bytes_max): (usize, usize),
+) -> Result<Vec<(EntityId, Document)>, StoreError> {
+    let mut found = Vec::with_capacity(ids.len());
     if source.is_primary() {
-        let cached = app.partitions.read_cached(entity_type, &ids, CACHED_BYTES_MAX).await?;
-        found.extend(cached.into_iter().map(|it| (it.entity_id.clone(), Document::Cached(it))));
-        ids.retain(|id| !found.contains_key(id));
+        for cached in app.partitions.read_cached(entity_type, ids, cached_max).await? {
+            let CachedDocument { entity_id, version, state, shape, committed_at, .. } = cached;
+            found.push((entity_id, Document::Found(Found { version, state, shape, committed_at })));
+        }
     }
-    if !ids.is_empty() {
-        let stored = newest(app, source, entity_type, &ids, bytes_max).await?;
-        found.extend(
-            ids.into_iter().zip(stored.into_iter().map(|it| Document::Stored(it.map(Box::new)))),
-        );
+    if found.len() < ids.len() {
+        let cached: HashSet<&EntityId> = found.iter().map(|(id, _)| id).collect();
+        let ids = Vec::from_iter(ids.iter().filter(|id| !cached.contains(id)).cloned());
+        let stored = Box::pin(newest(app, source, entity_type, &ids, bytes_max)).await?;
+        found.extend(ids.into_iter().zip(stored.into_iter().map(Document::from)));
     }
     Ok(found)
 }
@@ -172,20 +237,15 @@ pub(crate) async fn many(
             let mut distinct = HashSet::new();
             rest.retain(|other| distinct.insert(*other));
             let ids: Vec<EntityId> = rest.iter().map(|other| other.entity_id.clone()).collect();
-            let read = read_some(app, &source, entity_type, ids, PAGE_BYTES - bytes).await;
+            let limits = (CACHED_BYTES_MAX, PAGE_BYTES - bytes);
+            let read = read_some(app, &source, entity_type, &ids, limits).await;
             for (entity_id, document) in read.map_err(Problem::store)? {
                 bytes += document.weight();
                 found.insert(EntityKey { entity_type: entity_type.clone(), entity_id }, document);
             }
         }
         out.push_str(if index > 0 { "," } else { "" });
-        match &found[entity] {
-            Document::Stored(newest) => write_found(&mut out, entity, newest.as_deref()),
-            Document::Cached(CachedDocument { version, state, committed_at, shape, .. }) => {
-                reads::write_name(&mut out, entity_type, &entity.entity_id);
-                reads::write_state(&mut out, *version, state.as_str(), *committed_at, *shape);
-            }
-        }
+        found[entity].write(&mut out, entity);
     }
     let _ = write!(out, "],\"next\":{}}}", json!(next));
     Ok(turn.with(body::response(out)))
@@ -196,20 +256,8 @@ pub(super) async fn current(app: &App, entity: &EntityKey) -> Result<String, Pro
     let ids = std::slice::from_ref(&entity.entity_id);
     let found = app.migrator.read(&entity.entity_type, ids, usize::MAX).await;
     let mut out = String::new();
-    write_found(&mut out, entity, found.map_err(Problem::store)?.pop().flatten().as_ref());
+    Document::from(found.map_err(Problem::store)?.pop().flatten()).write(&mut out, entity);
     Ok(out)
-}
-
-fn write_found(out: &mut String, entity: &EntityKey, newest: Option<&StoredEvent>) {
-    let code = match newest {
-        Some(stored) if stored.event.state.is_some() => {
-            return reads::write_entity(out, &entity.entity_type, stored);
-        }
-        Some(stored) if stored.event.is_erased() => Code::Erased,
-        _ => Code::EntityNotFound,
-    };
-    reads::write_name(out, &entity.entity_type, &entity.entity_id);
-    let _ = write!(out, ",\"code\":\"{}\"}}", code.as_str());
 }
 
 /// Parses the entities in a body. The caller must be allowed to read all of them.

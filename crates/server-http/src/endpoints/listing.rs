@@ -7,9 +7,10 @@ use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::{EntityId, EntityKey, EntityType, Version};
 use quokka_platform::access::entity_patterns::Bound;
 use quokka_platform::access::{Access, Reach, Right};
-use quokka_storage::log::{Source, VersionLookup, When};
+use quokka_storage::log::{Source, VersionLookup, When, WithStates};
 use quokka_storage::store::{Listing, StoreError};
 use serde::Serialize;
+use std::collections::HashMap;
 
 #[derive(Serialize)]
 struct Page<'a> {
@@ -26,26 +27,47 @@ struct Listed<'a> {
 /// `min` chooses the [`Source`].
 pub(super) const PARAMETERS: [&str; 4] = ["after", "limit", "include", "min"];
 
-/// Returns a page of the entities that the caller may read, and whether to include their states.
-pub(super) async fn find(
-    source: &Source,
-    access: &Access,
-    types: &Types<'_>,
-    entity_type: &str,
-    query: Option<&str>,
-) -> Result<(EntityType, Listing, bool), Problem> {
-    let right = Right::Read(entity_type);
-    let (entity_type, _) = types.find(entity_type, right)?;
-    let [after, limit, include, _] = request::parameters(query, PARAMETERS)?;
-    let shows_states = reads::includes_state(include.as_deref())?;
-    let after = after.map(|after| EntityId::new(&after, ENTITY_ID_LIMIT)).transpose();
-    let after = after.map_err(|error| Problem::invalid_query("after", error.to_string()))?;
-    let limit = request::limit(limit.as_deref())?;
-    let listing = match access.reach(right) {
-        Reach::Everything => source.list(entity_type, after.as_ref(), limit).await,
-        reach => within(source, entity_type, &reach, after, limit).await,
-    };
-    Ok((entity_type.clone(), listing.map_err(Problem::store)?, shows_states))
+/// The parameters of a page.
+pub(super) struct Request {
+    pub entity_type: EntityType,
+    pub shows_states: bool,
+    after: Option<EntityId>,
+    limit: usize,
+}
+
+impl Request {
+    pub(super) fn parse(
+        types: &Types<'_>,
+        entity_type: &str,
+        query: Option<&str>,
+    ) -> Result<Request, Problem> {
+        let entity_type = types.find(entity_type, Right::Read(entity_type))?.0.clone();
+        let [after, limit, include, _] = request::parameters(query, PARAMETERS)?;
+        let shows_states = reads::includes_state(include.as_deref())?;
+        let after = after.map(|after| EntityId::new(&after, ENTITY_ID_LIMIT)).transpose();
+        let after = after.map_err(|error| Problem::invalid_query("after", error.to_string()))?;
+        Ok(Request { entity_type, shows_states, after, limit: request::limit(limit.as_deref())? })
+    }
+
+    /// Returns a page of the entities that the caller may read, and some of the wanted states.
+    pub(super) async fn find(
+        &self,
+        source: &Source,
+        access: &Access,
+    ) -> Result<WithStates, Problem> {
+        let Request { entity_type, after, limit, .. } = self;
+        let bytes_max = if self.shows_states { reads::PAGE_BYTES / 2 } else { 0 };
+        let found = match access.reach(Right::Read(entity_type.as_str())) {
+            Reach::Everything => {
+                source.list_with_states(entity_type, after.as_ref(), *limit, bytes_max).await
+            }
+            reach => {
+                let listing = within(source, entity_type, &reach, after.clone(), *limit).await;
+                listing.map(|listing| (listing, HashMap::new()))
+            }
+        };
+        found.map_err(Problem::store)
+    }
 }
 
 /// A page without states.

@@ -107,21 +107,21 @@ pub(crate) async fn entity(
             return Err(problem.with_number("version", newest));
         }
     };
-    Ok(respond(&entity.entity_type, &stored, headers))
+    let write = |out: &mut String| write_entity(out, &entity.entity_type, &stored);
+    Ok(respond(stored.event.version, headers, write))
 }
 
-/// Responds with the entity's state after this event.
+/// Responds with this version of an entity, which `write` appends.
 pub(crate) fn respond(
-    entity_type: &EntityType,
-    stored: &StoredEvent,
+    version: Version,
     headers: &HeaderMap,
+    write: impl FnOnce(&mut String),
 ) -> Response<Body> {
-    let version = stored.event.version;
     let mut response = if request::has_already(headers, version) {
         body::status_only(NOT_MODIFIED)
     } else {
         let mut out = String::new();
-        write_entity(&mut out, entity_type, stored);
+        write(&mut out);
         body::response(out.into_bytes())
     };
     response.headers_mut().insert(ETAG, etag(version));

@@ -102,6 +102,7 @@ pub(super) fn view_parts(
         sinks,
         js: js.clone(),
         scan_max: config.views.scan_max,
+        queries_max: config.queries_max(),
         poll: config.views.poll,
     }
 }

@@ -28,6 +28,7 @@ pub(super) async fn open_store(config: &Settings) -> Result<Arc<dyn Store>, Serv
     let is_transient = |error: &store::OpenError| matches!(error, store::OpenError::Unavailable(_));
     let open = async || store::open(&options).await;
     let store = retry_within(config.storage.retry_for, is_transient, open).await?;
+    store.set_retry_for(config.storage.retry_for);
     for warning in warnings(config, &store.findings().await) {
         tracing::warn!("{warning}");
     }

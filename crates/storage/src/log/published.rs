@@ -39,6 +39,8 @@ pub struct Published {
 struct Heads {
     /// The last event of each partition that is known to be durable.
     durable: HashMap<Partition, Known>,
+    /// The last event of each partition that this node has committed.
+    own: HashMap<Partition, u64>,
     /// What this node has committed and no reader has taken yet.
     untaken: Untaken,
 }
@@ -64,7 +66,7 @@ struct Known {
 impl Published {
     /// Announces that this node has committed events up to `head`.
     pub fn publish(&self, beginning: u64, partition: &Partition, head: Head) {
-        self.publish_with(beginning, partition, head, None);
+        self.announce(beginning, partition, head, None);
     }
 
     /// Whether the events of a type should be passed to [`Published::publish_with`].
@@ -76,8 +78,25 @@ impl Published {
         *self.wanted.lock() = entity_types.into_iter().collect();
     }
 
-    /// Like [`Published::publish`], possibly with the events that end at `head`.
+    /// Like [`Published::publish`], possibly with the events that end at `head`. For writers that
+    /// hold the partition's turn, so that its next append follows this one.
     pub fn publish_with(
+        &self,
+        beginning: u64,
+        partition: &Partition,
+        head: Head,
+        commit: Option<OwnCommit>,
+    ) {
+        let mut heads = self.heads.lock();
+        if beginning == self.beginning() {
+            let own = heads.own.entry(partition.clone()).or_default();
+            *own = head.event_id.max(*own);
+        }
+        drop(heads);
+        self.announce(beginning, partition, head, commit);
+    }
+
+    fn announce(
         &self,
         beginning: u64,
         partition: &Partition,
@@ -126,13 +145,18 @@ impl Published {
 
     /// Whether all events of the partition up to this id are known to be durable.
     pub fn is_durable(&self, partition: &Partition, event_id: u64) -> bool {
-        event_id == 0
-            || self
-                .heads
-                .lock()
-                .durable
-                .get(partition)
-                .is_some_and(|known| known.head.event_id >= event_id)
+        event_id <= self.last_id(partition)
+    }
+
+    /// The id of a partition's last event from [`Published::publish_with`], or 0. The tail reaches
+    /// it without a poll.
+    pub fn last_own_id(&self, partition: &Partition) -> u64 {
+        self.heads.lock().own.get(partition).copied().unwrap_or(0)
+    }
+
+    /// The id of [`Published::last`], or 0.
+    pub fn last_id(&self, partition: &Partition) -> u64 {
+        self.heads.lock().durable.get(partition).map_or(0, |known| known.head.event_id)
     }
 
     /// The last event of a partition that is known to be durable.

@@ -9,7 +9,7 @@ use super::prefix;
 use super::sequence::Sequence;
 use super::states::{Keep, reconstruct, reconstruct_newest};
 use crate::store::scan::{self, NewestState, StateLookup};
-use crate::store::{Content, Heads, Listing, SqlStore, StoreError, WithChain, unique};
+use crate::store::{Content, Heads, SqlStore, StoreError, WithChain, unique};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
 use quokka_core::{
     CommandId, EntityId, EntityKey, EntityType, Event, EventPosition, Head, Partition, StateRows,
@@ -17,11 +17,7 @@ use quokka_core::{
 };
 use quokka_platform::task::BoxFuture;
 use std::collections::{HashMap, HashSet};
-use std::time::Duration;
-use tokio::time::Instant;
 
-/// How long a listing keeps skipping ids of nonexistent entities before it returns an empty page.
-const PASS_TIME_MAX: Duration = Duration::from_millis(100);
 /// The number of versions probed in one step of the search.
 const PROBES: u64 = 64;
 
@@ -376,39 +372,6 @@ impl Log {
         Ok(Some(History { events, has_more }))
     }
 
-    /// Reads a page of the entities of a type, ordered by id.
-    pub async fn list(
-        &self,
-        entity_type: &EntityType,
-        after: Option<&EntityId>,
-        limit: usize,
-    ) -> Result<Listing, StoreError> {
-        self.durably(|| self.find_listing(entity_type, after, limit), |_| false).await
-    }
-
-    pub(super) async fn find_listing(
-        &self,
-        entity_type: &EntityType,
-        after: Option<&EntityId>,
-        limit: usize,
-    ) -> Result<Listing, StoreError> {
-        let started = Instant::now();
-        // One extra entity shows whether there is another page.
-        let Listing { mut entities, mut next } =
-            self.store().table().list(entity_type, after, limit + 1).await?;
-        // Avoid returning empty pages, which look like the end of the listing.
-        while let (true, Some(after), true) =
-            (entities.is_empty(), &next, started.elapsed() < PASS_TIME_MAX)
-        {
-            Listing { entities, next } =
-                self.store().table().list(entity_type, Some(after), limit + 1).await?;
-        }
-        let has_more = entities.len() > limit;
-        entities.truncate(limit);
-        let last = entities.last().map(|(id, _)| id.clone());
-        Ok(Listing { next: if has_more { last } else { next }, entities })
-    }
-
     /// Finds the event of each command, without its state, in the order given. An entry is `None`
     /// if the command has no event.
     pub async fn find(
@@ -454,10 +417,9 @@ impl Log {
                 entity_type: entity_type.clone(),
                 shard: self.shards().shard_of(&event.entity_id),
             };
-            let known = newest.get(&partition).map_or_else(
-                || Head::id_of(self.published().last(&partition).as_ref()),
-                |newest| newest.event_id,
-            );
+            let known = newest
+                .get(&partition)
+                .map_or_else(|| self.published().last_id(&partition), |newest| newest.event_id);
             if event.event_id > known.max(catalog.end(&partition)) {
                 newest.insert(partition, event);
             }

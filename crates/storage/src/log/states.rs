@@ -93,6 +93,15 @@ pub(super) async fn reconstruct_newest(
     Ok(Some(events.into_iter().zip(rows).collect()))
 }
 
+/// The state after a full one and its patches. Returns `None` if they are incomplete or invalid.
+pub(super) fn fold(rows: &[KeptState]) -> Option<Json> {
+    let mut followed = Followed::default();
+    for row in rows {
+        followed.pass(row.version, row.state.as_ref(), row.patch.as_ref()).ok()?;
+    }
+    followed.text.or_else(|| followed.draft.as_ref().map(Draft::text))
+}
+
 /// Whether the rows lead from a full state to just below this version, and none is erased.
 fn is_complete(chain: &[KeptState], version: Version) -> bool {
     let is_full = |first: &KeptState| first.state.is_some();

@@ -202,6 +202,10 @@ pub trait Store: EventStore + LeaseStore + SqlStore {
         Some(0.0)
     }
 
+    /// Sets for how long a read whose connection was lost is repeated on a new one.
+    #[doc(hidden)]
+    fn set_retry_for(&self, _time: Duration) {}
+
     /// Switches to the user, password and certificates of this URL. On failure, the previous ones
     /// stay in use.
     async fn log_in_again(&self, _url: &str) -> Result<(), OpenError> {

@@ -160,6 +160,8 @@ mod mysql_code {
     pub(super) const PRIVILEGE_DENIED: u16 = 1227;
     /// The statement was killed.
     pub(super) const KILLED: u16 = 1317;
+    /// The server is closing the connection: at shutdown, after a kill, or for being idle.
+    pub(super) const CLOSING: [u16; 3] = [1053, 1927, 4031];
     /// A subquery that must return one value has several rows, and a sum is out of range.
     pub(super) const SEVERAL_ROWS: u16 = 1242;
     pub(super) const OVERFLOW: u16 = 1690;
@@ -350,6 +352,11 @@ pub(super) fn mysql_lasting_code(error: &mysql_async::Error) -> Option<u16> {
 /// Whether a statement wrote NULL to a NOT NULL column.
 pub(super) fn mysql_is_null(error: &mysql_async::Error) -> bool {
     mysql_code_of(error) == Some(mysql_code::NULL)
+}
+
+/// Whether the connection has ended.
+pub(super) fn mysql_is_lost(error: &mysql_async::Error) -> bool {
+    error.is_fatal() || mysql_code_of(error).is_some_and(|code| mysql_code::CLOSING.contains(&code))
 }
 
 /// Whether the statement was killed.

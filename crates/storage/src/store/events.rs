@@ -125,6 +125,19 @@ pub struct Listing {
     pub next: Option<EntityId>,
 }
 
+/// The rows that make up the newest state of an entity.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StateChain {
+    /// The entity.
+    pub entity_id: EntityId,
+    /// The position of its newest event.
+    pub position: EventPosition,
+    /// The schema version of the state.
+    pub shape: u32,
+    /// A full state, and then patches in ascending order. Those that are archived are missing.
+    pub rows: Vec<KeptState>,
+}
+
 /// Stores events. Every method may be called concurrently, from many tasks and from several
 /// processes.
 ///
@@ -248,8 +261,7 @@ pub trait EventStore: Send + Sync + 'static {
     ) -> Result<Vec<Option<EventPosition>>, StoreError>;
 
     /// Validates cached states: identifies the newest event of each entity, with its commit time,
-    /// unless its version is below the given one. Returns `None` if that would be no cheaper than
-    /// [`EventStore::newest_places`].
+    /// unless its version is below the given one. Returns `None` if the store cannot do that.
     async fn newest_since(
         &self,
         _entity_type: &EntityType,
@@ -325,6 +337,18 @@ pub trait EventStore: Send + Sync + 'static {
         after: Option<&EntityId>,
         limit: usize,
     ) -> Result<Listing, StoreError>;
+
+    /// Like [`EventStore::list`], with up to `bytes_max` of the states that it reads on its way.
+    #[doc(hidden)]
+    async fn list_with_states(
+        &self,
+        entity_type: &EntityType,
+        after: Option<&EntityId>,
+        limit: usize,
+        _bytes_max: usize,
+    ) -> Result<(Listing, Vec<StateChain>), StoreError> {
+        Ok((self.list(entity_type, after, limit).await?, Vec::new()))
+    }
 
     /// The head of every non-empty partition of these entity types. Cheap enough to poll ten times
     /// a second: the cost depends on the number of partitions, not of events.

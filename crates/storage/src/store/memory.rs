@@ -19,8 +19,8 @@ use parking_lot::{Mutex, MutexGuard};
 use quokka_core::patch::Draft;
 use quokka_core::tasks::{Effects, Firing, PendingTasks};
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, EventPosition, LogIdentity, Partition, ShardCount,
-    ShardId, StoredEvent, Version,
+    CommandId, EntityId, EntityType, Event, EventPosition, Head, LogIdentity, Partition,
+    ShardCount, ShardId, StoredEvent, Version,
 };
 use quokka_platform::task;
 use rand::rngs::StdRng;
@@ -395,6 +395,20 @@ impl EventStore for MemoryStore {
     ) -> Result<Vec<Option<EventPosition>>, StoreError> {
         let tables = self.read_tables().await?;
         Ok(ids.iter().map(|id| tables.newest(entity_type, id).map(StoredEvent::place)).collect())
+    }
+
+    async fn newest_since(
+        &self,
+        entity_type: &EntityType,
+        versions: &[(EntityId, Version)],
+    ) -> Result<Option<Vec<Option<(Head, i64)>>>, StoreError> {
+        let tables = self.read_tables().await?;
+        let newest = |(id, version): &(EntityId, Version)| {
+            let newest =
+                tables.newest(entity_type, id).filter(|it| it.event.version >= *version)?;
+            Some((Head::from(&newest.event), newest.committed_at))
+        };
+        Ok(Some(versions.iter().map(newest).collect()))
     }
 
     async fn have_begun(

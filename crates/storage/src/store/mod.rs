@@ -36,6 +36,7 @@ pub mod rules;
 mod samples;
 pub mod scan;
 mod server_pin;
+pub(crate) mod shared_reads;
 pub mod sizes;
 pub mod sources;
 pub mod sql;
@@ -50,7 +51,9 @@ mod vitess_error;
 pub use database::{Findings, Inspection, LeaseStore, Options, SqlStore, Store, Whereabouts};
 pub use error::{AppendError, OpenError, StoreError};
 pub(crate) use events::{ADDED_COLUMNS, EVENT_COLUMNS, FIRST_READ, next_read};
-pub use events::{Content, End, EventStore, Heads, KeptState, Listing, LogNow, WithChain};
+pub use events::{
+    Content, End, EventStore, Heads, KeptState, Listing, LogNow, StateChain, WithChain,
+};
 pub use lease::Lease;
 pub use open::{check_url, inspect, open, open_as_it_is};
 pub use server_pin::ServerPin;

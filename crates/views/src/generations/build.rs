@@ -5,8 +5,10 @@
 //! data than before.
 
 use crate::catalog::{Generation, GenerationStatus};
+use crate::collection::documents;
 use crate::rows::journal::Journal;
 use crate::sink::Sink;
+use crate::turns::Pace;
 use crate::update_task::{PauseGuard, Progress, UpdateTask};
 use crate::updating::error::Stopped;
 use crate::updating::updater::{self, Updater};
@@ -278,13 +280,13 @@ impl Builder {
         self.journal.add_gap();
         self.report(&updater, false);
         let mut switch = Switch { point: None, next_try: Instant::now() };
-        let mut publication = Publication::Due;
+        let (mut publication, mut pace) = (Publication::Due, Pace::new());
         while !stop.is_cancelled() && *self.status.borrow() != GenerationStatus::Old {
             let is_paused = *self.pause.borrow();
             if is_paused {
                 updater.save().await?;
             }
-            let count = if is_paused { 0 } else { self.step(&mut updater).await? };
+            let count = if is_paused { 0 } else { self.step(&mut updater, &mut pace).await? };
             self.report(&updater, is_paused);
             let (events, age) = updater.lag();
             let status = *self.status.borrow();
@@ -317,10 +319,18 @@ impl Builder {
     }
 
     /// Commands wait for a sync view, so it takes no turn.
-    async fn step(&self, updater: &mut Updater) -> Result<usize, Stopped> {
-        let needs_turn = !self.generation.definition.sync && updater.lag().0 > 0;
-        let _turn = if needs_turn { self.views.0.turns.take(&self.awaited).await } else { None };
-        updater.step().await
+    async fn step(&self, updater: &mut Updater, pace: &mut Pace) -> Result<usize, Stopped> {
+        let events = if self.generation.definition.sync { 0 } else { updater.lag().0 };
+        if events == 0 {
+            return updater.step().await;
+        }
+        let is_index = documents::type_of(self.view.as_str()).is_some()
+            && *self.status.borrow() == GenerationStatus::Current;
+        if is_index && !updater.is_seeding() && !self.journal.has_readers() {
+            pace.wait(events, &self.awaited).await;
+        }
+        let (_turn, began) = (self.views.0.turns.take(&self.awaited).await, Instant::now());
+        updater.step().await.inspect(|count| pace.note(began, *count))
     }
 
     fn report(&self, updater: &Updater, is_paused: bool) {

@@ -118,7 +118,7 @@ impl Select {
                 return scan.rows(&self.fields, &*self.route.sink, after, limit, budget).await;
             }
         };
-        let page = self.route.sink.find(&Query { filter, plan, after, limit }).await?;
+        let page = self.route.sink.find_values(&Query { filter, plan, after, limit }, None).await?;
         let last = page.documents.last().filter(|_| page.has_more);
         let next = last.map(|last| scan::position(last, self.order()));
         Ok(ScanPage { items: page.documents, next, scanned: None, warnings: Vec::new() })

@@ -18,6 +18,7 @@ use super::fields::Fields;
 use super::predicate::Predicate;
 use super::states;
 use super::warning::Warning;
+use crate::collection::documents::STATE;
 use crate::definition::value::Value;
 use crate::offload::offload;
 use crate::rows::merge::Document;
@@ -292,10 +293,12 @@ impl Scan {
         let mut steps = fields.paths().len();
         self.condition.for_each_check(&mut |_, _| steps += 1);
         let (definition, needs_states) = (&*fields.definition, fields.needs_states());
+        let shows_states = groups.is_none() || needs_states || !fields.is_type();
+        let unused = definition.column(STATE).filter(|_| !shows_states).map(|(column, _)| column);
         loop {
             query.limit = PAGE.min(budget.rows_max - scanned);
             let began = Instant::now();
-            let mut page = sink.find(&query).await?;
+            let mut page = sink.find_values(&query, unused).await?;
             if needs_states {
                 let partitions = budget.partitions.as_ref();
                 page.has_more |= states::load(definition, partitions, &mut page.documents).await?;

@@ -5,9 +5,6 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-/// The most queries that run concurrently. Others wait.
-const QUERIES_MAX: usize = 4;
-const LARGE_MAX: usize = QUERIES_MAX / 2;
 /// How long a query waits for a slot.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -32,13 +29,16 @@ pub struct QuerySlot<'p> {
     _among_large: Option<SemaphorePermit<'p>>,
 }
 
-impl Default for QuerySlots {
-    fn default() -> QuerySlots {
-        QuerySlots { all: Semaphore::new(QUERIES_MAX), large: Semaphore::new(LARGE_MAX) }
-    }
+/// The default of `views.queries_max`. It leaves half of the pool's connections to commands.
+pub fn default_queries_max(cores: usize, pool: usize) -> usize {
+    (2 * cores).max(4).min(pool / 2).max(2)
 }
 
 impl QuerySlots {
+    pub(crate) fn new(count: usize) -> QuerySlots {
+        QuerySlots { all: Semaphore::new(count), large: Semaphore::new((count / 2).max(1)) }
+    }
+
     /// Waits for a slot. Returns `None` on timeout.
     pub(crate) async fn take(&self, reads: Reads) -> Option<QuerySlot<'_>> {
         let take = async {
@@ -56,9 +56,18 @@ impl QuerySlots {
 mod tests {
     use super::*;
 
+    #[test]
+    fn the_default_follows_the_cores_and_the_pool() {
+        let machines = [(1, 16), (2, 16), (16, 16), (16, 100), (8, 1)];
+        assert_eq!(
+            machines.map(|(cores, pool)| default_queries_max(cores, pool)),
+            [4, 4, 8, 32, 2]
+        );
+    }
+
     #[tokio::test(start_paused = true)]
     async fn large_queries_leave_half_of_the_slots_to_others() {
-        let slots = QuerySlots::default();
+        let slots = QuerySlots::new(4);
         let mut taken = Vec::new();
         for (reads, has_slot) in [
             (Reads::Many, true),

@@ -162,12 +162,15 @@ impl Journal {
         }
     }
 
+    pub(crate) fn has_readers(&self) -> bool {
+        self.0.lock().read_at.is_some_and(|at| at.elapsed() < KEPT_FOR)
+    }
+
     /// Begins to record a write.
     pub(crate) fn record(&self) -> Recording<'_> {
-        let has_readers = self.0.lock().read_at.is_some_and(|at| at.elapsed() < KEPT_FOR);
         Recording {
             journal: Some(self),
-            rows: has_readers.then(Vec::new),
+            rows: self.has_readers().then(Vec::new),
             bytes: 0,
             is_used: false,
         }
@@ -186,6 +189,10 @@ pub(crate) struct Recording<'j> {
 }
 
 impl Recording<'_> {
+    pub(crate) fn has_readers(&self) -> bool {
+        self.rows.is_some()
+    }
+
     pub(crate) fn add(&mut self, document: &Document) {
         self.is_used = true;
         if let Some(rows) = self.rows.as_mut().filter(|_| document.exists()) {

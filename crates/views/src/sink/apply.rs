@@ -76,6 +76,35 @@ pub async fn apply(
     apply_recording(sink, columns, changes, Recording::default()).await
 }
 
+/// Like [`apply_recording`], for changes that each set or delete a whole row. Unless the old values
+/// must be recorded, it first tries to write the rows without reading them.
+pub(crate) async fn apply_whole(
+    sink: &dyn Sink,
+    columns: usize,
+    changes: &[Sourced],
+    mut recording: Recording<'_>,
+) -> Result<Refused, SinkError> {
+    let (sets, deletions): (Vec<_>, Vec<_>) =
+        changes.iter().partition(|it| it.change.set.is_some());
+    let keys: HashSet<&String> = changes.iter().map(|it| &it.change.key).collect();
+    if recording.has_readers() || sets.is_empty() || keys.len() < changes.len() {
+        return apply_recording(sink, columns, changes, recording).await;
+    }
+    let row = |change: &Sourced| {
+        let mut document = Document::new(&change.change.key, columns);
+        document.apply(&[change]);
+        document
+    };
+    let mut rows = Vec::from_iter(sets.into_iter().map(row));
+    // In the order of the other writes, which avoids deadlocks.
+    rows.sort_by(|one, other| one.key.cmp(&other.key));
+    recording.add_gap();
+    let is_done = sink.replace(&rows).await?;
+    drop(rows);
+    let deletions = Vec::from_iter(deletions.into_iter().cloned());
+    apply_recording(sink, columns, if is_done { &deletions } else { changes }, recording).await
+}
+
 /// Like [`apply`], and records the rows before and after.
 pub(crate) fn apply_recording<'a>(
     sink: &'a dyn Sink,

@@ -109,6 +109,13 @@ pub trait Sink: Send + Sync + 'static {
     /// visible atomically, as far as the sink supports that.
     async fn write(&self, documents: &[Document]) -> Result<Written, SinkError>;
 
+    /// Writes rows of a generated view that were not read first, each unless the stored one is
+    /// deleted or as new. Returns `false` if some may not have been written.
+    #[doc(hidden)]
+    async fn replace(&self, _documents: &[Document]) -> Result<bool, SinkError> {
+        Ok(false)
+    }
+
     /// Returns a copy of the sink whose writes fail once an erasure has raised `quokka_views_fence`
     /// above `number`, or `None` if the sink cannot check that atomically.
     fn fenced(&self, _number: u64) -> Option<Arc<dyn Sink>> {
@@ -173,6 +180,16 @@ pub trait Sink: Send + Sync + 'static {
 
     /// Returns the rows that match a query, in its order.
     async fn find(&self, query: &Query) -> Result<Documents, SinkError>;
+
+    /// Like [`Sink::find`], but may omit the origins, and return null in the `unused` column.
+    #[doc(hidden)]
+    async fn find_values(
+        &self,
+        query: &Query,
+        _unused: Option<usize>,
+    ) -> Result<Documents, SinkError> {
+        self.find(query).await
+    }
 
     /// Aggregates the rows that match a query.
     async fn group(&self, query: &GroupQuery) -> Result<Groups, SinkError>;

@@ -2,8 +2,7 @@
 //!
 //! Any application may read them through the SQL view `quokka_view_NAME`, or
 //! `quokka_documents_TYPE` for a queryable type. The underlying table also holds the origin of each
-//! row, and deleted rows. A row is changed only if it is still at the revision that was read, and
-//! each statement is atomic.
+//! row, and deleted rows. Each statement is atomic.
 
 mod branches;
 mod elements;
@@ -66,6 +65,14 @@ pub struct Database {
     restrictions: Vec<Vec<Vec<(Field, Test)>>>,
     /// See [`Sink::among`].
     branches: Vec<Branch>,
+}
+
+/// What a statement reads of each row.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fetch {
+    All,
+    /// See [`Sink::find_values`].
+    ValuesExcept(Option<usize>),
 }
 
 impl From<StoreError> for SinkError {
@@ -212,15 +219,22 @@ impl Database {
     /// Returns the rows that `select` chooses among all, and whether there may be more.
     async fn documents(
         &self,
+        fetch: Fetch,
         select: impl FnOnce(SelectStatement) -> Sql,
     ) -> Result<(Vec<Document>, bool), SinkError> {
         let mut all = Statement::select();
-        all.from(name(&self.table))
-            .columns([KEY, REVISION, ORIGIN])
-            .columns(self.columns.iter().map(|column| name(column)));
+        all.from(name(&self.table)).column(KEY);
+        for (at, column) in self.columns.iter().enumerate() {
+            let is_unused = fetch == Fetch::ValuesExcept(Some(at));
+            all.expr(if is_unused { Expr::cust("NULL") } else { Expr::col(name(column)) });
+        }
+        if fetch == Fetch::All {
+            all.columns([REVISION, ORIGIN]);
+        }
         let (rows, is_cut) = self.select(select(all)).await?;
         // Of the large cells, only the origin is parsed.
-        let bytes = rows.iter().filter_map(|cells| cells.get(2)?.as_ref()).map(String::len).sum();
+        let origins = rows.iter().filter_map(|cells| cells.get(self.columns.len() + 2)?.as_ref());
+        let bytes = origins.map(String::len).sum();
         let documents = rows.into_iter().map(|cells| self.read_row(cells));
         let documents = offload(bytes, || documents.collect::<Option<_>>()).await;
         Ok((documents.ok_or_else(|| self.unreadable())?, is_cut))
@@ -232,14 +246,28 @@ impl Database {
 
     fn read_row(&self, cells: Cells) -> Option<Document> {
         let mut cells = cells.into_iter();
-        let mut next = || cells.next().flatten();
-        let (key, revision, origin) =
-            (next()?, next()?.parse().ok()?, serde_json::from_str(&next()?).ok()?);
-        let mut values = Vec::with_capacity(self.columns.len());
-        for (cell, kind) in cells.zip(self.definition.columns.values()) {
-            values.push(read_cell(cell, *kind)?);
+        let mut document = Document { key: cells.next()??, ..Document::default() };
+        document.values.reserve(self.columns.len());
+        for (kind, cell) in self.definition.columns.values().zip(&mut cells) {
+            document.values.push(read_cell(cell, *kind)?);
         }
-        Some(Document { key, values, origin, revision })
+        if let (Some(revision), Some(origin)) = (cells.next(), cells.next()) {
+            document.revision = revision?.parse().ok()?;
+            document.origin = serde_json::from_str(&origin?).ok()?;
+        }
+        Some(document)
+    }
+
+    async fn page(&self, fetch: Fetch, query: &Query) -> Result<Documents, SinkError> {
+        let select = |mut all: SelectStatement| {
+            self.limit_to(&mut all, query);
+            all.cond_where(Condition::all().add(Expr::col(DELETED).eq(false)));
+            self.through_branches(all, query.plan.index, Some(query))
+        };
+        let (mut documents, is_cut) = self.documents(fetch, select).await?;
+        let has_more = is_cut || documents.len() > query.limit;
+        documents.truncate(query.limit);
+        Ok(Documents { documents, has_more })
     }
 }
 
@@ -278,7 +306,7 @@ impl Sink for Database {
             all.and_where(Expr::col(KEY).is_in(keys.iter().copied())).order_by(KEY, Order::Asc);
             self.forced(all, Some(Index::Key))
         };
-        let (documents, is_cut) = self.documents(select).await?;
+        let (documents, is_cut) = self.documents(Fetch::All, select).await?;
         let last = documents
             .last()
             .filter(|_| is_cut)
@@ -288,6 +316,10 @@ impl Sink for Database {
 
     async fn write(&self, documents: &[Document]) -> Result<Written, SinkError> {
         self.write_rows(documents, &[]).await
+    }
+
+    async fn replace(&self, documents: &[Document]) -> Result<bool, SinkError> {
+        self.replace_rows(documents).await
     }
 
     fn source_index(&self) -> Option<&dyn SourceIndex> {
@@ -390,15 +422,15 @@ impl Sink for Database {
     }
 
     async fn find(&self, query: &Query) -> Result<Documents, SinkError> {
-        let select = |mut all: SelectStatement| {
-            self.limit_to(&mut all, query);
-            all.cond_where(Condition::all().add(Expr::col(DELETED).eq(false)));
-            self.through_branches(all, query.plan.index, Some(query))
-        };
-        let (mut documents, is_cut) = self.documents(select).await?;
-        let has_more = is_cut || documents.len() > query.limit;
-        documents.truncate(query.limit);
-        Ok(Documents { documents, has_more })
+        self.page(Fetch::All, query).await
+    }
+
+    async fn find_values(
+        &self,
+        query: &Query,
+        unused: Option<usize>,
+    ) -> Result<Documents, SinkError> {
+        self.page(Fetch::ValuesExcept(unused), query).await
     }
 
     async fn group(&self, query: &GroupQuery) -> Result<Groups, SinkError> {

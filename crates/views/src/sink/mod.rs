@@ -19,5 +19,5 @@ pub use contract::{
     Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written,
 };
 
-pub(crate) use apply::apply_recording;
+pub(crate) use apply::{apply_recording, apply_whole};
 pub(crate) use contract::{Contribution, Scanned, SourceIndex};

@@ -429,7 +429,10 @@ impl Updater {
             let sets = values.filter(|(at, _)| *at == column).map(|(_, value)| unfit_in(value));
             sets.fold(0, |all, set| all | set)
         });
-        let write = sink::apply_recording(sink, columns, changes, journal.record());
+        let write = match module.is_generated() {
+            true => Box::pin(sink::apply_whole(sink, columns, changes, journal.record())),
+            false => sink::apply_recording(sink, columns, changes, journal.record()),
+        };
         journal.write_unfit(unfit, write).await
     }
 

@@ -282,18 +282,20 @@ async fn a_page_of_large_events_ends_early_with_a_cursor() {
     assert_eq!(bare["events"].as_array().unwrap().len(), 200);
 }
 
+async fn listed(log: &Log, entity_type: &str, query: Option<&str>) -> String {
+    let access = Access::open();
+    let types = Types::new(Arc::new(handlers()), &access);
+    let page = async {
+        let request = listing::Request::parse(&types, entity_type, query)?;
+        listing::respond(&request.find(&Source::primary(log), &access).await?.0)
+    };
+    shown(page.await)
+}
+
 #[tokio::test]
 async fn a_listing_names_existing_entities_in_pages() {
     let [longest, too_long] = [64, 65].map(|length| format!("after={}", "c".repeat(length)));
-    let access = Access::open();
-    let types = Types::new(Arc::new(handlers()), &access);
-    let list = async |query| {
-        shown(
-            listing::find(&Source::primary(&log()), &access, &types, "account", query)
-                .await
-                .and_then(|found| listing::respond(&found.1)),
-        )
-    };
+    let list = async |query| listed(&log(), "account", query).await;
     assert_eq!(
         list(None).await,
         r#"200 {"entities":[{"entity_id":"a1","version":3},{"entity_id":"b1","version":2}],"next":null}"#
@@ -312,14 +314,7 @@ async fn a_listing_names_existing_entities_in_pages() {
     for query in ["after=", "after=a%20b", &too_long, "limit=0", "order=asc"] {
         assert_eq!(list(Some(query)).await, "400 invalid-query", "{query}");
     }
-    assert_eq!(
-        shown(
-            listing::find(&Source::primary(&log()), &access, &types, "acount", None)
-                .await
-                .and_then(|found| listing::respond(&found.1))
-        ),
-        "404 unknown-entity-type"
-    );
+    assert_eq!(listed(&log(), "acount", None).await, "404 unknown-entity-type");
 }
 
 #[tokio::test]
@@ -352,8 +347,6 @@ async fn durable_before_response_events_lost_in_a_crash_are_not_returned() {
         store.barriers_crash.store(crashes, Ordering::Relaxed);
         Log::new(store)
     };
-    let access = Access::open();
-    let types = Types::new(Arc::new(handlers()), &access);
     for (crashes, newest) in [(0, 9), (1, 8), (3, 6)] {
         let entity = reads::entity(
             &Source::primary(&crashing(crashes)),
@@ -373,11 +366,7 @@ async fn durable_before_response_events_lost_in_a_crash_are_not_returned() {
             .await,
         );
         assert!(history.contains(&format!("{{\"version\":{newest},")), "{history}");
-        let listed = shown(
-            listing::find(&Source::primary(&crashing(crashes)), &access, &types, "account", None)
-                .await
-                .and_then(|found| listing::respond(&found.1)),
-        );
+        let listed = listed(&crashing(crashes), "account", None).await;
         assert!(listed.contains(&format!("\"version\":{newest}}}")), "{listed}");
     }
     let never = shown(

@@ -132,6 +132,7 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("views.path", Text(is_given, "the path of a directory")),
     ("views.poll", Time(ms(10), s(60))),
     ("views.scan_max", Count(1, 1_000_000)),
+    ("views.queries_max", Count(2, 1000)),
     ("archive.url", Text(is_archive_url, "file:///directory or s3://bucket/prefix")),
     ("archive.after", Time(s(0), s(100 * 31_557_600))),
     ("archive.every", Time(ms(100), s(86_400))),

@@ -4,7 +4,7 @@
 
 use super::cooldown::Replica;
 use crate::log::prefix;
-use crate::log::{History, Log, Order, VersionLookup, When};
+use crate::log::{History, Log, Order, VersionLookup, When, WithStates};
 use crate::store::{Content, Listing, StoreError};
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version};
 use std::sync::Arc;
@@ -125,11 +125,23 @@ impl Source {
         after: Option<&EntityId>,
         limit: usize,
     ) -> Result<Listing, StoreError> {
-        let read =
-            |log: Log| async move { log.find_listing(entity_type, after, limit).await.map(Some) };
+        Ok(self.list_with_states(entity_type, after, limit, 0).await?.0)
+    }
+
+    /// As [`Log::list_with_states`].
+    pub async fn list_with_states(
+        &self,
+        entity_type: &EntityType,
+        after: Option<&EntityId>,
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<WithStates, StoreError> {
+        let read = |log: Log| async move {
+            log.find_listing(entity_type, after, limit, bytes_max).await.map(Some)
+        };
         match self.query_replica(read).await {
             Some(found) => Ok(found),
-            None => self.primary.list(entity_type, after, limit).await,
+            None => self.primary.list_with_states(entity_type, after, limit, bytes_max).await,
         }
     }
 }

@@ -124,8 +124,9 @@ impl Tail {
         let mut others = Vec::new();
         for partition in self.partitions_of(entity_types) {
             let head = heads.get(&partition).copied().unwrap_or(0);
-            let known = Head::id_of(published.last(&partition).as_ref());
-            if head > known && self.recent().knows(&partition.entity_type) {
+            let known = published.last_id(&partition);
+            let expected = published.last_own_id(&partition).max(self.recent().head(&partition));
+            if head > expected && self.recent().knows(&partition.entity_type) {
                 self.schedule.lock().note_found(&partition, head);
             }
             others.extend((head != known).then_some(partition));

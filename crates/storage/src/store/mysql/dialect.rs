@@ -112,6 +112,11 @@ impl Dialect {
     }
 }
 
+/// The start of a statement up to its first column, if it is a SELECT.
+pub(super) fn select_keyword(statement: &[u8]) -> Option<&'static [u8]> {
+    [&b"SELECT "[..], b"(SELECT "].into_iter().find(|word| statement.starts_with(word))
+}
+
 /// Rewrites a SELECT for Vitess, which aborts it after `timeout`. Returns `None` for other
 /// statements.
 ///
@@ -119,8 +124,7 @@ impl Dialect {
 /// started before a commit that the reader knows of. A random comment makes every read unique,
 /// because the directive that disables consolidation is ignored in a UNION.
 pub(super) fn select_for_vitess(statement: &[u8], timeout: Duration) -> Option<Vec<u8>> {
-    let word =
-        [&b"SELECT "[..], b"(SELECT "].into_iter().find(|word| statement.starts_with(word))?;
+    let word = select_keyword(statement)?;
     let (millis, mark) = (timeout.as_millis().max(1), rand::random::<u64>());
     let comments = format!("/*vt+ QUERY_TIMEOUT_MS={millis} */ /* {mark:x} */ ");
     Some([word, comments.as_bytes(), &statement[word.len()..]].concat())

@@ -15,6 +15,7 @@
 
 mod address;
 mod append_all;
+mod averages;
 mod barrier;
 mod connect;
 mod cross_shard;
@@ -28,6 +29,7 @@ mod gap_guards;
 mod group_commit;
 mod guards;
 mod lease;
+mod listing;
 mod migrate;
 mod newest;
 mod open;
@@ -35,7 +37,6 @@ mod pool;
 mod privileges;
 mod requirements;
 mod rows;
-mod shared_reads;
 mod statement;
 mod store;
 mod tasks;

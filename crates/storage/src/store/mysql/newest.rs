@@ -1,21 +1,32 @@
 //! Reads the rows of many entities, and in particular the newest event of each.
+//!
+//! Finding the newest version of an entity takes a subquery, which costs more than a few rows. So
+//! while the histories of a table are short, all their rows are read instead.
 
+use super::averages::Averages;
 use super::failures::read_error;
 use super::pool::Pool;
 use super::rows::Cells;
-use super::shared_reads::{ByEntity, ReadRows};
 use super::statement::{self, Statement};
 use crate::store::error::StoreError;
+use crate::store::shared_reads::{ByEntity, ReadRows};
 use crate::store::{KeptState, WithChain};
 use mysql_async::Row;
-use quokka_core::{EntityId, EntityType, Event, Head, Version};
+use quokka_core::{EntityId, EntityType, Event, Head, Json, StoredEvent, Version};
 use std::collections::HashMap;
 use std::mem::replace;
+use std::sync::Arc;
 
 /// The maximum number of entities or commands in one statement.
 pub(super) const CHUNK: usize = 500;
-/// How many newer events a validation of cached states reads before it gives up.
-const NEWER_MAX: usize = 200;
+/// The average number of older rows per entity up to which whole histories are read.
+const OLDER_MAX: usize = 3;
+/// An older row counts once more for each multiple of this size.
+const ROW_BYTES: usize = 4096;
+/// The largest request, response or state that is read as part of a whole history.
+const DOCUMENT_BYTES_MAX: usize = 32 << 10;
+/// The rows that a statement may read in addition to those that it expects.
+const SPARE_ROWS: usize = 16;
 
 /// Reads the rows of some entities. Fails if there are several and they exceed `bytes_max`.
 pub(super) async fn rows_within(
@@ -32,9 +43,13 @@ pub(super) async fn rows_within(
 
 /// Reads the newest event of entities, with its chain of patches.
 #[derive(Clone)]
-pub(super) struct Newest(pub Pool);
+pub(super) struct Newest {
+    pool: Pool,
+    older_rows: Arc<Averages>,
+}
 
 impl ReadRows for Newest {
+    type Wanted = EntityId;
     type Row = WithChain;
 
     async fn read(
@@ -43,14 +58,77 @@ impl ReadRows for Newest {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<ByEntity<WithChain>, StoreError> {
-        match read(&self.0, statement::newest_with_chains, entity_type, ids, bytes_max).await {
-            // The limit is for the events. Their chains may be larger, and can be read in parts.
-            Err(StoreError::TooLarge) => {
-                read(&self.0, statement::newest, entity_type, ids, bytes_max).await
+        let (mut found, mut rest) = (HashMap::new(), sorted_unique(ids));
+        if self.older_rows.of(entity_type).is_some_and(|rows| rows <= OLDER_MAX as f64) {
+            match self.short_histories(entity_type, &rest, bytes_max).await {
+                Err(StoreError::TooLarge) => {}
+                short => (found, rest) = short?,
             }
-            found => found,
         }
+        let bytes = found.values().map(|(stored, _): &WithChain| stored.event.weight()).sum();
+        let read =
+            |select| read(&self.pool, select, entity_type, &rest, bytes_max.saturating_sub(bytes));
+        found.extend(match read(statement::newest_with_chains).await {
+            // The limit is for the events. Their chains may be larger, and can be read in parts.
+            Err(StoreError::TooLarge) => read(statement::newest).await?,
+            others => others?,
+        });
+        self.older_rows.add(entity_type, found.values().map(older_rows));
+        Ok(found)
     }
+}
+
+impl Newest {
+    pub(super) fn new(pool: Pool) -> Newest {
+        Newest { pool, older_rows: Arc::default() }
+    }
+
+    /// Reads whole histories. Also returns the ids that it has left undecided, because a history
+    /// was too long or too large. `ids` must be sorted.
+    async fn short_histories(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+        mut bytes_left: usize,
+    ) -> Result<(ByEntity<WithChain>, Vec<EntityId>), StoreError> {
+        let (mut events, mut undecided) = (Vec::new(), Vec::new());
+        for chunk in ids.chunks(CHUNK) {
+            let limit = chunk.len() * (1 + OLDER_MAX) + SPARE_ROWS;
+            let select = statement::histories(entity_type, chunk, limit, DOCUMENT_BYTES_MAX);
+            let rows = rows_within(&self.pool, select, ids.len(), bytes_left).await?;
+            let is_cut = rows.len() == limit;
+            for row in rows {
+                let stored = Cells::new(row).event()?;
+                bytes_left = bytes_left.saturating_sub(stored.event.weight());
+                undecided.extend(is_omitted(&stored.event).then(|| stored.event.entity_id.clone()));
+                events.push(stored);
+            }
+            if let Some(last) = events.last().filter(|_| is_cut) {
+                undecided.extend(chunk.iter().filter(|id| **id >= last.event.entity_id).cloned());
+            }
+        }
+        let (mut found, undecided) = (by_entity(events), sorted_unique(&undecided));
+        found.retain(|id, _| undecided.binary_search(id).is_err());
+        for (newest, chain) in found.values_mut() {
+            let base = newest.event.patch.as_ref().map_or(Version::MAX, |patch| patch.base);
+            chain.retain(|row| row.version >= base);
+        }
+        Ok((found, undecided))
+    }
+}
+
+/// Whether [`statement::histories`] has omitted a part of the event.
+fn is_omitted(event: &Event) -> bool {
+    let documents = [Some(&event.request), Some(&event.response), event.state_column()];
+    documents.into_iter().flatten().any(|json| json.as_str().is_empty())
+}
+
+/// What the older rows of an entity would add to a read, counted in small rows.
+fn older_rows((StoredEvent { event, .. }, chain): &WithChain) -> usize {
+    let state = event.state.as_ref().or(chain.first().and_then(|first| first.state.as_ref()));
+    let bytes = event.weight().max(state.map_or(0, Json::len));
+    let rows = event.version as usize - usize::from(bytes <= DOCUMENT_BYTES_MAX);
+    rows.saturating_mul(1 + bytes / ROW_BYTES)
 }
 
 /// Reads the rows that `select` finds. The last of each entity is its event, the others its chain.
@@ -71,7 +149,12 @@ pub(super) async fn read(
         }
     }
     events.sort_by_key(|stored| stored.event.version);
-    let mut found: ByEntity<WithChain> = HashMap::with_capacity(wanted.len());
+    Ok(by_entity(events))
+}
+
+/// The events of each entity must be in ascending order.
+fn by_entity(events: Vec<StoredEvent>) -> ByEntity<WithChain> {
+    let mut found: ByEntity<WithChain> = HashMap::with_capacity(events.len());
     for stored in events {
         match found.get_mut(&stored.event.entity_id) {
             None => _ = found.insert(stored.event.entity_id.clone(), (stored, Vec::new())),
@@ -81,7 +164,7 @@ pub(super) async fn read(
             }
         }
     }
-    Ok(found)
+    found
 }
 
 /// The ids, sorted and deduplicated.
@@ -97,16 +180,16 @@ pub(super) async fn since(
     pool: &Pool,
     entity_type: &EntityType,
     versions: &[(EntityId, Version)],
-) -> Result<Option<Vec<Option<(Head, i64)>>>, StoreError> {
+) -> Result<Vec<Option<(Head, i64)>>, StoreError> {
     let mut found: HashMap<EntityId, (Head, i64)> = HashMap::with_capacity(versions.len());
     for chunk in versions.chunks(CHUNK) {
-        let limit = chunk.len() + NEWER_MAX;
-        let rows = pool
-            .query(statement::since(entity_type, chunk, limit).as_bytes())
-            .await
-            .map_err(read_error)?;
+        let limit = 2 * (chunk.len() + SPARE_ROWS);
+        let select = statement::since(entity_type, chunk, limit);
+        let mut rows = pool.query(select.as_bytes()).await.map_err(read_error)?;
         if rows.len() == limit {
-            return Ok(None);
+            let ids = Vec::from_iter(chunk.iter().map(|(id, _)| id.clone()));
+            let select = statement::newest_heads(entity_type, &ids);
+            rows = pool.query(select.as_bytes()).await.map_err(read_error)?;
         }
         for mut cells in rows.into_iter().map(Cells::new) {
             let (head, committed_at) = (cells.head()?, cells.number("committed_at")?);
@@ -115,5 +198,8 @@ pub(super) async fn since(
             }
         }
     }
-    Ok(Some(versions.iter().map(|(id, _)| found.get(id).cloned()).collect()))
+    let newest = |(id, version): &(EntityId, Version)| {
+        found.get(id).filter(|(head, _)| head.version >= *version).cloned()
+    };
+    Ok(versions.iter().map(newest).collect())
 }

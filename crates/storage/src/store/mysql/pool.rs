@@ -7,19 +7,21 @@
 //! waits.
 //!
 //! Connections idle for longer than [`IDLE_MAX`] are closed too. The server drops them at
-//! `wait_timeout`, and a statement sent then would have an unknown outcome. The pool never retries.
+//! `wait_timeout`, and a statement sent then would have an unknown outcome. Only reads are
+//! repeated.
 
 mod incarnation;
+mod reads;
 mod writes;
 
 use super::address::Address;
 use super::database_shard::DatabaseShard;
-use super::dialect::{Dialect, select_for_vitess};
+use super::dialect::Dialect;
 use super::requirements::Server;
 use super::write_health::Refusals;
 use crate::store::error::{
     mysql_connect_text, mysql_is_duplicate_key, mysql_is_full, mysql_is_login_refused,
-    mysql_is_out_of_connections, mysql_is_read_only, mysql_is_unknown_database,
+    mysql_is_lost, mysql_is_out_of_connections, mysql_is_read_only, mysql_is_unknown_database,
     mysql_is_user_limit,
 };
 use arc_swap::ArcSwap;
@@ -111,8 +113,18 @@ pub(super) enum NotConnected {
     TooMany(mysql_async::Error),
     /// The engine is not supported. Holds the reason.
     Unsuitable(String),
+    /// The connection was lost while its session was set up. Holds the reason.
+    Lost(String),
     /// Any other failure. Holds the reason.
     Other(String),
+}
+
+impl NotConnected {
+    /// The failure of a statement that sets up a session.
+    fn of_session(error: &mysql_async::Error) -> NotConnected {
+        let reason = mysql_connect_text(error);
+        if mysql_is_lost(error) { NotConnected::Lost(reason) } else { NotConnected::Other(reason) }
+    }
 }
 
 impl std::fmt::Display for NotConnected {
@@ -120,7 +132,9 @@ impl std::fmt::Display for NotConnected {
         match self {
             NotConnected::UnknownDatabase => f.write_str("the database does not exist"),
             NotConnected::TooMany(error) => f.write_str(&mysql_connect_text(error)),
-            NotConnected::Unsuitable(text) | NotConnected::Other(text) => f.write_str(text),
+            NotConnected::Unsuitable(text)
+            | NotConnected::Lost(text)
+            | NotConnected::Other(text) => f.write_str(text),
         }
     }
 }
@@ -195,6 +209,7 @@ struct Inner {
     /// The number of times a connection was lost, or was found idle for too long.
     losses: AtomicU64,
     statement_timeout: Duration,
+    retry_for: Arc<Mutex<Duration>>,
     server: Mutex<Option<Arc<Server>>>,
     /// When `server` was read.
     server_read_at: Mutex<Instant>,
@@ -233,6 +248,7 @@ impl Inner {
             generation: AtomicU64::new(0),
             losses: AtomicU64::new(0),
             statement_timeout,
+            retry_for: Arc::new(Mutex::new(reads::RETRY_FOR)),
             server: Mutex::default(),
             server_read_at: Mutex::new(Instant::now()),
             tracker: incarnation::Tracker::new(),
@@ -258,6 +274,7 @@ impl Pool {
         Pool(Arc::new(Opaque::new(Inner {
             shard: Some(shard.clone()),
             dialect: gateway.dialect.clone(),
+            retry_for: gateway.retry_for.clone(),
             ..Inner::new(gateway.address.clone(), gateway.size, gateway.statement_timeout)
         })))
     }
@@ -327,27 +344,6 @@ impl Pool {
         self.run(Ok(borrowed), statement, Some(abort), usize::MAX).await.map(|output| output.rows)
     }
 
-    /// Runs a statement that is likely to read.
-    async fn read(
-        &self,
-        statement: &[u8],
-        abort: Option<Abort>,
-        bytes_max: usize,
-    ) -> Result<QueryOutput, Failure> {
-        if self.shard().is_none() {
-            return self.run(self.borrow(None).await, statement, abort, bytes_max).await;
-        }
-        match select_for_vitess(statement, self.0.statement_timeout * 3 / 4) {
-            Some(select) => {
-                self.run(self.borrow(Some(Mode::Streams)).await, &select, None, bytes_max).await
-            }
-            None => {
-                self.run(self.borrow_to_write(LockWait::Long).await, statement, None, bytes_max)
-                    .await
-            }
-        }
-    }
-
     fn run<'a>(
         &'a self,
         borrowed: Result<Borrowed, NotConnected>,
@@ -407,7 +403,7 @@ impl Pool {
     }
 
     fn note_error(&self, error: &mysql_async::Error) {
-        if error.is_fatal() || mysql_is_read_only(error) {
+        if mysql_is_lost(error) || mysql_is_read_only(error) {
             self.drop_idle();
         } else if mysql_is_full(error) {
             *self.0.full_at.lock() = Some(Instant::now());
@@ -565,12 +561,12 @@ impl Pool {
                 let changed = timeout(pool.statement_timeout, conn.query_drop(change)).await;
                 let failed = match changed {
                     Ok(Ok(())) => None,
-                    Ok(Err(error)) => Some(mysql_connect_text(&error)),
-                    Err(_) => Some("the statement timed out".into()),
+                    Ok(Err(error)) => Some(NotConnected::of_session(&error)),
+                    Err(_) => Some(NotConnected::Other("the statement timed out".into())),
                 };
                 if let Some(reason) = failed {
                     self.drop_idle();
-                    return Err(NotConnected::Other(reason));
+                    return Err(reason);
                 }
                 mode = wanted;
             }
@@ -606,8 +602,10 @@ impl Pool {
 
     fn connect<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Conn, NotConnected>> {
         Box::pin(async move {
+            let mut is_open = false;
             let connecting = async {
                 let mut conn = address.connect().await?;
+                is_open = true;
                 let dialect = match Dialect::of(&mut conn).await? {
                     Ok(dialect) => dialect,
                     Err(reason) => return Ok(Err(reason)),
@@ -626,7 +624,8 @@ impl Pool {
                 }
                 Ok(Ok(conn))
             };
-            match timeout(CONNECT_MAX.min(self.0.statement_timeout), connecting).await {
+            let connected = timeout(CONNECT_MAX.min(self.0.statement_timeout), connecting).await;
+            match connected {
                 Ok(Ok(connected)) => connected.map_err(NotConnected::Unsuitable),
                 Ok(Err(error)) if mysql_is_unknown_database(&error) => {
                     Err(NotConnected::UnknownDatabase)
@@ -638,6 +637,7 @@ impl Pool {
                     let hint = "if the server requires TLS, add ?ssl-mode=REQUIRED to storage.url";
                     Err(NotConnected::Other(format!("{}; {hint}", mysql_connect_text(&error))))
                 }
+                Ok(Err(error)) if is_open => Err(NotConnected::of_session(&error)),
                 Ok(Err(error)) => Err(NotConnected::Other(mysql_connect_text(&error))),
                 Err(_) => Err(NotConnected::Other("the connection attempt timed out".into())),
             }

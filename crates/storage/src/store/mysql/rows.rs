@@ -20,12 +20,13 @@ impl Cells {
 
     /// All cells, as strings.
     pub(super) fn texts(row: Row) -> Result<Vec<Option<String>>, StoreError> {
-        let mut cells = Cells::new(row);
-        let mut texts = Vec::with_capacity(cells.0.len());
-        while cells.0.len() > 0 {
-            texts.push(cells.text_or_null("a column of a view")?.map(|text| text.to_string()));
-        }
-        Ok(texts)
+        let unreadable = || StoreError::unreadable("a column of a view");
+        let text = |value| match value {
+            Value::NULL => Ok(None),
+            Value::Bytes(bytes) => String::from_utf8(bytes).map(Some).map_err(|_| unreadable()),
+            _ => Err(unreadable()),
+        };
+        Cells::new(row).0.map(text).collect()
     }
 
     /// The next cell as a string, or `None` if it is NULL.
@@ -50,7 +51,10 @@ impl Cells {
     }
 
     /// The next cell as an integer, or `None` if it is NULL.
-    fn number_or_null<T: FromStr>(&mut self, column: &str) -> Result<Option<T>, StoreError> {
+    pub(super) fn number_or_null<T: FromStr>(
+        &mut self,
+        column: &str,
+    ) -> Result<Option<T>, StoreError> {
         let text = self.text_or_null(column)?;
         text.map(|text| text.parse().map_err(|_| StoreError::unreadable(column))).transpose()
     }

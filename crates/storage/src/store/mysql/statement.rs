@@ -7,6 +7,7 @@
 
 mod heads;
 mod insert;
+pub(super) mod listing;
 mod text;
 
 use crate::store::{Content, Lease};
@@ -147,6 +148,23 @@ pub(super) fn newest_with_chains(entity_type: &EntityType, ids: &[EntityId]) -> 
     statement
 }
 
+/// The first `limit` events of these ids, in the order of ids and versions. A request, response or
+/// state of more than `bytes_max` bytes is replaced by an empty string.
+pub(super) fn histories(
+    entity_type: &EntityType,
+    ids: &[EntityId],
+    limit: usize,
+    bytes_max: usize,
+) -> Statement {
+    let small = |column| format!("IF(OCTET_LENGTH({column}) > {bytes_max}, '', {column})");
+    let documents = format!("{}, {}", small("request"), small("response"));
+    let (columns, state) = (COLUMNS.replace("request, response", &documents), small("state"));
+    let mut statement = by_version(&format!("{columns}, {state}, state_base"), entity_type);
+    statement.sql("entity_id IN (").list(ids, |statement, id| _ = statement.text(id.as_str()));
+    statement.sql(") ORDER BY entity_id, version LIMIT ").number(limit as u64);
+    statement
+}
+
 /// The columns of an event's position.
 const POSITION: &str =
     "entity_id, version, event_id, TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)";
@@ -163,15 +181,25 @@ pub(super) fn newest_positions(
     statement
 }
 
-/// At most `limit` events of entities, from the given version of each.
+/// The columns that identify an event.
+const TIMED_HEAD: &str = "event_id, entity_id, version, handled_at, command_id, \
+    TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)";
+
+/// Identifies the newest event of each id.
+pub(super) fn newest_heads(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
+    let mut statement = by_version(TIMED_HEAD, entity_type);
+    are_newest(&mut statement, entity_type, ids, ReadMode::AtOnce);
+    statement
+}
+
+/// Identifies at most `limit` events of entities, from the given version of each.
 pub(super) fn since(
     entity_type: &EntityType,
     versions: &[(EntityId, Version)],
     limit: usize,
 ) -> Statement {
-    let columns = "event_id, entity_id, version, handled_at, command_id, \
-        TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)";
-    let mut statement = rows_since(columns, entity_type, versions.iter().map(|(id, it)| (id, *it)));
+    let mut statement =
+        rows_since(TIMED_HEAD, entity_type, versions.iter().map(|(id, it)| (id, *it)));
     statement.sql(" LIMIT ").number(limit as u64);
     statement
 }
@@ -313,49 +341,6 @@ pub(super) fn versions(
     let mut statement = select(entity_type, content);
     statement.sql("entity_id = ").text(id.as_str());
     statement.sql(&format!(" AND version > {after} ORDER BY version LIMIT {limit}"));
-    statement
-}
-
-/// The next ids above `after`, whether or not their entities exist: at most `limit`, from the first
-/// `entries` index entries.
-///
-/// Both engines can skip from id to id in this index, but only one does so regardless of its
-/// statistics, so the scan is bounded here. An id with more entries is skipped in one step, because
-/// the next statement starts after it.
-pub(super) fn ids_after(
-    entity_type: &EntityType,
-    after: &str,
-    entries: usize,
-    limit: usize,
-) -> Statement {
-    let mut statement = Statement::new("SELECT DISTINCT entity_id FROM (");
-    statement.append(&by_version("entity_id", entity_type)).sql("entity_id > ").text(after);
-    statement.sql(" ORDER BY entity_id LIMIT ").number(entries as u64);
-    statement.sql(") AS entries ORDER BY entity_id LIMIT ").number(limit as u64);
-    statement
-}
-
-/// The first id above `after` that has a state within `entries` index entries. If there is none,
-/// returns the id of the last entry, or NULL if there are no entries.
-///
-/// The result must be checked again: the entity may be deleted, and only some entries of the last
-/// id may have been scanned. An id with many entries is skipped in one step, because the next
-/// statement starts after it.
-pub(super) fn next_existing(entity_type: &EntityType, after: &str, entries: usize) -> Statement {
-    let mut statement = Statement::new(
-        "SELECT COALESCE(MIN(IF(is_there, entity_id, NULL)), MAX(entity_id)) AS entity_id FROM (",
-    );
-    statement.append(&by_version("entity_id, state IS NOT NULL AS is_there", entity_type));
-    statement.sql("entity_id > ").text(after);
-    statement.sql(" ORDER BY entity_id LIMIT ").number(entries as u64).sql(") AS entries");
-    statement
-}
-
-/// The ids whose entities exist, with their newest versions.
-pub(super) fn existing(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
-    let mut statement = by_version("entity_id, version", entity_type);
-    are_newest(&mut statement, entity_type, ids, ReadMode::AtOnce);
-    statement.sql(" AND state IS NOT NULL ORDER BY entity_id");
     statement
 }
 

@@ -2,25 +2,27 @@
 
 use super::address::Address;
 use super::append_all::Sending;
+use super::averages::Averages;
 use super::barrier::Barrier;
 use super::event_tables;
 use super::failures::{read_error, setup_error};
 use super::fence::{fence, fence_shapeless};
 use super::findings::{clock_offset, findings};
 use super::group_commit::Combiner;
+use super::listing::Scan;
 use super::newest::{self, CHUNK, Newest, rows_within, sorted_unique};
 use super::open::{self, Changes};
 use super::pool::{Abort, Failure, Pool};
 use super::requirements;
 use super::requirements::{INCARNATION, IS_READ_ONLY, Responder};
 use super::rows::Cells;
-use super::shared_reads::SharedReads;
 use super::statement;
 use super::statement::{ReadMode, Statement};
 use crate::store::error::{AppendError, OpenError, StoreError, mysql_is_killed};
+use crate::store::shared_reads::SharedReads;
 use crate::store::{
     Cells as TextCells, Content, Dialect, End, EventStore, FIRST_READ, Findings, Heads, KeptState,
-    Listing, LogNow, Options, ServerPin, Sql, SqlStore, Store, WithChain, next_read,
+    Listing, LogNow, Options, ServerPin, Sql, SqlStore, StateChain, Store, WithChain, next_read,
 };
 use async_trait::async_trait;
 use mysql_async::Row;
@@ -34,12 +36,6 @@ use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-/// The number of index entries that one statement of a listing scans per requested entity.
-const ENTRIES_PER_ID: usize = 8;
-/// The minimum number of ids per statement of a listing, to skip nonexistent entities quickly.
-const LIST_MIN: usize = 100;
-/// The approximate number of entries of nonexistent entities that one page skips.
-const PASS_MAX: usize = 5000;
 /// The maximum number of partition heads in one statement.
 const HEADS_CHUNK: usize = 2048;
 /// The size limit of an append, even if the server allows more.
@@ -64,6 +60,8 @@ pub struct MysqlStore {
     barrier: Barrier,
     combiner: Combiner,
     newest: SharedReads<Newest>,
+    /// The length of the histories that listings have passed.
+    rows_per_id: Averages,
 }
 
 impl MysqlStore {
@@ -85,8 +83,9 @@ impl MysqlStore {
         let slot = held.choose(&mut rand::rng()).filter(|_| pool.shard().is_some());
         let barrier = slot.map_or_else(Barrier::new, |slot| Barrier::at(slot.0));
         let combiner = Combiner::new(pool.clone(), identity.clone());
-        let newest = SharedReads::new(Newest(pool.clone()));
-        MysqlStore { combiner, newest, pool, shards, held, identity, barrier }
+        let newest = SharedReads::new(Newest::new(pool.clone()));
+        let rows_per_id = Averages::default();
+        MysqlStore { combiner, newest, rows_per_id, pool, shards, held, identity, barrier }
     }
 
     /// The mode of the reads that decide the outcome of a bundle.
@@ -134,20 +133,6 @@ impl MysqlStore {
             wanted = next_read(wanted, read.len(), bytes, bytes_max);
         }
         Ok(read)
-    }
-
-    /// Adds the entities that exist among `ids` to a listing.
-    async fn add_existing(
-        &self,
-        entity_type: &EntityType,
-        ids: &[EntityId],
-        entities: &mut Vec<(EntityId, Version)>,
-    ) -> Result<(), StoreError> {
-        for row in self.rows(statement::existing(entity_type, ids)).await? {
-            let mut cells = Cells::new(row);
-            entities.push((cells.entity_id()?, cells.number("version")?));
-        }
-        Ok(())
     }
 
     /// The fallback applies only to a database shard, which may be used before its settings are
@@ -275,7 +260,7 @@ impl EventStore for MysqlStore {
         entity_type: &EntityType,
         versions: &[(EntityId, Version)],
     ) -> Result<Option<Vec<Option<(Head, i64)>>>, StoreError> {
-        newest::since(&self.pool, entity_type, versions).await
+        newest::since(&self.pool, entity_type, versions).await.map(Some)
     }
 
     async fn have_begun(
@@ -380,40 +365,17 @@ impl EventStore for MysqlStore {
         after: Option<&EntityId>,
         limit: usize,
     ) -> Result<Listing, StoreError> {
-        let mut entities = Vec::new();
-        let (mut after, mut passed) = (after.cloned(), 0);
-        while entities.len() < limit {
-            if passed >= PASS_MAX {
-                return Ok(Listing { entities, next: after });
-            }
-            let wanted = (limit - entities.len()).clamp(LIST_MIN, CHUNK);
-            let from = after.as_ref().map_or("", EntityId::as_str);
-            let mut ids = Vec::with_capacity(wanted);
-            for row in self
-                .rows(statement::ids_after(entity_type, from, wanted * ENTRIES_PER_ID, wanted))
-                .await?
-            {
-                ids.push(Cells::new(row).entity_id()?);
-            }
-            let Some(last) = ids.last().cloned() else { break };
-            let before = entities.len();
-            self.add_existing(entity_type, &ids, &mut entities).await?;
-            passed += ids.len() + before - entities.len();
-            after = Some(last.clone());
-            if entities.len() == before {
-                // These are rejected creations, and thousands more may follow. Let the server skip
-                // many in one statement.
-                let next = statement::next_existing(entity_type, last.as_str(), PASS_MAX);
-                let Some(row) = self.rows(next).await?.into_iter().next() else { break };
-                let Some(candidate) = Cells::new(row).text_or_null("entity_id")? else { break };
-                let candidate = EntityId::trusted(&candidate);
-                self.add_existing(entity_type, std::slice::from_ref(&candidate), &mut entities)
-                    .await?;
-                (after, passed) = (Some(candidate), PASS_MAX);
-            }
-        }
-        entities.truncate(limit);
-        Ok(Listing { entities, next: None })
+        Ok(self.list_with_states(entity_type, after, limit, 0).await?.0)
+    }
+
+    async fn list_with_states(
+        &self,
+        entity_type: &EntityType,
+        after: Option<&EntityId>,
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<(Listing, Vec<StateChain>), StoreError> {
+        Scan::new((&self.pool, &self.rows_per_id), entity_type, after, bytes_max).page(limit).await
     }
 
     async fn heads(&self, entity_types: &[EntityType]) -> Result<Heads, StoreError> {
@@ -529,14 +491,20 @@ impl EventStore for MysqlStore {
     async fn barrier(&self) -> Result<(), StoreError> {
         let is_needless = || self.pool.server().is_some_and(|one| one.shows_only_durable_rows());
         if is_needless() {
-            self.pool.refresh_server().await.map_err(read_error)?;
+            let refresh = self.pool.repeating(Duration::MAX, || self.pool.refresh_server());
+            refresh.await.map_err(read_error)?;
         }
         if is_needless() {
             return Ok(());
         }
-        self.barrier
-            .pass(|slot| async move { self.rows(statement::barrier(slot)).await.map(|_| ()) })
-            .await
+        // On Vitess, only the error shows the caller that the server may have crashed.
+        let time_max = if self.pool.shard().is_some() { Duration::ZERO } else { Duration::MAX };
+        let write = |slot| async move {
+            let statement = statement::barrier(slot);
+            let write = self.pool.repeating(time_max, || self.pool.query(statement.as_bytes()));
+            write.await.map(drop).map_err(read_error)
+        };
+        self.barrier.pass(write).await
     }
 }
 
@@ -646,6 +614,10 @@ impl Store for MysqlStore {
 
     async fn log_in_again(&self, url: &str) -> Result<(), OpenError> {
         open::log_in_again(&self.pool, url).await
+    }
+
+    fn set_retry_for(&self, time: Duration) {
+        self.pool.set_retry_for(time);
     }
 
     fn engine(&self) -> String {

@@ -63,6 +63,11 @@ pub(super) fn head(row: &Row) -> Result<Head, StoreError> {
     })
 }
 
+/// Reads a row of [`SELECT_HEAD`] that is followed by the commit time.
+pub(super) fn timed_head(row: &Row) -> Result<(Head, i64), StoreError> {
+    Ok((head(row)?, get(row, 5)?))
+}
+
 /// Reads a row of [`SELECT_STATE`].
 pub(super) fn state(row: &Row) -> Result<KeptState, StoreError> {
     state_of(integer(get(row, 0)?, "version")?, get(row, 1)?, get(row, 2)?)

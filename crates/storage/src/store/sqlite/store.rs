@@ -20,8 +20,8 @@ use crate::store::{
 use async_trait::async_trait;
 use quokka_core::tasks::{Effects, Firing};
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, EventPosition, LogIdentity, Partition, ShardCount,
-    ShardId, StoredEvent, Term, Version,
+    CommandId, EntityId, EntityType, Event, EventPosition, Head, LogIdentity, Partition,
+    ShardCount, ShardId, StoredEvent, Term, Version,
 };
 use quokka_platform::task;
 use rusqlite::{Connection, OptionalExtension, params};
@@ -251,6 +251,26 @@ impl EventStore for SqliteStore {
                 ids.iter().map(|id| one(connection, &sql, [id.as_str()], position)).collect()
             })
             .await
+    }
+
+    async fn newest_since(
+        &self,
+        entity_type: &EntityType,
+        versions: &[(EntityId, Version)],
+    ) -> Result<Option<Vec<Option<(Head, i64)>>>, StoreError> {
+        let sql = format!(
+            "{SELECT_HEAD}, committed_at FROM {} WHERE entity_id = ?1 AND version >= ?2 \
+             ORDER BY version DESC LIMIT 1",
+            table(entity_type)
+        );
+        let versions = versions.to_vec();
+        let read = move |connection: &Connection| {
+            let newest = |(id, version): &(EntityId, Version)| {
+                one(connection, &sql, (id.as_str(), signed(*version)), rows::timed_head)
+            };
+            versions.iter().map(newest).collect()
+        };
+        self.readers.read(read).await.map(Some)
     }
 
     async fn have_begun(

@@ -1,7 +1,9 @@
-//! Writes rows, each only if it is still at the revision that was read.
+//! Writes rows, each only if it is still at the revision that was read. The row of a document has
+//! one source, so it can also be written unread, if the stored row is of an older version.
 
 use super::elements::Entry;
 use super::{DELETED, Database, ORIGIN, REVISION, WORDS, source_index, sql};
+use crate::collection::documents::{self, VERSION};
 use crate::definition::KEY;
 use crate::definition::search;
 use crate::definition::value::Value;
@@ -36,11 +38,16 @@ struct Row<'e> {
     /// The size of these three.
     size: usize,
     document: &'e Document,
+    /// If the stored row was not read, the column with the version of the document.
+    version: Option<usize>,
 }
 
 impl Row<'_> {
     fn is_new(&self) -> bool {
-        self.document.revision <= 1
+        match self.version {
+            Some(column) => self.document.values[column] == Value::Integer(1),
+            None => self.document.revision <= 1,
+        }
     }
 
     fn count_values(&self) -> usize {
@@ -60,9 +67,7 @@ impl Database {
             let entries = of_row(added, &document.key);
             rows.extend(self.fitting_row(document, entries, &mut written)?);
         }
-        // MySQL and MariaDB count a changed row twice.
-        let per_change = if self.store.dialect() == Dialect::Sqlite { 1 } else { 2 };
-        let expected: u64 = rows.iter().map(|row| if row.is_new() { 1 } else { per_change }).sum();
+        let expected = self.affected_by(&rows);
         let is_separate = self.has_words() && self.store.dialect() == Dialect::MySql;
         let mut touched = 0;
         if !is_separate {
@@ -83,6 +88,37 @@ impl Database {
         Ok(written)
     }
 
+    /// See [`crate::sink::Sink::replace`]. Rows on which other tables or a full-text index depend
+    /// are left to [`Database::write_rows`], as are those of a sync view, which change together
+    /// with deletions.
+    pub(super) async fn replace_rows(&self, documents: &[Document]) -> Result<bool, SinkError> {
+        let is_plain = self.totals.is_empty() && !self.has_words() && !self.fails_on_conflict();
+        let is_generated = documents::type_of(self.view.as_str()).is_some();
+        let version = self
+            .definition
+            .column(VERSION)
+            .filter(|_| is_plain && is_generated && !self.definition.sync);
+        let version @ Some(_) = version.map(|(column, _)| column) else { return Ok(false) };
+        let (mut written, mut rows, mut touched) = (Written::default(), Vec::new(), 0);
+        for document in documents {
+            let row = self.fitting_row(document, &[], &mut written)?;
+            rows.extend(row.map(|row| Row { version, ..row }));
+        }
+        // No row can count more than expected, so none makes up for one that was skipped.
+        let expected = self.affected_by(&rows);
+        for rows in self.for_statements(rows) {
+            touched += self.write_batch(&rows).await?;
+        }
+        Ok(touched == expected && written.refused.is_empty())
+    }
+
+    /// The number of affected rows if all of these are written.
+    fn affected_by(&self, rows: &[Row<'_>]) -> u64 {
+        // MySQL and MariaDB count a changed row twice.
+        let per_change = if self.store.dialect() == Dialect::Sqlite { 1 } else { 2 };
+        rows.iter().map(|row| if row.is_new() { 1 } else { per_change }).sum()
+    }
+
     /// Writes rows that fit in one statement, and returns the number of affected rows. A server
     /// runs a statement on one core, so many rows are written as two concurrent halves.
     async fn write_batch(&self, rows: &[Row<'_>]) -> Result<u64, StoreError> {
@@ -100,7 +136,11 @@ impl Database {
     }
 
     async fn write_atomically(&self, rows: &[Row<'_>]) -> Result<u64, StoreError> {
-        self.commit(rows, vec![self.upsert_rows(rows)]).await
+        let statement = match rows.first().and_then(|row| row.version) {
+            Some(version) => self.upsert_newer(rows, &self.columns[version]),
+            None => self.upsert_rows(rows),
+        };
+        self.commit(rows, vec![statement]).await
     }
 
     /// Runs the statements that write these rows, and returns the number of affected rows.
@@ -172,7 +212,7 @@ impl Database {
             );
             return Ok(None);
         }
-        Ok(Some(Row { values, entries, elements, size, document }))
+        Ok(Some(Row { values, entries, elements, size, document, version: None }))
     }
 
     /// Writes the rows of a searchable view in MySQL, and returns the number of affected rows. If a
@@ -264,6 +304,31 @@ impl Database {
             OnConflict::new().values(assigned).to_owned()
         };
         dialect.query(insert.on_conflict(conflict))
+    }
+
+    /// The statement that upserts rows that are new or have a higher `version`. That of a deleted
+    /// row is NULL.
+    fn upsert_newer(&self, rows: &[Row<'_>], version: &str) -> Sql {
+        let (dialect, table) = (self.store.dialect(), &self.table);
+        let new = |column: &str| match dialect {
+            _ if column == REVISION => format!("{table}.{REVISION} + 1"),
+            Dialect::Sqlite => format!("excluded.{}", self.quoted(column)),
+            Dialect::MySql | Dialect::MariaDb => format!("VALUES({})", self.quoted(column)),
+        };
+        let is_newer = Expr::cust(format!("{table}.{version} < {}", new(version)));
+        // The version comes last, so that the earlier assignments see its old value.
+        let others = self.written().into_iter().skip(1).filter(|column| *column != version);
+        let columns = others.chain([version]).map(|it| (name(it), Expr::cust(new(it))));
+        let conflict = if dialect == Dialect::Sqlite {
+            OnConflict::column(KEY).values(columns).action_and_where(is_newer).to_owned()
+        } else {
+            let assigned = columns.map(|(column, new)| {
+                let old = Expr::col(column.clone());
+                (column, Func::cust("IF").args([is_newer.clone(), new, old]).into())
+            });
+            OnConflict::new().values(assigned).to_owned()
+        };
+        dialect.query(self.insert_new(rows).on_conflict(conflict))
     }
 
     fn words(&self, document: &Document) -> String {

@@ -113,8 +113,7 @@ impl Pool {
     /// Identifies the server that accepts writes, and records it.
     pub(in crate::store::mysql) async fn identify(&self) -> Result<u64, Failure> {
         let text = format!("{}; SELECT {INCARNATION}", fail_if("FALSE"));
-        let output = self.run_steps(text.as_bytes(), LockWait::Long).await;
-        let row = output.map_err(|(_, failure)| failure)?.rows.pop();
+        let row = self.query_steps(text.as_bytes()).await?.pop();
         let id =
             row.and_then(|row| Cells::new(row).number("incarnation").ok()).ok_or_else(|| {
                 Failure::NotSent(NotConnected::Other("the server does not identify itself".into()))

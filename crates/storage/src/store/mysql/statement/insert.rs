@@ -3,7 +3,7 @@
 use super::text::{Statement, table};
 use crate::store::mysql::database_shard::DatabaseShard;
 use quokka_core::{
-    EntityId, EntityType, Event, EventOutcome, Head, Json, Partition, Version, erased_id,
+    CommandId, EntityId, EntityType, Event, EventOutcome, Head, Json, Partition, Version, erased_id,
 };
 
 /// The approximate size of the check for the preceding event, without caller-chosen ids.
@@ -169,10 +169,9 @@ impl Rows {
 
     /// The approximate size of an INSERT of these rows, in bytes.
     pub(in crate::store::mysql) fn len(&self) -> usize {
-        let named = self
-            .event_before
-            .as_ref()
-            .map_or(0, |before| before.entity_id.as_str().len() + before.command_id.as_str().len());
+        let named = self.event_before.as_ref().map_or(0, |before| {
+            2 * before.entity_id.as_str().len() + before.command_id.as_str().len()
+        });
         let versions = self.versions_before.len();
         let checks = versions.div_ceil(VERSIONS_MAX) * CHECK_LEN + versions * VERSION_LEN;
         let padding = self.ends.len() * (OPTIONAL.len() - self.optional) * NULL.len();
@@ -236,7 +235,7 @@ fn insert_at(
 ///
 /// One subquery checks all appends, because starting a subquery costs more than ten of its rows. An
 /// entity belongs to one partition, so the values for one event cannot match another. The check is
-/// not in the `shard` column, because a sharding engine needs a literal there. The inner LIMIT
+/// not in the `shard` column, because a sharding engine needs a literal there. The derived table
 /// makes the server read the target table as it was before the statement.
 fn if_events_before_are_there<'s>(
     statement: &'s mut Statement,
@@ -248,30 +247,23 @@ fn if_events_before_are_there<'s>(
         .filter_map(|rows| Some((&rows.partition, rows.event_before.as_ref()?)))
         .collect();
     let Some((partition, _)) = before.first() else { return statement.number(first) };
-    statement.sql("IF((SELECT COUNT(*) FROM (SELECT 1 FROM ").sql(&table(&partition.entity_type));
-    statement.sql(" FORCE INDEX (PRIMARY) WHERE (shard, event_id) IN (").list(
-        &before,
-        |statement, (partition, head)| {
-            statement
-                .sql("(")
-                .number(partition.shard.0.into())
-                .sql(",")
-                .number(head.event_id)
-                .sql(")");
-        },
-    );
-    statement.sql(") AND (entity_id, version, handled_at) IN (").list(
-        &before,
-        |statement, (_, head)| {
-            statement.sql("(").text(head.entity_id.as_str()).sql(",").number(head.version).sql(",");
-            statement.sql(itoa::Buffer::new().format(head.handled_at)).sql(")");
-        },
-    );
-    statement.sql(") AND command_id IN (").list(&before, |statement, (_, head)| {
-        statement.text(head.command_id.as_str()).sql(",").text(erased_id(head.version).as_str());
+    statement.sql("(SELECT id FROM (SELECT IF(SUM(");
+    statement.sql("CONCAT_WS(' ', entity_id, version, handled_at, command_id) IN (");
+    statement.list(&before, |statement, (_, head)| {
+        let Head { entity_id, version, handled_at, command_id, .. } = head;
+        let named =
+            |command_id: &CommandId| format!("{entity_id} {version} {handled_at} {command_id}");
+        statement.text(&named(command_id)).sql(",").text(&named(&erased_id(*version)));
     });
-    let count = before.len();
-    statement.sql(&format!(") LIMIT {count}) AS events_before) = {count},{first},NULL)"))
+    let (count, table) = (before.len(), table(&partition.entity_type));
+    statement.sql(&format!(
+        ")) = {count},{first},NULL) AS id FROM {table} FORCE INDEX (PRIMARY) \
+         WHERE (shard, event_id) IN ("
+    ));
+    statement.list(&before, |statement, (partition, head)| {
+        statement.sql("(").number(partition.shard.0.into()).sql(",").number(head.event_id).sql(")");
+    });
+    statement.sql(")) AS events_before)")
 }
 
 /// Adds a term to that id, which is 0, or NULL if a version that an event depends on is missing or

@@ -5,17 +5,19 @@ use super::shards::{Layout, Shards, grouped};
 use super::{fence, vindexes};
 use crate::store::error::{AppendError, StoreError};
 use crate::store::mysql::append_all::fence_of;
-use crate::store::mysql::cross_shard;
 use crate::store::mysql::store::MysqlStore;
-use crate::store::{Content, End, EventStore, Heads, KeptState, Listing, LogNow, WithChain};
+use crate::store::mysql::{cross_shard, newest};
+use crate::store::{
+    Content, End, EventStore, Heads, KeptState, Listing, LogNow, StateChain, WithChain,
+};
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use quokka_core::tasks::Firing;
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, EventPosition, LogIdentity, Partition, ShardCount,
-    ShardId, StoredEvent, Version,
+    CommandId, EntityId, EntityType, Event, EventPosition, Head, LogIdentity, Partition,
+    ShardCount, ShardId, StoredEvent, Version,
 };
 use quokka_platform::jobs::Job;
 use std::ops::RangeInclusive;
@@ -234,6 +236,17 @@ impl EventStore for VitessStore {
         self.gather(ids, |id| id, unweighed(), read).await
     }
 
+    async fn newest_since(
+        &self,
+        entity_type: &EntityType,
+        versions: &[(EntityId, Version)],
+    ) -> Result<Option<Vec<Option<(Head, i64)>>>, StoreError> {
+        let read = |store: Arc<MysqlStore>, versions: Vec<_>| async move {
+            newest::since(&store.pool, entity_type, &versions).await
+        };
+        self.gather(versions, |(id, _)| id, unweighed(), read).await.map(Some)
+    }
+
     async fn have_begun(
         &self,
         entity_type: &EntityType,
@@ -311,9 +324,21 @@ impl EventStore for VitessStore {
         after: Option<&EntityId>,
         limit: usize,
     ) -> Result<Listing, StoreError> {
+        Ok(self.list_with_states(entity_type, after, limit, 0).await?.0)
+    }
+
+    async fn list_with_states(
+        &self,
+        entity_type: &EntityType,
+        after: Option<&EntityId>,
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<(Listing, Vec<StateChain>), StoreError> {
         let read = |layout: Arc<Layout>| async move {
-            let pages = layout.stores.iter().map(|store| store.list(entity_type, after, limit));
-            Ok(merged(try_join_all(pages).await?, limit))
+            let (stores, bytes_max) = (layout.stores.iter(), bytes_max / layout.stores.len());
+            let pages = stores.map(|it| it.list_with_states(entity_type, after, limit, bytes_max));
+            let (pages, chains): (_, Vec<_>) = try_join_all(pages).await?.into_iter().unzip();
+            Ok((merged(pages, limit), chains.into_iter().flatten().collect()))
         };
         self.shards.repeating(read).await
     }

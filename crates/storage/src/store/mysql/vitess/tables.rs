@@ -211,6 +211,10 @@ impl Store for VitessStore {
         self.shards.now().first().clock_offset().await
     }
 
+    fn set_retry_for(&self, time: std::time::Duration) {
+        self.shards.gateway.set_retry_for(time);
+    }
+
     async fn log_in_again(&self, url: &str) -> Result<(), OpenError> {
         open::log_in_again(&self.shards.gateway, url).await?;
         self.shards.now().stores.iter().for_each(|store| store.pool.drop_idle());

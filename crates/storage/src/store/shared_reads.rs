@@ -1,6 +1,6 @@
 //! Concurrent reads of a few entities share one SELECT statement.
 //!
-//! A statement costs far more than one more row in it. So small reads take one of [`TURNS`] turns,
+//! A statement costs far more than one more row in it. So small reads take one of a few turns,
 //! and those that find none form one group per table, which waits for the next turn. A read never
 //! waits for others to arrive. A group is closed before its statement is sent, so each read sees
 //! everything that was committed before it began.
@@ -12,18 +12,17 @@
 //! The result of a read must not depend on the others in its group. If a shared statement returns
 //! too much or finds invalid data, each read is repeated separately.
 
-use crate::store::error::StoreError;
+use super::error::StoreError;
 use parking_lot::Mutex;
 use quokka_core::{EntityId, EntityType};
 use quokka_platform::task;
+use std::borrow::Borrow;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-/// The number of small reads in flight at which further ones are grouped.
-const TURNS: usize = 2;
 /// How long a group waits for a turn before it is sent without one, so that slow statements delay
 /// no others for long.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(20);
@@ -38,34 +37,38 @@ const BYTES_MAX: usize = 1 << 20;
 const SEPARATE_FOR: Duration = Duration::from_secs(10);
 
 /// The rows that were found, by entity.
-pub(super) type ByEntity<T> = HashMap<EntityId, T>;
+pub(crate) type ByEntity<T> = HashMap<EntityId, T>;
 
 /// A read of one row per entity.
-pub(super) trait ReadRows: Clone + Send + Sync + 'static {
+pub(crate) trait ReadRows: Clone + Send + Sync + 'static {
+    /// Names an entity.
+    type Wanted: Borrow<EntityId> + Clone + Send + Sync + 'static;
     type Row: Clone + Send + Sync + 'static;
+    /// The number of small reads in flight at which further ones are grouped.
+    const TURNS: usize = 2;
 
     /// Fails with [`StoreError::TooLarge`] if there are several entities and their rows exceed
     /// `bytes_max`.
     fn read(
         &self,
         entity_type: &EntityType,
-        ids: &[EntityId],
+        ids: &[Self::Wanted],
         bytes_max: usize,
     ) -> impl Future<Output = Result<ByEntity<Self::Row>, StoreError>> + Send;
 }
 
 /// Combines the small reads of `R`.
 #[derive(Clone)]
-pub(super) struct SharedReads<R: ReadRows> {
+pub(crate) struct SharedReads<R: ReadRows> {
     rows: R,
     turns: Arc<Semaphore>,
-    tables: Arc<Mutex<HashMap<EntityType, Table<R::Row>>>>,
+    tables: Arc<Mutex<HashMap<EntityType, Table<R>>>>,
 }
 
-struct Table<T> {
+struct Table<R: ReadRows> {
     /// The group that waits for a turn.
-    ids: Vec<EntityId>,
-    replies: Vec<Reply<T>>,
+    ids: Vec<R::Wanted>,
+    replies: Vec<Reply<R::Row>>,
     separate_until: Instant,
     /// Held by a group that is in flight without a turn.
     extra_turn: Arc<Semaphore>,
@@ -75,18 +78,20 @@ type Reply<T> = oneshot::Sender<Result<Arc<ByEntity<T>>, StoreError>>;
 type Receiver<T> = oneshot::Receiver<Result<Arc<ByEntity<T>>, StoreError>>;
 
 impl<R: ReadRows> SharedReads<R> {
-    pub(super) fn new(rows: R) -> SharedReads<R> {
-        SharedReads { rows, turns: Arc::new(Semaphore::new(TURNS)), tables: Arc::default() }
+    pub(crate) fn new(rows: R) -> SharedReads<R> {
+        SharedReads { rows, turns: Arc::new(Semaphore::new(R::TURNS)), tables: Arc::default() }
     }
 
     /// Returns the row of each id, in the order given.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         entity_type: &EntityType,
-        ids: &[EntityId],
+        ids: &[R::Wanted],
         bytes_max: usize,
     ) -> Result<Vec<Option<R::Row>>, StoreError> {
-        let in_order = |found: &ByEntity<_>| ids.iter().map(|id| found.get(id).cloned()).collect();
+        let in_order = |found: &ByEntity<R::Row>| {
+            ids.iter().map(|id| found.get::<EntityId>(id.borrow()).cloned()).collect()
+        };
         let is_small = ids.len() <= SMALL_MAX && bytes_max >= BYTES_MAX;
         let turn = is_small.then(|| self.turns.try_acquire());
         if let Some(Err(_)) = turn
@@ -100,7 +105,7 @@ impl<R: ReadRows> SharedReads<R> {
 
     /// Adds ids to the waiting group of their table. The read must be made separately if this
     /// returns `None`, or if the sender is dropped.
-    fn join(&self, entity_type: &EntityType, ids: &[EntityId]) -> Option<Receiver<R::Row>> {
+    fn join(&self, entity_type: &EntityType, ids: &[R::Wanted]) -> Option<Receiver<R::Row>> {
         let (mut tables, now) = (self.tables.lock(), Instant::now());
         let table = tables.entry(entity_type.clone()).or_insert_with(|| Table {
             ids: Vec::new(),
@@ -131,7 +136,7 @@ impl<R: ReadRows> SharedReads<R> {
             turn = self.turns.acquire() => Some(turn),
             turn = without_turn => turn,
         };
-        let close = |table: &mut Table<_>| {
+        let close = |table: &mut Table<R>| {
             (std::mem::take(&mut table.ids), std::mem::take(&mut table.replies))
         };
         let Some((ids, replies)) = self.tables.lock().get_mut(&entity_type).map(close) else {
@@ -156,6 +161,7 @@ mod tests {
     use super::*;
     use futures_util::future::join_all;
 
+    const TURNS: usize = Numbered::TURNS;
     const STATEMENT: Duration = Duration::from_millis(2);
 
     /// The row of an entity is the number of the statement that read it. Some ids misbehave.
@@ -163,6 +169,7 @@ mod tests {
     struct Numbered(Arc<Mutex<usize>>);
 
     impl ReadRows for Numbered {
+        type Wanted = EntityId;
         type Row = usize;
 
         async fn read(

@@ -1,0 +1,95 @@
+//! Runs reads, and repeats one whose connection was lost.
+//!
+//! The database may have crashed in between. Callers that combine several reads notice that by
+//! [`Pool::losses`], as they do if another statement has found the connection lost.
+
+use super::{Abort, Failure, LockWait, Mode, NotConnected, Pool, QueryOutput};
+use crate::store::error::{mysql_is_killed, mysql_is_lost};
+use crate::store::mysql::dialect::{select_for_vitess, select_keyword};
+use mysql_async::Row;
+use quokka_platform::backoff::Backoff;
+use std::time::{Duration, Instant};
+
+/// How long reads are repeated, unless [`Pool::set_retry_for`] says otherwise.
+pub(super) const RETRY_FOR: Duration = Duration::from_secs(2);
+
+impl Failure {
+    /// Whether a new connection may succeed at once. Killing a connection first kills its query.
+    fn is_of_connection(&self) -> bool {
+        match self {
+            Failure::Sent(error) => mysql_is_lost(error) || mysql_is_killed(error),
+            Failure::NotSent(reason) => matches!(reason, NotConnected::Lost(_)),
+            Failure::TimedOut => false,
+        }
+    }
+}
+
+impl Pool {
+    /// Sets how long after its start a read may be repeated, also for the pools of database shards.
+    pub(in crate::store::mysql) fn set_retry_for(&self, time: Duration) {
+        *self.0.retry_for.lock() = time;
+    }
+
+    /// Repeats a harmless statement while its connections are lost, at most for `time_max`.
+    pub(in crate::store::mysql) async fn repeating<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        time_max: Duration,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Failure> {
+        let (began, mut backoff, mut delay) = (Instant::now(), Backoff::new(), Duration::ZERO);
+        loop {
+            match attempt().await {
+                Err(failure)
+                    if failure.is_of_connection()
+                        && began.elapsed() + delay < time_max.min(*self.0.retry_for.lock()) => {}
+                result => return result,
+            }
+            tokio::time::sleep(delay).await;
+            delay = backoff.next_delay();
+        }
+    }
+
+    /// Runs a statement that is likely to read. Only a SELECT is repeated.
+    pub(super) async fn read(
+        &self,
+        statement: &[u8],
+        abort: Option<Abort>,
+        bytes_max: usize,
+    ) -> Result<QueryOutput, Failure> {
+        let time_max = match (select_keyword(statement), abort) {
+            (None, _) => Duration::ZERO,
+            (Some(_), Some(Abort::Time(time))) => time,
+            (Some(_), _) => Duration::MAX,
+        };
+        self.repeating(time_max, || self.read_once(statement, abort, bytes_max)).await
+    }
+
+    async fn read_once(
+        &self,
+        statement: &[u8],
+        abort: Option<Abort>,
+        bytes_max: usize,
+    ) -> Result<QueryOutput, Failure> {
+        if self.shard().is_none() {
+            return self.run(self.borrow(None).await, statement, abort, bytes_max).await;
+        }
+        match select_for_vitess(statement, self.0.statement_timeout * 3 / 4) {
+            Some(select) => {
+                self.run(self.borrow(Some(Mode::Streams)).await, &select, None, bytes_max).await
+            }
+            None => {
+                self.run(self.borrow_to_write(LockWait::Long).await, statement, None, bytes_max)
+                    .await
+            }
+        }
+    }
+
+    /// Runs several statements that change no table in one packet, and returns all their rows.
+    pub(in crate::store::mysql) async fn query_steps(
+        &self,
+        text: &[u8],
+    ) -> Result<Vec<Row>, Failure> {
+        let run = || async { self.run_steps(text, LockWait::Long).await.map_err(|it| it.1) };
+        Ok(self.repeating(Duration::MAX, run).await?.rows)
+    }
+}
