@@ -136,6 +136,7 @@ stage_torture() {
   "${torture[@]}" --engines sqlite,mariadb,mysql9${has_vitess:+,vitess} --seeds 2 --seconds 30 \
     --no-plants
   "${torture[@]}" --engines mariadb,mysql9 --seeds 1 --failovers 3 --no-plants
+  "${torture[@]}" --engines mariadb --seeds 1 --seed 8 --seconds 10 --no-plants --without-validation
   torture+=(--serializable)
   "${torture[@]}" --engines sqlite,mariadb,mysql9${has_vitess:+,vitess} --seeds 2 --seconds 30
   "${torture[@]}" --engines mariadb,mysql9 --seeds 1 --failovers 3

@@ -42,10 +42,11 @@ stage_lint() {
   python3 -m pip --version >/dev/null 2>&1 || tests/tools/packages pip3:python3-pip
   tests/checks/lint-python
   if has go && printf '%s\n' go1.25 "$(go env GOVERSION)" | sort -CV; then
-    [ -z "$(gofmt -l benches/tpcc)" ] || fail "benches/tpcc needs gofmt"
+    [ -z "$(gofmt -l benches/{tpcc,ycsb})" ] || fail "the Go code in benches needs gofmt"
     go vet -C benches/tpcc/driver
+    go vet -C benches/ycsb/driver
   else
-    echo "skipped: go vet of benches/tpcc (needs Go 1.25)"
+    echo "skipped: go vet of the benchmarks (needs Go 1.25)"
   fi
   if has cargo-deny; then
     cargo deny check bans licenses sources

@@ -129,6 +129,7 @@ class Cluster:
             (calm_seconds, 0) if calm_seconds else (options.seconds, options.failovers)
         )
         self.is_calm = calm_seconds > 0
+        self.is_without_validation = options.without_validation and not self.is_calm
         self.random = random.Random(f"{engine.name} {seed}")
         self.history = history.History(features.collect("LISTS"))
         self.history.patience = options.patience
@@ -237,6 +238,9 @@ class Cluster:
     async def prepare_database(self) -> None:
         """Runs once the tables exist, before the first command."""
         await self.engine.watch()
+        for name in self.relay.to_database if self.is_without_validation else []:
+            # The statement then finds the cached version, and no later one.
+            await self.relay.order(name, rewrite=["(version >= ", "(version  = "])
 
     def make_node(self, number, port, database_port, peers, settings):
         directory = self.place / f"node{number}"

@@ -32,6 +32,9 @@ class Engine:
     async def tables(self):
         return [name for [name] in await self.rows(self.TABLES)]
 
+    async def table_rows(self, table: str) -> list[list[str | None]]:
+        return await self.rows(f"SELECT * FROM `{table}`")
+
     async def view_rows(self, statement: str) -> list[list[str | None]]:
         return await self.rows(statement)
 
@@ -194,6 +197,11 @@ class Vitess(Engine):
 
     async def view_rows(self, statement: str) -> list[list[str | None]]:
         return await self.query(self.SHARDS[0], statement)
+
+    async def table_rows(self, table: str) -> list[list[str | None]]:
+        """Any shard may lack a table that is not sharded, or whose creation was interrupted."""
+        shards = [it for it in self.SHARDS if [table] in await self.query(it, self.TABLES)]
+        return [row for it in shards for row in await self.query(it, f"SELECT * FROM `{table}`")]
 
     def transactions(self):
         """Merges the logs of the shards. Both halves of a two-phase commit change a row that has

@@ -7,6 +7,7 @@ import math
 import re
 
 import model
+from client import entity_of
 from events import could_be_read, key, until
 from history import Record, stable_part, verdict
 from plants import HOT, acknowledged, plants, refusal
@@ -31,6 +32,35 @@ async def read_entity(me, entries, entity, query="", **more):
                 **more,
             )
         )
+
+
+async def read_many(me, entities):
+    """A batch read, which a node may validate by the heads of partitions."""
+    node, began = me.any_node(), me.history.now()
+    status, text, _ = await me.request(node, "POST", "/v1/reads", {"entities": entities})
+    if status == 200:
+        add_reads(me, node, began, json.loads(text)["entities"])
+
+
+async def read_page(me, entity_type):
+    node, began = me.any_node(), me.history.now()
+    status, text, _ = await me.request(node, "GET", f"/v1/entities/{entity_type}?include=state")
+    if status == 200:
+        add_reads(me, node, began, json.loads(text)["entities"])
+
+
+def add_reads(me, node, began, documents):
+    me.history.reads.extend(
+        Record(
+            entity=entity_of(document),
+            node=node,
+            began=began,
+            ended=me.history.now(),
+            version=document.get("version"),
+            mark=model.mark(document.get("state")),
+        )
+        for document in documents
+    )
 
 
 async def look_up(me, entity, command_id):
@@ -79,6 +109,17 @@ async def reader(me):
         await me.pause(0.05)
 
 
+async def batch_reader(me):
+    while not me.cluster.is_stopping:
+        entity_type = me.random.choice(list(me.history.newest)).partition("/")[0]
+        if me.random.random() < 0.3:
+            await read_page(me, entity_type)
+        else:
+            known = [entity for entity in me.history.newest if entity.startswith(f"{entity_type}/")]
+            await read_many(me, known[:100])
+        await me.pause(0.2)
+
+
 async def replica_reader(me):
     """Reads with the token of a recent command, which the replica may or may not have yet."""
     while not me.cluster.is_stopping:
@@ -96,7 +137,7 @@ async def replica_reader(me):
         await me.pause(0.05)
 
 
-CLIENTS = {reader: 2, replica_reader: 1}
+CLIENTS = {reader: 2, batch_reader: 1, replica_reader: 1}
 
 
 async def observe(me):

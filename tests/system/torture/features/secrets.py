@@ -50,9 +50,7 @@ async def search(me: Client, entries: list[Record], part_of_name: str = "") -> N
     engine, began, found = me.cluster.engine, me.history.now(), []
     tables = await engine.tables()
     for table in sorted({name for name in tables if part_of_name in name} - {SQLite.CHANGES}):
-        # On Vitess, only the sharded tables are on every server.
-        read = engine.rows if tables.count(table) > 1 else engine.view_rows
-        text = " ".join(filter(None, itertools.chain(*await read(f"SELECT * FROM `{table}`"))))
+        text = " ".join(filter(None, itertools.chain(*await engine.table_rows(table))))
         found += [[table, entry.entity] for entry in entries if secret_of(entry) in text]
     me.history.searches.append(Record(began=began, ended=me.history.now(), found=found))
 
