@@ -1,6 +1,6 @@
 //! Two nodes read documents from their caches while both write them, on a simulated database.
 
-use super::simulation::{account, command, node, run_to_string};
+use super::simulation::{Counter, account, command, node, node_with, run_to_string};
 use super::{CommandError, Partitions, WhenFull};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -140,6 +140,43 @@ async fn a_busy_partition_leaves_its_quiet_documents_cached() {
         let (found, hits) = read(&reader, &ids).await.unwrap();
         assert!(found == newest(&store) && hits >= ids.len() - 1, "step {step}: {hits} hits");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_head_of_a_quiet_partition_validates_its_documents() {
+    let store = MemoryStore::simulated(1, 1, NO_FAULTS);
+    let (reader, writer, ids) = (node(&store), node(&store), ids());
+    for id in &ids {
+        add(&writer, id, "first", 1).await;
+    }
+    let mut validated = 0;
+    for _ in 0..12 {
+        sleep(Duration::from_millis(510)).await;
+        assert_eq!(read(&reader, &ids).await.unwrap().0, newest(&store));
+        validated = store.validated.swap(0, Ordering::Relaxed);
+    }
+    assert_eq!((validated, read(&reader, &ids).await.unwrap().1), (0, ids.len()));
+}
+
+/// The append names no version of the entity, because its node has committed a later event.
+#[tokio::test(start_paused = true)]
+async fn rollback_safe_a_command_builds_on_no_lost_state_that_it_has_read() {
+    let store = MemoryStore::simulated(1, 1, NO_FAULTS);
+    let uncached = node_with(&store, Counter::set(), |options| options.cache_bytes_max = 0);
+    let (other, [a, b]) = (node(&store), ["a", "b"].map(EntityId::trusted));
+    add(&uncached, &a, "first", 5).await;
+    add(&uncached, &b, "first", 1).await;
+    *store.append_takes.lock() = Duration::from_millis(100);
+    let fail_over = async {
+        sleep(Duration::from_millis(30)).await;
+        *store.append_takes.lock() = Duration::ZERO;
+        store.fail_over(2, false);
+        add(&other, &a, "other", 7).await;
+        add(&other, &b, "other", 1).await;
+    };
+    tokio::join!(add(&uncached, &a, "second", 1), fail_over);
+    let last = store.rows().pop().unwrap().event;
+    assert_eq!((last.entity_id, last.version, last.response.as_str()), (a, 2, "8"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,12 +1,12 @@
 //! Loads modules into a new pool of handler processes.
 
-use super::engine;
 use super::language::sources::{Sources, locate, module_file};
 use super::large::residents;
 use super::options::Options;
 use super::process::pool::{Pool, Start, StartError, Worker};
 use super::process::protocol::Problem;
-use super::process::protocol::{self, End, Load, Manifest, Message, Report};
+use super::process::protocol::{self, DocumentCommand, End, Load, Manifest, Message, Report};
+use super::{documents, engine};
 use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, Texts, uses_graph};
 use async_trait::async_trait;
 use quokka_core::lifetime::Lifetime;
@@ -219,6 +219,7 @@ fn describe(
                 texts,
                 copied_files: OnceLock::new(),
                 set_fields: manifest.set_fields,
+                document_commands: manifest.document_commands,
                 internal: manifest.internal,
                 uses: manifest.uses,
                 query: manifest.query,
@@ -257,6 +258,7 @@ pub(crate) struct JsHandlers {
     /// Filled only if a program calls the deprecated [`Handlers::files`].
     copied_files: OnceLock<BTreeMap<String, String>>,
     set_fields: BTreeSet<String>,
+    document_commands: BTreeMap<CommandName, DocumentCommand>,
     internal: BTreeSet<CommandName>,
     uses: BTreeMap<CommandName, Uses>,
     query: Option<Json>,
@@ -319,6 +321,9 @@ impl Handlers for JsHandlers {
     }
 
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
-        self.pool.run(self.index, work).await
+        match documents::run(&self.description, &self.document_commands, &work) {
+            Some(ran) => Ok(ran),
+            None => self.pool.run(self.index, work).await,
+        }
     }
 }

@@ -17,6 +17,7 @@
 //! processes exit after their last batch.
 
 mod child;
+mod documents;
 mod engine;
 mod language;
 mod large;

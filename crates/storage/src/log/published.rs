@@ -66,7 +66,7 @@ struct Known {
 impl Published {
     /// Announces that this node has committed events up to `head`.
     pub fn publish(&self, beginning: u64, partition: &Partition, head: Head) {
-        self.announce(beginning, partition, head, None);
+        self.announce(beginning, partition, head, None, false);
     }
 
     /// Whether the events of a type should be passed to [`Published::publish_with`].
@@ -87,13 +87,7 @@ impl Published {
         head: Head,
         commit: Option<OwnCommit>,
     ) {
-        let mut heads = self.heads.lock();
-        if beginning == self.beginning() {
-            let own = heads.own.entry(partition.clone()).or_default();
-            *own = head.event_id.max(*own);
-        }
-        drop(heads);
-        self.announce(beginning, partition, head, commit);
+        self.announce(beginning, partition, head, commit, true);
     }
 
     fn announce(
@@ -102,11 +96,16 @@ impl Published {
         partition: &Partition,
         head: Head,
         commit: Option<OwnCommit>,
+        has_turn: bool,
     ) {
         let weight = commit.as_ref().map_or(0, OwnCommit::weight);
         let mut heads = self.heads.lock();
         if beginning != self.beginning() {
             return;
+        }
+        if has_turn {
+            let own = heads.own.entry(partition.clone()).or_default();
+            *own = head.event_id.max(*own);
         }
         let untaken = &mut heads.untaken;
         let known = untaken.heads.entry(partition.clone()).or_default();

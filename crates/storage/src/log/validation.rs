@@ -19,6 +19,7 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 
 /// What a statement for heads costs in addition to its partitions, each of which costs as much as
 /// one entity.
@@ -111,8 +112,11 @@ impl Validator {
         claims: &[Claim],
     ) -> Result<Vec<Option<Validated>>, StoreError> {
         let log = &self.validation.log;
-        let server =
-            |it: &Claim| log.store().table().server_of(log.shards().shard_of(&it.entity_id));
+        let table = log.store().table();
+        let server = |it: &Claim| match table.has_several_servers() {
+            true => table.server_of(log.shards().shard_of(&it.entity_id)),
+            false => 0,
+        };
         let (first, new) =
             (claims.first().map_or(0, server), || SharedReads::new(self.validation.clone()));
         let reads = match claims.iter().skip(1).all(|it| server(it) == first) {
@@ -143,6 +147,10 @@ impl ReadRows for Validation {
     type Wanted = Claim;
     type Row = Validated;
     const TURNS: usize = 1;
+
+    fn sole_turn(&self, entity_type: &EntityType) -> Option<Arc<Semaphore>> {
+        self.log.store().table().sole_read_turn(entity_type)
+    }
 
     async fn read(
         &self,

@@ -8,6 +8,8 @@ use quokka_core::{
     ShardCount, ShardId, StatePatch, StoredEvent, Version,
 };
 use std::ops::RangeInclusive;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 /// The number of events in the first read, when their size is unknown. Also the maximum factor by
 /// which each further read grows.
@@ -268,6 +270,12 @@ pub trait EventStore: Send + Sync + 'static {
         _versions: &[(EntityId, Version)],
     ) -> Result<Option<Vec<Option<(Head, i64)>>>, StoreError> {
         Ok(None)
+    }
+
+    /// While the database is short of CPU time, the one turn that all small reads of a table take.
+    #[doc(hidden)]
+    fn sole_read_turn(&self, _entity_type: &EntityType) -> Option<Arc<Semaphore>> {
+        None
     }
 
     /// Whether the first event of each entity is in the table, in the order given. For many new

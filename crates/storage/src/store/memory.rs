@@ -56,6 +56,8 @@ pub struct MemoryStore {
     pub rivals: AtomicUsize,
     /// Whether a proxy sends every append twice.
     pub repeats_appends: AtomicBool,
+    /// The number of entities that were validated by their versions.
+    pub validated: AtomicUsize,
     /// The number of barriers requested.
     pub barriers: AtomicUsize,
     /// The number of upcoming barriers that hit a crash which undoes the newest event.
@@ -99,6 +101,7 @@ impl MemoryStore {
             read_takes: Mutex::default(),
             rivals: AtomicUsize::new(0),
             repeats_appends: AtomicBool::new(false),
+            validated: AtomicUsize::new(0),
             barriers: AtomicUsize::new(0),
             barriers_crash: AtomicUsize::new(0),
             suspensions: AtomicUsize::new(0),
@@ -402,6 +405,7 @@ impl EventStore for MemoryStore {
         entity_type: &EntityType,
         versions: &[(EntityId, Version)],
     ) -> Result<Option<Vec<Option<(Head, i64)>>>, StoreError> {
+        self.validated.fetch_add(versions.len(), Ordering::Relaxed);
         let tables = self.read_tables().await?;
         let newest = |(id, version): &(EntityId, Version)| {
             let newest =

@@ -9,6 +9,9 @@
 //! a turn, and a read that does not fit in its group is sent separately. More such groups would
 //! only queue for connections, where no further reads can join them.
 //!
+//! While the database is short of CPU time, all small reads are grouped, and the groups of a table
+//! take turns with those of every other kind of read.
+//!
 //! The result of a read must not depend on the others in its group. If a shared statement returns
 //! too much or finds invalid data, each read is repeated separately.
 
@@ -46,6 +49,9 @@ pub(crate) trait ReadRows: Clone + Send + Sync + 'static {
     type Row: Clone + Send + Sync + 'static;
     /// The number of small reads in flight at which further ones are grouped.
     const TURNS: usize = 2;
+
+    /// See [`super::EventStore::sole_read_turn`].
+    fn sole_turn(&self, entity_type: &EntityType) -> Option<Arc<Semaphore>>;
 
     /// Fails with [`StoreError::TooLarge`] if there are several entities and their rows exceed
     /// `bytes_max`.
@@ -93,8 +99,10 @@ impl<R: ReadRows> SharedReads<R> {
             ids.iter().map(|id| found.get::<EntityId>(id.borrow()).cloned()).collect()
         };
         let is_small = ids.len() <= SMALL_MAX && bytes_max >= BYTES_MAX;
-        let turn = is_small.then(|| self.turns.try_acquire());
-        if let Some(Err(_)) = turn
+        let may_go = is_small && self.rows.sole_turn(entity_type).is_none();
+        let turn = may_go.then(|| self.turns.try_acquire().ok()).flatten();
+        if is_small
+            && turn.is_none()
             && let Some(shared) = self.join(entity_type, ids)
             && let Ok(found) = shared.await
         {
@@ -131,10 +139,19 @@ impl<R: ReadRows> SharedReads<R> {
             sleep(TURN_WAIT_MAX).await;
             timeout(TABLE_WAIT_MAX, extra_turn.acquire()).await.ok()
         };
-        let _turn = tokio::select! {
+        let with_turn = async {
+            let Some(sole) = self.rows.sole_turn(&entity_type) else {
+                return (None, Some(self.turns.acquire().await));
+            };
+            let turns = (Some(sole.acquire_owned().await), Some(self.turns.acquire().await));
+            // Requests that have arrived but are not parsed yet can still join.
+            tokio::task::yield_now().await;
+            turns
+        };
+        let _turns = tokio::select! {
             biased;
-            turn = self.turns.acquire() => Some(turn),
-            turn = without_turn => turn,
+            turns = with_turn => turns,
+            turn = without_turn => (None, turn),
         };
         let close = |table: &mut Table<R>| {
             (std::mem::take(&mut table.ids), std::mem::take(&mut table.replies))
@@ -166,11 +183,15 @@ mod tests {
 
     /// The row of an entity is the number of the statement that read it. Some ids misbehave.
     #[derive(Clone, Default)]
-    struct Numbered(Arc<Mutex<usize>>);
+    struct Numbered(Arc<Mutex<usize>>, Option<Arc<Semaphore>>);
 
     impl ReadRows for Numbered {
         type Wanted = EntityId;
         type Row = usize;
+
+        fn sole_turn(&self, _: &EntityType) -> Option<Arc<Semaphore>> {
+            self.1.clone()
+        }
 
         async fn read(
             &self,
@@ -217,6 +238,16 @@ mod tests {
         let reads = SharedReads::new(Numbered::default());
         let found = rows(read_each(&reads, &["a", "b", "c", "missing", "c", "a"]).await);
         assert_eq!(found, [Some(1), Some(2), Some(3), None, Some(3), Some(3)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn under_congestion_two_kinds_of_reads_send_one_statement_at_a_time() {
+        let (kind, began) =
+            (Numbered(Arc::default(), Some(Semaphore::new(1).into())), Instant::now());
+        let [one, other] = [kind.clone(), kind].map(SharedReads::new);
+        let found = tokio::join!(read_each(&one, &["a", "b", "c"]), read_each(&other, &["a", "b"]));
+        assert_eq!((rows(found.0), rows(found.1)), (vec![Some(1); 3], vec![Some(2); 2]));
+        assert_eq!(began.elapsed(), STATEMENT * 2);
     }
 
     #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ use super::fault::{Explained, explain};
 use super::fresh::Forms;
 use super::imports::Imports;
 use super::prelude::Prelude;
-use super::sources::{locate, module_file};
+use super::sources::{DOCUMENTS, locate, module_file};
 use super::{runtime, script};
 use crate::js::process::protocol::Problem;
 use quokka_core::{CommandName, EntityType};
@@ -21,6 +21,8 @@ use std::rc::Rc;
 pub(super) struct Evaluated<'js> {
     /// Its exports.
     pub namespace: Object<'js>,
+    /// The exports of `quokka:documents`, if it imports the one of this version.
+    pub documents: Option<Object<'js>>,
     /// The names exported by the module and by each of its imports.
     names: BTreeMap<String, BTreeSet<String>>,
     /// Whether the module or an import used top-level `await`.
@@ -140,14 +142,18 @@ pub(super) fn evaluate<'js>(
     }
     let namespace = module.namespace().map_err(thrown)?;
     let mut names = BTreeMap::from([(file.to_owned(), keys(&namespace).map_err(thrown)?)]);
+    let mut documents = None;
     for import in imports.found.borrow().clone() {
         let promise = rquickjs::Module::import(ctx, import.as_str()).map_err(thrown)?;
         runtime::run_jobs(ctx);
         if let Some(Ok(namespace)) = promise.result::<Object<'js>>() {
+            if imports.files.get(&import).is_some_and(|text| (&*import, &**text) == DOCUMENTS) {
+                documents = Some(namespace.clone());
+            }
             names.insert(import, keys(&namespace).map_err(thrown)?);
         }
     }
-    Ok(Evaluated { namespace, names, has_waited })
+    Ok(Evaluated { namespace, documents, names, has_waited })
 }
 
 /// Detects a type that is imported as a value. The engine reports a missing export, without a

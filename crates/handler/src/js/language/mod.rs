@@ -4,6 +4,7 @@
 mod built_in;
 mod bytes;
 pub(super) mod context;
+mod documents;
 mod evaluate;
 pub(super) mod exports;
 mod fault;

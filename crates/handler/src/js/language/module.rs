@@ -1,6 +1,7 @@
 //! The module of one entity type, loaded into its own realm.
 
 use super::context::{KnownForms, LoadContext};
+use super::documents::unchanged_commands;
 use super::evaluate::{evaluate, prepare};
 use super::exports::{self, Command, Exports};
 use super::fault::{self, Explained};
@@ -103,6 +104,8 @@ impl Module {
                 Prelude::run(&ctx, &host, &scratch, &sources, from.is_dev).map_err(broken)?;
             let evaluated = evaluate(&ctx, &file, &imports)?;
             let exports = exports::read(&evaluated.namespace, &file, from.files(), &prelude)?;
+            let document_commands =
+                evaluated.documents.as_ref().map(|it| unchanged_commands(it, &exports));
             let as_loaded = scratch.get().map_err(broken)?;
             let (functions, forms) =
                 prepare(&evaluated, entity_type, from, &prelude, &exports.commands);
@@ -113,9 +116,10 @@ impl Module {
             scratch.set(global).map_err(broken)?;
             let scratch = Persistent::save(&ctx, scratch.0);
             let namespace = Persistent::save(&ctx, evaluated.namespace);
-            Ok((exports, SavedPrelude::new(&ctx, prelude), namespace, scratch, functions, forms))
+            let prelude = SavedPrelude::new(&ctx, prelude);
+            Ok((exports, document_commands, prelude, namespace, scratch, functions, forms))
         });
-        let (exports, prelude, namespace, scratch, functions, forms) = loaded?;
+        let (exports, document_commands, prelude, namespace, scratch, functions, forms) = loaded?;
         let Exports {
             commands,
             state_schema,
@@ -135,6 +139,7 @@ impl Module {
                 .iter()
                 .map(|(name, command)| (name.clone(), command.creates))
                 .collect_tree(),
+            document_commands: document_commands.unwrap_or_default(),
             entity_id_max,
             reads: reading.map(|(name, _)| name.clone()).collect_tree(),
             internal: internal.map(|(name, _)| name.clone()).collect_tree(),

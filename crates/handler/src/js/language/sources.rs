@@ -30,7 +30,7 @@ const ATTEMPTS_MAX: usize = 5;
 const UNREAD_EXTENSIONS: [&str; 6] = ["cjs", "mts", "cts", "jsx", "tsx", "json"];
 
 /// The name and source of the module with ready-made commands.
-const DOCUMENTS: (&str, &str) = ("quokka:documents", include_str!("documents.js"));
+pub(super) const DOCUMENTS: (&str, &str) = ("quokka:documents", include_str!("documents.js"));
 
 /// Matches the exports of an entity type or a view. This is a regular expression because it runs in
 /// the server, where a file could overflow a parser's stack.

@@ -173,11 +173,20 @@ pub(crate) enum Loading {
 /// The result of loading a module.
 pub(crate) type Report = Result<Manifest, Vec<Problem>>;
 
+/// A command of `quokka:documents` that the server can run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum DocumentCommand {
+    Put,
+    Patch,
+}
+
 /// The description of a loaded module.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     /// Its commands.
     pub commands: BTreeMap<CommandName, Creates>,
+    /// Those that the server can run.
+    pub document_commands: BTreeMap<CommandName, DocumentCommand>,
     /// The maximum length of an entity id.
     pub entity_id_max: usize,
     /// The read-only commands.

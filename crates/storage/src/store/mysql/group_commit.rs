@@ -2,8 +2,9 @@
 //!
 //! A statement costs the server about as much as several rows, and a commit costs more. So appends
 //! take turns. At most [`TURNS`] statements per table are in flight, and no more in all than the
-//! pool lets write. The append that gets the next turn includes all queued appends to the same
-//! table. An append never waits for others to arrive.
+//! pool lets write. While the database is short of CPU time, a statement takes all turns of its
+//! table. The append that gets the next turn includes all queued appends to the same table. An
+//! append never waits for others to arrive.
 //!
 //! The outcome of an append must not depend on the others in its statement. If a shared statement
 //! definitely failed, each append is retried separately and reports that outcome. A row lock that
@@ -26,6 +27,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::timeout;
 
 /// The number of statements in flight for one table. While one waits for the disk, the server
 /// executes the next.
@@ -132,14 +134,21 @@ impl Combiner {
                 outcome = &mut outcome => return outcome_of(outcome),
                 turn = self.0.turn(&partition.entity_type) => turn,
             };
-            let Ok(turn) = turn else { break };
+            let Ok((turn, further)) = turn else { break };
             let appends = self.0.dequeue(&partition.entity_type, BYTES_MAX.min(statement_max));
             // If earlier appends filled the statement, this one needs another turn, because no
             // later append may arrive to include it.
             is_taken = !slot.is_queued();
             // Spawned so that the other appends continue if this caller is dropped.
             let combiner = self.0.clone();
-            task::spawn(async move { combiner.run(appends, turn).await });
+            task::spawn(async move {
+                let mut run = std::pin::pin!(combiner.run(appends, turn));
+                // A statement that waits for a lock keeps only its own turn.
+                if further.is_none() || timeout(SLOW_AFTER_MIN, &mut run).await.is_err() {
+                    drop(further);
+                    run.await;
+                }
+            });
         }
         outcome_of(outcome.await)
     }
@@ -190,10 +199,17 @@ fn after_doubt(outcome: Outcome) -> Outcome {
 }
 
 impl Inner {
-    async fn turn(&self, entity_type: &EntityType) -> Result<Turn, AcquireError> {
+    /// Under congestion, also returns the further turns of the table.
+    async fn turn(
+        &self,
+        entity_type: &EntityType,
+    ) -> Result<(Turn, Option<OwnedSemaphorePermit>), AcquireError> {
         let new = || Arc::new(Semaphore::new(TURNS));
         let own = self.state.lock().turns.entry(entity_type.clone()).or_insert_with(new).clone();
-        Ok([own.acquire_owned().await?, self.turns.clone().acquire_owned().await?])
+        let count = if self.pool.is_congested() { TURNS } else { 1 };
+        let mut own = own.acquire_many_owned(count as u32).await?;
+        let further = own.split(count - 1).filter(|_| count > 1);
+        Ok(([own, self.turns.clone().acquire_owned().await?], further))
     }
 
     fn enqueue<'c>(

@@ -16,6 +16,8 @@ use quokka_core::{EntityId, EntityType, Event, Head, Json, StoredEvent, Version}
 use std::collections::HashMap;
 use std::mem::replace;
 use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::Semaphore;
 
 /// The maximum number of entities or commands in one statement.
 pub(super) const CHUNK: usize = 500;
@@ -51,6 +53,10 @@ pub(super) struct Newest {
 impl ReadRows for Newest {
     type Wanted = EntityId;
     type Row = WithChain;
+
+    fn sole_turn(&self, entity_type: &EntityType) -> Option<Arc<Semaphore>> {
+        self.pool.sole_read_turn(entity_type)
+    }
 
     async fn read(
         &self,
@@ -184,8 +190,9 @@ pub(super) async fn since(
     let mut found: HashMap<EntityId, (Head, i64)> = HashMap::with_capacity(versions.len());
     for chunk in versions.chunks(CHUNK) {
         let limit = 2 * (chunk.len() + SPARE_ROWS);
-        let select = statement::since(entity_type, chunk, limit);
+        let (select, sent) = (statement::since(entity_type, chunk, limit), Instant::now());
         let mut rows = pool.query(select.as_bytes()).await.map_err(read_error)?;
+        pool.note_validation(sent.elapsed(), chunk.len());
         if rows.len() == limit {
             let ids = Vec::from_iter(chunk.iter().map(|(id, _)| id.clone()));
             let select = statement::newest_heads(entity_type, &ids);

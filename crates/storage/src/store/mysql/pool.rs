@@ -10,6 +10,7 @@
 //! `wait_timeout`, and a statement sent then would have an unknown outcome. Only reads are
 //! repeated.
 
+mod congestion;
 mod incarnation;
 mod reads;
 mod writes;
@@ -210,6 +211,7 @@ struct Inner {
     losses: AtomicU64,
     statement_timeout: Duration,
     retry_for: Arc<Mutex<Duration>>,
+    congestion: congestion::Congestion,
     server: Mutex<Option<Arc<Server>>>,
     /// When `server` was read.
     server_read_at: Mutex<Instant>,
@@ -249,6 +251,7 @@ impl Inner {
             losses: AtomicU64::new(0),
             statement_timeout,
             retry_for: Arc::new(Mutex::new(reads::RETRY_FOR)),
+            congestion: Default::default(),
             server: Mutex::default(),
             server_read_at: Mutex::new(Instant::now()),
             tracker: incarnation::Tracker::new(),

@@ -34,7 +34,9 @@ use quokka_core::{
 use rand::seq::IndexedRandom;
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
 
 /// The maximum number of partition heads in one statement.
 const HEADS_CHUNK: usize = 2048;
@@ -261,6 +263,10 @@ impl EventStore for MysqlStore {
         versions: &[(EntityId, Version)],
     ) -> Result<Option<Vec<Option<(Head, i64)>>>, StoreError> {
         newest::since(&self.pool, entity_type, versions).await.map(Some)
+    }
+
+    fn sole_read_turn(&self, entity_type: &EntityType) -> Option<Arc<Semaphore>> {
+        self.pool.sole_read_turn(entity_type)
     }
 
     async fn have_begun(

@@ -1,0 +1,104 @@
+//! The server runs `put` and `patch` of `quokka:documents` itself, with the results of JavaScript.
+
+use super::*;
+use futures_util::FutureExt;
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::test_runner::RngSeed;
+use serde_json::{Value, json};
+use std::cell::Cell;
+
+const IMPORT: &str = r#"import { documents } from "quokka:documents";"#;
+/// The same commands, hidden behind other functions.
+const WRAPPED: &str = r#"
+const { put, patch } = documents();
+export const commands = {
+  put: { ...put, handle: (state, request, context) => put.handle(state, request, context) },
+  patch: { ...patch, handle: (state, request) => patch.handle(state, request) },
+};"#;
+
+fn object(values: impl Strategy<Value = Value>) -> impl Strategy<Value = Value> {
+    let usual = ["a", "b", "c", "10", "9", "", "\"\n", "é", "\u{e000}", "😀", "a$"];
+    let inherited = ["__proto__", "toString", "toJSON", "constructor", "length"];
+    let name = prop_oneof![
+        80 => select(usual.to_vec()),
+        20 => select(inherited.to_vec()),
+        1 => select(vec!["a.b", "$set", "$id"]),
+    ];
+    prop::collection::vec((name, values), 0..5).prop_map(Value::from_iter)
+}
+
+fn document() -> impl Strategy<Value = String> {
+    let leaf = prop_oneof![
+        Just(Value::Null),
+        any::<bool>().prop_map(Value::from),
+        any::<i64>().prop_map(Value::from),
+        any::<u64>().prop_map(Value::from),
+        any::<f64>().prop_map(Value::from),
+        select(vec![0.0, -0.0, 0.1, 7.0, 1e15, 9007199254740992.0, 1e21]).prop_map(Value::from),
+        "[a\\x00-\\x1f\"\\\\\\x7f\u{2028}é😀]{0,4}".prop_map(Value::from),
+    ];
+    let value = leaf.prop_recursive(3, 12, 3, |inner| {
+        prop_oneof![object(inner.clone()), prop::collection::vec(inner, 0..3).prop_map(Value::from)]
+    });
+    let large = json!({ "large": "x".repeat(5000) });
+    let odd = select(vec![json!(null), json!([]), json!("{"), large]);
+    prop_oneof![30 => object(value), 1 => odd].prop_map(|it| it.to_string())
+}
+
+/// Also returns whether the batch ran in the server, where it never waits.
+async fn run(module: &Module, work: Work) -> (Ran, bool) {
+    let mut running = module.handlers.run(work.clone());
+    match (&mut running).now_or_never() {
+        Some(ran) => (ran.unwrap(), true),
+        None => (expand_patches(&work, running.await.unwrap()), false),
+    }
+}
+
+#[test]
+fn the_server_gives_the_same_bytes_as_javascript() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let [native, wrapped] = ["export const commands = documents();", WRAPPED]
+        .map(|source| runtime.block_on(Module::new(&format!("{IMPORT}\n{source}"))));
+    let commands = prop::collection::vec((select(vec!["put", "patch", "patch"]), document()), 1..4);
+    let config = ProptestConfig {
+        cases: 1000,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    };
+    let in_server = Cell::new(0);
+    proptest!(config, |(state in prop::option::weighted(0.9, document()), commands in commands)| {
+        let commands = Vec::from_iter(commands.iter().map(|(name, it)| (*name, it.as_str())));
+        let work = work(state.as_deref(), &commands);
+        let (found, is_native) = runtime.block_on(run(&native, work.clone()));
+        prop_assert_eq!(runtime.block_on(run(&wrapped, work)), (found, false));
+        in_server.set(in_server.get() + usize::from(is_native));
+    });
+    assert!(in_server.get() > 600, "only {} batches ran in the server", in_server.get());
+}
+
+#[tokio::test]
+async fn a_type_with_rules_of_its_own_runs_in_javascript() {
+    let all = "export const commands = documents();";
+    let put_with =
+        |key| format!("export const commands = {{ put: {{ ...documents().put, {key} }} }};");
+    for (source, in_server) in [
+        (format!("{all} export const query = {{}};"), true),
+        (put_with("creates: true"), true),
+        ("export const commands = documents({ type: 'object' });".to_owned(), false),
+        (format!("{all} export const state = {{ type: 'object' }};"), false),
+        (format!("{all} export const unique = {{ a: (state) => state.a }};"), false),
+        (format!("{all} export const expires = (state) => state.until;"), false),
+        (put_with("request: { type: 'object', required: ['b'] }"), false),
+        (put_with("response: { type: 'string' }"), false),
+    ] {
+        let module = Module::new(&format!("{IMPORT}\n{source}")).await;
+        assert_eq!(run(&module, work(None, &[("put", "{}")])).await.1, in_server, "{source}");
+    }
+    let module =
+        Module::new(&format!("{IMPORT}\n{all} export const reshape = [(it) => {{ it.b = 1; }}];"))
+            .await;
+    let outdated = Work { shape: 1, ..work(Some("{}"), &[("patch", r#"{"a":1}"#)]) };
+    assert_eq!(run(&module, outdated).await.0.states, [Some(Json::trusted(r#"{"a":1,"b":1}"#))]);
+}
