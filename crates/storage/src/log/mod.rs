@@ -38,6 +38,7 @@ mod rollback;
 mod rollback_state;
 mod rows;
 mod sequence;
+mod shared_heads;
 mod states;
 mod tail;
 mod validation;

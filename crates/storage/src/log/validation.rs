@@ -9,6 +9,7 @@
 //! was the newest while its partition ended at some event is still the newest if the partition ends
 //! at that same event. The entities of all other partitions are validated one by one.
 
+use super::shared_heads::SharedHeads;
 use super::{Log, ReadStart};
 use crate::store::StoreError;
 use crate::store::shared_reads::{ByEntity, ReadRows, SharedReads};
@@ -16,7 +17,7 @@ use parking_lot::Mutex;
 use quokka_core::{EntityId, EntityType, Head, Partition, ShardId, Version};
 use quokka_platform::task;
 use std::borrow::Borrow;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -75,6 +76,7 @@ pub struct Validator {
 #[derive(Clone)]
 struct Validation {
     log: Log,
+    heads: Arc<Mutex<HashMap<EntityType, Arc<SharedHeads>>>>,
     unknown: Arc<Mutex<HashMap<EntityType, Unknown>>>,
 }
 
@@ -99,7 +101,7 @@ impl Validator {
     pub fn new(log: Log) -> Validator {
         Validator {
             groups: Mutex::default(),
-            validation: Validation { log, unknown: Arc::default() },
+            validation: Validation { log, heads: Arc::default(), unknown: Arc::default() },
         }
     }
 
@@ -168,7 +170,7 @@ impl ReadRows for Validation {
         }
         let (found, unchanged) = tokio::join!(
             self.by_versions(entity_type, &rest, true),
-            self.take_unchanged(&mut quiet)
+            self.take_unchanged(entity_type, &mut quiet)
         );
         let mut found = found?;
         found.extend(unchanged.into_iter().map(|claim| (claim.entity_id, Validated::Unchanged)));
@@ -216,15 +218,26 @@ impl Validation {
 
     /// Takes the claims of the partitions that still end at their known heads. After an error, all
     /// are left to be validated one by one.
-    async fn take_unchanged(&self, quiet: &mut Vec<Claims>) -> Vec<Claim> {
+    async fn take_unchanged(
+        &self,
+        entity_type: &EntityType,
+        quiet: &mut Vec<Claims>,
+    ) -> Vec<Claim> {
         if quiet.is_empty() {
             return Vec::new();
         }
-        let partitions = Vec::from_iter(quiet.iter().map(|it| it.partition.clone()));
         // This also detects a known head that another event has replaced, as a rollback.
-        let mut heads = self.log.heads_of(&partitions).await.unwrap_or_default().into_iter();
-        let is_unchanged =
-            |it: &mut Claims| Head::id_of(heads.next().flatten().as_ref()) == it.head;
+        let read = |shards: BTreeSet<ShardId>| async move {
+            let partition = |shard| Partition { entity_type: entity_type.clone(), shard };
+            let partitions = Vec::from_iter(shards.iter().copied().map(partition));
+            let heads = self.log.heads_of(&partitions).await.unwrap_or_default();
+            let ids = Vec::from_iter(heads.iter().map(|head| Head::id_of(head.as_ref())));
+            BTreeMap::from_iter(shards.into_iter().zip(ids))
+        };
+        let shared = self.heads.lock().entry(entity_type.clone()).or_default().clone();
+        let shards = Vec::from_iter(quiet.iter().map(|it| it.partition.shard));
+        let mut heads = shared.read(&shards, read).await.into_iter();
+        let is_unchanged = |it: &mut Claims| heads.next().flatten() == Some(it.head);
         quiet.extract_if(.., is_unchanged).flat_map(|it| it.claims).collect()
     }
 
