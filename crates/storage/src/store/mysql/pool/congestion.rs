@@ -13,8 +13,9 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// The ratio of the usual latency to the lowest above which statements wait for CPU time.
-const RATIO_MAX: u32 = 2;
+/// Statements wait for CPU time if they usually take twice the lowest latency, and at least this
+/// much longer. Less comes from waking threads, even on an idle machine.
+const DELAY_MIN: Duration = Duration::from_micros(500);
 /// This many rows cost as much as their statement.
 const STATEMENT_ROWS: u32 = 16;
 /// How long the usual latency counts without a new sample.
@@ -36,6 +37,12 @@ struct Latency {
     usual_at: Instant,
 }
 
+impl Latency {
+    fn limit(&self) -> Duration {
+        self.lowest + self.lowest.max(DELAY_MIN)
+    }
+}
+
 impl Congestion {
     fn note(&self, took: Duration, rows: usize) {
         let (mut latency, now) = (self.latency.lock(), Instant::now());
@@ -46,12 +53,12 @@ impl Congestion {
         }
         let fixed = took * STATEMENT_ROWS / STATEMENT_ROWS.saturating_add(rows as u32);
         // Capped, so that one stall changes nothing.
-        let sample = fixed.min(latency.lowest * RATIO_MAX * 2);
+        let sample = fixed.min(latency.limit() * 2);
         (latency.usual, latency.usual_at) = ((latency.usual * 7 + sample) / 8, now);
     }
 
     fn is_present(&self) -> bool {
-        let is_high = |it: &Latency| it.usual > it.lowest * RATIO_MAX;
+        let is_high = |it: &Latency| it.usual > it.limit();
         self.latency
             .lock()
             .as_ref()
