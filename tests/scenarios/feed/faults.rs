@@ -211,8 +211,15 @@ async fn idle_consumers(database: Database) {
             client_builder().build().unwrap().get(url).send().await.unwrap().text().await.unwrap()
         })
     };
-    let polls: Vec<_> = (0..500).map(poll).collect();
-    followers(&server, 1000.0).await;
+    // Each reads its position first. All at once would queue for connections beyond the timeout.
+    let mut polls = Vec::new();
+    for first in (0..500).step_by(20) {
+        polls.extend((first..first + 20).map(poll));
+        followers(&server, (streams.len() + polls.len()) as f64).await;
+        // This request queues behind their reads.
+        let path = format!("/v1/feed?entity=account/a{first}&since={since}&timeout=0s");
+        assert_eq!(get(&client(), &server.base, &path).await.unwrap().status, 200);
+    }
     let mut admin = database.admin().await;
     admin.query_drop("SET GLOBAL log_output = 'TABLE', GLOBAL general_log = 1").await.unwrap();
     // Consumers that have just connected are still reading their positions.
