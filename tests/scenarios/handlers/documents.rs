@@ -49,10 +49,17 @@ fn document() -> impl Strategy<Value = String> {
 /// Also returns whether the batch ran in the server, where it never waits.
 async fn run(module: &Module, work: Work) -> (Ran, bool) {
     let mut running = module.handlers.run(work.clone());
-    match (&mut running).now_or_never() {
-        Some(ran) => (ran.unwrap(), true),
-        None => (expand_patches(&work, running.await.unwrap()), false),
+    if let Some(ran) = (&mut running).now_or_never() {
+        return (ran.unwrap(), true);
     }
+    let mut ran = expand_patches(&work, running.await.unwrap());
+    for outcome in &mut ran.outcomes {
+        if let Outcome::Failed(Failure::HandlerFailed(fault)) = outcome {
+            // It would show the wrapping function.
+            fault.trace = None;
+        }
+    }
+    (ran, false)
 }
 
 #[test]
