@@ -168,7 +168,8 @@ async fn the_replica_offloads_the_primary_with_equal_results(
     // On a busy machine, the replica may time out.
     assert!(read == 0 || node.reads_served_by("primary").await > fallbacks, "{read} statements");
     let without_min = async { drop(node.get(ALICE).await) };
-    assert!(states(pair.statements_during(without_min).await) > 0);
+    // The primary is asked, even if the state is cached.
+    assert!(pair.statements_during(without_min).await.iter().any(|it| it.contains("'alice'")));
 }
 
 async fn a_lagging_replica_serves_only_permitted_stale_data(
