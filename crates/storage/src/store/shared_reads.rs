@@ -6,8 +6,8 @@
 //! everything that was committed before it began.
 //!
 //! The turns are not a limit: each table may send one group at a time that has waited too long for
-//! a turn, and a read that does not fit in its group is sent separately. More such groups would
-//! only queue for connections, where no further reads can join them.
+//! a turn or is large enough, and a read that does not fit in its group is sent separately. More
+//! such groups would only queue for connections, where no further reads can join them.
 //!
 //! While the database is short of CPU time, all small reads are grouped, and the groups of a table
 //! take turns with those of every other kind of read.
@@ -24,7 +24,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 /// How long a group waits for a turn before it is sent without one, so that slow statements delay
 /// no others for long.
@@ -34,6 +34,9 @@ const TABLE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The maximum number of entities of a read that may share a statement, and of a group.
 const SMALL_MAX: usize = 16;
 const GROUP_MAX: usize = 256;
+/// A group of this size costs more than its statement. If it waited for more, all clients could end
+/// up in one group, and the database and the node would never work at the same time.
+const GROUP_ENOUGH: usize = 24;
 /// The size limit of a shared result.
 const BYTES_MAX: usize = 1 << 20;
 /// How long a table is read separately after a shared statement has failed because of its data.
@@ -75,6 +78,8 @@ struct Table<R: ReadRows> {
     /// The group that waits for a turn.
     ids: Vec<R::Wanted>,
     replies: Vec<Reply<R::Row>>,
+    /// Dropped when the group is large enough.
+    is_small: Option<oneshot::Sender<()>>,
     separate_until: Instant,
     /// Held by a group that is in flight without a turn.
     extra_turn: Arc<Semaphore>,
@@ -118,6 +123,7 @@ impl<R: ReadRows> SharedReads<R> {
         let table = tables.entry(entity_type.clone()).or_insert_with(|| Table {
             ids: Vec::new(),
             replies: Vec::new(),
+            is_small: None,
             separate_until: now,
             extra_turn: Arc::new(Semaphore::new(1)),
         });
@@ -125,18 +131,26 @@ impl<R: ReadRows> SharedReads<R> {
             return None;
         }
         if table.replies.is_empty() {
+            let ((is_small, enough), extra_turn) = (oneshot::channel(), table.extra_turn.clone());
+            table.is_small = Some(is_small);
             // Spawned, so that the other reads continue if this caller is dropped.
-            task::spawn(self.clone().read_group(entity_type.clone(), table.extra_turn.clone()));
+            task::spawn(self.clone().read_group(entity_type.clone(), enough, extra_turn));
         }
         let (reply, found) = oneshot::channel();
         table.ids.extend_from_slice(ids);
         table.replies.push(reply);
+        table.is_small.take_if(|_| table.ids.len() >= GROUP_ENOUGH);
         Some(found)
     }
 
-    async fn read_group(self, entity_type: EntityType, extra_turn: Arc<Semaphore>) {
+    async fn read_group(
+        self,
+        entity_type: EntityType,
+        enough: oneshot::Receiver<()>,
+        extra_turn: Arc<Semaphore>,
+    ) {
         let without_turn = async {
-            sleep(TURN_WAIT_MAX).await;
+            let _ = timeout(TURN_WAIT_MAX, enough).await;
             timeout(TABLE_WAIT_MAX, extra_turn.acquire()).await.ok()
         };
         let with_turn = async {
@@ -177,6 +191,7 @@ impl<R: ReadRows> SharedReads<R> {
 mod tests {
     use super::*;
     use futures_util::future::join_all;
+    use tokio::time::sleep;
 
     const TURNS: usize = Numbered::TURNS;
     const STATEMENT: Duration = Duration::from_millis(2);
@@ -314,6 +329,15 @@ mod tests {
         let (_, dropped) = tokio::join!(read_each(&reads, &["slow", "slow"]), dropped);
         assert!(dropped.is_err());
         assert_eq!(*reads.rows.0.lock(), TURNS);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_that_is_large_enough_waits_for_no_turn() {
+        for (count, statements) in [(GROUP_ENOUGH - 1, 2), (GROUP_ENOUGH, 1)] {
+            let (reads, began) = (SharedReads::new(Numbered::default()), Instant::now());
+            read_each(&reads, &vec!["a"; TURNS + count]).await;
+            assert_eq!(began.elapsed(), STATEMENT * statements);
+        }
     }
 
     #[tokio::test(start_paused = true)]
