@@ -2,8 +2,8 @@
 //!
 //! A statement costs the server about as much as several rows, and a commit costs more. So appends
 //! take turns. At most [`TURNS`] statements per table are in flight, and no more in all than the
-//! pool lets write. While the database is short of CPU time, a statement takes all turns of its
-//! table. The append that gets the next turn includes all queued appends to the same table. An
+//! pool lets write. While the database is short of CPU time, a table has only one statement in
+//! flight. The append that gets the next turn includes all queued appends to the same table. An
 //! append never waits for others to arrive.
 //!
 //! The outcome of an append must not depend on the others in its statement. If a shared statement
@@ -61,7 +61,8 @@ struct Inner {
 #[derive(Default)]
 struct State {
     queues: HashMap<EntityType, VecDeque<QueuedAppend>>,
-    turns: HashMap<EntityType, Arc<Semaphore>>,
+    /// The turns of each table, and the sole turn that its statements also need under congestion.
+    turns: HashMap<EntityType, [Arc<Semaphore>; 2]>,
     /// The partitions that are written separately, and until when.
     isolated: HashMap<Partition, Instant>,
     /// The moving average of the commit latency.
@@ -134,23 +135,25 @@ impl Combiner {
                 outcome = &mut outcome => return outcome_of(outcome),
                 turn = self.0.turn(&partition.entity_type) => turn,
             };
-            let Ok((turn, further)) = turn else { break };
+            let Ok((turn, sole)) = turn else { break };
             let appends = self.0.dequeue(&partition.entity_type, BYTES_MAX.min(statement_max));
             // If earlier appends filled the statement, this one needs another turn, because no
             // later append may arrive to include it.
             is_taken = !slot.is_queued();
             // Spawned so that the other appends continue if this caller is dropped.
             let combiner = self.0.clone();
-            task::spawn(async move {
-                let mut run = std::pin::pin!(combiner.run(appends, turn));
-                // A statement that waits for a lock keeps only its own turn.
-                if further.is_none() || timeout(SLOW_AFTER_MIN, &mut run).await.is_err() {
-                    drop(further);
-                    run.await;
-                }
-            });
+            task::spawn(async move { holding(sole, combiner.run(appends, turn)).await });
         }
         outcome_of(outcome.await)
+    }
+}
+
+/// Runs a statement, and holds the sole turn of its table until it seems to wait for a lock.
+async fn holding(sole: Option<OwnedSemaphorePermit>, run: impl Future<Output = ()>) {
+    let mut run = std::pin::pin!(run);
+    if sole.is_none() || timeout(SLOW_AFTER_MIN, &mut run).await.is_err() {
+        drop(sole);
+        run.await;
     }
 }
 
@@ -199,17 +202,16 @@ fn after_doubt(outcome: Outcome) -> Outcome {
 }
 
 impl Inner {
-    /// Under congestion, also returns the further turns of the table.
+    /// Under congestion, also returns the sole turn of the table.
     async fn turn(
         &self,
         entity_type: &EntityType,
     ) -> Result<(Turn, Option<OwnedSemaphorePermit>), AcquireError> {
-        let new = || Arc::new(Semaphore::new(TURNS));
-        let own = self.state.lock().turns.entry(entity_type.clone()).or_insert_with(new).clone();
-        let count = if self.pool.is_congested() { TURNS } else { 1 };
-        let mut own = own.acquire_many_owned(count as u32).await?;
-        let further = own.split(count - 1).filter(|_| count > 1);
-        Ok(([own, self.turns.clone().acquire_owned().await?], further))
+        let new = || [TURNS, 1].map(|count| Arc::new(Semaphore::new(count)));
+        let [own, sole] =
+            self.state.lock().turns.entry(entity_type.clone()).or_insert_with(new).clone();
+        let sole = if self.pool.is_congested() { Some(sole.acquire_owned().await?) } else { None };
+        Ok(([own.acquire_owned().await?, self.turns.clone().acquire_owned().await?], sole))
     }
 
     fn enqueue<'c>(
@@ -368,17 +370,32 @@ mod tests {
     use crate::store::mysql::address::Address;
     use futures_util::FutureExt;
 
+    fn unconnected() -> Combiner {
+        let address = Address::parse("mysql://root@127.0.0.1:1/none").unwrap();
+        Combiner::new(Pool::new(address, 8, Duration::from_secs(1)), LogIdentity::new([0; 32]))
+    }
+
     #[tokio::test]
     async fn each_table_has_its_own_turns_within_the_pool() {
-        let address = Address::parse("mysql://root@127.0.0.1:1/none").unwrap();
-        let pool = Pool::new(address, 8, Duration::from_secs(1));
-        let combiner = Combiner::new(pool, LogIdentity::new([0; 32]));
+        let combiner = unconnected();
         let turn = |table: &str| combiner.0.turn(&EntityType::trusted(table)).now_or_never();
         let mut turns = Vec::from_iter(["a", "a", "a", "b", "c", "d", "e", "f"].map(turn));
         let are_taken = Vec::from_iter(turns.iter().map(Option::is_some));
         assert_eq!(are_taken, [true, true, false, true, true, true, true, false]);
         turns.remove(0);
         assert!(turn("f").is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn under_congestion_a_table_has_one_statement_in_flight_unless_that_is_stuck() {
+        let (combiner, table) = (unconnected(), EntityType::trusted("a"));
+        let note = |millis| combiner.0.pool.note_validation(Duration::from_millis(millis), 1);
+        std::iter::once(1).chain([10; 20]).for_each(note);
+        let (_turn, sole) = combiner.0.turn(&table).await.unwrap();
+        tokio::spawn(holding(sole, std::future::pending()));
+        let began = tokio::time::Instant::now();
+        assert!(timeout(SLOW_AFTER_MIN * 2, combiner.0.turn(&table)).await.is_ok());
+        assert_eq!(began.elapsed(), SLOW_AFTER_MIN);
     }
 
     #[test]
