@@ -8,7 +8,8 @@ use crate::store::error::{mysql_is_killed, mysql_is_lost};
 use crate::store::mysql::dialect::{select_for_vitess, select_keyword};
 use mysql_async::Row;
 use quokka_platform::backoff::Backoff;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long reads are repeated, unless [`Pool::set_retry_for`] says otherwise.
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(2);
@@ -25,7 +26,7 @@ impl Failure {
 }
 
 impl Pool {
-    /// Sets how long after its start a read may be repeated, also for the pools of database shards.
+    /// Sets how long after a loss a read may be repeated, also for the pools of database shards.
     pub(in crate::store::mysql) fn set_retry_for(&self, time: Duration) {
         *self.0.retry_for.lock() = time;
     }
@@ -37,11 +38,14 @@ impl Pool {
         attempt: impl Fn() -> F,
     ) -> Result<T, Failure> {
         let (began, mut backoff, mut delay) = (Instant::now(), Backoff::new(), Duration::ZERO);
+        let mut first_loss = None;
+        let mut has_time = |delay: Duration| {
+            let since_loss = first_loss.get_or_insert_with(Instant::now).elapsed();
+            began.elapsed() + delay < time_max && since_loss + delay < *self.0.retry_for.lock()
+        };
         loop {
             match attempt().await {
-                Err(failure)
-                    if failure.is_of_connection()
-                        && began.elapsed() + delay < time_max.min(*self.0.retry_for.lock()) => {}
+                Err(failure) if failure.is_of_connection() && has_time(delay) => {}
                 result => return result,
             }
             tokio::time::sleep(delay).await;
@@ -91,5 +95,28 @@ impl Pool {
     ) -> Result<Vec<Row>, Failure> {
         let run = || async { self.run_steps(text, LockWait::Long).await.map_err(|it| it.1) };
         Ok(self.repeating(Duration::MAX, run).await?.rows)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::mysql::address::Address;
+    use std::cell::Cell;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_for_repeating_starts_at_the_first_loss() {
+        let address = Address::parse("mysql://root@127.0.0.1:1/none").unwrap();
+        let pool = Pool::new(address, 8, Duration::from_secs(1));
+        for (time_max, expected) in [(Duration::MAX, 2), (RETRY_FOR, 1)] {
+            let attempts = Cell::new(0);
+            let slow = || async {
+                attempts.set(attempts.get() + 1);
+                tokio::time::sleep(RETRY_FOR * 2).await;
+                Err::<(), _>(Failure::NotSent(NotConnected::Lost(String::new())))
+            };
+            assert!(pool.repeating(time_max, slow).await.is_err());
+            assert_eq!(attempts.get(), expected);
+        }
     }
 }
