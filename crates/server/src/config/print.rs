@@ -40,6 +40,9 @@ pub fn to_toml(settings: &impl Serialize) -> Result<String, toml::ser::Error> {
         if *line == "[entities]\n" && !next.starts_with("path = ") {
             printed.push_str("# path is not set: the built-in example entity types\n");
         }
+        if *line == "[views]\n" && !text.contains("\nqueries_max = ") {
+            printed.push_str("# queries_max is not set: it follows the cores and storage.pool\n");
+        }
     }
     Ok(printed)
 }

@@ -467,6 +467,7 @@ fn secrets_in_urls_are_never_printed() {
 fn the_printed_configuration_round_trips() {
     let printed = Settings::default().to_toml().unwrap();
     assert!(printed.contains("# path is not set"), "{printed}");
+    assert!(printed.contains("# queries_max is not set"), "{printed}");
     assert_eq!(from_file(&printed), Ok(Settings::default()));
     let secret = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&secret, "sqlite:q").unwrap();
