@@ -392,7 +392,7 @@ mod tests {
         let note = |millis| combiner.0.pool.note_validation(Duration::from_millis(millis), 1);
         std::iter::once(1).chain([10; 20]).for_each(note);
         let (_turn, sole) = combiner.0.turn(&table).await.unwrap();
-        tokio::spawn(holding(sole, std::future::pending()));
+        task::spawn(holding(sole, std::future::pending()));
         let began = tokio::time::Instant::now();
         assert!(timeout(SLOW_AFTER_MIN * 2, combiner.0.turn(&table)).await.is_ok());
         assert_eq!(began.elapsed(), SLOW_AFTER_MIN);
