@@ -1,14 +1,19 @@
 //! Predicts the callees of a transaction from those of recent runs of its command. A group starts
 //! with them, which saves fetching them. One that is not cached is read ahead if it probably
 //! exists, and is otherwise assumed to be new. A wrong prediction only costs performance.
+//!
+//! Ids that come from states follow no pattern. A transaction that has many callees is expected to
+//! use those of its last run on the same entity, if that used mostly those of the run before.
 
 use super::address::Expect;
 use super::id_pattern::{IdPattern, IdSources};
 use super::request::RootCommand;
 use crate::partition::command::Command;
 use parking_lot::Mutex;
-use quokka_core::EntityKey;
+use quick_cache::sync::Cache;
+use quokka_core::{EntityId, EntityKey};
 use std::collections::{HashMap, HashSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The maximum number of patterns per command, and of predicted entities per transaction.
@@ -20,12 +25,28 @@ const GAIN: u8 = 3;
 const SCORE_MAX: u8 = 30;
 /// The score from which a pattern is used for predictions.
 const RELIABLE_MIN: u8 = 6;
+/// How many runs are remembered, and the numbers of callees with which they are.
+const RUNS_MAX: usize = 128;
+const MANY: RangeInclusive<usize> = 16..=1000;
 
 /// How to find some callees, and whether they exist before the transaction.
 type Pattern = (IdPattern, Expect);
 
-#[derive(Default)]
-pub(super) struct Callees(Mutex<HashMap<RootCommand, Learned>>);
+pub(super) struct Callees {
+    learned: Mutex<HashMap<RootCommand, Learned>>,
+    last_runs: Cache<(RootCommand, EntityId), Arc<LastRun>>,
+}
+
+struct LastRun {
+    callees: HashSet<EntityKey>,
+    is_repeated: bool,
+}
+
+impl Default for Callees {
+    fn default() -> Callees {
+        Callees { learned: Mutex::default(), last_runs: Cache::new(RUNS_MAX) }
+    }
+}
 
 #[derive(Default)]
 struct Learned {
@@ -39,7 +60,16 @@ impl Callees {
     /// Learns from the entities that one run has used.
     pub(super) fn note(&self, name: RootCommand, command: &Command, used: &[(&EntityKey, Expect)]) {
         let sources = IdSources::of(command, !used.is_empty());
-        self.0.lock().entry(name).or_default().note(&sources, used);
+        self.learned.lock().entry(name.clone()).or_default().note(&sources, used);
+        let root = (name, command.entity_id.clone());
+        let before = self.last_runs.remove(&root);
+        if MANY.contains(&used.len()) {
+            let existing = used.iter().filter(|(_, expect)| *expect == Expect::Existing);
+            let callees: HashSet<EntityKey> = existing.map(|(key, _)| (*key).clone()).collect();
+            let again = before.map_or(0, |(_, run)| run.callees.intersection(&callees).count());
+            let is_repeated = again * 2 > callees.len();
+            self.last_runs.insert(root, Arc::new(LastRun { callees, is_repeated }));
+        }
     }
 
     /// The entities that a transaction will probably use.
@@ -48,13 +78,15 @@ impl Callees {
         name: &RootCommand,
         command: &Command,
     ) -> Vec<(EntityKey, Expect)> {
-        let Some(patterns) = self.0.lock().get(name).map(|it| it.reliable.clone()) else {
+        let Some(patterns) = self.learned.lock().get(name).map(|it| it.reliable.clone()) else {
             return Vec::new();
         };
         let sources = IdSources::of(command, patterns.iter().any(|(ids, _)| ids.needs_request()));
         let keys =
             patterns.iter().flat_map(|(ids, expect)| ids.keys(&sources).map(|key| (key, *expect)));
-        keys.take(ENTITIES_MAX).collect()
+        let last = self.last_runs.get(&(name.clone(), command.entity_id.clone()));
+        let again = last.iter().filter(|run| run.is_repeated).flat_map(|run| &run.callees);
+        keys.take(ENTITIES_MAX).chain(again.map(|key| (key.clone(), Expect::Existing))).collect()
     }
 }
 
@@ -140,6 +172,28 @@ mod tests {
             (0..SCORE_MAX).for_each(|_| note(&callees, &command, &[]));
             assert_eq!(expected(&callees, &command), [""; 0]);
         }
+    }
+
+    #[test]
+    fn many_callees_are_expected_again_while_the_runs_on_an_entity_agree() {
+        let callees = Callees::default();
+        let run = |root: &str, first: usize, count: usize| {
+            let ids = Vec::from_iter((first..first + count).map(|at| format!("line{at}")));
+            note(&callees, &pay(root, &json!({})), &ids);
+        };
+        let expects = |root: &str, id: usize| {
+            expected(&callees, &pay(root, &json!({}))).contains(&format!("line{id}"))
+        };
+        run("a", 0, 100);
+        assert!(!expects("a", 99));
+        run("a", 10, 100);
+        assert!(expects("a", 109) && !expects("b", 109));
+        run("a", 100, 100);
+        assert!(!expects("a", 199));
+        run("a", 100, 100);
+        assert!(expects("a", 199));
+        run("a", 100, 3);
+        assert!(!expects("a", 199));
     }
 
     #[test]

@@ -16,8 +16,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use tokio::sync::Semaphore;
 
-/// The maximum number of concurrent groups. Groups overlap only if some are slow.
+/// The maximum number of concurrent groups. Groups that write overlap only if some are slow.
 const GROUPS_MAX: usize = 8;
+/// The number of groups of only read-only transactions that run concurrently.
+pub(super) const READERS_MAX: usize = 2;
 /// The maximum number of bundles that run alone concurrently.
 const ALONE_MAX: usize = 32;
 /// After a cached state has turned out to be stale, this many runs validate those that they use.
@@ -36,8 +38,9 @@ pub(in crate::partition) struct BundleContext {
     pub gathering: Gathering,
     /// How many more runs of transactions validate the cached states that they use.
     doubts: AtomicU32,
-    /// Permits for groups, and for bundles that run alone.
+    /// Permits for groups, for those that only read, and for bundles that run alone.
     pub(super) groups: Arc<Semaphore>,
+    pub(super) readers: Arc<Semaphore>,
     pub(super) alone: Arc<Semaphore>,
     /// Locked while a group queues for the turns of its partitions.
     pub(super) turns_gate: parking_lot::Mutex<()>,
@@ -45,7 +48,8 @@ pub(in crate::partition) struct BundleContext {
 
 impl BundleContext {
     pub(crate) fn new(shared: Arc<Shared>, registry: Arc<Registry>) -> BundleContext {
-        let [groups, alone] = [GROUPS_MAX, ALONE_MAX].map(|most| Arc::new(Semaphore::new(most)));
+        let [groups, readers, alone] =
+            [GROUPS_MAX, READERS_MAX, ALONE_MAX].map(|most| Arc::new(Semaphore::new(most)));
         let (queue, latest_ahead, blocked, turns_gate) = Default::default();
         let (callees, prefetcher, guesses, costs, gathering, doubts) = Default::default();
         BundleContext {
@@ -61,6 +65,7 @@ impl BundleContext {
             gathering,
             doubts,
             groups,
+            readers,
             alone,
             turns_gate,
         }

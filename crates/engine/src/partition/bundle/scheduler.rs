@@ -3,10 +3,11 @@
 //!
 //! Bundles that would delay others run alone, concurrently with the groups: long ones, those with
 //! large states or a command that is likely to hang, and those that need a blocked partition.
+//! Groups that only read cannot conflict, so they run concurrently with each other.
 
 use super::address::Address;
 use super::blocked::Admission;
-use super::context::BundleContext;
+use super::context::{BundleContext, READERS_MAX};
 use super::group::{AttemptResult, Group};
 use super::queue::Taken;
 use super::request::{Bundle, Caller};
@@ -149,19 +150,40 @@ impl BundleContext {
             };
             alone.into_iter().for_each(|bundle| self.run_alone(bundle));
             if !group.is_empty() {
-                let enough = (group.iter().map(|bundle| bundle.commands.len()).sum::<usize>()
-                    / AHEAD_PART)
-                    .max(1);
-                let (next, is_sent) = oneshot::channel();
-                let context = self.clone();
-                let trying = task::spawn_tracked(&self.shared.workers, async move {
-                    context.try_group(group, next).await;
-                    drop(permit);
-                });
-                let _ =
-                    timeout(NEXT_GROUP_AFTER, self.wait_for_next(trying, is_sent, enough)).await;
+                self.start(group, permit).await;
             }
         }
+    }
+
+    /// Starts a group, and waits until the next one may start.
+    async fn start(self: &Arc<Self>, group: Vec<Bundle>, permit: OwnedSemaphorePermit) {
+        let only_reads = group.iter().all(|bundle| self.is_read_only(bundle));
+        // A group that writes waits for all readers, whose results it could invalidate.
+        let places = if only_reads { 1 } else { READERS_MAX as u32 };
+        let place = self.readers.clone().acquire_many_owned(places).await;
+        let commands: usize = group.iter().map(|bundle| bundle.commands.len()).sum();
+        let ((next, is_sent), context) = (oneshot::channel(), self.clone());
+        let trying = task::spawn_tracked(&self.shared.workers, async move {
+            context.try_group(group, next).await;
+            drop(permit);
+        });
+        if only_reads {
+            task::spawn(async move {
+                let _ = timeout(NEXT_GROUP_AFTER, trying).await;
+                drop(place);
+            });
+            drop(self.readers.acquire().await);
+        } else {
+            let enough = (commands / AHEAD_PART).max(1);
+            let _ = timeout(NEXT_GROUP_AFTER, self.wait_for_next(trying, is_sent, enough)).await;
+        }
+    }
+
+    fn is_read_only(&self, bundle: &Bundle) -> bool {
+        let Bundled { entity_type, command, .. } = &bundle.commands[0];
+        let active = || self.registry.handlers_of(entity_type);
+        bundle.is_transaction()
+            && active().is_some_and(|it| it.handlers.description().reads.contains(&command.name))
     }
 
     /// Waits until a group has ended, or until `enough` commands wait while it commits.

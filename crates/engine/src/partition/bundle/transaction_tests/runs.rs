@@ -69,10 +69,32 @@ impl Fixture {
             entity =
                 entity.creates_if_missing(name, counted).uses(name, ["account", "account.take"]);
         }
+        let runs = self.runs.clone();
+        let meet = move |count: usize, _: &mut u32| {
+            runs.fetch_add(1, Relaxed);
+            let has_met = |_| {
+                std::thread::sleep(Duration::from_millis(1));
+                runs.load(Relaxed) >= count
+            };
+            Ok::<_, Rejection>((0..10_000).any(has_met))
+        };
+        let entity = entity.reads("meet", meet).uses("meet", ["account"]);
         let code = entity.build(RandomKey::of(self.store.identity())).unwrap();
         node_with(&self.store, HandlerSet::from([(account(), code)]), |options| {
             (options.timeout, options.queue_max) = (Duration::from_secs(600), 1000);
         })
+    }
+
+    /// Queues a command. The returned future has its response.
+    async fn submit(
+        &self,
+        node: &Partitions,
+        entity: &str,
+        line: &str,
+    ) -> impl Future<Output = String> + use<> {
+        let command = command(entity, &xid::new().to_string(), line);
+        let pending = node.submit(&account(), command, WhenFull::Wait).await.unwrap();
+        async { to_string(pending.answer().await) }
     }
 
     /// Queues all commands before any runs. Returns their responses, and the number of runs.
@@ -83,10 +105,9 @@ impl Fixture {
     ) -> (Vec<String>, usize) {
         let mut pending = Vec::new();
         for (entity, line) in lines {
-            let command = command(&entity, &xid::new().to_string(), &line);
-            pending.push(node.submit(&account(), command, WhenFull::Wait).await.unwrap().answer());
+            pending.push(self.submit(node, &entity, &line).await);
         }
-        (join_all(pending).await.into_iter().map(to_string).collect(), self.runs.swap(0, Relaxed))
+        (join_all(pending).await, self.runs.swap(0, Relaxed))
     }
 
     async fn run(&self, node: &Partitions, root: &str, line: &str) -> (String, usize) {
@@ -223,4 +244,21 @@ async fn a_transaction_overtakes_a_backlog_of_slow_ones() {
         rows.iter().rev().take_while(|row| row.event.command.as_str() == "slow").count();
     assert!(overtaken >= 20, "{overtaken}");
     assert_eq!(runs, 41);
+}
+
+/// The clock stands still while a handler runs, so no timeout can start the second group.
+#[tokio::test(start_paused = true)]
+async fn read_only_transactions_run_concurrently() {
+    let fixture = Fixture::new().await;
+    let node = fixture.node();
+    let later = async {
+        while fixture.runs.load(Relaxed) == 0 {
+            tokio::task::yield_now().await;
+        }
+        fixture.submit(&node, "e1", "meet 2").await.await
+    };
+    let responses = tokio::join!(fixture.submit(&node, "e0", "meet 2").await, later);
+    for response in [responses.0, responses.1] {
+        assert!(response.starts_with("v1 true"), "{response}");
+    }
 }
