@@ -74,8 +74,7 @@ async fn a_failure_names_no_entity_whose_id_came_from_a_stand_in() {
         { make: { creates: true, handle(state, to) { state.to = to; } } };";
     let (db, code) =
         (TestDb::sqlite().unwrap(), Directory::new(&[("order.js", order), ("link.js", link)]));
-    // The transaction is retried until this timeout, which must not race with that of its caller.
-    let setup = setup(&db, &code).set("commands.bundle_timeout", "10s");
+    let setup = setup(&db, &code).set("storage.retry_for", "100ms");
     let run = async |base: &str, path: &str, id: &str| {
         post(&client(), base, path, "", &format!("{id:?}")).await.unwrap().status
     };

@@ -135,9 +135,7 @@ impl BundleContext {
     /// Attempts one group after another until the queue is empty.
     async fn serve_queue(self: Arc<Self>) {
         loop {
-            for mut bundle in self.queue.take_late() {
-                self.give_up(&mut bundle);
-            }
+            self.give_up_late();
             // Time out, so that deadlines are enforced even if all groups are blocked.
             let Ok(Ok(permit)) = timeout(POLL_INTERVAL, self.groups.clone().acquire_owned()).await
             else {
@@ -150,7 +148,10 @@ impl BundleContext {
             };
             alone.into_iter().for_each(|bundle| self.run_alone(bundle));
             if !group.is_empty() {
-                self.start(group, permit).await;
+                let mut starting = std::pin::pin!(self.start(group, permit));
+                while timeout(POLL_INTERVAL, &mut starting).await.is_err() {
+                    self.give_up_late();
+                }
             }
         }
     }
@@ -214,6 +215,20 @@ impl BundleContext {
         self.respond(bundle, Err(error));
     }
 
+    fn give_up_late(&self) {
+        self.queue.take_late().iter_mut().for_each(|bundle| self.give_up(bundle));
+    }
+
+    /// Waits, and meanwhile gives up each bundle at its deadline. They are in the order of those.
+    async fn back_off(&self, bundles: &mut [Bundle], mut backoff: Backoff) {
+        let end = Instant::now() + backoff.next_delay();
+        for bundle in bundles.iter_mut().filter(|it| !it.has_responded() && it.deadline <= end) {
+            sleep_until(bundle.deadline).await;
+            self.give_up(bundle);
+        }
+        sleep_until(end).await;
+    }
+
     /// The partitions that a bundle is known to need.
     fn partitions_of(&self, bundle: &Bundle) -> impl Iterator<Item = Partition> {
         let named = bundle.commands.iter().map(|Bundled { entity_type, command, .. }| Partition {
@@ -270,12 +285,12 @@ impl BundleContext {
             Ok(AttemptResult::Lost) => {
                 // Back off before the next read, not after it, or the read would be stale.
                 if failures > 1 {
-                    Backoff::short().wait().await;
+                    self.back_off(&mut group.bundles, Backoff::short()).await;
                 }
                 false
             }
             Err(StoreError::Unavailable(_)) => {
-                Backoff::after(failures).wait().await;
+                self.back_off(&mut group.bundles, Backoff::after(failures)).await;
                 false
             }
             Ok(AttemptResult::HeldUp) | Err(StoreError::TooLarge | StoreError::Corrupt(_)) => true,

@@ -1,7 +1,7 @@
 //! How often the handler of a transaction runs, when, and where.
 
 use crate::partition::simulation::{account, command, node_with, to_string};
-use crate::partition::{Partitions, WhenFull};
+use crate::partition::{Command, CommandError, Partitions, WhenFull};
 use futures_util::future::join_all;
 use quokka_core::{EntityId, EntityKey};
 use quokka_handler::native::{Context, Entity, Rejection};
@@ -261,4 +261,18 @@ async fn read_only_transactions_run_concurrently() {
     for response in [responses.0, responses.1] {
         assert!(response.starts_with("v1 true"), "{response}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn in_an_outage_every_caller_learns_in_time_that_its_transaction_had_no_effect() {
+    let fixture = Fixture::new().await;
+    let node = fixture.node();
+    *fixture.store.away_until.lock() = Some(Instant::now() + Duration::from_secs(3600));
+    let send = async |number: u64| {
+        tokio::time::sleep(Duration::from_millis(130 * number)).await;
+        let command = Command { is_fresh_id: true, ..command("a", &format!("k{number}"), "get 1") };
+        let result = node.submit(&account(), command, WhenFull::Wait).await.unwrap().answer().await;
+        assert!(matches!(result, Err(CommandError::Unavailable(_))), "{number}: {result:?}");
+    };
+    join_all((0..40).map(send)).await;
 }
