@@ -3,6 +3,8 @@
 use crate::documents::*;
 use crate::support::sinks::SinkServer;
 use crate::support::test_db::on_each_engine;
+use quokka_core::{EntityId, EntityKey, EntityType};
+use quokka_storage::store::erasures::{self, Step};
 use reqwest::Method;
 use std::sync::Arc;
 
@@ -174,6 +176,42 @@ async fn in_a_search_server() {
     let server = SinkServer::opensearch().or_else(|| SinkServer::search().map(Arc::new));
     let Some((db, server)) = TestDb::sqlite().zip(server) else { return };
     rows_are_found_without_map(db, Sink::Search(server, "erased".into())).await;
+}
+
+/// An erasure makes the updaters skip an event, and its node dies before it removes any row.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_never_shows_a_version_before_a_skipped_event() {
+    let (db, code) = (TestDb::sqlite().unwrap(), Code::new("export const query = {};"));
+    code.write("views/contacts.js", VIEW);
+    let server = code.on(&db).start();
+    let api = Api::at(&server.base);
+    let set = async |name: &str, email: &str| {
+        let request = json!({"contact": {"email": email}});
+        let token = api.ok(&format!("user/{name}/set"), request).await["token"].take();
+        format!("min={}&wait=60s", token.as_str().unwrap())
+    };
+    let shown = async |min: &str| {
+        let mut bodies = String::new();
+        for path in ["entities/user", "views/contacts"] {
+            let reply = api.get(&format!("{path}?{min}&order=key")).await;
+            assert_eq!(reply.status, 200, "{}", reply.body);
+            bodies += &reply.body;
+        }
+        bodies
+    };
+    shown(&set("bob", "bob@x").await).await;
+    assert!(shown(&set("ann", "old@x").await).await.contains("old@x"));
+
+    // No write to a view succeeds while the fence has another id.
+    assert!(execute(&db, "UPDATE quokka_views_fence SET id = 2").await);
+    let min = set("ann", "new@x").await;
+    let (entity_type, entity_id) = (EntityType::trusted("user"), EntityId::trusted("ann"));
+    let ann = EntityKey { entity_type, entity_id };
+    erasures::begin(&*open(&db).await, &ann, Step::Views).await.unwrap();
+    assert!(execute(&db, "UPDATE quokka_views_fence SET id = 1, number = number + 1").await);
+
+    let shown = shown(&min).await;
+    assert!(!shown.contains("old@x") && shown.matches("bob@x").count() == 3, "{shown}");
 }
 
 /// Version 0.18.0 has erased `cy`, but left a row. The type is then retired, so that only its

@@ -3,8 +3,9 @@
 //! Events are applied at least once: offsets are saved after the rows that they cover, and applying
 //! an event is idempotent ([`crate::rows::merge`]). An event that fails becomes a dead letter,
 //! together with all later events of its entity, before the offset passes it. Every event is
-//! therefore applied, a dead letter, or beyond the offset. Correctness does not depend on a single
-//! updater: a second one only duplicates work.
+//! therefore applied, a dead letter, or beyond the offset, unless its entity is being erased and no
+//! longer in any row. Correctness does not depend on a single updater: a second one only duplicates
+//! work.
 
 mod erasures;
 mod indexing;
@@ -93,6 +94,8 @@ pub(crate) struct Updater {
     fence: Fence,
     /// The sink under that fence, if it can check one.
     fenced: Option<Arc<dyn Sink>>,
+    /// The entities being erased that this updater has removed from the rows.
+    erased: HashSet<EntityKey>,
     /// Partitions that cannot be read.
     unreadable: HashSet<Partition>,
     /// When dead letters are retried next.
@@ -182,6 +185,7 @@ impl Updater {
         Ok(Updater {
             fenced: parts.sink.fenced(fence.number),
             fence,
+            erased: HashSet::new(),
             baseline: Baseline::begin(&parts, &offsets),
             unpurged: Vec::new(),
             parts,
@@ -275,8 +279,9 @@ impl Updater {
         if !entries.is_empty() {
             let newest: HashMap<&Partition, &Arc<Entry>> =
                 entries.iter().map(|entry| (&entry.partition, entry)).collect();
-            let (letters, ahead) =
-                tokio::join!(self.apply(self.to_apply(&entries)), self.read_ahead(&newest));
+            let due = self.to_apply(&entries);
+            self.remove_erased(&due).await?;
+            let (letters, ahead) = tokio::join!(self.apply(due), self.read_ahead(&newest));
             let letters = letters?;
             self.retry_superseded(&entries).await?;
             self.add_dead_letters(&letters).await?;

@@ -244,7 +244,7 @@ def check(history: History, events: Events, report: Report) -> None:
     for event in filter(is_callee, events.last):
         callees[event.bundle].append(event)
     for query in history.token_queries:
-        check_token_query(query, events, callees, being_erased(query, history, events), report)
+        check_token_query(query, events, callees, report)
     check_erased(history, events, report)
 
 
@@ -319,20 +319,7 @@ def sorted_by(field: str, documents: list[Record]) -> list[Record]:
     return sorted(documents, key=place, reverse=field.startswith("-"))
 
 
-def being_erased(query: Record, history: History, events: Events) -> set[str]:
-    """Views get no more events of these entities, so a row stays as it is until it is removed."""
-    return events.ever_closed & {
-        one.entity
-        for one in history.erasures + history.secrets
-        if one.began is not None
-        and one.began < query.ended
-        and (one.done_at is None or query.began < one.done_at)
-    }
-
-
-def check_token_query(
-    query: Record, events: Events, callees: dict, erasing: set[str], report: Report
-) -> None:
+def check_token_query(query: Record, events: Events, callees: dict, report: Report) -> None:
     what, write = f"{query.type}?{query.query} on node {query.node}", query.write
     for entity, version, mark, _ in query.documents:
         if not events.shown(entity, version, mark):
@@ -351,7 +338,7 @@ def check_token_query(
     for event in written:
         shown = versions.get(event.entity)
         if model.type_of(event.entity) == query.type and (
-            shown < event.version and event.entity not in erasing
+            shown < event.version
             if shown
             else not events.may_be_absent(event.entity, event.version)
         ):
@@ -442,7 +429,7 @@ def query_before_token(history: History) -> None:
 
 
 @plants("query-stale")
-def older_version_without_erasure(history: History) -> None:
+def older_version(history: History) -> None:
     add_empty_query(history, "touch")
     query = history.token_queries[-1]
     versions = {event.id: event.version for event in history.log}

@@ -1,13 +1,15 @@
 //! How an updater respects erasures: see [`crate::fence`].
 
-use super::{Parts, Stopped, Updater};
-use crate::code::mapper::entity_of_source;
+use super::{Parts, Stopped, Updater, entity_of};
+use crate::code::mapper::{Since, entity_of_source};
 use crate::fence::{self, Fence};
 use crate::rows::merge::Sourced;
 use crate::updating::remove_source::{remove_entries, remove_source, sources_of};
 use quokka_core::{CollectTree, EntityId, EntityKey, Partition};
+use quokka_storage::log::Entry;
 use quokka_storage::store::prune;
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// How many entities are looked up at once.
@@ -44,8 +46,38 @@ impl Updater {
             self.skipped = catalog.inherit_skipped(&module.name, *generation).await?;
         }
         self.fenced = sink.fenced(fence.number);
+        self.erased.retain(|entity| fence.erasing.contains(entity));
         self.fence = fence;
         Ok(true)
+    }
+
+    /// Removes the entities from the rows whose events the fence excludes. The erasure does so only
+    /// after the offsets have passed those events. Until then, a query with the token of one would
+    /// get an earlier version.
+    pub(super) async fn remove_erased(&mut self, entries: &[Arc<Entry>]) -> Result<(), Stopped> {
+        if self.fence.erasing.is_empty() {
+            return Ok(());
+        }
+        for entry in entries.iter().rev() {
+            let entity = entity_of(entry);
+            if !self.fence.erasing.contains(&entity) || self.erased.contains(&entity) {
+                continue;
+            }
+            let Parts { store, sink, tail, .. } = &self.parts;
+            // Another updater may have used a later schema version.
+            tail.log().refresh_catalog().await?;
+            let keys = match sink.source_index() {
+                Some(index) => {
+                    // A complete index has every row that was written, whatever its saved offsets.
+                    let needed = if self.indexing.is_some() { u64::MAX } else { 0 };
+                    index.keys_of(&entity.to_string(), (&entry.partition, needed)).await?
+                }
+                None => self.mapper().keys(&entity, Since::Ever, entry.event().version).await?,
+            };
+            remove_source(&**store, self.mapper(), &**sink, &keys, &entity).await?;
+            self.erased.insert(entity);
+        }
+        Ok(())
     }
 
     /// Runs after a write to a sink without a fence. If an erasure has raised the fence, removes
