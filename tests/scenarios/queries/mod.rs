@@ -9,6 +9,7 @@ mod filters;
 mod find;
 mod lifecycle;
 mod model;
+mod options;
 mod random;
 mod scans;
 mod without_copy;
