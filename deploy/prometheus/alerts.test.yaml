@@ -296,6 +296,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuokkaJobPanics", component="feed"}', value: 1 }
 
+  - name: an internal check fails
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_invariant_violations_total{invariant="deletion_stage"}', values: 0x9 1x20 }
+      - { series: 'quokka_invariant_violations_total{invariant="dense_event_ids"}', values: 0x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="QuokkaInvariantViolated", invariant="deletion_stage"}', value: 1 }
+
   - name: deletions are held, and a clock is wrong for a moment
     interval: 1m
     input_series:

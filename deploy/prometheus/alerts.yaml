@@ -184,6 +184,12 @@ groups:
         annotations:
           summary: A background job has panicked and was restarted. The log has the reason.
 
+      - alert: QuokkaInvariantViolated
+        expr: increase(quokka_invariant_violations_total[15m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: An internal check has stopped a write. The log has the details.
+
       - alert: QuokkaDeliveryStopped
         expr: max without (instance) (quokka_delivery_stopped) > 0
         for: 2m

@@ -12,7 +12,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["backoff", "clock", "opaque", "program", "proxy", "task", "text_file"],
             &["logging", "metrics", "xid"],
-            &["jobs", "tls"],
+            &["invariant", "jobs", "tls"],
             &["access", "calls", "http_client", "traces"],
             &["hooks"],
         ],

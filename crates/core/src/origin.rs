@@ -83,6 +83,11 @@ impl CommandId {
         matches!(self.origin(), Origin::Task(_) | Origin::Job)
             || Via::of(self).is_some_and(|via| via.is_fired)
     }
+
+    /// Whether someone waits for the command: it is neither from a task nor from quokka itself.
+    pub fn is_from_client(&self) -> bool {
+        !self.as_str().starts_with(' ') && !self.is_from_task()
+    }
 }
 
 /// The command that ran another one with `context.run`.

@@ -6,6 +6,7 @@
 //! - [`http_client`]: connections to a quokka server.
 //! - [`backoff`]: delays between retries.
 //! - [`task`], [`jobs`]: spawning tasks, and the supervisor of background jobs.
+//! - [`invariant`]: checks before irreversible writes.
 //! - [`xid`]: unique ids.
 //! - [`opaque`]: a box that shortens the build.
 //! - [`metrics`], [`logging`], [`traces`]: telemetry.
@@ -18,6 +19,7 @@ pub mod calls;
 pub mod clock;
 pub mod hooks;
 pub mod http_client;
+pub mod invariant;
 pub mod jobs;
 pub mod logging;
 pub mod metrics;

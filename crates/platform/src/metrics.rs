@@ -133,6 +133,10 @@ pub(crate) fn job_panics(job: &'static str) -> Counter {
     counter!(JOB_PANICS_TOTAL, "component" => job)
 }
 
+pub(crate) fn invariant_violations(invariant: &'static str) -> Counter {
+    counter!(INVARIANT_VIOLATIONS_TOTAL, "invariant" => invariant)
+}
+
 /// Counts forwarded commands and bundles.
 #[derive(Debug)]
 pub struct ForwardMetrics {

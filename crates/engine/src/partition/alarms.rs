@@ -4,12 +4,12 @@ use super::command::handler_time;
 use parking_lot::Mutex;
 use quokka_core::tasks::{Effects, Firing};
 use quokka_core::{Event, EventOutcome, Partition};
+use quokka_storage::log::Clients;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 /// Tasks due in more than this many milliseconds are left to the poll that runs every second.
 const SOON: i64 = 1500;
@@ -21,12 +21,14 @@ pub struct Alarms {
     /// Notified for addresses that have no poller.
     pub other: Notify,
     changes: AtomicU64,
-    /// When the last command that was not fired by a task committed.
-    last_client: Mutex<Option<Instant>>,
-    client_commands: AtomicU64,
+    clients: Arc<Clients>,
 }
 
 impl Alarms {
+    pub(super) fn new(clients: Arc<Clients>) -> Alarms {
+        Alarms { clients, ..Alarms::default() }
+    }
+
     /// Returns the notifier for the poller of an address.
     pub fn of(&self, address: &str) -> Arc<Notify> {
         self.by_address.lock().entry(address.to_owned()).or_default().clone()
@@ -50,24 +52,16 @@ impl Alarms {
         self.other.notify_one();
     }
 
-    /// Returns whether a command that was not fired by a task committed in the last second.
+    /// Returns whether clients were busy in the last second, which is about as long as a round of
+    /// timers or a slice of a job would keep them waiting.
     pub fn has_clients(&self) -> bool {
-        self.last_client.lock().is_some_and(|last| last.elapsed() < Duration::from_secs(1))
-    }
-
-    /// The number of such commands so far.
-    pub(crate) fn client_commands(&self) -> u64 {
-        self.client_commands.load(Ordering::Relaxed)
+        self.clients.were_busy(Duration::from_secs(1))
     }
 
     /// Called after these events have committed.
     pub(super) fn note_events(&self, partition: &Partition, events: &[Event]) {
         if tracing::enabled!(target: "quokka::fired", tracing::Level::DEBUG) {
             events.iter().for_each(|event| log_fired(partition, event));
-        }
-        if let count @ 1.. = events.iter().filter(|it| !it.command_id.is_from_task()).count() {
-            self.client_commands.fetch_add(count as u64, Ordering::Relaxed);
-            *self.last_client.lock() = Some(Instant::now());
         }
         self.expect_tasks(partition, events);
     }

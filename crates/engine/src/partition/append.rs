@@ -6,9 +6,12 @@
 //! after a database crash.
 
 use super::in_flight;
+use super::rare::Rare;
 use super::shared::Shared;
+use quokka_core::Event;
 use quokka_platform::backoff::Backoff;
 use quokka_platform::metrics::{BatchMetrics, Conflict};
+use quokka_storage::log::ClientAppend;
 use quokka_storage::store::AppendError;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -23,10 +26,12 @@ pub(super) struct Append<'s> {
     pub was_unknown: bool,
     pub backoff: Backoff,
     _under_way: in_flight::Append<'s>,
+    _of_clients: Option<ClientAppend<'s>>,
 }
 
-impl Append<'_> {
-    pub(super) fn begin(shared: &Shared) -> Append<'_> {
+impl<'s> Append<'s> {
+    pub(super) fn begin<'e>(shared: &'s Shared, events: impl Iterator<Item = &'e Event>) -> Self {
+        let of_clients = events.filter(|event| event.command_id.is_from_client()).count();
         let started = Instant::now();
         Append {
             metrics: &shared.metrics,
@@ -35,6 +40,7 @@ impl Append<'_> {
             was_unknown: false,
             backoff: Backoff::new(),
             _under_way: shared.under_way.begin(),
+            _of_clients: shared.log.clients().append(of_clients),
         }
     }
 
@@ -61,12 +67,15 @@ impl Append<'_> {
             };
             match &error {
                 AppendError::Unknown(reason) => {
+                    Rare::Resent.mark();
                     self.was_unknown = true;
                     self.metrics.conflict(Conflict::Unknown);
                     on_unknown(reason);
                 }
                 // These say nothing about the earlier attempt.
-                AppendError::Interrupted(_) | AppendError::Unavailable(_) if self.was_unknown => {}
+                AppendError::Interrupted(_) | AppendError::Unavailable(_) if self.was_unknown => {
+                    Rare::ResentInVain.mark()
+                }
                 AppendError::TooLarge | AppendError::Refused(_) if self.was_unknown => {
                     return Err(AppendError::Unknown(error.to_string()));
                 }

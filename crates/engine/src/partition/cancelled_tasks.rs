@@ -2,21 +2,17 @@
 
 use super::batch::{Batch, Verdict};
 use super::command::CommandError;
+use super::sentinels::FiringError;
 use super::shared::PartitionContext;
 use quokka_core::tasks::{Firing, first_overtaken};
-use quokka_core::{Event, Failure, Partition};
-
-/// The failure of a fired command whose task is gone. [`Failure`] is sent between nodes, and older
-/// ones could not decode a new variant. A fired command has no precondition, so this value cannot
-/// mean anything else.
-pub const TASK_IS_GONE: Failure = Failure::VersionMismatch { version: 0 };
+use quokka_core::{Event, Partition};
 
 impl Batch {
     /// Drops these commands, whose tasks are gone, unless they are already recorded.
     pub(super) fn drop_fired(&mut self, indices: &[usize]) {
         for index in indices {
             if !self.is_decided(*index) {
-                self.decide(*index, Verdict::Failed(CommandError::Failed(TASK_IS_GONE)));
+                self.decide(*index, Verdict::Failed(FiringError::TaskIsGone.encode()));
             }
         }
     }

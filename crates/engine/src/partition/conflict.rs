@@ -8,6 +8,7 @@
 use super::batch::{Batch, Verdict};
 use super::cache::CachedState;
 use super::command::CommandError;
+use super::rare::Rare;
 use super::run::Run;
 use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
 use super::snapshot::{Accept, HandlersByType, Snapshot, Stale};
@@ -69,12 +70,16 @@ impl PartitionContext {
         let have_moved = self.refresh_states(run).await?;
         Ok(if has_landed {
             batch.may_still_land = false;
+            Rare::BatchFoundOwnEvents.mark();
             ConflictLookup::OwnEvents
         } else if recorded.len() < append.events.len() || recorded.iter().any(Option::is_some) {
+            Rare::BatchFoundOtherCommands.mark();
             ConflictLookup::OtherCommands
         } else if have_moved || are_taken || !without_tasks.is_empty() || check().is_err() {
+            Rare::BatchFoundChanges.mark();
             ConflictLookup::Changes
         } else {
+            Rare::BatchFoundNewHead.mark();
             ConflictLookup::NewHead
         })
     }

@@ -6,6 +6,7 @@ use quokka_core::{
     CommandName, Creates, Failure, Invocation, Json, Origin, Outcome, SystemCommand, Work,
 };
 use quokka_handler::{Handlers, Ran, Targets};
+use quokka_platform::invariant::Invariant;
 use quokka_platform::metrics::CommandCounters;
 use quokka_storage::log::Catalog;
 use quokka_storage::store::StoreError;
@@ -153,11 +154,11 @@ impl ActiveHandlers {
             .await
             .map_err(|error| StoreError::Unavailable(error.to_string()))?;
         let (outcomes, states) = (ran.outcomes.len(), ran.states.len());
-        if outcomes != tasks || states != entities {
-            return Err(StoreError::Corrupt(format!(
+        Invariant::MatchingLengths.check((outcomes, states) == (tasks, entities), || {
+            format!(
                 "{outcomes} outcomes for {tasks} commands, {states} states for {entities} entities"
-            )));
-        }
+            )
+        })?;
         self.note_largest(ran.states.iter().flatten().map(Json::len).max().unwrap_or(0));
         Ok(ran)
     }

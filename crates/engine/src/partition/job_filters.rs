@@ -1,28 +1,25 @@
 //! Evaluates the filter of a job just before its command runs.
 //!
 //! A job normally tests a document itself, and sends the command for the version that it has read.
-//! That never succeeds on a hot entity, so it then sends [`IF_MATCHING`] instead. No entity has
-//! that version: unless the filter is evaluated here and matches, the command fails.
+//! That never succeeds on a hot entity, so it then sends [`Condition::JobFilter`] instead.
 
 use super::handlers::ActiveHandlers;
+use super::sentinels::Condition;
 use super::shared::Shared;
 use quokka_core::tasks::{JobId, JobOptions};
-use quokka_core::{Invocation, LoadedEntity, Origin, Outcome, Precondition, State, Work};
+use quokka_core::{Invocation, LoadedEntity, Outcome, Precondition, State, Work};
 use quokka_handler::job_filter::Subject;
 use quokka_handler::{Handlers, Ran};
 use quokka_platform::clock::now_micros;
 use quokka_storage::store::StoreError;
 use quokka_storage::store::tasks::jobs;
 
-/// The precondition that stands for the filter of the command's job.
-pub(crate) const IF_MATCHING: Option<Precondition> = Some(Precondition::Version(u64::MAX));
-
-fn is_filtered(invocation: &Invocation) -> bool {
-    invocation.precondition == IF_MATCHING && invocation.command_id.origin() == Origin::Job
+pub(super) fn is_filtered(invocation: &Invocation) -> bool {
+    Condition::decode(&invocation.command_id, invocation.precondition) == Condition::JobFilter
 }
 
 impl Shared {
-    /// Replaces [`IF_MATCHING`] with the entity's version, if that matches.
+    /// Replaces the job's filter with the entity's version, if that matches.
     pub(super) async fn apply_filter(
         &self,
         code: &dyn Handlers,

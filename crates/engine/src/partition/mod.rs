@@ -26,6 +26,7 @@ mod confirm_unrecorded;
 mod conflict;
 mod creations;
 mod erasure;
+mod events;
 mod failed;
 #[cfg(test)]
 mod fired_tests;
@@ -42,12 +43,14 @@ mod order_tests;
 mod partitions;
 mod quarantine;
 mod queue;
+mod rare;
 #[cfg(test)]
 mod read_tests;
 mod registry;
 mod respond;
 mod run;
 mod run_ahead;
+mod sentinels;
 mod shared;
 #[cfg(test)]
 mod simulation;
@@ -59,11 +62,11 @@ mod unique;
 mod worker;
 #[cfg(test)]
 mod worker_tests;
+mod written;
 
 pub use alarms::Alarms;
 pub use bundle::{BUNDLE_LATE_MAX, Gather, fill};
 pub use cached_reads::CachedDocument;
-pub use cancelled_tasks::TASK_IS_GONE;
 #[doc(hidden)]
 pub use cause::{Outage, Overload};
 pub use command::{
@@ -74,8 +77,9 @@ pub(crate) use failed::describe;
 pub use handlers::keeps;
 pub(crate) use handlers::{is_active, matches_rules};
 pub(crate) use handoff::Handoff;
-pub(crate) use job_filters::IF_MATCHING;
 pub use partitions::Partitions;
 pub use queue::{HeldUntilResponse, Pending};
+pub use sentinels::TASK_IS_GONE;
+pub(crate) use sentinels::{Condition, FiringError};
 pub use shared::Options;
 pub(crate) use trace::Sampled;

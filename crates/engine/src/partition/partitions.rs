@@ -72,6 +72,7 @@ impl Partitions {
         let shared = Shared {
             offered: OfferedStates::default(),
             validator: Validator::new(log.clone()),
+            alarms: Alarms::new(log.clients().clone()),
             options,
             log,
             store,
@@ -84,7 +85,6 @@ impl Partitions {
             transactions: Default::default(),
             job_filters: Default::default(),
             failures: Failures::default(),
-            alarms: Alarms::default(),
             closing: CancellationToken::new(),
             workers: TaskTracker::new(),
         };

@@ -2,7 +2,6 @@
 //! and if they failed or only read.
 
 use super::batch::{Batch, Verdict};
-use super::cache::CachedState;
 use super::command::CommandError;
 use super::confirm_unrecorded::{Basis, ReadEntity};
 use super::failed::Ended;
@@ -12,11 +11,9 @@ use super::queue::Envelope;
 use super::run::{PendingChunk, Run};
 use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
 use super::snapshot::{Accept, Snapshot};
-use super::state_encoder::EntityChange;
 use futures_util::FutureExt;
 use quokka_core::{CommandResponse, Event, Outcome, Replay, StoredEvent, expiry};
 use quokka_storage::log::ReadStart;
-use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
@@ -72,20 +69,12 @@ impl PartitionContext {
         envelope.respond(result);
     }
 
-    /// After a commit, gives the recorded commands their verdicts and caches the responses and new
-    /// states.
+    /// After a commit, gives the recorded commands their verdicts and caches their responses.
     pub(super) fn accept(&self, batch: &mut Batch, run: &Run, indices: &[usize], events: &[Event]) {
         for (index, event) in indices.iter().zip(events) {
             let response = Arc::new(CommandResponse::of(&self.partition, event));
             self.shared.caches.cache_response(run.snapshot.read_start.beginning, &response);
             batch.decide(*index, Verdict::Response(response, Replay::First));
-        }
-        let last: HashMap<_, _> = events.iter().map(|event| (&event.entity_id, event)).collect();
-        for EntityChange { after, .. } in &run.bases {
-            if let Some(last) = last.get(&after.id) {
-                let cached = CachedState::committed(&self.partition, after, last, &run.snapshot);
-                self.shared.caches.cache_state(&self.partition, &after.id, cached);
-            }
         }
         // Commands that run again come after these events.
         if run.guards.is_some() {
@@ -200,7 +189,7 @@ impl PartitionContext {
     }
 
     /// Gives verdicts to the commands that failed or only read, if their results can be confirmed
-    /// (see `refusal`). The others stay undecided.
+    /// (see `confirm_unrecorded`). The others stay undecided.
     pub(super) async fn confirm_unrecorded(
         &self,
         batch: &mut Batch,

@@ -1,30 +1,23 @@
 //! One run of the handlers over the commands of a batch, in one or several chunks, and the events
 //! that result.
 //!
-//! Entities come from the cache or from their newest rows, or are assumed to be new. A database
-//! crash may roll back a row that was only read, and a failover may lose a committed one. Each
-//! event therefore names the rows that it builds on ([`Needs`]), and its append fails if one of
-//! them is gone.
-//!
-//! Every accepted or rejected command produces one event: the next version of its entity, at the
-//! partition's next event id. For a large state, the row holds only a JSON Patch: the one that the
-//! handlers recorded, otherwise a diff of the two states, and an empty one after a rejection. The
-//! whole state is stored again once the patches since the last whole state are as large as the
-//! state itself, or number 500 ([`StateRows`]).
+//! Entities come from the cache or from their newest rows, or are assumed to be new.
 
 use super::batch::{Batch, Verdict};
 use super::cache::read_entity;
 use super::command::{Command, CommandError};
+use super::events::{self, NewEvent};
 use super::handlers::ActiveHandlers;
 use super::queue::Envelope;
 use super::shared::{LargeShare, PartitionContext, STATES_BYTES_MAX};
 use super::snapshot::Snapshot;
-use super::state_encoder::{EntityChange, StateEncoder};
+use super::state_encoder::EntityChange;
 use super::trace::{Phase, Step, Trace};
+use super::written::Written;
 use quokka_core::event::ROW_OVERHEAD;
 use quokka_core::{
-    AfterRefusal, EntityId, Event, Guards, Head, Invocation, LoadedEntity, Needs, Outcome, State,
-    Work,
+    AfterRefusal, EntityId, Event, Guards, Head, Invocation, LoadedEntity, Outcome, Partition,
+    State, Work,
 };
 use quokka_handler::Ran;
 use quokka_storage::store::StoreError;
@@ -324,9 +317,7 @@ impl Run {
 
     /// Settles which unique values the outcomes claim. Returns `false` if the batch must run again.
     pub(super) fn claim(&mut self, batch: &mut Batch) -> bool {
-        let Snapshot { catalog, handlers, .. } = &self.snapshot;
-        let rules = catalog.rules.get(handlers.handlers.entity_type());
-        let Some(index) = rules.and_then(|rules| rules.index.clone()) else { return true };
+        let Some(index) = self.snapshot.unique_indexes().next() else { return true };
         let outcomes = self.outcomes.iter().enumerate().map(|(at, outcome)| {
             (self.indices[at], &self.bases[self.entities[at]].before.id, outcome)
         });
@@ -341,54 +332,34 @@ impl Run {
         true
     }
 
-    /// Builds the events, numbered from `head`, and returns them with their commands' indices.
+    /// Builds the events after `head`. Returns their commands' indices too, and the new states.
     pub(super) fn events(
         &mut self,
         batch: &Batch,
+        partition: &Partition,
         head: Option<&Head>,
-    ) -> (Vec<usize>, Vec<Event>) {
-        let mut last = vec![0; self.bases.len()];
-        for (at, entity) in self
-            .entities
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| self.outcomes[*at].event_outcome().is_some())
-        {
-            last[*entity] = at;
+    ) -> Result<(Vec<usize>, Vec<Event>, Written), StoreError> {
+        let (mut indices, mut new) = (Vec::new(), Vec::with_capacity(self.indices.len()));
+        for (at, outcome) in self.outcomes.iter().enumerate() {
+            if outcome.event_outcome().is_some() {
+                let Envelope { command, now, .. } = &batch.first_attempts[self.indices[at]];
+                let (entity, handlers, now) = (self.entities[at], &*self.snapshot.handlers, *now);
+                indices.push(self.indices[at]);
+                new.push(NewEvent {
+                    entity,
+                    partition: 0,
+                    command,
+                    outcome,
+                    handlers,
+                    now,
+                    bundle: None,
+                });
+            }
         }
-        let mut rows: Vec<StateEncoder> =
-            self.bases.iter().map(|base| StateEncoder::after(&base.before)).collect();
-        let mut indices = Vec::with_capacity(self.indices.len());
-        let mut events = Vec::with_capacity(self.indices.len());
-        for (at, (index, entity)) in self.indices.iter().zip(&self.entities).enumerate() {
-            let Envelope { command, now, .. } = &batch.first_attempts[*index];
-            let Some(event) = rows[*entity].event(
-                &self.bases[*entity],
-                at == last[*entity],
-                command,
-                &self.outcomes[at],
-                &self.snapshot.handlers,
-                *now,
-            ) else {
-                continue;
-            };
-            let needs = Needs {
-                event_before: head.filter(|_| events.is_empty()).cloned(),
-                archive: self.snapshot.catalog.fence,
-                guards: self.guards.as_ref().filter(|_| events.is_empty()).cloned(),
-                ..event.needs
-            };
-            indices.push(*index);
-            events.push(Event {
-                event_id: Head::id_of(head) + 1 + events.len() as u64,
-                needs,
-                ..event
-            });
-        }
-        for (base, rows) in self.bases.iter_mut().zip(rows) {
-            base.after.rows = rows.kept;
-        }
-        (indices, events)
+        let (heads, guards) = ([(partition, head)], self.guards.clone());
+        let (mut appends, written) =
+            events::build(&new, &mut self.bases, &heads, guards, &self.snapshot)?;
+        Ok((indices, appends.pop().map(|(_, events)| events).unwrap_or_default(), written))
     }
 }
 

@@ -6,10 +6,9 @@ use super::queue::{LookUp, Request};
 use super::run::{FinishedChunk, PendingChunk, Run};
 use super::shared::{Options, PartitionContext};
 use super::snapshot::Snapshot;
-use quokka_core::{EntityId, LoadedEntity};
+use super::written::Written;
 use quokka_platform::task::{self, Task};
 use quokka_storage::log::Catalog;
-use std::collections::HashMap;
 use std::sync::Arc;
 
 /// A batch before its commit.
@@ -54,7 +53,7 @@ impl Prepared {
     pub(super) fn start(
         &mut self,
         context: &Arc<PartitionContext>,
-        ahead: &HashMap<&EntityId, &LoadedEntity>,
+        ahead: &Written,
         catalog: &Arc<Catalog>,
     ) {
         let from = self.run.as_ref().map_or(0, |run| run.indices.len());
@@ -77,8 +76,8 @@ impl Prepared {
         let known = |command: &Command| {
             let id = &command.entity_id;
             run.after(id)
-                .or_else(|| ahead.get(id).copied())
                 .cloned()
+                .or_else(|| ahead.state(&context.partition, id, &run.snapshot))
                 .or_else(|| context.known(id, &run.snapshot))
                 .or_else(|| context.probably_new(command, &run.snapshot))
         };

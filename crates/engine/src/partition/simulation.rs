@@ -423,7 +423,7 @@ pub(super) fn check_log(seed: u64, store: &MemoryStore, all: &Observed) {
     }
 }
 
-async fn simulate(seed: u64, faults: Faults) {
+pub(super) async fn simulate(seed: u64, faults: Faults) {
     let store = MemoryStore::simulated(seed, 1 + (seed % 3) as u16, faults);
     store.repeats_appends.store(seed % 4 == 3, Ordering::Relaxed);
     let nodes = Arc::new([node(&store), node(&store)]);

@@ -3,6 +3,7 @@
 
 use super::handlers::ActiveHandlers;
 use quokka_core::EntityType;
+use quokka_core::unique::UniqueIndex;
 use quokka_storage::log::{Catalog, Log, ReadStart};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,6 +63,12 @@ impl RunHandlers for HandlersByType {
 impl<H: RunHandlers> Snapshot<H> {
     pub(super) fn take(log: &Log, handlers: H) -> Snapshot<H> {
         Snapshot { read_start: log.read_start(), catalog: log.catalog(), handlers }
+    }
+
+    /// The unique indexes of the types whose handlers it has.
+    pub(super) fn unique_indexes(&self) -> impl Iterator<Item = UniqueIndex> {
+        let rules = |it: &Arc<ActiveHandlers>| self.catalog.rules.get(it.handlers.entity_type());
+        self.handlers.all().filter_map(move |it| rules(it)?.index.clone())
     }
 
     /// Checks the snapshot against what this node knows now. It does not query the database.

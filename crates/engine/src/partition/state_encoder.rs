@@ -1,4 +1,9 @@
 //! Encodes an entity's states for its event rows: whole, or as a patch to the previous version.
+//!
+//! For a large state, the row holds only a JSON Patch: the one that the handlers recorded,
+//! otherwise a diff of the two states, and an empty one after a rejection. The whole state is
+//! stored again once the patches since the last whole state are as large as the state itself, or
+//! number 500 ([`StateRows`]).
 
 use super::command::Command;
 use super::handlers::ActiveHandlers;

@@ -26,12 +26,11 @@ use super::shared::PartitionContext;
 use super::snapshot::Accept;
 use super::trace::{Phase, Step};
 use super::turns::Turn;
+use super::written::Written;
 use futures_util::FutureExt;
-use quokka_core::{EntityId, Event, Head, LoadedEntity};
+use quokka_core::{Event, Head};
 use quokka_platform::jobs::{Job, Supervisor};
 use quokka_platform::task::{self, Task};
-use quokka_storage::log::OwnCommit;
-use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -156,7 +155,7 @@ impl Worker {
             // These arrived too late to run ahead, and the next commit would be small without them.
             self.respond_to_callers();
             self.inbox.gather(&mut next, None);
-            next.start(&self.context, &HashMap::new(), &self.context.shared.log.catalog());
+            next.start(&self.context, &Written::default(), &self.context.shared.log.catalog());
         }
         next
     }
@@ -217,7 +216,8 @@ impl Worker {
             {
                 return Ok(());
             }
-            let (indices, events) = run.events(batch, head.as_ref());
+            let (indices, events, written) =
+                run.events(batch, &context.partition, head.as_ref())?;
             if batch.defer_overtaken(&context.partition, &indices, &events) {
                 return Ok(());
             }
@@ -227,10 +227,14 @@ impl Worker {
             }
             let step = Step::begin(Phase::Commit, events.len(), batch.traces(&indices));
             let began = Instant::now();
-            match self.commit(&events, batch, &run, next.take(), step).await {
+            match self.commit(&events, batch, (&run, &written), next.take(), step).await {
                 Commit::Done { took, committed_at } => {
                     (self.last_commit, self.conflicts) = (took, 0);
-                    self.publish(&run, &events, began, committed_at);
+                    self.head = Some((events.last().map(Head::from), run.snapshot.catalog.fence));
+                    let (append, times) =
+                        ((&context.partition, &events[..]), (began, committed_at));
+                    written.publish(&context.shared, append, || events.clone(), times);
+                    written.commit(&context.shared.caches);
                     batch.may_still_land = false;
                     break (indices, events);
                 }
@@ -254,20 +258,6 @@ impl Worker {
         };
         context.accept(batch, &run, &indices, &events);
         context.confirm_unrecorded(batch, run).await
-    }
-
-    /// Publishes a commit to this node's log readers.
-    fn publish(&mut self, run: &Run, events: &Arc<Vec<Event>>, began: Instant, at: Option<i64>) {
-        let Some(last) = events.last().map(Head::from) else { return };
-        self.head = Some((Some(last.clone()), run.snapshot.catalog.fence));
-        let (partition, published) = (&self.context.partition, self.context.shared.log.published());
-        let commit = at.filter(|_| published.wants(&partition.entity_type)).map(|committed_at| {
-            let bases = run.bases.iter().filter_map(|entity| OwnCommit::base(&entity.before));
-            let (partition, events) = (partition.clone(), events.clone());
-            OwnCommit { partition, events, bases: bases.collect(), committed_at, began }
-        });
-        published.publish_with(run.snapshot.read_start.beginning, partition, last, commit);
-        self.context.shared.alarms.note_events(partition, events);
     }
 
     /// Finds out what an append conflicted with.
@@ -299,7 +289,7 @@ impl Worker {
         &mut self,
         events: &Arc<Vec<Event>>,
         batch: &mut Batch,
-        run: &Run,
+        (run, written): (&Run, &Written),
         next: Option<&mut Prepared>,
         step: Step,
     ) -> Commit {
@@ -315,7 +305,7 @@ impl Worker {
             // Commands that did not fit in this batch must come first in the next one, and are
             // known only after the commit.
             Some(next) if !run.is_full() => {
-                let committed = self.prepare(&mut committing, batch, run, next).await;
+                let committed = self.prepare(&mut committing, batch, (run, written), next).await;
                 if !matches!(committed, Ok(Commit::Done { .. })) {
                     // The next batch was run on states that were not committed.
                     self.requeue(next).await;
@@ -333,11 +323,9 @@ impl Worker {
         &mut self,
         committing: &mut Task<Commit>,
         batch: &mut Batch,
-        run: &Run,
+        (run, written): (&Run, &Written),
         next: &mut Prepared,
     ) -> Result<Commit, tokio::task::JoinError> {
-        let ahead: HashMap<&EntityId, &LoadedEntity> =
-            run.bases.iter().map(|base| (&base.before.id, &base.after)).collect();
         let chunk_min = self.context.shared.under_way.count().clamp(1, BUSY_CHUNK_MIN);
         let wanted = (batch.first_attempts.len() / CHUNKS_PER_BATCH).max(chunk_min);
         loop {
@@ -349,7 +337,7 @@ impl Worker {
                 () = next.finish_running(), if is_running => {}
                 () = self.inbox.wait_for(wanted), if may_gather => {
                     self.inbox.gather(next, Some(batch));
-                    next.start(&self.context, &ahead, &run.snapshot.catalog);
+                    next.start(&self.context, written, &run.snapshot.catalog);
                 }
             }
         }

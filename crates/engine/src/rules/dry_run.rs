@@ -39,32 +39,23 @@ pub async fn on_all(
     handlers: &dyn Handlers,
 ) -> Result<Report, StoreError> {
     let stored = Stored { store, log, entity_type: handlers.entity_type() };
-    let (mut report, mut holders, mut next) =
-        (Report::default(), Holders::new(), Stored::beginning());
+    let (mut report, mut holders, mut scan) = (Report::default(), Holders::new(), stored.scan(""));
     let names = &handlers.description().functions.unique;
     report.values = names.iter().map(|name| (name.clone(), 0)).collect_tree();
-    while let Some(after) = next {
-        let ids;
-        (ids, next) = stored.ids_after(&after).await?;
-        let mut ids = ids.as_slice();
-        while !ids.is_empty() {
-            let events = stored.read(&mut ids).await?;
-            for (event, made) in
-                events.iter().zip(run(handlers, SystemCommand::Check, &events).await?)
+    while let Some(events) = stored.next(&mut scan).await? {
+        for (event, made) in events.iter().zip(run(handlers, SystemCommand::Check, &events).await?)
+        {
+            report.documents += 1;
+            report.behind += u64::from(event.shape < handlers.description().shape);
+            for value in made.iter().flat_map(|made| &made.values) {
+                *report.values.entry(value.name.to_string()).or_default() += 1;
+            }
+            let id = &event.entity_id;
+            if let Err(reason) = made.and_then(|made| assign_values(&mut holders, id, &made.values))
             {
-                report.documents += 1;
-                report.behind += u64::from(event.shape < handlers.description().shape);
-                for value in made.iter().flat_map(|made| &made.values) {
-                    *report.values.entry(value.name.to_string()).or_default() += 1;
-                }
-                let id = &event.entity_id;
-                if let Err(reason) =
-                    made.and_then(|made| assign_values(&mut holders, id, &made.values))
-                {
-                    report.misfits += 1;
-                    report.named.push((id.clone(), reason));
-                    report.named.truncate(NAMED_MAX);
-                }
+                report.misfits += 1;
+                report.named.push((id.clone(), reason));
+                report.named.truncate(NAMED_MAX);
             }
         }
     }
@@ -119,18 +110,12 @@ pub async fn expiry(
 ) -> Result<ExpiryTrial, StoreError> {
     let stored = Stored { store, log, entity_type: handlers.entity_type() };
     let (time, mut page) = (later_clock(store).await?, ExpiryPage::default());
-    let (mut ids, mut next, mut reads) = (Vec::new(), Stored::beginning(), 0);
-    let is_complete = loop {
-        if let Some(after) = next.as_ref().filter(|_| ids.is_empty()) {
-            (ids, next) = stored.ids_after(after).await?;
-        }
-        if ids.is_empty() || reads == EXPIRY_READS_MAX {
-            break ids.is_empty();
-        }
-        let mut unread = ids.as_slice();
-        page.read(stored, handlers, &mut unread, Some(time)).await?;
-        (ids, reads) = (unread.to_vec(), reads + 1);
-    };
+    let mut scan = stored.scan("");
+    for _ in 0..EXPIRY_READS_MAX {
+        let Some(events) = stored.next(&mut scan).await? else { break };
+        page.add(stored, handlers, events, Some(time)).await?;
+    }
+    let is_complete = scan.is_at_end(store, 1).await?;
     let (ExpiryPage { documents, held, failures, .. }, name) = (page, stored.entity_type);
     let which = if is_complete { "" } else { "the first " };
     Ok(ExpiryTrial {

@@ -1,7 +1,7 @@
 //! Evaluates `expires` on stored documents, and finds those that new code would delete at once.
 
 use super::stored::Stored;
-use quokka_core::{EntityId, Version};
+use quokka_core::{EntityId, Event, Version};
 use quokka_handler::{Handlers, system_commands};
 use quokka_platform::clock::now_micros;
 use quokka_storage::store::StoreError;
@@ -21,17 +21,15 @@ pub(super) struct ExpiryPage {
 }
 
 impl ExpiryPage {
-    /// Adds the documents of one read, which consumes ids from the front. Without `arrived_at`,
-    /// none is held.
-    pub(super) async fn read(
+    /// Adds documents. Without `arrived_at`, none is held.
+    pub(super) async fn add(
         &mut self,
         stored: Stored<'_>,
         handlers: &dyn Handlers,
-        ids: &mut &[EntityId],
+        events: Vec<Event>,
         arrived_at: Option<i64>,
     ) -> Result<(), StoreError> {
         let Stored { store, entity_type, .. } = stored;
-        let events = stored.read(ids).await?;
         let times = system_commands::expiry_times(handlers, &Vec::from_iter(&events)).await;
         let times = times.map_err(|error| StoreError::Unavailable(error.to_string()))?;
         let mut past = Vec::new();

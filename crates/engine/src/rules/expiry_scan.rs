@@ -15,6 +15,7 @@ use quokka_core::{EntityId, EntityType};
 use quokka_handler::Handlers;
 use quokka_platform::metrics::node::EXPIRY_HELD;
 use quokka_platform::task::BoxFuture;
+use quokka_storage::log::Background;
 use quokka_storage::store::table::IfExists;
 use quokka_storage::store::tasks::expiry;
 use quokka_storage::store::tasks::expiry_holds::{Activation, Hold};
@@ -22,7 +23,7 @@ use quokka_storage::store::{ServerPin, Store, StoreError};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// The polling interval while there is no work.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,8 +55,7 @@ pub fn scan_for_expiry(
         let partitions = cluster.router().partitions();
         let (log, mut scans) = (partitions.log(), HashMap::<EntityType, Scan>::new());
         loop {
-            let (began, commits, mut has_worked) =
-                (Instant::now(), log.published().commits(), false);
+            let (throttle, mut has_worked) = (log.throttle(Background::ExpiryScan), false);
             let (all, mut before) = (partitions.handlers(), std::mem::take(&mut scans));
             for (entity_type, handlers) in all.iter().filter(|(_, it)| it.lifetime().expires) {
                 let (catalog, version) = (log.catalog(), handlers.version());
@@ -82,11 +82,7 @@ pub fn scan_for_expiry(
             }
             drop(all);
             EXPIRY_HELD.set(scans.values().map(|it| it.progress.held).sum::<u64>() as f64);
-            if !has_worked {
-                sleep(POLL_INTERVAL).await;
-            } else if log.published().commits() != commits {
-                sleep(began.elapsed()).await;
-            }
+            if has_worked { throttle.pause().await } else { sleep(POLL_INTERVAL).await }
         }
     })
 }
@@ -134,7 +130,7 @@ impl Scan {
         handlers: &dyn Handlers,
         code: Activation<'_>,
     ) -> Result<Progress, StoreError> {
-        let (Stored { store, entity_type, .. }, beginning) = (stored, Stored::beginning());
+        let (Stored { store, entity_type, .. }, beginning) = (stored, Some(EntityId::trusted("")));
         let mut after = expiry::cursor(store, entity_type, &self.name).await?;
         let Hold { arrived_at, mut documents } = hold(store, code, after.as_ref()).await?;
         if after == beginning {
@@ -147,11 +143,10 @@ impl Scan {
             (after, documents) = (beginning, 0);
         }
         let Some(after) = after else { return Ok(Progress { is_complete: true, held: documents }) };
-        let (ids, next) = stored.ids_after(&after).await?;
-        let (mut ids, mut page) = (&ids[..], ExpiryPage::default());
-        while !ids.is_empty() {
-            page.read(stored, handlers, &mut ids, arrived_at).await?;
-        }
+        let (mut scan, mut page) = (stored.scan(after.as_str()), ExpiryPage::default());
+        let events = stored.next(&mut scan).await?;
+        let next = events.is_some().then(|| scan.position().clone());
+        page.add(stored, handlers, events.unwrap_or_default(), arrived_at).await?;
         if let Some((first, reason)) = page.failures.first() {
             let documents = page.failures.len();
             tracing::warn!(%entity_type, documents, %first, reason, "some documents cannot expire");
@@ -179,7 +174,7 @@ async fn hold(
         return Ok(hold);
     }
     // Otherwise a version without holds has begun the scan, so the code is already active.
-    let is_new = after == Stored::beginning().as_ref();
+    let is_new = after.is_some_and(|id| id.as_str().is_empty());
     let arrived_at = Some(expiry::later_clock(store).await?).filter(|_| is_new);
     code.set_arrival(store, arrived_at, IfExists::Keep).await?;
     let lost = || StoreError::Unavailable("the database has lost the hold".into());

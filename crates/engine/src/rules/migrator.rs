@@ -4,25 +4,24 @@
 //! idempotent, so any node may send it any number of times. One node scans a type in id order and
 //! records its progress, so that another node can resume.
 
-use super::stored::{Stored, run};
+use super::stored::{PAGE, Stored, run};
 use crate::cluster::{Cluster, RequestSender};
 use crate::partition::{Command, CommandError, Partitions, WhenFull};
 use quokka_core::{EntityId, EntityType, EventOutcome, Failure, Json, StoredEvent, SystemCommand};
 use quokka_platform::task::BoxFuture;
+use quokka_storage::log::Background;
 use quokka_storage::store::rules::{self, Progress, Rules};
 use quokka_storage::store::{ServerPin, Store, StoreError, unique};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 /// The polling interval while there is no work.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a read waits for its documents to be migrated.
 const READ_WAIT_MAX: Duration = Duration::from_secs(2);
-/// While other commands are running, the migration pauses for its working time divided by this.
-const REST_PART: u32 = 2;
 
 /// The migration progress of all types that have `reshape`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -179,18 +178,13 @@ impl Migrator {
         Box::pin(async move {
             let mut cleared = HashMap::new();
             loop {
-                let began = Instant::now();
+                let throttle = self.partitions().log().throttle(Background::Migration);
                 let step = ServerPin::now().scope(self.step(&mut cleared));
                 let has_worked = step.await.unwrap_or_else(|error| {
                     tracing::warn!(%error, "cannot migrate documents; will retry");
                     false
                 });
-                let partitions = self.partitions();
-                if !has_worked {
-                    sleep(POLL_INTERVAL).await;
-                } else if partitions.queue_depth() > 0 || !partitions.oldest_append().is_zero() {
-                    sleep(began.elapsed() / REST_PART).await;
-                }
+                if has_worked { throttle.pause().await } else { sleep(POLL_INTERVAL).await }
             }
         })
     }
@@ -209,7 +203,7 @@ impl Migrator {
                 continue;
             } else if let Some(after) = &rules.progress.reshaped_to {
                 let stored = Stored { store, log, entity_type: &entity_type };
-                self.migrate_page(stored, &rules, &EntityId::trusted(after)).await?;
+                self.migrate_page(stored, &rules, after).await?;
                 has_worked = true;
             } else if cleared.get(&entity_type) != Some(&rules) {
                 for index in unique::indexes(store, &entity_type).await? {
@@ -229,11 +223,11 @@ impl Migrator {
         &self,
         stored: Stored<'_>,
         rules: &Rules,
-        after: &EntityId,
+        after: &str,
     ) -> Result<(), CommandError> {
         let (Stored { store, log, entity_type }, shape) = (stored, rules.shape);
         let read_start = log.read_start();
-        let (ids, next) = stored.ids_after(after).await?;
+        let ids = stored.scan(after).ids(store, PAGE).await?;
         let Progress { looked_at: mut documents, mut misfits, .. } = rules.progress;
         for ids in ids.chunks(self.partitions().spare_places()) {
             let (all, unfit) = self.migrate(entity_type, shape, ids).await?;
@@ -243,8 +237,11 @@ impl Migrator {
             return Ok(());
         }
 
-        let progress =
-            Progress { reshaped_to: next.map(|id| id.to_string()), looked_at: documents, misfits };
+        let progress = Progress {
+            reshaped_to: ids.last().map(EntityId::to_string),
+            looked_at: documents,
+            misfits,
+        };
         rules::note(store, entity_type, rules, &progress).await?;
         match (progress.reshaped_to, misfits) {
             (Some(_), _) => {}

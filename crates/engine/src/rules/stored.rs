@@ -4,12 +4,12 @@ use futures_util::future::try_join_all;
 use quokka_core::{EntityId, EntityType, Event, Partition, SystemCommand};
 use quokka_handler::Handlers;
 use quokka_handler::system_commands::{self, Made};
-use quokka_storage::log::Log;
+use quokka_storage::log::{DocumentScan, Log};
 use quokka_storage::store::{Store, StoreError, scan};
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 /// The maximum number and total size of documents per page.
-pub(super) const PAGE: usize = 1000;
+pub(super) const PAGE: usize = DocumentScan::PAGE;
 const BYTES_MAX: usize = 4 << 20;
 /// The maximum number of events that one statement scans.
 const EVENTS_MAX: u64 = 20_000;
@@ -27,20 +27,17 @@ pub(super) struct Stored<'s> {
 }
 
 impl Stored<'_> {
-    /// The cursor before all ids.
-    pub(super) fn beginning() -> Option<EntityId> {
-        Some(EntityId::trusted(""))
+    pub(super) fn scan(&self, position: &str) -> DocumentScan {
+        DocumentScan::after(self.entity_type, position)
     }
 
-    /// Returns the next page of ids, including entities without a state, and the next cursor unless
-    /// the page is empty.
-    pub(super) async fn ids_after(
+    /// As [`DocumentScan::documents_seen`].
+    pub(super) async fn next(
         &self,
-        after: &EntityId,
-    ) -> Result<(Vec<EntityId>, Option<EntityId>), StoreError> {
-        let ids = scan::ids_after(self.store, self.entity_type, after, PAGE).await?;
-        let next = ids.last().cloned();
-        Ok((ids, next))
+        scan: &mut DocumentScan,
+    ) -> Result<Option<Vec<Event>>, StoreError> {
+        let page = scan.documents_seen(self.store, self.log).await?;
+        Ok(page.map(|page| page.into_iter().map(|stored| stored.event).collect()))
     }
 
     /// Consumes ids from the front, and returns the newest events of the entities that exist.

@@ -13,9 +13,9 @@ use super::dry_run::assign_values;
 use super::error::{RulesError, refuse_misfits};
 use super::stored::{PAGE, Stored, run};
 use quokka_core::unique::{Claims, UniqueIndex};
-use quokka_core::{CollectTree, EntityId, Partition, SystemCommand};
+use quokka_core::{CollectTree, EntityId, Event, Partition, SystemCommand};
 use quokka_handler::Handlers;
-use quokka_storage::log::ReadStart;
+use quokka_storage::log::{Background, ReadStart};
 use quokka_storage::store::unique;
 use quokka_storage::store::unique_builds::{self, Build};
 use std::collections::{BTreeMap, HashMap};
@@ -78,18 +78,21 @@ impl<'b> Building<'b> {
             already_indexed = self.saved.as_ref().map_or(0, |saved| saved.documents),
             "indexing the unique values of all documents"
         );
+        let (stored, mut scan) = (self.stored, self.stored.scan(&self.checkpoint.after));
         while !self.checkpoint.is_filled {
-            let after = EntityId::trusted(&self.checkpoint.after);
-            let (ids, last) = self.stored.ids_after(&after).await?;
-            let (claims, documents) = self.claims_of(&ids).await?;
-            self.checkpoint.is_filled = last.is_none();
-            self.checkpoint.after = last.unwrap_or(after).to_string();
+            let throttle = stored.log.throttle(Background::UniqueBuild);
+            let page = stored.next(&mut scan).await?;
+            (self.checkpoint.is_filled, self.checkpoint.after) =
+                (page.is_none(), scan.position().to_string());
+            let events = page.unwrap_or_default();
+            let claims = self.claims_of(&events).await?;
             if let Some(saved) = &mut self.saved {
                 self.checkpoint.doubtful = self.doubtful.keys().map(EntityId::to_string).collect();
                 saved.checkpoint = self.checkpoint.encode();
-                saved.documents += documents;
+                saved.documents += events.len() as u64;
             }
             self.change(&claims).await?;
+            throttle.pause().await;
         }
         Ok(())
     }
@@ -159,8 +162,10 @@ impl<'b> Building<'b> {
             for ids in ids.chunks(PAGE) {
                 self.change(&Claims::release(&self.index, ids)).await?;
             }
-            for ids in ids.chunks(PAGE) {
-                let (claims, _) = self.claims_of(ids).await?;
+            let mut unread = ids.as_slice();
+            while !unread.is_empty() {
+                let events = self.stored.read(&mut unread).await?;
+                let claims = self.claims_of(&events).await?;
                 self.change(&claims).await?;
             }
             count += ids.len();
@@ -170,23 +175,19 @@ impl<'b> Building<'b> {
         }
     }
 
-    /// The values that the documents of a page can take, and the number of those documents.
-    async fn claims_of(&mut self, mut ids: &[EntityId]) -> Result<(Claims, u64), RulesError> {
+    /// The values that the documents of a page can take.
+    async fn claims_of(&mut self, events: &[Event]) -> Result<Claims, RulesError> {
         let Stored { store, log, entity_type } = self.stored;
         log.refresh_catalog().await?;
         if log.rules(entity_type).revision != self.revision {
             return Err(RulesError::Overtaken);
         }
-        let mut values = Vec::new();
-        while !ids.is_empty() {
-            let events = self.stored.read(&mut ids).await?;
-            let made = run(self.handlers, SystemCommand::Index, &events).await?;
-            let made = made.into_iter().map(|made| made.map(|made| made.values));
-            values.extend(events.into_iter().map(|event| event.entity_id).zip(made));
-        }
+        let made = run(self.handlers, SystemCommand::Index, events).await?;
+        let made = made.into_iter().map(|made| made.map(|made| made.values));
+        let values = Vec::from_iter(events.iter().map(|event| event.entity_id.clone()).zip(made));
         let wanted = values.iter().flat_map(|(_, made)| made.iter().flatten()).map(|it| it.hash);
         let mut holders = unique::holders(store, &self.index, &Vec::from_iter(wanted)).await?;
-        let (mut claims, documents) = (Claims::release(&self.index, &[]), values.len() as u64);
+        let mut claims = Claims::release(&self.index, &[]);
         for (id, made) in values {
             match made.and_then(|made| assign_values(&mut holders, &id, &made).map(|()| made)) {
                 Ok(made) => claims.taken.extend(made.iter().map(|value| (value.hash, id.clone()))),
@@ -196,7 +197,7 @@ impl<'b> Building<'b> {
         if self.doubtful.len() > DOUBTFUL_MAX {
             refuse_misfits(entity_type, &self.doubtful)?;
         }
-        Ok((claims, documents))
+        Ok(claims)
     }
 
     async fn change(&self, claims: &Claims) -> Result<(), RulesError> {

@@ -2,7 +2,7 @@
 
 use super::runner::Tasks;
 use crate::cluster::{Pending, RequestSender};
-use crate::partition::{Command, CommandError, TASK_IS_GONE, WhenFull};
+use crate::partition::{Command, CommandError, FiringError, WhenFull};
 use quokka_core::execute::HandlerFaultKind;
 use quokka_core::tasks::{Firing, OutsideCall, Timer, Wanted};
 use quokka_core::transaction::Limit;
@@ -48,6 +48,7 @@ impl From<String> for Unrecorded {
 impl From<CommandError> for Unrecorded {
     fn from(error: CommandError) -> Unrecorded {
         let first = |errors: &[_]| errors.first().map(ToString::to_string).unwrap_or_default();
+        let FiringError::Other(error) = FiringError::decode(error) else { return Unrecorded::Gone };
         let failure = match error {
             CommandError::Failed(failure) => failure,
             CommandError::UnknownEntityType | CommandError::Internal(_) => {
@@ -60,7 +61,6 @@ impl From<CommandError> for Unrecorded {
             detail: format!("{code}: {text}"),
         };
         Unrecorded::Fault(match failure {
-            failure if failure == TASK_IS_GONE => return Unrecorded::Gone,
             Failure::Erased => return Unrecorded::Erased,
             Failure::EntityNotFound => return Unrecorded::NoEntity,
             Failure::UnknownCommand => "unknown-command: the type has no such command".into(),

@@ -2,7 +2,7 @@
 
 use super::runner::Tasks;
 use crate::cluster::RequestSender;
-use crate::partition::{Command, CommandError, Overload, TASK_IS_GONE, WhenFull};
+use crate::partition::{Command, CommandError, FiringError, Overload, WhenFull};
 use quokka_core::tasks::{CANCELLED, Cause, TaskKey};
 use quokka_core::{CommandName, Json, Version};
 use quokka_storage::store::StoreError;
@@ -69,10 +69,10 @@ impl Tasks {
             };
             let (router, entity_type) = (self.0.cluster.router(), &task.entity.entity_type);
             let sent = router.submit(entity_type, command, WhenFull::Refuse, sender).await?;
-            match sent.answer().await.result {
+            match sent.answer().await.result.map_err(FiringError::decode) {
                 Ok((response, _)) => return Ok(Some(response.version)),
-                Err(CommandError::Failed(failure)) if failure == TASK_IS_GONE => {}
-                Err(error) => return Err(error),
+                Err(FiringError::TaskIsGone) => {}
+                Err(FiringError::Other(error)) => return Err(error),
             }
         }
         Err(CONTENDED)

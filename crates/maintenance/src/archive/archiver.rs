@@ -17,12 +17,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// How long a run pauses while commands are being committed, as a multiple of the duration of its
-/// last step. Archiving an event costs the database about as much as writing one.
-const PAUSE_FACTOR: u32 = 2;
 /// See [`Archiver::until_abandoned`].
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 
@@ -78,28 +75,6 @@ pub(super) enum Scope {
     Due,
     /// All events that are old enough.
     All,
-}
-
-/// Keeps a run from slowing down commands.
-pub(super) struct Throttle<'l> {
-    log: &'l Log,
-    began: Instant,
-    /// This node's number of commits when the step began.
-    commits: u64,
-}
-
-impl Throttle<'_> {
-    /// Begins a step.
-    pub(super) fn start(log: &Log) -> Throttle<'_> {
-        Throttle { log, began: Instant::now(), commits: log.published().commits() }
-    }
-
-    /// Pauses after the step, if commands were committed during it.
-    pub(super) async fn pause(self) {
-        if self.log.published().commits() != self.commits {
-            sleep(self.began.elapsed() * PAUSE_FACTOR).await;
-        }
-    }
 }
 
 /// Moves events to the archive.

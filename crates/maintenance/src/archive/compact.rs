@@ -3,11 +3,13 @@
 //! Three kinds of rows stay regardless: the newest of a partition, which every append names, the
 //! last one of an erased entity, which refuses its commands, and those of events that are dropped.
 
-use super::archiver::{Archiver, Scope, Stopped, Throttle};
+use super::archiver::{Archiver, Scope, Stopped};
 use super::clear::Versions;
+use super::files::check_stage;
 use super::prune::ENTITIES_MAX;
 use super::removal::{Followers, Removal};
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, Version};
+use quokka_storage::log::Background;
 use quokka_storage::log::archive::list::{Changes, File, Stage};
 use quokka_storage::store::summaries::{self, Holds, Summary};
 use quokka_storage::store::{StoreError, restore, scan};
@@ -42,6 +44,16 @@ pub(super) fn absent(entry: &File, id: &EntityId, version: Version) -> Absent {
 
 pub(super) fn below(id: &EntityId, to: Version) -> Versions {
     Versions { id: id.clone(), from: 0, to }
+}
+
+pub(super) fn up_to(id: &EntityId, last: Version) -> Versions {
+    below(id, last + 1)
+}
+
+/// The event before an entry. Its row had to stay while it could be the newest of the partition, so
+/// it is handled with this entry.
+pub(super) fn predecessor(entry: &File) -> u64 {
+    entry.first - 1
 }
 
 /// What compacting a file does.
@@ -127,7 +139,7 @@ impl Archiver {
         }
         for (file, Plan { patched, obsolete }) in files.iter().zip(plans) {
             self.store_states(&file.partition, &patched).await?;
-            self.delete_rows(file, &obsolete).await?;
+            self.delete_rows(file, Stage::Pruned, &obsolete).await?;
             self.archive.list.advance(file, Stage::Compacted).await?;
         }
         Ok(true)
@@ -136,10 +148,9 @@ impl Archiver {
     async fn plan(&self, file: &File, deleted: &mut Vec<Absent>) -> Result<Plan, Stopped> {
         let (partition, mut plan) = (&file.partition, Plan::default());
         let head = self.store.head(partition).await?;
-        // The last event of the previous file may have been the newest of the partition.
-        let mut from = file.first - 1;
+        let mut from = predecessor(file);
         loop {
-            let throttle = Throttle::start(&self.log);
+            let throttle = self.log.throttle(Background::Archive);
             let mut rows =
                 summaries::in_range(&*self.store, partition, from..=file.last, ENTITIES_MAX)
                     .await?;
@@ -156,7 +167,7 @@ impl Archiver {
                     plan.obsolete.push(below(id, *version));
                 } else {
                     deleted.push(absent(file, id, *version));
-                    plan.obsolete.extend((*event_id < head).then(|| below(id, version + 1)));
+                    plan.obsolete.extend((*event_id < head).then(|| up_to(id, *version)));
                 }
             }
             throttle.pause().await;
@@ -194,7 +205,7 @@ impl Archiver {
         let table = scan::Table::of(store, entity_type).await?;
         for mut left in event_ids.chunks(ENTITIES_MAX).map(<[u64]>::to_vec) {
             while !left.is_empty() {
-                let throttle = Throttle::start(&self.log);
+                let throttle = self.log.throttle(Background::Archive);
                 let rows = table.rows_at(store, partition.shard, &left).await?;
                 let rows = rows.into_iter().map(|(_, row)| row).collect::<Result<_, _>>()?;
                 let full = self.log.with_states(entity_type, rows, STATES_BYTES_MAX).await?;
@@ -209,14 +220,18 @@ impl Archiver {
         Ok(())
     }
 
+    /// Deletes rows of an entry, which must be at this stage.
+    ///
     /// The rows of an entity go in one statement, or an older one could become its newest.
     pub(super) async fn delete_rows(
         &self,
         entry: &File,
+        stage: Stage,
         versions: &[Versions],
     ) -> Result<(), StoreError> {
+        check_stage(entry, stage..=stage)?;
         for versions in versions.chunks(ENTITIES_MAX) {
-            let throttle = Throttle::start(&self.log);
+            let throttle = self.log.throttle(Background::Archive);
             self.archive.list.delete_rows(entry, versions).await?;
             throttle.pause().await;
         }

@@ -91,7 +91,8 @@ impl Archiver {
                         .is_err_and(|error| matches!(error, DirectoryError::Missing(_))) => {}
                 // The file is unreadable and not in the catalog.
                 Err(Stopped::Store(StoreError::Corrupt(_))) => {
-                    self.directory()?.remove(&file.name).await?
+                    self.archive.reload(Changes::all_of(partition)).await?;
+                    self.delete_file(partition, &file.name).await?
                 }
                 Err(error) => return Err(error),
             }

@@ -1,14 +1,16 @@
 //! Writes archive files, reads them back and compares them with the rows. Once the rows are
-//! deleted, the file is the only copy.
+//! deleted, the file is the only copy, so every deletion checks its stage here.
 
 use super::archiver::{Archiver, Stopped};
 use bytes::Bytes;
 use quokka_core::{Partition, StoredEvent};
-use quokka_platform::task;
-use quokka_platform::xid;
+use quokka_platform::invariant::Invariant;
+use quokka_platform::{task, xid};
 use quokka_storage::log::archive::directory::Directory;
 use quokka_storage::log::archive::file::{self, Encoded, Filter};
-use quokka_storage::log::archive::list::directory_of;
+use quokka_storage::log::archive::list::{File, Stage, directory_of};
+use quokka_storage::store::StoreError;
+use std::ops::RangeBounds;
 
 /// A new name for a file of these events.
 pub(super) fn new_name(
@@ -20,9 +22,31 @@ pub(super) fn new_name(
     format!("{directory}/{first:012}-{last:012}-{}-{mark}.jsonl.zst", xid::new())
 }
 
+/// Checks that an entry is at one of the stages at which its rows or its file may be deleted.
+pub(super) fn check_stage(
+    entry: &File,
+    allowed: impl RangeBounds<Stage>,
+) -> Result<(), StoreError> {
+    let File { partition, first, last, stage, .. } = entry;
+    let detail = || format!("the events {first} to {last} of {partition} are at stage {stage:?}");
+    Ok(Invariant::DeletionStage.check(allowed.contains(stage), detail)?)
+}
+
 impl Archiver {
     pub(super) fn directory(&self) -> Result<&Directory, Stopped> {
         self.archive.folder.as_ref().ok_or_else(|| Stopped::Folder("archive.url is not set".into()))
+    }
+
+    /// Deletes a file that the catalog, as it was just read, does not list.
+    pub(super) async fn delete_file(
+        &self,
+        partition: &Partition,
+        name: &str,
+    ) -> Result<(), Stopped> {
+        let is_listed = self.archive.known().entries(partition).iter().any(|it| it.name == name);
+        let checked = Invariant::DeletionStage.check(!is_listed, || format!("{name} is listed"));
+        checked.map_err(StoreError::from)?;
+        Ok(self.directory()?.remove(name).await?)
     }
 
     /// Writes and verifies a file. Returns its size and its membership filter.

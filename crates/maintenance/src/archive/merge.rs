@@ -3,9 +3,10 @@
 //! No part may hold more than half of the result, so an event is rewritten only a few times. The
 //! parts are deleted at once: whoever still lists one reads it from the merged file.
 
-use super::archiver::{Archiver, Scope, Stopped, Throttle};
+use super::archiver::{Archiver, Scope, Stopped};
 use super::files::new_name;
 use super::write::{BYTES_MAX, EVENTS_MAX};
+use quokka_storage::log::Background;
 use quokka_storage::log::archive::list::{Changes, File, Stage};
 use quokka_storage::store::erased_callers::Callers;
 use std::collections::HashSet;
@@ -76,7 +77,7 @@ impl Archiver {
 
     async fn merge_files(&self, parts: &[Arc<File>]) -> Result<(), Stopped> {
         let (partition, ids) = (&parts[0].partition, (parts[0].first, parts[parts.len() - 1].last));
-        let (throttle, mut events) = (Throttle::start(&self.log), Vec::new());
+        let (throttle, mut events) = (self.log.throttle(Background::Archive), Vec::new());
         for part in parts {
             events.extend(self.archive.whole(part).await?);
         }
@@ -87,7 +88,7 @@ impl Archiver {
         let known = self.archive.reload(Changes::of(parts)).await?;
         // A proxy may have sent the statement twice.
         if !is_listed && !known.files(partition).iter().any(|listed| listed.name == whole.name) {
-            return Ok(self.directory()?.remove(&whole.name).await?);
+            return self.delete_file(partition, &whole.name).await;
         }
         // As for any new file, these two apply the erasures that it may have missed.
         if !callers.erased(&*self.store).await?.is_empty() {
@@ -97,7 +98,7 @@ impl Archiver {
         let pruned = self.prune(&[whole]).await;
         for part in parts {
             self.archive.forget(part);
-            if let Err(error) = self.directory()?.remove(&part.name).await {
+            if let Err(error) = self.delete_file(partition, &part.name).await {
                 tracing::warn!(%error, "cannot delete an archive file that was merged");
             }
         }

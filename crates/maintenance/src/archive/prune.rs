@@ -1,9 +1,11 @@
 //! Deletes the rows of archived events, except those that new commands need.
 
-use super::archiver::{Archiver, Stopped, Throttle};
+use super::archiver::{Archiver, Stopped};
 use super::clear::{self, Versions};
+use super::files::check_stage;
 use quokka_core::{EntityId, EntityType, Version};
-use quokka_storage::log::archive::list::{Changes, File, TableRows};
+use quokka_storage::log::Background;
+use quokka_storage::log::archive::list::{Changes, File, Stage, TableRows};
 use quokka_storage::store::{StoreError, summaries};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -127,6 +129,7 @@ impl Archiver {
 
     /// Deletes ranges of versions. Each range comes with its approximate number of rows.
     async fn delete(&self, file: &File, pieces: Vec<(Versions, usize)>) -> Result<(), Stopped> {
+        check_stage(file, ..Stage::Dropping)?;
         let mut pieces = pieces.into_iter().peekable();
         while pieces.peek().is_some() {
             let (mut versions, mut count) = (Vec::new(), 0);
@@ -136,7 +139,7 @@ impl Archiver {
                 versions.push(next);
                 count += rows;
             }
-            let throttle = Throttle::start(&self.log);
+            let throttle = self.log.throttle(Background::Archive);
             clear::delete(&*self.store, file, &versions).await?;
             throttle.pause().await;
         }

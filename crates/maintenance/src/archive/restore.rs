@@ -3,13 +3,14 @@
 //! Files and their events are restored newest first, so the table always holds the newest versions
 //! of an entity without gaps. A file is removed from the catalog once all its rows are restored.
 
-use super::archiver::{Archiver, Stopped, Throttle};
+use super::archiver::{Archiver, Stopped};
 use super::clear::{self, Versions};
 use super::prune::DELETE_MAX;
 use super::status::{Job, Task};
 use quokka_core::{EntityType, StoredEvent};
 use quokka_platform::clock::micros;
 use quokka_platform::task::BoxFuture;
+use quokka_storage::log::Background;
 use quokka_storage::log::archive::list::{Changes, File, Stage, TableRows};
 use quokka_storage::store::erasures::Step;
 use quokka_storage::store::{erased_callers, restore};
@@ -75,7 +76,7 @@ impl Archiver {
         for block in (0..compressed.index().blocks.len()).rev() {
             let events = self.archive.decode_block(file, compressed.clone(), block).await?;
             for events in events.rchunks(DELETE_MAX) {
-                let throttle = Throttle::start(&self.log);
+                let throttle = self.log.throttle(Background::Archive);
                 restore::insert_if(&*self.store, &file.partition, events, Some(&condition)).await?;
                 self.erase_restored(&file.partition.entity_type, events).await?;
                 erased_callers::erase_in_restored(&*self.store, &file.partition, events).await?;

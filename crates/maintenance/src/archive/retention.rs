@@ -13,7 +13,7 @@
 //! next entry, because it may be the newest of the partition.
 
 use super::archiver::{Archiver, Scope, Stopped};
-use super::compact::{SAVED_WITHIN, absent, below, groups};
+use super::compact::{SAVED_WITHIN, absent, below, groups, predecessor, up_to};
 use super::prune::{DELETE_MAX, ENTITIES_MAX};
 use super::removal::{Followers, Removal};
 use super::write::EVENTS_MAX;
@@ -220,7 +220,7 @@ impl Archiver {
             last_states::drop_up_to(&*self.store, &entry.partition, entry.last).await?;
             self.move_to_trash(&entry).await?;
             let earlier =
-                File::without_contents(&entry.partition, (1, entry.first - 1), Stage::Dropped);
+                File::without_contents(&entry.partition, (1, predecessor(&entry)), Stage::Dropped);
             let mut parts = vec![Arc::new(earlier), entry.clone()];
             parts.retain(|part| part.events() > 0);
             let all = File::without_contents(&entry.partition, (1, entry.last), Stage::Dropped);
@@ -264,7 +264,7 @@ impl Archiver {
             let last = index.entities().iter().map(|(id, all)| (id.clone(), all.last()));
             self.drop_up_to(entry, Vec::from_iter(last), &mut pass).await?;
         }
-        let mut from = entry.first - 1;
+        let mut from = predecessor(entry);
         let end = if entry.has_contents() { from } else { entry.last };
         loop {
             let rows = summaries::in_range(&*self.store, partition, from..=end, DELETE_MAX).await?;
@@ -324,30 +324,23 @@ impl Archiver {
             let patched = rows.iter().filter(|row| row.holds == Holds::Patch);
             self.store_states(partition, &Vec::from_iter(patched.map(|row| row.event_id))).await?;
             let obsolete = first_kept.iter().filter(|(_, version)| *version > 1);
-            self.delete_rows(entry, &Vec::from_iter(obsolete.map(|(id, to)| below(id, *to))))
-                .await?;
+            let obsolete = Vec::from_iter(obsolete.map(|(id, to)| below(id, *to)));
+            self.delete_rows(entry, Stage::Dropping, &obsolete).await?;
         }
         Ok(())
     }
 
     async fn forget_deleted(&self, entry: &File) -> Result<(), StoreError> {
-        let mut from = entry.first - 1;
+        // The last event is the predecessor of the next entry.
+        let (mut from, end) = (predecessor(entry), entry.last - 1);
         loop {
-            let rows = summaries::in_range(
-                &*self.store,
-                &entry.partition,
-                from..=entry.last - 1,
-                DELETE_MAX,
-            )
-            .await?;
+            let rows =
+                summaries::in_range(&*self.store, &entry.partition, from..=end, DELETE_MAX).await?;
             let Some(last) = rows.last() else { return Ok(()) };
             from = last.event_id + 1;
             let absences = rows.iter().filter(|row| row.holds == Holds::Absence);
-            self.delete_rows(
-                entry,
-                &Vec::from_iter(absences.map(|it| below(&it.id, it.version + 1))),
-            )
-            .await?;
+            let versions = Vec::from_iter(absences.map(|it| up_to(&it.id, it.version)));
+            self.delete_rows(entry, Stage::Forgetting, &versions).await?;
         }
     }
 }

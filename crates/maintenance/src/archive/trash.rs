@@ -5,6 +5,7 @@
 //! later of the node's and the database's clock. Its age is measured by the earlier one.
 
 use super::archiver::{Archiver, Scope, Stopped};
+use super::files::check_stage;
 use bytes::Bytes;
 use quokka_core::{EntityType, Partition, ShardId};
 use quokka_storage::log::archive::list::{File, Stage, directory_of};
@@ -23,6 +24,7 @@ fn parse(marker: &str) -> Option<(Partition, u64, i64)> {
 
 impl Archiver {
     pub(super) async fn move_to_trash(&self, entry: &File) -> Result<(), Stopped> {
+        check_stage(entry, Stage::Forgetting..=Stage::Forgetting)?;
         if entry.has_contents() {
             let Partition { entity_type, shard } = &entry.partition;
             let now = *self.clocks().await?.end();
@@ -61,7 +63,7 @@ impl Archiver {
             let mut names = directory.list(&directory_of(&partition)).await?;
             names.retain(|name| File::unlisted(&partition, name).is_some_and(|it| it.last <= end));
             for name in names.iter().chain(&markers) {
-                directory.remove(name).await?;
+                self.delete_file(&partition, name).await?;
             }
         }
         Ok(())

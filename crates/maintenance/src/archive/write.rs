@@ -1,12 +1,12 @@
 //! Writes old events to files, and adds the files to the catalog.
 
-use super::archiver::{Archiver, Scope, Stopped, Throttle};
+use super::archiver::{Archiver, Scope, Stopped};
 use super::files::new_name;
 use parking_lot::MutexGuard;
 use quokka_core::{EntityId, Partition, StoredEvent, Version};
 use quokka_platform::clock::micros;
-use quokka_storage::log::Catalog;
 use quokka_storage::log::archive::list::{Changes, File, TableRows};
+use quokka_storage::log::{Background, Catalog};
 use quokka_storage::store::StoreError;
 use quokka_storage::store::erased_callers::Callers;
 use std::collections::{HashMap, HashSet};
@@ -201,7 +201,7 @@ impl Archiver {
         else {
             return Ok(None);
         };
-        let throttle = Throttle::start(&self.log);
+        let throttle = self.log.throttle(Background::Archive);
         let file = self.write(partition, (after + 1, last), events).await?;
         throttle.pause().await;
         Ok(file)
@@ -271,7 +271,7 @@ impl Archiver {
             if limit == 0 {
                 break;
             }
-            let throttle = Throttle::start(&self.log);
+            let throttle = self.log.throttle(Background::Archive);
             let bytes_max = READ_BYTES_MAX.min(BYTES_MAX - bytes);
             let read = self
                 .log
@@ -307,8 +307,8 @@ impl Archiver {
         let (bytes, filter) = self.write_events(partition, &name, events).await?;
         let file = File::new(partition, (first, last), name, bytes);
         if !self.archive.list.enter(&file, &filter).await? {
-            self.directory()?.remove(&file.name).await?;
             self.archive.reload(Changes::all_of(partition)).await?;
+            self.delete_file(partition, &file.name).await?;
             return Ok(None);
         }
         // The rows may have been read before a caller was erased in them.

@@ -3,6 +3,7 @@
 use crate::archive::Archiver;
 use quokka_core::{EntityId, EntityKey, EventPosition, Partition, Version};
 use quokka_engine::partition::Partitions;
+use quokka_platform::invariant::Invariant;
 use quokka_platform::task::BoxFuture;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::{Log, Tail, last_states};
@@ -242,6 +243,9 @@ impl Eraser {
 
     async fn empty_rows(&self, entity: &EntityKey, last: Version) -> Result<(), StoreError> {
         let EntityKey { entity_type, entity_id } = entity;
+        let is_open = prune::has_content(&*self.store, entity_type, entity_id, last).await?;
+        Invariant::DeletionStage
+            .check(!is_open, || format!("an entity of {entity_type} is not closed"))?;
         // Newest first, because a row may hold a patch against the previous version.
         for part in (0..=last / VERSIONS_MAX).rev() {
             let (from, to) = (part * VERSIONS_MAX, (part + 1) * VERSIONS_MAX);

@@ -9,9 +9,10 @@ use quokka_core::unique::{Claims, Holders, UniqueIndex, UniqueValue, ValueHash};
 use quokka_core::{CollectTree, EntityId, EntityType, Event, SystemCommand, Version};
 use quokka_engine::rules::active;
 use quokka_handler::{Handlers, system_commands};
+use quokka_storage::log::DocumentScan;
+use quokka_storage::store::StoreError;
 use quokka_storage::store::rules::{self, Rules};
 use quokka_storage::store::unique::{self, Entities};
-use quokka_storage::store::{StoreError, scan};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::time::sleep;
@@ -168,9 +169,10 @@ impl<'i> Index<'i> {
         findings: &mut Findings,
     ) -> Result<BTreeMap<EntityId, Version>, StoreError> {
         let (store, entity_type) = (&*self.context.store, &self.index.entity_type);
-        let (mut after, mut suspects) = (EntityId::trusted(""), BTreeMap::new());
+        let (mut scan, mut suspects) = (DocumentScan::after(entity_type, ""), BTreeMap::new());
         loop {
-            let ids = scan::ids_after(store, entity_type, &after, PAGE).await?;
+            let after = scan.position().clone();
+            let ids = scan.ids(store, PAGE).await?;
             let documents = self.documents(&ids).await?;
             for (id, Document { values, .. }) in &documents {
                 findings.notes.extend(values.as_ref().err().map(|reason| {
@@ -181,9 +183,8 @@ impl<'i> Index<'i> {
             let rows = self.rows(Entities::Range(&after, ids.last())).await?;
             let mismatches = compare(&documents, &rows);
             suspects.extend(mismatches.into_iter().map(|(id, found)| (id, found.version)));
-            match ids.into_iter().next_back() {
-                Some(last) => after = last,
-                None => return Ok(suspects),
+            if ids.is_empty() {
+                return Ok(suspects);
             }
         }
     }

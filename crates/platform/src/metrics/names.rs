@@ -112,5 +112,7 @@ names! {
     counter SPANS_DROPPED = "quokka_spans_dropped_total", "Spans that were dropped, by reason.";
     counter JOB_PANICS_TOTAL = "quokka_job_panics_total",
         "Panics of background jobs. The job is restarted after each.";
+    counter INVARIANT_VIOLATIONS_TOTAL = "quokka_invariant_violations_total",
+        "Writes that an internal check has stopped, by invariant.";
     gauge BUILD_INFO = "quokka_build_info", "Always 1. The labels identify the build.";
 }

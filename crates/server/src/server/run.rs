@@ -25,10 +25,8 @@ use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
 use quokka_engine::rules::{Migrator, Occasion, RuleActivator, RulesError, scan_for_expiry};
 use quokka_engine::tasks::{self, Tasks};
-use quokka_handler::js;
 use quokka_handler::native::{Entity, EntityError};
-use quokka_handler::uses_graph;
-use quokka_handler::{HandlerSet, RandomKey};
+use quokka_handler::{HandlerSet, RandomKey, js, uses_graph};
 use quokka_maintenance::archive::{self, Archiver};
 use quokka_maintenance::erasure::{CallerEraser, Eraser};
 use quokka_platform::access::Callers;
@@ -433,6 +431,7 @@ fn reload(serving: Arc<Serving>) -> Reload {
 fn install_metrics(config: &Settings) -> Result<PrometheusHandle, ServeError> {
     let handle = metrics::install()?;
     jobs::register_metrics();
+    quokka_platform::invariant::register_metrics();
     let Program { version, commit, schema } = Program::this();
     metrics::node::build(version, commit, schema);
     metrics::node::QUEUE_MAX.set(config.commands.queue_max as f64);

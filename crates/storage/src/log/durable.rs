@@ -6,6 +6,7 @@ use super::prefix::PrefixReader;
 use super::published::Published;
 use super::rollback_state::Memory;
 use super::rows::Rows;
+use super::throttle::{Background, Clients, Throttle};
 use crate::store::rules::Rules;
 use crate::store::{EventStore, StoreError};
 use quokka_core::{CommandId, EntityId, EntityKey, EntityType, Partition, ShardCount};
@@ -24,6 +25,7 @@ pub struct Log(pub(super) Arc<Opaque<Inner>>);
 pub(super) struct Inner {
     pub rows: Rows,
     pub published: Published,
+    clients: Arc<Clients>,
     pub memory: Memory,
     pub prefixes: PrefixReader,
 }
@@ -53,6 +55,7 @@ impl Log {
         Log(Arc::new(Opaque::new(Inner {
             rows: Rows::new(store, archive),
             published: Published::default(),
+            clients: Arc::default(),
             memory,
             prefixes: PrefixReader::default(),
         })))
@@ -92,6 +95,16 @@ impl Log {
             Some(archive) => archive.may_hold(known, partition, commands).await,
             None => Ok(Vec::new()),
         }
+    }
+
+    /// The activity of clients on this node.
+    pub fn clients(&self) -> &Arc<Clients> {
+        &self.0.clients
+    }
+
+    /// Begins a step of background work.
+    pub fn throttle(&self, work: Background) -> Throttle<'_> {
+        self.0.clients.throttle(work)
     }
 
     /// The number of shards.

@@ -16,12 +16,15 @@
 //! [`Tail`] follows the end of the log for all followers that wait for new events, and
 //! [`Published`] announces this node's own commits. A [`Replica`] may serve followers that are
 //! behind, and callers that accept stale reads ([`Source`]).
+//!
+//! Background work reads with a [`DocumentScan`], and yields to clients with a [`Throttle`].
 
 pub mod archive;
 mod bundles;
 mod catalog;
 pub mod conformance;
 mod deprecated;
+mod document_scan;
 mod durable;
 mod entry;
 mod filter;
@@ -41,10 +44,12 @@ mod sequence;
 mod shared_heads;
 mod states;
 mod tail;
+mod throttle;
 mod validation;
 
 pub use bundles::BundleMember;
 pub use catalog::Catalog;
+pub use document_scan::DocumentScan;
 pub use durable::{Log, ReadStart};
 pub use entry::{Entry, fitting};
 pub use listing::WithStates;
@@ -55,4 +60,5 @@ pub use recent::Recent;
 pub use replica::{Replica, ReplicaError, Source, open_replica, refuse_vitess};
 pub use sequence::Sequence;
 pub use tail::{EventRange, Interest, RangeEntries, Tail, TailOptions};
+pub use throttle::{Background, ClientAppend, Clients, Throttle};
 pub use validation::{Claim, Validated, Validator};

@@ -2,7 +2,7 @@
 
 use super::entry::Entry;
 use super::states::reconstruct_from;
-use quokka_core::{EntityId, Event, Json, LoadedEntity, Needs, Partition, StoredEvent};
+use quokka_core::{EntityId, Event, Json, Needs, Partition, StoredEvent};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -21,11 +21,6 @@ pub struct OwnCommit {
 }
 
 impl OwnCommit {
-    /// The entry of `bases` for an entity as it was before the commit, if it existed.
-    pub fn base(before: &LoadedEntity) -> Option<(EntityId, Json)> {
-        Some((before.id.clone(), before.state.as_ref()?.text()?.clone()))
-    }
-
     /// The approximate size in memory, in bytes.
     pub(super) fn weight(&self) -> usize {
         let bases = self.bases.iter().map(|(_, base)| base.len());

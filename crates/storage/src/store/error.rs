@@ -1,6 +1,8 @@
 //! Store errors. Each error states whether the operation took effect, so that callers never have to
 //! guess.
 
+use quokka_platform::invariant::Violation;
+
 /// An error while opening a store. The message never contains a password.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -126,6 +128,12 @@ impl StoreError {
     /// The error for a stored value that is invalid for its column.
     pub(super) fn unreadable(column: &str) -> StoreError {
         StoreError::Corrupt(format!("column {column} holds an unexpected value"))
+    }
+}
+
+impl From<Violation> for StoreError {
+    fn from(violation: Violation) -> StoreError {
+        StoreError::Corrupt(violation.to_string())
     }
 }
 

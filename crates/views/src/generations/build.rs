@@ -18,6 +18,7 @@ use quokka_platform::backoff::Backoff;
 use quokka_platform::jobs::{Job, Supervisor};
 use quokka_platform::metrics::ViewMetrics;
 use quokka_platform::task;
+use quokka_storage::log::Background;
 use quokka_storage::store::ServerPin;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -286,8 +287,12 @@ impl Builder {
             if is_paused {
                 updater.save().await?;
             }
+            let throttle = self.views.0.parts.partitions.log().throttle(Background::ViewBuild);
             let count = if is_paused { 0 } else { self.step(&mut updater, &mut pace).await? };
             self.report(&updater, is_paused);
+            if updater.is_seeding() {
+                throttle.pause().await;
+            }
             let (events, age) = updater.lag();
             let status = *self.status.borrow();
             if status == GenerationStatus::Old {

@@ -29,10 +29,10 @@ use condition::{Candidate, Condition, WORK_MAX};
 use observed::Observed;
 use plan::Source;
 use quokka_engine::partition::Partitions;
+use quokka_storage::log::Background;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep};
 use virtual_columns::VirtualColumns;
 
 /// The default of `views.scan_max`.
@@ -47,8 +47,6 @@ const SLICE_BYTES: usize = 1 << 20;
 pub const RESULT_BYTES_MAX: usize = 8 << 20;
 /// The work for one comparison or virtual column of one row, as a number of bytes.
 const STEP_BYTES: usize = 16;
-/// While commands are running, a scan pauses for this multiple of its working time.
-const REST_FACTOR: u32 = 5;
 
 /// How much of a node one query may use, together with its facets.
 pub struct Budget {
@@ -297,7 +295,8 @@ impl Scan {
         let unused = definition.column(STATE).filter(|_| !shows_states).map(|(column, _)| column);
         loop {
             query.limit = PAGE.min(budget.rows_max - scanned);
-            let began = Instant::now();
+            let throttle =
+                budget.partitions.as_ref().map(|it| it.log().throttle(Background::QueryScan));
             let mut page = sink.find_values(&query, unused).await?;
             if needs_states {
                 let partitions = budget.partitions.as_ref();
@@ -340,9 +339,8 @@ impl Scan {
                 };
                 return Ok(Pass { scanned, next, warnings });
             }
-            let is_busy = |it: &Partitions| it.queue_depth() > 0 || !it.oldest_append().is_zero();
-            if budget.partitions.as_ref().is_some_and(is_busy) {
-                sleep(began.elapsed() * REST_FACTOR).await;
+            if let Some(throttle) = throttle {
+                throttle.pause().await;
             }
         }
     }

@@ -1,22 +1,21 @@
 //! Commits a group of bundles: appends its events in one transaction and responds to the callers.
 
 use super::group::{AttemptResult, Group};
+use super::indices::{BundleIndex, FIRST};
 use super::outcome::GroupRun;
 use super::request::Recorded;
-use super::run_ahead::Ahead;
 use crate::partition::append::Append;
-use crate::partition::cache::CachedState;
 use crate::partition::command::{BundleError, CommandError};
+use crate::partition::events::Appends;
+use crate::partition::rare::Rare;
 use crate::partition::snapshot::Accept;
 use crate::partition::trace::{Appended, Phase};
 use crate::partition::turns::Turns;
 use futures_util::future::try_join3;
 use quokka_core::{CollectTree, CommandResponse, Event, Guards, Head, Partition, Replay};
-use quokka_storage::log::OwnCommit;
 use quokka_storage::store::{AppendError, StoreError};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -29,8 +28,6 @@ const QUIET: Duration = Duration::from_secs(2);
 /// An append that the database aborts sooner than this hit a deadlock, not a lock timeout.
 const DEADLOCK_MAX: Duration = Duration::from_millis(500);
 
-type Appends = Vec<(Partition, Vec<Event>)>;
-
 impl Group {
     /// Appends the events of a run. If only the heads of the partitions have moved, it appends them
     /// again at new event ids.
@@ -41,17 +38,18 @@ impl Group {
         mut turns: Option<Turns>,
     ) -> Result<AttemptResult, StoreError> {
         let context = self.context.clone();
-        let mut appends = run.events(&self.plan, &self.bundles, &self.snapshot, &heads);
+        let (mut appends, written) =
+            run.events(&self.plan, &self.bundles, &self.snapshot, &heads)?;
         let weight: usize = appends.iter().flat_map(|(_, events)| events).map(Event::weight).sum();
         if weight > context.shared.store.append_bytes_max() {
             return Ok(self.blame(BundleError::TooLarge));
         }
         let has_guards = appends.iter().any(|(_, events)| Guards::of(events).is_some());
         let (mut tries_left, mut is_logged) = (APPENDS_MAX, false);
-        let mut append = Append::begin(&context.shared);
-        let ahead = Arc::new(self.ahead_of(&run, &appends));
+        let mut append = Append::begin(&context.shared, appends.iter().flat_map(|it| &it.1));
+        let written = Arc::new(written);
         let mut shown = self.next.take().map(|next| {
-            let shown = context.latest_ahead.show(&ahead);
+            let shown = context.latest_ahead.show(&written);
             let _ = next.send(());
             shown
         });
@@ -73,15 +71,20 @@ impl Group {
             };
             let began = Instant::now();
             let appended = append.append_until_known(|| self.send(&appends), on_unknown).await;
-            self.bundles.iter_mut().for_each(|bundle| bundle.is_unknown |= append.was_unknown);
+            if append.was_unknown {
+                self.bundles.iter().for_each(|bundle| bundle.commit.append_was_unknown());
+            }
             let is_lost =
                 matches!(appended, Err(AppendError::PositionTaken | AppendError::KeyTaken));
             self.note_contention(&run, is_lost);
             let committed_at = appended.as_ref().ok().and_then(|(_, time)| *time);
             let Err(error) = appended else {
-                self.publish(&run, &appends, began, committed_at);
+                for (partition, events) in &appends {
+                    let (copy, times) = (|| Arc::new(events.clone()), (began, committed_at));
+                    written.publish(&context.shared, (partition, events), copy, times);
+                }
                 if let Some(turns) = turns {
-                    ahead.commit(&context.shared.caches);
+                    written.commit(&context.shared.caches);
                     let heads = self.plan.partitions.iter().zip(heads).collect_tree();
                     turns.end(&appends, heads, self.snapshot.catalog.fence);
                 }
@@ -89,6 +92,7 @@ impl Group {
                 return self.respond_committed(run, &appends).await;
             };
             if is_lost {
+                append.was_unknown.then(|| Rare::GroupConflictedInDoubt.mark());
                 self.note_conflict(&appends, append.was_unknown && !run.claims.is_empty());
             }
             if matches!(error, AppendError::PositionTaken)
@@ -97,7 +101,8 @@ impl Group {
                 && let Some(moved) = self.moved_heads(&run).await?
             {
                 (heads, tries_left) = (moved, tries_left - 1);
-                appends = run.events(&self.plan, &self.bundles, &self.snapshot, &heads);
+                Rare::GroupFoundNewHeads.mark();
+                appends = run.events(&self.plan, &self.bundles, &self.snapshot, &heads)?.0;
                 continue;
             }
             if matches!(error, AppendError::KeyTaken) {
@@ -158,16 +163,16 @@ impl Group {
     }
 
     /// The key may have been taken by an earlier attempt of this append, or by a proxy that sent it
-    /// twice. If a unique value took it, which can be released, that attempt `may_still_land`.
-    fn note_conflict(&mut self, appends: &Appends, may_still_land: bool) {
-        self.bundles.iter_mut().for_each(|bundle| bundle.may_still_land |= may_still_land);
+    /// twice.
+    fn note_conflict(&self, appends: &Appends, has_values_in_doubt: bool) {
         for (partition, events) in appends {
             self.context.shared.alarms.expect_tasks(partition, events);
         }
-        if self.context.shared.store.may_repeat_appends() {
-            for bundle in &mut self.bundles {
-                bundle.may_have_landed = true;
-                bundle.is_first.store(false, Ordering::Relaxed);
+        for bundle in &self.bundles {
+            if has_values_in_doubt {
+                bundle.commit.unknown_append_conflicted_on_values();
+            } else if self.context.shared.store.may_repeat_appends() {
+                bundle.commit.conflicted_behind_proxy();
             }
         }
     }
@@ -192,29 +197,7 @@ impl Group {
         let is_quiet =
             |partition: &&Partition| !published.has_grown_within(partition, sent.elapsed() + QUIET);
         self.context.blocked.hold(self.plan.partitions.iter().filter(is_quiet).cloned());
-        sleep_until(self.bundles[0].deadline.min(Instant::now() + sent.elapsed())).await;
-    }
-
-    /// Publishes a commit to this node's log readers.
-    fn publish(&self, run: &GroupRun, appends: &Appends, began: Instant, at: Option<i64>) {
-        let published = self.context.shared.log.published();
-        let mut bases: HashMap<&Partition, Vec<_>> = HashMap::new();
-        for (address, entity) in
-            self.plan.entities.iter().zip(&run.entities).filter(|_| at.is_some())
-        {
-            bases.entry(&address.partition).or_default().extend(OwnCommit::base(&entity.before));
-        }
-        for (partition, events) in appends {
-            let Some(last) = events.last().map(Head::from) else { continue };
-            let commit =
-                at.filter(|_| published.wants(&partition.entity_type)).map(|committed_at| {
-                    let (events, bases) =
-                        (Arc::new(events.clone()), bases.remove(partition).unwrap_or_default());
-                    OwnCommit { partition: partition.clone(), events, bases, committed_at, began }
-                });
-            published.publish_with(self.snapshot.read_start.beginning, partition, last, commit);
-            self.context.shared.alarms.note_events(partition, events);
-        }
+        sleep_until(self.bundles[FIRST].deadline.min(Instant::now() + sent.elapsed())).await;
     }
 
     /// Responds to the callers after a commit.
@@ -233,13 +216,10 @@ impl Group {
 
     /// Responds to the bundles that these events belong to.
     fn respond_accepted(&mut self, appends: &Appends) {
-        let numbers: HashMap<_, usize> = self
-            .bundles
-            .iter()
-            .enumerate()
-            .map(|(number, bundle)| (bundle.id.clone(), number))
-            .collect();
-        let mut responses: BTreeMap<usize, BTreeMap<u32, Arc<CommandResponse>>> = BTreeMap::new();
+        let numbers: HashMap<_, _> =
+            self.bundles.iter_enumerated().map(|(at, it)| (it.id.clone(), at)).collect();
+        let mut responses: BTreeMap<BundleIndex, BTreeMap<u32, Arc<CommandResponse>>> =
+            BTreeMap::new();
         for (partition, event) in appends
             .iter()
             .flat_map(|(partition, events)| events.iter().map(move |event| (partition, event)))
@@ -267,19 +247,5 @@ impl Group {
             let responses = self.with_conditions(bundle, responses.into_values());
             self.respond(bundle, Ok((responses, Replay::First)));
         }
-    }
-
-    /// The states that the bundles write, for the next group.
-    fn ahead_of(&self, run: &GroupRun, appends: &Appends) -> Ahead {
-        let mut last = HashMap::new();
-        for (partition, events) in appends {
-            last.extend(events.iter().map(|event| ((partition, &event.entity_id), event)));
-        }
-        Ahead::new(self.plan.entities.iter().zip(&run.entities).filter_map(|(address, entity)| {
-            let (partition, id) = (&address.partition, &address.id);
-            let last = last.get(&(partition, id))?;
-            let state = CachedState::committed(partition, &entity.after, last, &self.snapshot);
-            Some(((partition.clone(), id.clone()), state))
-        }))
     }
 }

@@ -8,30 +8,26 @@
 //! does not conflict with this node's workers. If a worker was faster, the handlers run again while
 //! the turns are held, for at most [`HELD_RUN_MAX`], so that bundles for a hot entity do not
 //! starve.
-//!
-//! A rejection is serialized at the commit, in the order of the group. Entities that a rejected
-//! bundle read and the group did not write must be unchanged before and after the commit.
 
 use super::address::{Address, Expect};
 use super::context::BundleContext;
-use super::outcome::{GroupRun, LeftOut, Unrecorded};
-use super::plan::{self, Plan};
-use super::request::{Bundle, Recorded};
+use super::indices::{BundleIndex, CommandIndex, FIRST};
+use super::outcome::{GroupRun, LeftOut, Validation};
+use super::plan::{self, Bundles, Plan};
+use super::request::Bundle;
 use super::run::BundleRun;
-use super::run_ahead::Ahead;
 use super::supply::Reader;
-use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError, Refusal};
-use crate::partition::confirm_unrecorded::{Basis, ReadEntity};
+use crate::partition::command::{BundleError, BundleResult, Bundled, Refusal};
 use crate::partition::snapshot::{Accept, HandlersByType, Snapshot};
 use crate::partition::trace::{Phase, Step};
 use crate::partition::turns::Turns;
+use crate::partition::written::Written;
 use futures_util::future::{join, try_join};
 use quokka_core::{CollectTree, EntityType, Head, LoadedEntity, Partition};
 use quokka_storage::store::StoreError;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -53,7 +49,7 @@ pub(super) const STATES_BYTES_MAX: usize = 16 << 20;
 /// Bundles, or transactions, that are attempted together.
 pub(super) struct Group {
     pub(super) context: Arc<BundleContext>,
-    pub bundles: Vec<Bundle>,
+    pub bundles: Bundles,
     pub(super) plan: Plan,
     /// The snapshot of the current attempt.
     pub(super) snapshot: Snapshot<HandlersByType>,
@@ -63,7 +59,7 @@ pub(super) struct Group {
     /// `None` for a lone bundle.
     pub next: Option<oneshot::Sender<()>>,
     /// The previous group's uncommitted states, if this group ran on them.
-    ahead: Option<Arc<Ahead>>,
+    pub(super) ahead: Option<Arc<Written>>,
 }
 
 /// How an attempt ended, for the bundles that have no result yet.
@@ -90,7 +86,7 @@ enum Prepared {
 
 impl Group {
     pub(super) fn new(context: Arc<BundleContext>, bundles: Vec<Bundle>) -> Group {
-        let shards = context.shared.log.shards();
+        let (bundles, shards) = (Bundles::from_vec(bundles), context.shared.log.shards());
         let plan = Plan::new(&bundles, |entity_type, id| Partition {
             entity_type: entity_type.clone(),
             shard: shards.shard_of(id),
@@ -109,28 +105,22 @@ impl Group {
         Step::begin(phase, self.plan.commands.len(), traces)
     }
 
-    pub(super) fn partition_of(&self, number: usize) -> &Partition {
-        &self.plan.entities[self.plan.commands[number].entity].partition
+    pub(super) fn partition_of(&self, command: CommandIndex) -> &Partition {
+        &self.plan.address(command).partition
     }
 
-    pub(super) fn respond(&mut self, bundle: usize, result: BundleResult) {
+    pub(super) fn respond(&mut self, bundle: BundleIndex, result: BundleResult) {
         self.context.respond(&mut self.bundles[bundle], result);
     }
 
     /// Fails a lone bundle with `error`. In a group, any bundle may be the cause, and a bundle that
     /// may be recorded must be looked up first, so both cases are retried instead.
     pub(super) fn blame(&mut self, error: BundleError) -> AttemptResult {
-        let is_first =
-            self.bundles[0].is_first.load(Ordering::Relaxed) || self.bundles[0].is_unknown;
-        if !self.is_alone() || !is_first {
+        let Some(error) = self.bundles[FIRST].commit.unwritable(error).filter(|_| self.is_alone())
+        else {
             return AttemptResult::TooMany;
-        }
-        let error = if self.bundles[0].is_unknown {
-            BundleError::Whole(CommandError::OutcomeUnknown)
-        } else {
-            error
         };
-        self.respond(0, Err(error));
+        self.respond(FIRST, Err(error));
         AttemptResult::Done
     }
 
@@ -157,11 +147,8 @@ impl Group {
         if self.has_transactions() {
             self.plan_callees();
         }
-        let has_unique = |entity_type: &EntityType| {
-            self.snapshot.catalog.rules.get(entity_type).is_some_and(|rules| rules.index.is_some())
-        };
         // Unique values are looked up in the database, which lacks the uncommitted states.
-        let may_run_ahead = self.next.is_some() && !self.snapshot.handlers.keys().any(has_unique);
+        let may_run_ahead = self.next.is_some() && self.snapshot.unique_indexes().next().is_none();
         self.ahead = self.context.latest_ahead.get().filter(|_| may_run_ahead);
         let Ok(prepared) = timeout_at(self.limit(), self.prepare(left_out)).await else {
             return Ok(AttemptResult::HeldUp);
@@ -182,7 +169,7 @@ impl Group {
     /// The first part of an attempt: everything before its append. It writes nothing.
     async fn prepare(
         &mut self,
-        mut left_out: BTreeMap<usize, LeftOut>,
+        mut left_out: BTreeMap<BundleIndex, LeftOut>,
     ) -> Result<Prepared, StoreError> {
         if self.snapshot.check(&self.context.shared.log, Accept::AnyCatalog).is_err() {
             return Ok(Prepared::Ended(AttemptResult::Lost));
@@ -216,31 +203,25 @@ impl Group {
             }
             None => (self.heads().await?, false),
         };
-        // The previous group held the turns of the entities that both touch, so it has finished by
-        // now, unless its outcome is unknown.
-        let previous = self.ahead.take();
-        let is_base_committed = previous.is_none_or(|previous| previous.is_committed());
-        let is_unchanged = are_guarded?
-            && is_base_committed
-            && self.complete_guards(&mut run, |_| true).await?
-            && (are_own || self.is_unchanged(&run).await?);
-        if run.has_events() && is_unchanged && !self.has_moved(&run) {
-            return Ok(Prepared::Ready { run: Box::new(run), heads, turns });
-        }
-        if is_base_committed && !is_unchanged {
-            self.note_contention(&run, true);
-        }
+        // Transactions have many entities, of which only the changed ones are read again.
+        let may_use_cache = match self.validate(&mut run, are_guarded?, are_own).await? {
+            Validation::Valid => return Ok(Prepared::Ready { run: Box::new(run), heads, turns }),
+            Validation::Unconfirmed | Validation::ChangedHere => true,
+            Validation::BaseFailed => self.has_transactions(),
+            Validation::ChangedElsewhere => {
+                self.note_contention(&run, true);
+                self.has_transactions()
+            }
+        };
         if !is_quick {
             return Ok(Prepared::Ended(self.too_slow(AttemptResult::Lost)));
         }
-        // Transactions have many entities, of which only the changed ones are read again.
-        let may_use_cache = is_unchanged || self.has_transactions();
         self.run_again(run.left_out, may_use_cache, heads, turns).await
     }
 
     fn held_run_max(&self) -> Duration {
         let may_hold_longer =
-            self.has_transactions() && self.is_alone() && self.bundles[0].goes_alone;
+            self.has_transactions() && self.is_alone() && self.bundles[FIRST].goes_alone;
         if may_hold_longer { HELD_ALONE_MAX } else { HELD_RUN_MAX }
     }
 
@@ -250,7 +231,7 @@ impl Group {
         if !self.is_alone() {
             return of_group;
         }
-        self.bundles[0].goes_alone = true;
+        self.bundles[FIRST].goes_alone = true;
         AttemptResult::Lost
     }
 
@@ -258,7 +239,7 @@ impl Group {
     /// unless they are too large. Breaks if the attempt must be repeated.
     async fn load(
         &mut self,
-        left_out: &mut BTreeMap<usize, LeftOut>,
+        left_out: &mut BTreeMap<BundleIndex, LeftOut>,
     ) -> Result<ControlFlow<(), Option<Vec<LoadedEntity>>>, StoreError> {
         let began = Instant::now();
         let reading = async {
@@ -288,7 +269,7 @@ impl Group {
     /// The error for a read that the deadline cut short, if the database is to blame. It is not if
     /// the bundle had used up its time before the read began.
     fn outage_after(&self, waited: Duration) -> Option<StoreError> {
-        let Bundle { outage, began, deadline, .. } = &self.bundles[0];
+        let Bundle { outage, began, deadline, .. } = &self.bundles[FIRST];
         let is_unresponsive = waited >= UNRESPONSIVE_AFTER.min((*deadline - *began) / 2);
         // An earlier error is more informative.
         let earlier = outage.clone().or_else(|| self.context.queue.outage());
@@ -299,7 +280,7 @@ impl Group {
     /// Runs the handlers again while the turns are held.
     async fn run_again(
         &mut self,
-        left_out: BTreeMap<usize, LeftOut>,
+        left_out: BTreeMap<BundleIndex, LeftOut>,
         may_use_cache: bool,
         mut heads: Vec<Option<Head>>,
         turns: Option<Turns>,
@@ -378,7 +359,7 @@ impl Group {
     async fn execute(
         &mut self,
         found: Option<Vec<LoadedEntity>>,
-        left_out: BTreeMap<usize, LeftOut>,
+        left_out: BTreeMap<BundleIndex, LeftOut>,
     ) -> Result<Option<GroupRun>, StoreError> {
         let Some(found) = found else { return Ok(None) };
         let _step = self.step(Phase::Handlers);
@@ -395,12 +376,12 @@ impl Group {
     }
 
     /// Returns the active handlers of all types, and fails bundles that name an unknown type.
-    fn handlers(&mut self) -> (HandlersByType, BTreeMap<usize, LeftOut>) {
+    fn handlers(&mut self) -> (HandlersByType, BTreeMap<BundleIndex, LeftOut>) {
         let active =
             |name: EntityType| Some((name.clone(), self.context.registry.handlers_of(&name)?));
         let handlers: HandlersByType = self.types().into_iter().filter_map(active).collect_tree();
         let mut left_out = BTreeMap::new();
-        for bundle in 0..self.bundles.len() {
+        for bundle in self.bundles.indices() {
             let mut commands = self.bundles[bundle].commands.iter();
             let unknown = commands.position(|one| !handlers.contains_key(&one.entity_type));
             if let Some(index) = unknown {
@@ -430,108 +411,18 @@ impl Group {
             if may_use_cache && !address.is_condition { reader.known(address) } else { None }
         };
         let entities = &self.plan.entities;
-        plan::read(entities, Expect::Either, (log, &self.snapshot.catalog), STATES_BYTES_MAX, known)
-            .await
+        plan::read(
+            &entities.raw,
+            Expect::Either,
+            (log, &self.snapshot.catalog),
+            STATES_BYTES_MAX,
+            known,
+        )
+        .await
     }
 
     pub(super) fn reader(&self) -> Reader {
         let Group { context, snapshot, ahead, .. } = self;
         Reader { context: context.clone(), snapshot: snapshot.clone(), ahead: ahead.clone() }
-    }
-
-    /// Returns whether the entities are unchanged since the run read them, which proves that it saw
-    /// a consistent snapshot.
-    pub(super) async fn is_unchanged(&self, run: &GroupRun) -> Result<bool, StoreError> {
-        let changed = self.context.shared.evict_changed(&self.entities_read(run, |_| true)).await?;
-        if !changed.is_empty() {
-            self.context.doubt_cache();
-        }
-        Ok(changed.is_empty())
-    }
-
-    fn entities_read<'r>(
-        &'r self,
-        run: &'r GroupRun,
-        wanted: impl Fn(usize) -> bool,
-    ) -> Vec<ReadEntity<'r>> {
-        let entity = |number: usize| ReadEntity {
-            number,
-            partition: &self.plan.entities[number].partition,
-            before: &run.entities[number].before,
-        };
-        (0..run.entities.len()).filter(|number| wanted(*number)).map(entity).collect()
-    }
-
-    /// Returns whether this node has committed a newer version of an entity since the run read it.
-    fn has_moved(&self, run: &GroupRun) -> bool {
-        let caches = &self.context.shared.caches;
-        run.entities.iter().zip(&self.plan.entities).any(|(touched, address)| {
-            let cached = caches
-                .state(&address.partition, &address.id)
-                .filter(|cached| cached.beginning == self.snapshot.read_start.beginning);
-            cached.is_some_and(|cached| cached.version > touched.before.version)
-        })
-    }
-
-    /// Stops trusting the cached entities, because another node may have written them.
-    pub(super) fn forget(&self) {
-        if self.has_transactions() {
-            return self.context.doubt_cache();
-        }
-        self.plan.entities.iter().for_each(|address| {
-            self.context.shared.caches.evict_state(&address.partition, &address.id)
-        });
-    }
-
-    /// Responds to bundles that were rejected or only read, if their results can be confirmed (see
-    /// `refusal`). Returns whether all were confirmed.
-    pub(super) async fn respond_unrecorded(
-        &mut self,
-        run: &mut GroupRun,
-    ) -> Result<bool, StoreError> {
-        if run.unrecorded.is_empty() {
-            return Ok(true);
-        }
-        let is_of_code = |Unrecorded { result, .. }: &Unrecorded| match result {
-            Err(BundleError::Refused { reason: Refusal::Failed(failure), .. }) => {
-                failure.is_of_code()
-            }
-            _ => false,
-        };
-        let is_of_code = run.unrecorded.values().any(is_of_code);
-        let recorded = self.look_up(|bundle| run.unrecorded.contains_key(&bundle)).await?;
-        let entities_of = |bundle: usize| run.unrecorded[&bundle].entities.iter().copied();
-        let mut is_doubtful = vec![false; run.entities.len()];
-        for entity in run.unrecorded.keys().flat_map(|bundle| entities_of(*bundle)) {
-            is_doubtful[entity] = !run.is_written(entity);
-        }
-        let basis = Basis {
-            snapshot: &self.snapshot,
-            accept: if is_of_code { Accept::SameFence } else { Accept::AnyCatalog },
-            is_of_code,
-            entities: self.entities_read(run, |entity| is_doubtful[entity]),
-            needs_barrier: true,
-        };
-        let Some(changed) = self.context.shared.confirm_refusals(&basis).await? else {
-            return Ok(false);
-        };
-        if !changed.is_empty() {
-            self.context.doubt_cache();
-        }
-        let confirmed = recorded.into_iter().filter(|(bundle, recorded)| {
-            matches!(recorded, Recorded::Nothing)
-                && !entities_of(*bundle).any(|entity| changed.contains(&entity))
-        });
-        let confirmed: Vec<usize> = confirmed.map(|(bundle, _)| bundle).collect();
-        for bundle in confirmed {
-            if let Some(Unrecorded { mut result, .. }) = run.unrecorded.remove(&bundle) {
-                if self.bundles[bundle].may_still_land {
-                    result = result.or(Err(BundleError::Whole(CommandError::OutcomeUnknown)));
-                }
-                self.respond(bundle, result);
-                run.left_out.insert(bundle, LeftOut::Responded);
-            }
-        }
-        Ok(run.unrecorded.is_empty())
     }
 }

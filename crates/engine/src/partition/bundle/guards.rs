@@ -6,6 +6,7 @@
 
 use super::address::{Address, Expect};
 use super::group::{Group, STATES_BYTES_MAX};
+use super::indices::EntityIndex;
 use super::outcome::GroupRun;
 use quokka_storage::store::StoreError;
 
@@ -17,11 +18,11 @@ impl Group {
         run: &mut GroupRun,
         wanted: impl Fn(&Address) -> bool,
     ) -> Result<bool, StoreError> {
-        let lacks_time = |at: &usize| {
+        let lacks_time = |at: &EntityIndex| {
             let before = &run.entities[*at].before;
             before.version > 0 && before.seen.is_none() && wanted(&self.plan.entities[*at])
         };
-        let numbers: Vec<usize> = run.guarded().filter(lacks_time).collect();
+        let numbers: Vec<EntityIndex> = run.guarded().filter(lacks_time).collect();
         if numbers.is_empty() {
             return Ok(true);
         }

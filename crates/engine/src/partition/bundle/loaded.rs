@@ -3,9 +3,11 @@
 
 use super::address::{Address, Expect};
 use super::guesses::Target;
+use super::indices::EntityIndex;
 use super::supply::{Reader, SMALL_MAX, Supplied, state_len};
 use crate::partition::confirm_unrecorded::ReadEntity;
 use futures_util::future::try_join_all;
+use oxc_index::IndexVec;
 use quokka_core::transaction::{Revisions, STATES_BYTES_MAX};
 use quokka_core::{EntityKey, EntityType, LoadedEntity};
 use quokka_storage::store::StoreError;
@@ -14,9 +16,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 pub(super) struct Loaded {
     pub reader: Reader,
     /// The entities, with the versions that accepted transactions add.
-    pub addresses: Vec<Address>,
-    pub entities: Vec<Revisions>,
-    pub numbers: HashMap<EntityKey, usize>,
+    pub addresses: IndexVec<EntityIndex, Address>,
+    pub entities: IndexVec<EntityIndex, Revisions>,
+    pub numbers: HashMap<EntityKey, EntityIndex>,
     /// The room for more states. Those that the run started with do not count.
     pub bytes_left: usize,
     /// How many of the entities need no validation. `None` if the cache is trusted.
@@ -35,14 +37,18 @@ pub(super) struct Wrong {
 type Batches = BTreeMap<(EntityType, Expect), (Vec<Address>, Vec<Option<Target>>)>;
 
 impl Loaded {
-    pub(super) fn new(reader: Reader, addresses: Vec<Address>, found: Vec<LoadedEntity>) -> Loaded {
+    pub(super) fn new(
+        reader: Reader,
+        addresses: IndexVec<EntityIndex, Address>,
+        found: Vec<LoadedEntity>,
+    ) -> Loaded {
         for (address, entity) in addresses.iter().zip(&found) {
             reader.context.shared.remember(&address.partition, entity, &reader.snapshot);
         }
         Loaded {
             validated: reader.context.take_doubt().then_some(0),
             reader,
-            numbers: addresses.iter().map(Address::key).zip(0..).collect(),
+            numbers: addresses.iter().map(Address::key).zip(addresses.indices()).collect(),
             addresses,
             entities: found.into_iter().map(Revisions::new).collect(),
             bytes_left: STATES_BYTES_MAX,
@@ -52,8 +58,8 @@ impl Loaded {
     /// Adds an entity, or replaces one that no accepted transaction has used.
     fn put(&mut self, address: Address, entity: LoadedEntity) {
         self.bytes_left = self.bytes_left.saturating_sub(state_len(&entity));
-        let number = *self.numbers.entry(address.key()).or_insert(self.entities.len());
-        if number == self.entities.len() {
+        let number = *self.numbers.entry(address.key()).or_insert(self.entities.next_idx());
+        if number == self.entities.next_idx() {
             self.addresses.push(address);
             self.entities.push(Revisions::new(entity));
         } else {
@@ -95,10 +101,13 @@ impl Loaded {
     /// Validates the new entities if the cache is in doubt, and returns those that have changed.
     async fn stale(&self) -> Result<Vec<EntityKey>, StoreError> {
         let Some(first) = self.validated else { return Ok(Vec::new()) };
-        let numbers =
-            (first..self.entities.len()).filter(|at| !self.reader.is_ahead(&self.addresses[*at]));
-        let entity = |number: usize| ReadEntity {
-            number,
+        let numbers = self
+            .entities
+            .indices()
+            .skip(first)
+            .filter(|at| !self.reader.is_ahead(&self.addresses[*at]));
+        let entity = |number: EntityIndex| ReadEntity {
+            number: number.index(),
             partition: &self.addresses[number].partition,
             before: self.entities[number].loaded(),
         };
@@ -107,7 +116,7 @@ impl Loaded {
         if !changed.is_empty() {
             self.reader.context.doubt_cache();
         }
-        Ok(changed.into_iter().map(|number| self.addresses[number].key()).collect())
+        Ok(changed.into_iter().map(|number| self.addresses.raw[number].key()).collect())
     }
 
     /// Reads all batches concurrently, each with a part of the room. One that needs more is read

@@ -5,12 +5,14 @@
 
 use super::group::Group;
 use super::id;
+use super::indices::{BundleIndex, CommandIndex};
 use super::outcome::LeftOut;
 use super::plan::Part;
 use super::references::BUNDLE_BYTES_MAX;
 use super::request::Recorded;
 use crate::partition::command::{BundleError, Bundled, CommandError, Refusal};
 use crate::partition::shared::RECORDED_BYTES_MAX;
+use oxc_index::{IndexVec, index_vec};
 use quokka_core::{
     CommandId, CommandResponse, EntityId, EntityType, EventOutcome, Failure, Json, LoadedEntity,
     Partition, StoredEvent,
@@ -18,14 +20,16 @@ use quokka_core::{
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// The maximum command ids per bundle in one lookup, if the events are too large to load at once.
 const LOOKUP_COMMANDS_MAX: usize = 8;
 
+/// The recorded event of each command.
+type Found = IndexVec<CommandIndex, Option<StoredEvent>>;
+
 impl Group {
     /// The entity and the id of a command.
-    fn key(&self, number: usize) -> (EntityId, CommandId) {
+    fn key(&self, number: CommandIndex) -> (EntityId, CommandId) {
         let Part { bundle, index, .. } = self.plan.commands[number];
         let command = &self.bundles[bundle].commands[index].command;
         (command.entity_id.clone(), command.command_id.clone())
@@ -33,12 +37,12 @@ impl Group {
 
     /// Selects the bundles to look up before they run: those that are likely to be recorded, and
     /// those that may be in archive files, where no unique key detects them.
-    pub(super) async fn lookup_first(&self) -> Result<Vec<bool>, StoreError> {
+    pub(super) async fn lookup_first(&self) -> Result<IndexVec<BundleIndex, bool>, StoreError> {
         let (shared, all) = (&self.context.shared, self.context.queue.lookup_first());
-        let mut lookup_first: Vec<bool> =
+        let mut lookup_first: IndexVec<BundleIndex, bool> =
             self.bundles.iter().map(|bundle| all || bundle.lookup_first).collect();
-        let mut in_files: BTreeMap<&Partition, Vec<usize>> = BTreeMap::new();
-        for (number, Part { bundle, index, .. }) in self.plan.commands.iter().enumerate() {
+        let mut in_files: BTreeMap<&Partition, Vec<CommandIndex>> = BTreeMap::new();
+        for (number, Part { bundle, index, .. }) in self.plan.commands.iter_enumerated() {
             let command = &self.bundles[*bundle].commands[*index].command;
             if lookup_first[*bundle] || command.is_fresh_id {
                 continue;
@@ -73,17 +77,17 @@ impl Group {
     /// Looks up the command ids of the wanted bundles. Any events returned are durable.
     pub(super) async fn look_up(
         &self,
-        wanted: impl Fn(usize) -> bool,
-    ) -> Result<Vec<(usize, Recorded)>, StoreError> {
+        wanted: impl Fn(BundleIndex) -> bool,
+    ) -> Result<Vec<(BundleIndex, Recorded)>, StoreError> {
         let mut found = self.find(&wanted).await?;
-        let is_part = |bundle: usize, found: &[Option<StoredEvent>]| {
-            let count = found[self.plan.of_bundle(bundle)].iter().flatten().count();
+        let is_part = |bundle: BundleIndex, found: &Found| {
+            let count = found[self.plan.bundles[bundle].clone()].iter().flatten().count();
             count > 0 && count < self.plan.writing(bundle).count()
         };
         let mut parts = BTreeSet::new();
         loop {
             let known = parts.len();
-            parts.extend((0..self.bundles.len()).filter(|bundle| is_part(*bundle, &found)));
+            parts.extend(self.bundles.indices().filter(|bundle| is_part(*bundle, &found)));
             if parts.len() == known {
                 break;
             }
@@ -92,24 +96,22 @@ impl Group {
             found.clear();
             found = self.find(&wanted).await?;
         }
-        let recorded = (0..self.bundles.len()).map(|bundle| {
-            let take = |number: usize| (self.plan.commands[number].index, found[number].take());
+        let recorded = self.bundles.indices().map(|bundle| {
+            let take =
+                |number: CommandIndex| (self.plan.commands[number].index, found[number].take());
             (bundle, Recorded::of(self.plan.writing(bundle).map(take).collect()))
         });
         let recorded =
             recorded.filter(|(number, _)| wanted(*number)).inspect(|(number, recorded)| {
                 if matches!(recorded, Recorded::Nothing) {
-                    self.bundles[*number].is_first.store(true, Ordering::Relaxed);
+                    self.bundles[*number].commit.lookup_found_nothing();
                 }
             });
         Ok(recorded.collect())
     }
 
-    /// The durable events of the wanted bundles, indexed by command number in the plan.
-    async fn find(
-        &self,
-        wanted: impl Fn(usize) -> bool,
-    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+    /// The durable events of the wanted bundles.
+    async fn find(&self, wanted: impl Fn(BundleIndex) -> bool) -> Result<Found, StoreError> {
         match self.find_in_parts(&wanted, usize::MAX, RECORDED_BYTES_MAX).await {
             Err(StoreError::TooLarge) => {}
             found => return found,
@@ -123,23 +125,23 @@ impl Group {
     /// that bundle stops there, so it fails like any bundle that reuses some command ids.
     async fn find_in_parts(
         &self,
-        wanted: &impl Fn(usize) -> bool,
+        wanted: &impl Fn(BundleIndex) -> bool,
         commands_max: usize,
         bytes_max: usize,
-    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        let mut found = vec![None; self.plan.commands.len()];
-        let mut lookups: BTreeMap<(usize, &EntityType), Vec<usize>> = BTreeMap::new();
-        for (number, Part { bundle, index, reads, .. }) in self.plan.commands.iter().enumerate() {
+    ) -> Result<Found, StoreError> {
+        let mut found = index_vec![None; self.plan.commands.len()];
+        let mut lookups: BTreeMap<(usize, &EntityType), Vec<CommandIndex>> = BTreeMap::new();
+        for (number, Part { bundle, index, reads, .. }) in self.plan.commands.iter_enumerated() {
             let of = &self.bundles[*bundle];
             let Bundled { entity_type, command, .. } = &of.commands[*index];
             // A server-generated id can only have been recorded by this bundle.
-            let may_be_there = of.is_unknown || of.may_have_landed || !command.is_fresh_id;
+            let may_be_there = of.commit.may_have_committed() || !command.is_fresh_id;
             if !reads && wanted(*bundle) && !of.has_responded() && may_be_there {
                 lookups.entry((index / commands_max, entity_type)).or_default().push(number);
             }
         }
-        let bundle_of = |number: usize| self.plan.commands[number].bundle;
-        let mut bytes = vec![0; self.bundles.len()];
+        let bundle_of = |number: CommandIndex| self.plan.commands[number].bundle;
+        let mut bytes = index_vec![0; self.bundles.len()];
         for ((_, entity_type), mut numbers) in lookups {
             numbers.retain(|number| bytes[bundle_of(*number)] <= BUNDLE_BYTES_MAX);
             if numbers.is_empty() {
@@ -161,7 +163,7 @@ impl Group {
     /// commands return null: what they read is not recorded, and a replay must be identical.
     pub(super) fn with_conditions(
         &self,
-        bundle: usize,
+        bundle: BundleIndex,
         mut recorded: impl Iterator<Item = Arc<CommandResponse>>,
     ) -> Vec<Arc<CommandResponse>> {
         let mut responses = Vec::new();
@@ -184,11 +186,16 @@ impl Group {
 
     /// Whether `stored` is an event of an earlier attempt of this very bundle, some of whose other
     /// events are missing.
-    async fn is_damaged(&self, bundle: usize, stored: &StoredEvent) -> Result<bool, StoreError> {
+    async fn is_damaged(
+        &self,
+        bundle: BundleIndex,
+        stored: &StoredEvent,
+    ) -> Result<bool, StoreError> {
         let of = &self.bundles[bundle];
         let Some(part) = &stored.event.bundle else { return Ok(false) };
-        let is_fresh =
-            |number: usize| of.commands[self.plan.commands[number].index].command.is_fresh_id;
+        let is_fresh = |number: CommandIndex| {
+            of.commands[self.plan.commands[number].index].command.is_fresh_id
+        };
         let is_retry = id::is_of(&part.id, &of.commands)
             && !self.plan.writing(bundle).any(is_fresh)
             && self.plan.writing(bundle).count() == part.size as usize;
@@ -211,15 +218,14 @@ impl Group {
     /// Responds to a bundle whose command ids are recorded. Returns `false` if it needs a retry.
     pub(super) async fn take_recorded(
         &mut self,
-        bundle: usize,
+        bundle: BundleIndex,
         recorded: Recorded,
         found: Option<&[LoadedEntity]>,
-        left_out: &mut BTreeMap<usize, LeftOut>,
+        left_out: &mut BTreeMap<BundleIndex, LeftOut>,
     ) -> Result<bool, StoreError> {
         if self.bundles[bundle].has_responded() {
             return Ok(true);
         }
-        let commands = self.plan.of_bundle(bundle);
         let result = match recorded {
             Recorded::Nothing => return Ok(true),
             Recorded::All(events) => {
@@ -237,10 +243,12 @@ impl Group {
             Recorded::Some { index, event } => {
                 // The other commands may have been recorded on an entity that has since been
                 // erased.
-                let is_erased = |number: usize| {
-                    found.is_some_and(|found| found[self.plan.commands[number].entity].is_erased)
+                let is_erased = |number: CommandIndex| {
+                    found.is_some_and(|found| {
+                        found[self.plan.commands[number].entity.index()].is_erased
+                    })
                 };
-                match commands.clone().position(is_erased) {
+                match self.plan.of_bundle(bundle).position(is_erased) {
                     Some(_)
                         if !self
                             .context
@@ -266,7 +274,7 @@ impl Group {
                     }
                     None => {
                         let response = CommandResponse::of(
-                            self.partition_of(commands.start + index),
+                            self.partition_of(self.plan.bundles[bundle].start + index),
                             &event.event,
                         );
                         Err(BundleError::Refused {

@@ -25,7 +25,10 @@ mod guards;
 mod guesses;
 mod id;
 mod id_pattern;
+mod indices;
+mod knowledge;
 mod loaded;
+
 mod lookup;
 mod outcome;
 mod plan;
@@ -44,6 +47,7 @@ mod transaction_run;
 #[cfg(test)]
 mod transaction_tests;
 mod unique;
+mod validation;
 
 pub(super) use context::BundleContext;
 pub use gathering::Gather;

@@ -1,45 +1,49 @@
 //! The result of running the handlers for a group, and its events. It has no effect until they are
 //! appended.
 
-use super::plan::Plan;
+use super::indices::{BundleIndex, EntityIndex};
+use super::plan::{Bundles, Plan};
 use super::request::Bundle;
 use crate::partition::command::{BundleResult, Command};
+use crate::partition::events::{self, Appends, NewEvent};
 use crate::partition::snapshot::{HandlersByType, Snapshot};
-use crate::partition::state_encoder::{EntityChange, StateEncoder};
+use crate::partition::state_encoder::EntityChange;
+use crate::partition::written::Written;
+use oxc_index::{IndexVec, index_vec};
 use quokka_core::unique::Claims;
-use quokka_core::{
-    BundlePart, CollectTree, EntityKey, Event, Guards, Head, Needs, Outcome, Partition, Unchanged,
-};
+use quokka_core::{BundlePart, EntityKey, Guards, Head, Outcome, Unchanged};
+use quokka_platform::invariant::Invariant::MatchingLengths;
+use quokka_platform::invariant::Violation;
 use std::collections::BTreeMap;
 
 /// The result of running the handlers for a group.
 pub(super) struct GroupRun {
     /// One for each of the plan's entities.
-    pub entities: Vec<EntityChange>,
+    pub entities: IndexVec<EntityIndex, EntityChange>,
     /// For each of them, whether a bundle that can commit depends on it.
-    pub is_read: Vec<bool>,
+    pub is_read: IndexVec<EntityIndex, bool>,
     /// The commands that become events, in serial order.
     pub writes: Vec<Write>,
     /// The unique values that they claim and release.
     pub claims: Vec<Claims>,
     /// The bundles that write no event: failed, rejected or read-only ones.
-    pub unrecorded: BTreeMap<usize, Unrecorded>,
+    pub unrecorded: BTreeMap<BundleIndex, Unrecorded>,
     /// Bundles that are excluded from this run, with the reason.
-    pub left_out: BTreeMap<usize, LeftOut>,
+    pub left_out: BTreeMap<BundleIndex, LeftOut>,
 }
 
-/// A command that becomes an event, with the numbers of its bundle and entity.
+/// A command that becomes an event.
 pub(super) struct Write {
-    pub bundle: usize,
-    pub entity: usize,
+    pub bundle: BundleIndex,
+    pub entity: EntityIndex,
     pub command: Command,
     pub outcome: Outcome,
 }
 
-/// A result without events, and the numbers of the entities that it depends on.
+/// A result without events, and the entities that it depends on.
 pub(super) struct Unrecorded {
     pub result: BundleResult,
-    pub entities: Vec<usize>,
+    pub entities: Vec<EntityIndex>,
 }
 
 /// Why a bundle is excluded from a run.
@@ -53,6 +57,21 @@ pub(super) enum LeftOut {
     Waits,
 }
 
+/// Whether the results of a run still hold, now that its group has its turns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Validation {
+    /// Its events can be appended.
+    Valid,
+    /// Its entities are unchanged, but it has no events, and its results are not confirmed yet.
+    Unconfirmed,
+    /// It ran on the states of the previous group, which has not committed.
+    BaseFailed,
+    /// This node has changed one of its entities, so the cache has the new state.
+    ChangedHere,
+    /// The database has another version of one of its entities than this node knew.
+    ChangedElsewhere,
+}
+
 impl GroupRun {
     /// Returns whether any bundle can commit.
     pub(super) fn has_events(&self) -> bool {
@@ -60,84 +79,46 @@ impl GroupRun {
     }
 
     /// Returns whether a bundle that can commit changes the entity.
-    pub(super) fn is_written(&self, entity: usize) -> bool {
+    pub(super) fn is_written(&self, entity: EntityIndex) -> bool {
         let EntityChange { before, after, .. } = &self.entities[entity];
         after.version > before.version
     }
 
-    /// Builds the events in partition order, numbered from each partition's head.
+    /// Builds the events after the heads of the plan's partitions, and the states that they write.
     pub(super) fn events(
         &mut self,
         plan: &Plan,
-        bundles: &[Bundle],
+        bundles: &Bundles,
         snapshot: &Snapshot<HandlersByType>,
         heads: &[Option<Head>],
-    ) -> Vec<(Partition, Vec<Event>)> {
-        let mut appends: BTreeMap<&Partition, (&Option<Head>, Vec<Event>)> = plan
-            .partitions
-            .iter()
-            .zip(heads)
-            .map(|(partition, head)| (partition, (head, Vec::new())))
-            .collect_tree();
-        let mut last = vec![0; self.entities.len()];
-        let (mut sizes, mut positions) =
-            (vec![0; bundles.len()], Vec::with_capacity(self.writes.len()));
-        for (number, Write { bundle, entity, .. }) in self.writes.iter().enumerate() {
-            last[*entity] = number;
-            positions.push(sizes[*bundle]);
-            sizes[*bundle] += 1;
+    ) -> Result<(Appends, Written), Violation> {
+        let heads = Vec::from_iter(plan.partitions.iter().zip(heads.iter().map(Option::as_ref)));
+        let mut sizes = index_vec![0; bundles.len()];
+        let mut positions = sizes.clone();
+        self.writes.iter().for_each(|write| sizes[write.bundle] += 1);
+        let mut new = Vec::with_capacity(self.writes.len());
+        for &Write { bundle, entity, ref command, ref outcome } in &self.writes {
+            let (Bundle { id, now, .. }, own) =
+                (&bundles[bundle], &plan.entities[entity].partition);
+            let missing = || MatchingLengths.violated(format!("{own} has no head or no handlers"));
+            let partition = heads.binary_search_by_key(&own, |it| it.0).map_err(|_| missing())?;
+            let handlers = snapshot.handlers.get(&own.entity_type).ok_or_else(missing)?;
+            let part = BundlePart { id: id.clone(), size: sizes[bundle], index: positions[bundle] };
+            positions[bundle] += 1;
+            let (entity, now, bundle) = (entity.index(), *now, Some(part));
+            new.push(NewEvent { entity, partition, command, outcome, handlers, now, bundle });
         }
-        let mut rows: Vec<StateEncoder> =
-            self.entities.iter().map(|touched| StateEncoder::after(&touched.before)).collect();
-        for (number, Write { bundle, entity, command, outcome }) in self.writes.iter().enumerate() {
-            let (Bundle { id, now, .. }, partition) =
-                (&bundles[*bundle], &plan.entities[*entity].partition);
-            let (Some((head, events)), Some(handlers)) =
-                (appends.get_mut(partition), snapshot.handlers.get(&partition.entity_type))
-            else {
-                continue;
-            };
-            let (touched, is_last) = (&self.entities[*entity], number == last[*entity]);
-            let Some(event) =
-                rows[*entity].event(touched, is_last, command, outcome, handlers, *now)
-            else {
-                continue;
-            };
-            let needs = Needs {
-                event_before: head.as_ref().filter(|_| events.is_empty()).cloned(),
-                archive: snapshot.catalog.fence,
-                ..event.needs
-            };
-            let bundle =
-                Some(BundlePart { id: id.clone(), size: sizes[*bundle], index: positions[number] });
-            events.push(Event {
-                event_id: Head::id_of(head.as_ref()) + 1 + events.len() as u64,
-                bundle,
-                needs,
-                ..event
-            });
-        }
-        for (touched, rows) in self.entities.iter_mut().zip(rows) {
-            touched.after.rows = rows.kept;
-        }
-        if let Some(first) = appends.values_mut().find_map(|(_, events)| events.first_mut()) {
-            let guards = Guards { claims: self.claims.clone(), unchanged: self.unchanged(plan) };
-            first.needs.guards = guards.into_needed();
-        }
-        appends
-            .into_iter()
-            .filter(|(_, (_, events))| !events.is_empty())
-            .map(|(partition, (_, events))| (partition.clone(), events))
-            .collect()
+        let guards = Guards { claims: self.claims.clone(), unchanged: self.unchanged(plan) };
+        events::build(&new, &mut self.entities.raw, &heads, guards.into_needed(), snapshot)
     }
 
-    /// The numbers of the entities that the events depend on without changing them.
-    pub(super) fn guarded(&self) -> impl Iterator<Item = usize> {
-        (0..self.entities.len()).filter(|at| self.is_read[*at] && !self.is_written(*at))
+    /// The entities that the events depend on without changing them.
+    pub(super) fn guarded(&self) -> impl Iterator<Item = EntityIndex> {
+        self.entities.indices().filter(|at| self.is_read[*at] && !self.is_written(*at))
     }
 
     fn unchanged(&self, plan: &Plan) -> Vec<Unchanged> {
-        let guard = |number: usize| {
+        let guard = |number: EntityIndex| {
             let before = &self.entities[number].before;
             let entity_type = plan.entities[number].partition.entity_type.clone();
             let entity = EntityKey { entity_type, entity_id: before.id.clone() };

@@ -1,10 +1,12 @@
 //! The plan of a group: the entities and partitions that it touches, and its command order.
 
 use super::address::{Address, Expect};
+use super::indices::{BundleIndex, CommandIndex, EntityIndex};
 use super::request::Bundle;
 use crate::partition::command::Bundled;
 use crate::partition::shared::Shared;
 use crate::partition::snapshot::Snapshot;
+use oxc_index::IndexVec;
 use quokka_core::{CollectTree, EntityId, EntityType, LoadedEntity, Partition};
 use quokka_storage::log::{Catalog, Log};
 use quokka_storage::store::StoreError;
@@ -14,99 +16,132 @@ use std::ops::Range;
 /// From this many entities on, it pays to check first which of them are new.
 const MANY: usize = 8;
 
+pub(super) type Bundles = IndexVec<BundleIndex, Bundle>;
+
 /// What a group touches. For transactions, each run replaces the entities after those of the roots.
 pub(super) struct Plan {
     /// The distinct entities.
-    pub entities: Vec<Address>,
+    pub entities: IndexVec<EntityIndex, Address>,
     /// The commands, one bundle after another.
-    pub commands: Vec<Part>,
-    /// The index of each bundle's first command in `commands`, followed by the total count.
-    pub firsts: Vec<usize>,
+    pub commands: IndexVec<CommandIndex, Part>,
+    /// The commands of each bundle.
+    pub bundles: IndexVec<BundleIndex, Range<CommandIndex>>,
     pub partitions: BTreeSet<Partition>,
     /// Each step is a list of commands of one entity type. Steps run in order.
-    pub steps: Vec<Vec<usize>>,
+    pub steps: Vec<Vec<CommandIndex>>,
 }
 
-/// A command: its bundle's number, its index in the bundle, and its entity's number.
+/// A command of a bundle.
 #[derive(Clone, Copy)]
 pub(super) struct Part {
-    pub bundle: usize,
+    pub bundle: BundleIndex,
+    /// Its position in the bundle, as the caller counts it.
     pub index: usize,
-    pub entity: usize,
+    pub entity: EntityIndex,
     /// Whether the command is read-only, according to this attempt's handlers.
     pub reads: bool,
 }
 
 impl Plan {
     pub(super) fn new(
-        bundles: &[Bundle],
+        bundles: &Bundles,
         partition_of: impl Fn(&EntityType, &EntityId) -> Partition,
     ) -> Plan {
-        let mut numbers: HashMap<(&EntityType, &EntityId), (usize, usize)> = HashMap::new();
-        let (mut entities, mut commands, mut firsts): (Vec<Address>, Vec<Part>, Vec<usize>) =
-            Default::default();
+        let mut first_uses = HashMap::new();
+        let (mut entities, mut commands, mut ranges) =
+            (IndexVec::new(), IndexVec::new(), IndexVec::new());
         // A command runs after the commands that it references, and so do later commands for its
         // entity.
-        let (mut levels, mut levels_of_entities): (Vec<usize>, Vec<usize>) = Default::default();
-        for (bundle, Bundle { commands: of_bundle, .. }) in bundles.iter().enumerate() {
-            firsts.push(commands.len());
+        let mut levels: IndexVec<CommandIndex, usize> = IndexVec::new();
+        let mut levels_of_entities: IndexVec<EntityIndex, usize> = IndexVec::new();
+        for (bundle, Bundle { commands: of_bundle, .. }) in bundles.iter_enumerated() {
+            let first: CommandIndex = commands.next_idx();
             for (index, Bundled { entity_type, command, from }) in of_bundle.iter().enumerate() {
-                let (entity, first_user) =
-                    *numbers.entry((entity_type, &command.entity_id)).or_insert_with(|| {
-                        entities.push(Address {
-                            partition: partition_of(entity_type, &command.entity_id),
-                            id: command.entity_id.clone(),
-                            is_shared: false,
-                            is_condition: false,
-                        });
+                let (entity, first_user): (EntityIndex, _) =
+                    *first_uses.entry((entity_type, &command.entity_id)).or_insert_with(|| {
                         levels_of_entities.push(0);
-                        (entities.len() - 1, bundle)
+                        let (partition, id) = (
+                            partition_of(entity_type, &command.entity_id),
+                            command.entity_id.clone(),
+                        );
+                        let address =
+                            Address { partition, id, is_shared: false, is_condition: false };
+                        (entities.push(address), bundle)
                     });
                 entities[entity].is_shared |= first_user != bundle;
-                let after_others = from
-                    .iter()
-                    .filter_map(|reference| levels.get(firsts[bundle] + reference.command))
-                    .map(|level| level + 1)
-                    .max();
-                levels_of_entities[entity] =
-                    after_others.unwrap_or(0).max(levels_of_entities[entity]);
+                let sources = from.iter().filter_map(|it| levels.get(first + it.command));
+                let after_others = sources.map(|level| level + 1).max().unwrap_or(0);
+                levels_of_entities[entity] = after_others.max(levels_of_entities[entity]);
                 levels.push(levels_of_entities[entity]);
                 commands.push(Part { bundle, index, entity, reads: false });
             }
+            ranges.push(first..commands.next_idx());
         }
-        firsts.push(commands.len());
         let partitions = entities.iter().map(|address| address.partition.clone()).collect_tree();
-        let steps = steps(&entities, &commands, &levels, bundles.len() == 1);
-        Plan { entities, commands, firsts, partitions, steps }
+        let mut plan = Plan { entities, commands, bundles: ranges, partitions, steps: Vec::new() };
+        plan.steps = plan.steps(&levels);
+        plan
     }
 
-    /// The numbers of a bundle's commands.
-    pub(super) fn of_bundle(&self, bundle: usize) -> Range<usize> {
-        self.firsts[bundle]..self.firsts[bundle + 1]
+    pub(super) fn of_bundle(
+        &self,
+        bundle: BundleIndex,
+    ) -> impl Iterator<Item = CommandIndex> + use<> {
+        let Range { start, end } = self.bundles[bundle];
+        (start.index()..end.index()).map(CommandIndex::new)
     }
 
-    /// The numbers of a bundle's commands that write events.
-    pub(super) fn writing(&self, bundle: usize) -> impl Iterator<Item = usize> {
+    /// A bundle's commands that write events.
+    pub(super) fn writing(&self, bundle: BundleIndex) -> impl Iterator<Item = CommandIndex> {
         self.of_bundle(bundle).filter(|number| !self.commands[*number].reads)
     }
 
+    /// The command of a transaction.
+    pub(super) fn root(&self, transaction: BundleIndex) -> CommandIndex {
+        self.bundles[transaction].start
+    }
+
+    pub(super) fn address(&self, command: CommandIndex) -> &Address {
+        &self.entities[self.commands[command].entity]
+    }
+
     /// Marks the read-only commands.
-    pub(super) fn note_reads(&mut self, bundles: &[Bundle], reads: impl Fn(&Bundled) -> bool) {
+    pub(super) fn note_reads(&mut self, bundles: &Bundles, reads: impl Fn(&Bundled) -> bool) {
         for part in &mut self.commands {
             part.reads = reads(&bundles[part.bundle].commands[part.index]);
             self.entities[part.entity].is_condition |= part.reads;
         }
     }
 
-    /// The number of entities that the commands name. They come first.
-    pub(super) fn named(&self) -> usize {
-        self.commands.iter().map(|part| part.entity + 1).max().unwrap_or(0)
+    /// The entities that the commands name. They come first.
+    pub(super) fn named(&self) -> &[Address] {
+        let count = self.commands.iter().map(|part| part.entity.index() + 1).max().unwrap_or(0);
+        &self.entities.raw[..count]
     }
 
-    /// Replaces the entities. The named ones must keep their numbers.
+    /// Replaces the entities. The named ones must keep their indices.
     pub(super) fn replace_entities(&mut self, entities: Vec<Address>) {
         self.partitions = entities.iter().map(|address| address.partition.clone()).collect_tree();
-        self.entities = entities;
+        self.entities = entities.into();
+    }
+
+    /// Groups the commands into steps. The commands of a lone bundle keep their order.
+    fn steps(&self, levels: &IndexVec<CommandIndex, usize>) -> Vec<Vec<CommandIndex>> {
+        let is_alone = self.bundles.len() == 1;
+        let mut steps: Vec<((usize, bool), &EntityType, Vec<CommandIndex>)> = Vec::new();
+        for number in self.commands.indices() {
+            let Address { partition, is_shared, .. } = self.address(number);
+            let first = if is_alone { steps.len().saturating_sub(1) } else { 0 };
+            let (order, name) = ((levels[number], *is_shared), &partition.entity_type);
+            match steps[first..].iter_mut().find(|step| (step.0, step.1) == (order, name)) {
+                Some((_, _, numbers)) => numbers.push(number),
+                None => steps.push((order, name, vec![number])),
+            }
+        }
+        if !is_alone {
+            steps.sort_by_key(|(order, _, _)| *order);
+        }
+        steps.into_iter().map(|(_, _, numbers)| numbers).collect()
     }
 }
 
@@ -170,31 +205,4 @@ fn missing_by_type<'e>(
         ids.push(address.id.clone());
     }
     by_type
-}
-
-/// Groups the commands into steps. The commands of a lone bundle keep their order.
-fn steps(
-    entities: &[Address],
-    commands: &[Part],
-    levels: &[usize],
-    is_alone: bool,
-) -> Vec<Vec<usize>> {
-    let mut steps: Vec<((usize, bool), &EntityType, Vec<usize>)> = Vec::new();
-    for (number, part) in commands.iter().enumerate() {
-        let Address { partition, is_shared, .. } = &entities[part.entity];
-        let known =
-            if is_alone { steps.len().saturating_sub(1)..steps.len() } else { 0..steps.len() };
-        let order = (levels[number], *is_shared);
-        match steps[known]
-            .iter_mut()
-            .find(|step| (step.0, step.1) == (order, &partition.entity_type))
-        {
-            Some((_, _, numbers)) => numbers.push(number),
-            None => steps.push((order, &partition.entity_type, vec![number])),
-        }
-    }
-    if !is_alone {
-        steps.sort_by_key(|(order, _, _)| *order);
-    }
-    steps.into_iter().map(|(_, _, numbers)| numbers).collect()
 }

@@ -6,6 +6,7 @@
 
 use super::address::{Address, Expect};
 use super::id;
+use super::knowledge::CommitKnowledge;
 use super::references::{BUNDLE_BYTES_MAX, Filler};
 use crate::failures::Failures;
 use crate::partition::cause::Overload;
@@ -16,6 +17,7 @@ use crate::partition::failed::Ended;
 use crate::partition::handlers::ActiveHandlers;
 use crate::partition::metrics;
 use crate::partition::queue::{Envelope, RETRY_AFTER};
+use crate::partition::rare::Rare;
 use crate::partition::shared::Shared;
 use crate::partition::trace::Trace;
 use quokka_core::transaction::Limit;
@@ -24,7 +26,6 @@ use quokka_core::{
     StoredEvent,
 };
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -47,14 +48,7 @@ pub(super) struct Bundle {
     /// Whether the next attempt looks up its command ids first. Otherwise the unique keys detect
     /// duplicates during the append, which costs new bundles nothing.
     pub lookup_first: bool,
-    /// Whether an append was sent whose outcome is not known, so that the bundle may be committed.
-    pub is_unknown: bool,
-    /// Whether an append conflicted on a key that a duplicate of the same append may have taken.
-    pub may_have_landed: bool,
-    /// See [`crate::partition::batch::Batch::may_still_land`].
-    pub may_still_land: bool,
-    /// Whether it is known that no earlier attempt with the same command ids is recorded.
-    pub is_first: AtomicBool,
+    pub commit: CommitKnowledge,
     /// Whether it runs alone from now on, because it delayed others.
     pub goes_alone: bool,
     /// Why the last attempt failed, if the database was unavailable or no handler process could be
@@ -62,29 +56,44 @@ pub(super) struct Bundle {
     pub outage: Option<String>,
     /// Set while a sampled bundle has no response.
     pub trace: Option<Arc<Trace>>,
-    /// The entities that a transaction will probably use, and the read of those that were not
-    /// cached.
-    pub expected: Vec<(Address, Expect)>,
-    pub prefetch: Option<CancellationToken>,
-    /// The entities that a transaction used in its latest run, except that of its root.
-    pub discovered: Vec<EntityKey>,
-    /// Whether that run may have seen a stand-in, so that their ids can reveal another entity.
-    pub has_guessed: bool,
-    /// The callee that the failure or the rejection of that run comes from.
-    pub failed_in: Option<String>,
-    /// Whether a transaction was too slow or too large for a group, or may have killed a process.
-    pub is_slow: bool,
-    /// How many of a transaction's runs in a row have needed an entity that was not loaded.
-    pub misses: u32,
-    /// Whether the result of a transaction's latest run was accepted.
-    pub was_accepted: bool,
-    /// How often a transaction's append conflicted on a key, and the commands that it ran last
-    /// time.
-    pub conflicts: u32,
-    pub callees: Vec<(EntityKey, CommandId)>,
+    /// Empty for a plain bundle.
+    pub transaction: Transaction,
     is_transaction: bool,
     /// `None` once the response has been sent.
     caller: Option<Caller>,
+}
+
+/// What is predicted about a transaction, and what its runs have shown.
+#[derive(Default)]
+pub(super) struct Transaction {
+    /// The entities that it will probably use, and the read of those that were not cached.
+    pub expected: Vec<(Address, Expect)>,
+    pub prefetch: Option<CancellationToken>,
+    pub latest: LatestRun,
+    pub progress: Progress,
+    /// How often its append conflicted on a key, and the commands that it ran last time.
+    pub conflicts: u32,
+    pub callees: Vec<(EntityKey, CommandId)>,
+}
+
+#[derive(Default)]
+pub(super) struct LatestRun {
+    /// The entities that it used, except that of the root.
+    pub used: Vec<EntityKey>,
+    /// Whether it may have seen a stand-in, so that their ids can reveal another entity.
+    pub has_guessed: bool,
+    /// The callee that its failure or rejection comes from.
+    pub failed_in: Option<String>,
+}
+
+#[derive(Default, Clone, Copy)]
+pub(super) struct Progress {
+    /// Whether it was too slow or too large for a group, or may have killed a process.
+    pub is_slow: bool,
+    /// How many of its runs in a row have needed an entity that was not loaded.
+    pub misses: u32,
+    /// Whether the result of its latest run was accepted.
+    pub was_accepted: bool,
 }
 
 /// Where the result goes.
@@ -125,24 +134,12 @@ impl Bundle {
             began,
             was_tried: false,
             lookup_first: false,
-            is_unknown: false,
-            may_have_landed: false,
-            may_still_land: false,
-            is_first: AtomicBool::new(commands.iter().all(|bundled| bundled.command.is_fresh_id)),
+            commit: CommitKnowledge::new(commands.iter().all(|it| it.command.is_fresh_id)),
             goes_alone: false,
             outage: None,
             trace: None,
             commands,
-            expected: Vec::new(),
-            prefetch: None,
-            discovered: Vec::new(),
-            has_guessed: false,
-            failed_in: None,
-            is_slow: false,
-            misses: 0,
-            was_accepted: false,
-            conflicts: 0,
-            callees: Vec::new(),
+            transaction: Transaction::default(),
             is_transaction: matches!(caller, Caller::Transaction(_)),
             caller: Some(caller),
         }
@@ -181,13 +178,14 @@ impl Bundle {
         let caller = self.caller.take();
         let is_late =
             matches!(&caller, Some(Caller::Transaction(it)) if it.deadline < Instant::now());
+        let LatestRun { used, has_guessed, failed_in } = &self.transaction.latest;
         let touched = || {
             let named = self.commands.iter().filter(|it| handlers_of(&it.entity_type).is_some());
             let named = named.map(|it| EntityKey {
                 entity_type: it.entity_type.clone(),
                 entity_id: it.command.entity_id.clone(),
             });
-            named.chain(self.discovered.iter().filter(|_| !self.has_guessed).cloned()).collect()
+            named.chain(used.iter().filter(|_| !has_guessed).cloned()).collect()
         };
         // A bundle is one failure, under the command that caused it or else under its first.
         let cause = if let Err(BundleError::Refused { index, .. }) = result { index } else { 0 };
@@ -197,7 +195,7 @@ impl Bundle {
                 let time = self.began.elapsed();
                 handlers.counters.count(&command.name, metrics::outcome(result), time);
                 handlers.counters.name_if_slow(&command.entity_id, &command.name, time);
-                let (code, failed_in) = (&*handlers.handlers, self.failed_in.as_deref());
+                let (code, failed_in) = (&*handlers.handlers, failed_in.as_deref());
                 if index == cause {
                     Ended { code, command, result, is_late, failed_in }.note(failures, touched);
                 }
@@ -244,13 +242,10 @@ impl Bundle {
     /// The error to return if the deadline passes before the bundle commits.
     pub(super) fn given_up(&self, limit: Duration) -> BundleError {
         match &self.outage {
-            _ if self.is_unknown => BundleError::Whole(CommandError::OutcomeUnknown),
-            // This attempt had no effect, but an earlier one may be recorded.
-            Some(_) if !self.is_first.load(Ordering::Relaxed) => {
-                BundleError::Whole(CommandError::OutcomeUnknown)
-            }
-            Some(reason) => BundleError::Whole(CommandError::Unavailable(reason.clone())),
-            None if self.was_tried => BundleError::TimedOut { limit },
+            Some(reason) => self
+                .commit
+                .unreadable(BundleError::Whole(CommandError::Unavailable(reason.clone()))),
+            None if self.was_tried => self.commit.timed_out(BundleError::TimedOut { limit }),
             None => BundleError::Whole(Overload::TimedOutWaiting.error()),
         }
     }
@@ -276,6 +271,7 @@ impl Bundle {
             stored.event.bundle.as_ref().is_some_and(|part| part.id == self.id)
         };
         let mut replay = if events.iter().all(is_own) { Replay::First } else { Replay::Again };
+        (replay == Replay::First).then(|| Rare::BundleFoundOwnEvents.mark());
         // Requests that exceed this cannot be the recorded ones.
         let mut filler = Filler::new(BUNDLE_BYTES_MAX, BUNDLE_BYTES_MAX);
         for (index, (response, Bundled { command, from, .. })) in

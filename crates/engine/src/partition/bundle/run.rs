@@ -6,8 +6,9 @@
 //! have seen that change, so it is left out and the others run again. A lone bundle runs in its own
 //! order and stops at its first rejection or failure.
 
+use super::indices::{BundleIndex, CommandIndex, EntityIndex};
 use super::outcome::{GroupRun, LeftOut, Unrecorded, Write};
-use super::plan::{Part, Plan};
+use super::plan::{Bundles, Part, Plan};
 use super::references::{FillError, Filler};
 use super::request::Bundle;
 use super::unique;
@@ -17,12 +18,14 @@ use crate::partition::run::{task, weight};
 use crate::partition::shared::Shared;
 use crate::partition::snapshot::{HandlersByType, Snapshot};
 use crate::partition::state_encoder::EntityChange;
+use oxc_index::{IndexVec, index_vec};
 use quokka_core::unique::Claims;
 use quokka_core::{
     AfterRefusal, CollectTree, EventOutcome, Failure, Invocation, Json, LoadedEntity, Outcome,
     Replay, State, Work,
 };
 use quokka_handler::Ran;
+use quokka_platform::invariant::Invariant;
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, HashMap};
 use tokio::time::Instant;
@@ -36,26 +39,26 @@ const RUNS_MAX: usize = 3;
 /// A run in progress.
 pub(super) struct BundleRun {
     /// One for each of the plan's entities.
-    entities: Vec<EntityChange>,
-    /// The outcomes of the bundles that can commit, by command number in the plan.
-    outcomes: Vec<Option<Outcome>>,
-    /// Requests with resolved references, by command number.
-    filled: HashMap<usize, Json>,
+    entities: IndexVec<EntityIndex, EntityChange>,
+    /// The outcomes of the bundles that can commit.
+    outcomes: IndexVec<CommandIndex, Option<Outcome>>,
+    /// Requests with resolved references.
+    filled: HashMap<CommandIndex, Json>,
     /// The unique values that the outcomes claim and release.
     claims: Vec<Claims>,
     /// The results of bundles that write no event: failed, rejected or read-only ones.
-    unrecorded: BTreeMap<usize, BundleResult>,
+    unrecorded: BTreeMap<BundleIndex, BundleResult>,
     /// Bundles that are excluded from this run, with the reason.
-    left_out: BTreeMap<usize, LeftOut>,
+    left_out: BTreeMap<BundleIndex, LeftOut>,
 }
 
 impl BundleRun {
     /// Runs the handlers on the loaded entities.
     pub(super) async fn run(
         plan: &Plan,
-        bundles: &[Bundle],
+        bundles: &Bundles,
         found: Vec<LoadedEntity>,
-        left_out: BTreeMap<usize, LeftOut>,
+        left_out: BTreeMap<BundleIndex, LeftOut>,
         shared: &Shared,
         snapshot: &Snapshot<HandlersByType>,
     ) -> Result<GroupRun, StoreError> {
@@ -65,7 +68,7 @@ impl BundleRun {
             .collect();
         let mut run = BundleRun {
             entities,
-            outcomes: Vec::new(),
+            outcomes: IndexVec::new(),
             filled: HashMap::new(),
             claims: Vec::new(),
             unrecorded: BTreeMap::new(),
@@ -81,7 +84,7 @@ impl BundleRun {
                 return Ok(run.finish(plan, bundles));
             }
         }
-        for bundle in 0..bundles.len() {
+        for bundle in bundles.indices() {
             run.left_out.entry(bundle).or_insert(LeftOut::RunsAlone);
         }
         run.begin(plan);
@@ -91,19 +94,19 @@ impl BundleRun {
     /// Resets the run to its initial state.
     fn begin(&mut self, plan: &Plan) {
         self.entities.iter_mut().for_each(|touched| touched.after = touched.before.clone());
-        self.outcomes = vec![None; plan.commands.len()];
+        self.outcomes = index_vec![None; plan.commands.len()];
         self.unrecorded.clear();
         self.filled.clear();
     }
 
-    fn is_out(&self, bundle: usize) -> bool {
+    fn is_out(&self, bundle: BundleIndex) -> bool {
         self.unrecorded.contains_key(&bundle) || self.left_out.contains_key(&bundle)
     }
 
     async fn run_once(
         &mut self,
         plan: &Plan,
-        bundles: &[Bundle],
+        bundles: &Bundles,
         shared: &Shared,
         handlers: &HandlersByType,
     ) -> Result<(), StoreError> {
@@ -112,7 +115,7 @@ impl BundleRun {
         let mut filler = Filler::new(shared.options.row_bytes_max, bytes_left);
         let fewest = plan.commands.len() / CALLS_MAX;
         for step in &plan.steps {
-            let entity_type = &plan.entities[plan.commands[step[0]].entity].partition.entity_type;
+            let entity_type = &plan.address(step[0]).partition.entity_type;
             let Some(handlers) = handlers.get(entity_type) else {
                 step.iter().for_each(|number| {
                     self.refuse(plan, *number, Some(Refusal::UnknownEntityType))
@@ -125,7 +128,7 @@ impl BundleRun {
                     rest.split_at(handlers.commands_per_call().max(fewest).min(rest.len()));
                 rest = later;
                 call.iter().for_each(|number| self.fill(plan, bundles, *number, &mut filler));
-                let call: Vec<usize> = call
+                let call: Vec<CommandIndex> = call
                     .iter()
                     .copied()
                     .filter(|number| !self.is_out(plan.commands[*number].bundle))
@@ -146,15 +149,13 @@ impl BundleRun {
         &mut self,
         plan: &Plan,
         shared: &Shared,
-        Snapshot { catalog, handlers, .. }: &Snapshot<HandlersByType>,
+        snapshot: &Snapshot<HandlersByType>,
     ) -> Result<(), StoreError> {
-        let indexes: Vec<_> =
-            handlers.keys().filter_map(|name| catalog.rules.get(name)?.index.clone()).collect();
+        let indexes = Vec::from_iter(snapshot.unique_indexes());
         if indexes.is_empty() {
             return Ok(());
         }
-        let bundles: Vec<usize> =
-            (0..plan.firsts.len() - 1).filter(|bundle| !self.is_out(*bundle)).collect();
+        let bundles = Vec::from_iter(plan.bundles.indices().filter(|it| !self.is_out(*it)));
         let (claims, rejected) =
             unique::claim(&shared.log, plan, &self.outcomes, &bundles, indexes).await?;
         self.claims = claims;
@@ -165,15 +166,15 @@ impl BundleRun {
     }
 
     /// Builds the results of the bundles that contain only read-only commands.
-    fn respond_to_readers(&mut self, plan: &Plan, bundles: &[Bundle]) {
-        for (bundle, Bundle { commands, .. }) in bundles.iter().enumerate() {
+    fn respond_to_readers(&mut self, plan: &Plan, bundles: &Bundles) {
+        for (bundle, Bundle { commands, .. }) in bundles.iter_enumerated() {
             let responses = plan.of_bundle(bundle).zip(commands).map(|(number, bundled)| {
                 let Outcome::Read { outcome, response, version } =
                     self.outcomes[number].as_ref()?
                 else {
                     return None;
                 };
-                let partition = &plan.entities[plan.commands[number].entity].partition;
+                let partition = &plan.address(number).partition;
                 Some(bundled.command.unrecorded(partition, *version, *outcome, response.clone()))
             });
             if let Some(responses) = responses.collect() {
@@ -183,14 +184,14 @@ impl BundleRun {
     }
 
     /// Resolves a request's references to earlier commands.
-    fn fill(&mut self, plan: &Plan, bundles: &[Bundle], number: usize, filler: &mut Filler) {
+    fn fill(&mut self, plan: &Plan, bundles: &Bundles, number: CommandIndex, filler: &mut Filler) {
         let Part { bundle, index, .. } = plan.commands[number];
         let Bundled { command, from, .. } = &bundles[bundle].commands[index];
         if from.is_empty() || self.is_out(bundle) {
             return;
         }
         let response_of =
-            |index: usize| self.outcomes[plan.firsts[bundle] + index].as_ref()?.response();
+            |index: usize| self.outcomes[plan.bundles[bundle].start + index].as_ref()?.response();
         match filler.fill(&command.request, from, response_of) {
             Ok(request) => drop(self.filled.insert(number, request)),
             Err(FillError::Invalid(error)) => {
@@ -209,14 +210,14 @@ impl BundleRun {
     async fn call(
         &mut self,
         plan: &Plan,
-        bundles: &[Bundle],
-        call: &[usize],
+        bundles: &Bundles,
+        call: &[CommandIndex],
         handlers: &ActiveHandlers,
         shared: &Shared,
         bytes_left: usize,
     ) -> Result<usize, StoreError> {
-        let mut positions: HashMap<usize, usize> = HashMap::new();
-        let mut touched: Vec<usize> = Vec::new();
+        let mut positions: HashMap<EntityIndex, usize> = HashMap::new();
+        let mut touched: Vec<EntityIndex> = Vec::new();
         let tasks = call.iter().map(|number| {
             let Part { bundle, index, entity, .. } = plan.commands[*number];
             let position = *positions.entry(entity).or_insert_with(|| {
@@ -226,7 +227,7 @@ impl BundleRun {
             let task =
                 task(position, &bundles[bundle].commands[index].command, bundles[bundle].now);
             Invocation {
-                bundle,
+                bundle: bundle.index(),
                 request: self.filled.get(number).cloned().unwrap_or(task.request),
                 ..task
             }
@@ -273,15 +274,15 @@ impl BundleRun {
     }
 
     /// Fails a bundle because of one of its commands. A `reason` of `None` means it does not fit.
-    fn refuse(&mut self, plan: &Plan, number: usize, reason: Option<Refusal>) {
+    fn refuse(&mut self, plan: &Plan, number: CommandIndex, reason: Option<Refusal>) {
         let Part { bundle, index, .. } = plan.commands[number];
         if self.is_out(bundle) {
             return;
         }
-        let is_in_group = plan.firsts.len() > 2;
+        let is_in_group = plan.bundles.len() > 1;
         let was_read = plan.of_bundle(bundle).any(|number| {
             matches!(self.outcomes[number], Some(Outcome::Accepted { .. }))
-                && plan.entities[plan.commands[number].entity].is_shared
+                && plan.address(number).is_shared
         });
         match reason {
             None if is_in_group => drop(self.left_out.insert(bundle, LeftOut::Waits)),
@@ -295,11 +296,10 @@ impl BundleRun {
 
     /// Discards the changes of failed bundles. No other bundle has seen them.
     fn drop_refused(&mut self, plan: &Plan) -> Result<(), StoreError> {
-        for (number, Part { bundle, entity, .. }) in plan.commands.iter().enumerate() {
+        for (number, Part { bundle, entity, .. }) in plan.commands.iter_enumerated() {
             if !self.is_out(*bundle) {
-                if self.outcomes[number].is_none() {
-                    return Err(StoreError::Corrupt("a command of a bundle has no outcome".into()));
-                }
+                let detail = || "a command of a bundle has no outcome".into();
+                Invariant::MatchingLengths.check(self.outcomes[number].is_some(), detail)?;
                 continue;
             }
             self.outcomes[number] = None;
@@ -310,9 +310,9 @@ impl BundleRun {
         Ok(())
     }
 
-    fn finish(mut self, plan: &Plan, bundles: &[Bundle]) -> GroupRun {
-        let (mut is_read, mut writes) = (vec![false; self.entities.len()], Vec::new());
-        for (number, outcome) in self.outcomes.into_iter().enumerate() {
+    fn finish(mut self, plan: &Plan, bundles: &Bundles) -> GroupRun {
+        let (mut is_read, mut writes) = (index_vec![false; self.entities.len()], Vec::new());
+        for (number, outcome) in self.outcomes.into_iter_enumerated() {
             let Some(outcome) = outcome else { continue };
             let Part { bundle, index, entity, reads } = plan.commands[number];
             is_read[entity] = true;

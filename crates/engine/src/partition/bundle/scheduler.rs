@@ -9,6 +9,7 @@ use super::address::Address;
 use super::blocked::Admission;
 use super::context::{BundleContext, READERS_MAX};
 use super::group::{AttemptResult, Group};
+use super::indices::FIRST;
 use super::queue::Taken;
 use super::request::{Bundle, Caller};
 use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError};
@@ -21,7 +22,6 @@ use quokka_platform::task;
 use quokka_storage::store::StoreError;
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinHandle;
@@ -112,8 +112,9 @@ impl BundleContext {
         bundle.trace = trace;
         let expected = self.callees.expected(&bundle.root_command(), &bundle.commands[0].command);
         let locate = |(key, expect)| (Address::new(&self.shared.log, &key), expect);
-        bundle.expected = expected.into_iter().map(locate).collect();
-        bundle.prefetch = self.prefetcher.start(&self.shared, &bundle.expected);
+        bundle.transaction.expected = expected.into_iter().map(locate).collect();
+        bundle.transaction.prefetch =
+            self.prefetcher.start(&self.shared, &bundle.transaction.expected);
         self.serve(self.queue.put(vec![bundle]));
     }
 
@@ -235,7 +236,9 @@ impl BundleContext {
             entity_type: entity_type.clone(),
             shard: self.shared.log.shards().shard_of(&command.entity_id),
         });
-        named.chain(bundle.discovered.iter().map(|key| self.shared.log.partition_of(key)))
+        named.chain(
+            bundle.transaction.latest.used.iter().map(|key| self.shared.log.partition_of(key)),
+        )
     }
 
     /// Estimates the size of a bundle's states. Returns `None` if the bundle would delay a group.
@@ -285,12 +288,12 @@ impl BundleContext {
             Ok(AttemptResult::Lost) => {
                 // Back off before the next read, not after it, or the read would be stale.
                 if failures > 1 {
-                    self.back_off(&mut group.bundles, Backoff::short()).await;
+                    self.back_off(&mut group.bundles.raw, Backoff::short()).await;
                 }
                 false
             }
             Err(StoreError::Unavailable(_)) => {
-                self.back_off(&mut group.bundles, Backoff::after(failures)).await;
+                self.back_off(&mut group.bundles.raw, Backoff::after(failures)).await;
                 false
             }
             Ok(AttemptResult::HeldUp) | Err(StoreError::TooLarge | StoreError::Corrupt(_)) => true,
@@ -347,13 +350,13 @@ impl BundleContext {
         let mut group = Group::new(self.clone(), vec![bundle]);
         let (mut long, mut short) = (Backoff::new(), Backoff::short());
         loop {
-            let Some((permit, is_probe)) = self.wait_for_permit(&group.bundles[0]).await else {
-                return self.give_up(&mut group.bundles[0]);
+            let Some((permit, is_probe)) = self.wait_for_permit(&group.bundles[FIRST]).await else {
+                return self.give_up(&mut group.bundles[FIRST]);
             };
             group.is_probe = is_probe;
             let tried = group.attempt().await;
             drop(permit);
-            let bundle = &mut group.bundles[0];
+            let bundle = &mut group.bundles[FIRST];
             self.note_outage(
                 bundle,
                 if let Err(StoreError::Unavailable(reason)) = &tried { Some(reason) } else { None },
@@ -367,15 +370,11 @@ impl BundleContext {
                 Ok(AttemptResult::HeldUp | AttemptResult::Blocked)
                 | Err(StoreError::Unavailable(_)) => &mut long,
                 // An earlier attempt may be recorded in the unreadable part of the log.
-                Err(StoreError::Corrupt(_))
-                    if bundle.is_unknown || !bundle.is_first.load(Ordering::Relaxed) =>
-                {
-                    return self
-                        .respond(bundle, Err(BundleError::Whole(CommandError::OutcomeUnknown)));
-                }
                 Err(StoreError::Corrupt(reason)) => {
-                    return self
-                        .respond(bundle, Err(BundleError::Whole(CommandError::Internal(reason))));
+                    let error = bundle
+                        .commit
+                        .unreadable(BundleError::Whole(CommandError::Internal(reason)));
+                    return self.respond(bundle, Err(error));
                 }
             };
             if timeout_at(bundle.deadline, backoff.wait()).await.is_err() {

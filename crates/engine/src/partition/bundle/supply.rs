@@ -8,8 +8,8 @@ use super::address::{Address, Expect};
 use super::context::BundleContext;
 use super::guesses::Target;
 use super::plan;
-use super::run_ahead::Ahead;
 use crate::partition::snapshot::{HandlersByType, Snapshot};
+use crate::partition::written::Written;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use quokka_core::transaction::{Fetched, Wanted};
@@ -28,7 +28,7 @@ pub(super) struct Reader {
     pub context: Arc<BundleContext>,
     pub snapshot: Snapshot<HandlersByType>,
     /// The previous group's uncommitted states, if this group runs on them.
-    pub ahead: Option<Arc<Ahead>>,
+    pub ahead: Option<Arc<Written>>,
 }
 
 impl Reader {

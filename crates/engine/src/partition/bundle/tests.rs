@@ -557,7 +557,7 @@ async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> (Observe
     (observed, open)
 }
 
-async fn simulate(seed: u64) {
+pub(super) async fn simulate(seed: u64) {
     let store = MemoryStore::simulated(seed, 1 + (seed % 3) as u16, MANY_FAULTS);
     let nodes = Arc::new([node(&store), node(&store)]);
     let clients: Vec<_> =

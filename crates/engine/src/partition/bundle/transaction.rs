@@ -3,13 +3,15 @@
 
 use super::gathering::Contention;
 use super::group::Group;
+use super::indices::{BundleIndex, EntityIndex, FIRST};
 use super::outcome::{GroupRun, Write};
 use super::request::{Bundle, RootCommand};
 use super::supply::{SMALL_MAX, state_len};
-use crate::partition::cancelled_tasks::TASK_IS_GONE;
 use crate::partition::command::{BundleError, CommandError};
+use crate::partition::sentinels::FiringError;
 use crate::partition::shared::RECORDED_BYTES_MAX;
 use crate::partition::state_encoder::EntityChange;
+use oxc_index::IndexVec;
 use quokka_core::origin::Via;
 use quokka_core::tasks::Firing;
 use quokka_core::{CollectTree, CommandResponse, EntityType, Partition, StoredEvent};
@@ -28,12 +30,12 @@ const PLANNED_BYTES_MAX: usize = 4 << 20;
 impl Group {
     /// Whether the group consists of transactions.
     pub(super) fn has_transactions(&self) -> bool {
-        self.bundles[0].is_transaction()
+        self.bundles[FIRST].is_transaction()
     }
 
     /// The types that the commands name, or can reach under the active handlers.
     pub(super) fn types(&self) -> BTreeSet<EntityType> {
-        let named = &self.plan.entities[..self.plan.named()];
+        let named = self.plan.named();
         let mut types: BTreeSet<_> =
             named.iter().map(|it| it.partition.entity_type.clone()).collect_tree();
         if self.has_transactions() {
@@ -51,7 +53,8 @@ impl Group {
     /// Waits for the reads of the predicted callees, which would otherwise be read twice.
     pub(super) async fn wait_for_prefetch(&mut self) {
         let end = self.limit().min(Instant::now() + PREFETCH_WAIT_MAX);
-        for read in self.bundles.iter_mut().filter_map(|bundle| bundle.prefetch.take()) {
+        for read in self.bundles.iter_mut().filter_map(|bundle| bundle.transaction.prefetch.take())
+        {
             let _ = timeout_at(end, read.cancelled()).await;
         }
     }
@@ -59,10 +62,10 @@ impl Group {
     /// Adds the small cached entities that the transactions will probably use to the plan, because
     /// a fetch costs a round trip to their process.
     pub(super) fn plan_callees(&mut self) {
-        let (named, reader) = (&self.plan.entities[..self.plan.named()], self.reader());
+        let (named, reader) = (self.plan.named(), self.reader());
         let mut known: HashSet<_> = named.iter().map(|it| (&it.partition, &it.id)).collect();
         let (mut entities, mut bytes) = (named.to_vec(), 0);
-        for (address, _) in self.bundles.iter().flat_map(|bundle| &bundle.expected) {
+        for (address, _) in self.bundles.iter().flat_map(|bundle| &bundle.transaction.expected) {
             if bytes < PLANNED_BYTES_MAX
                 && self.snapshot.handlers.contains_key(&address.partition.entity_type)
                 && known.insert((&address.partition, &address.id))
@@ -81,7 +84,7 @@ impl Group {
         if !self.has_transactions() {
             return;
         }
-        let partition = |entity: usize| &self.plan.entities[entity].partition;
+        let partition = |entity: EntityIndex| &self.plan.entities[entity].partition;
         let mut by_type: BTreeMap<&EntityType, Vec<&Write>> = BTreeMap::new();
         for write in &run.writes {
             by_type.entry(&partition(write.entity).entity_type).or_default().push(write);
@@ -93,7 +96,7 @@ impl Group {
         for (family, writes) in by_family {
             let mut first_roots = HashMap::new();
             let overlaps = |write: &&Write| {
-                let root = self.partition_of(write.bundle).shard;
+                let root = self.partition_of(self.plan.root(write.bundle)).shard;
                 *first_roots.entry(partition(write.entity)).or_insert(root) != root
             };
             let contention = match (is_lost, writes.iter().any(overlaps)) {
@@ -103,12 +106,13 @@ impl Group {
                 (false, false) => Contention::None,
             };
             // In a small group, the longer history identifies the hot entity.
-            let events = |at: &usize| {
+            let events = |at: &EntityIndex| {
                 let EntityChange { before, after, .. } = &run.entities[*at];
                 (after.version - before.version, after.version)
             };
             let entities = writes.iter().map(|write| write.entity);
-            let busiest = || partition(entities.max_by_key(events).unwrap_or(0)).shard;
+            let busiest =
+                || partition(entities.max_by_key(events).unwrap_or(writes[0].entity)).shard;
             self.context.gathering.note(family, contention, busiest);
         }
     }
@@ -116,15 +120,15 @@ impl Group {
     /// Remembers the command ids of the callees after an append has conflicted on a key.
     pub(super) fn note_callees(&mut self, run: &GroupRun) {
         for bundle in self.bundles.iter_mut().filter(|bundle| bundle.is_transaction()) {
-            bundle.conflicts += 1;
-            bundle.callees.clear();
+            bundle.transaction.conflicts += 1;
+            bundle.transaction.callees.clear();
         }
         for Write { bundle, entity, command, .. } in &run.writes {
-            if self.bundles[*bundle].conflicts >= CONFLICTS_MIN
+            if self.bundles[*bundle].transaction.conflicts >= CONFLICTS_MIN
                 && Via::of(&command.command_id).is_some()
             {
                 let callee = (self.plan.entities[*entity].key(), command.command_id.clone());
-                self.bundles[*bundle].callees.push(callee);
+                self.bundles[*bundle].transaction.callees.push(callee);
             }
         }
     }
@@ -133,7 +137,7 @@ impl Group {
     /// was committed at `time`.
     pub(super) async fn may_be_forgotten(
         &self,
-        bundle: usize,
+        bundle: BundleIndex,
         time: i64,
     ) -> Result<bool, StoreError> {
         for number in self.plan.writing(bundle) {
@@ -154,7 +158,7 @@ impl Group {
             (&self.context.shared.log, &self.snapshot.catalog, false);
         let mut callees: BTreeMap<&Partition, Vec<&Write>> = BTreeMap::new();
         for write in run.writes.iter().filter(|_| catalog.is_compact && self.has_transactions()) {
-            if catalog.dropped(self.partition_of(write.bundle)) > 0
+            if catalog.dropped(self.partition_of(self.plan.root(write.bundle))) > 0
                 && Via::of(&write.command.command_id).is_some()
             {
                 callees.entry(&self.plan.entities[write.entity].partition).or_default().push(write);
@@ -166,8 +170,8 @@ impl Group {
             for at in log.maybe_archived(catalog, partition, &keys).await? {
                 let Write { bundle, entity, command, .. } = writes[at];
                 let callee = (self.plan.entities[*entity].key(), command.command_id.clone());
-                if !self.bundles[*bundle].callees.contains(&callee) {
-                    self.bundles[*bundle].callees.push(callee);
+                if !self.bundles[*bundle].transaction.callees.contains(&callee) {
+                    self.bundles[*bundle].transaction.callees.push(callee);
                     has_more = true;
                 }
             }
@@ -179,26 +183,26 @@ impl Group {
     /// signs appear once a transaction has committed, so its root must be looked up afterwards.
     pub(super) async fn hopeless(
         &self,
-        wanted: &[bool],
-    ) -> Result<Vec<(usize, BundleError)>, StoreError> {
+        wanted: &IndexVec<BundleIndex, bool>,
+    ) -> Result<Vec<(BundleIndex, BundleError)>, StoreError> {
         let (shared, mut found) = (&self.context.shared, Vec::new());
-        let bundles = || {
-            self.bundles.iter().enumerate().filter(|(at, it)| wanted[*at] && it.is_transaction())
-        };
-        let firing = |(at, it): (usize, &Bundle)| {
+        let bundles =
+            || self.bundles.iter_enumerated().filter(|(at, it)| wanted[*at] && it.is_transaction());
+        let firing = |(at, it): (BundleIndex, &Bundle)| {
             Some((at, Firing::of(&it.commands[0].command.command_id)?))
         };
-        let (fired, firings): (Vec<usize>, Vec<Firing>) = bundles().filter_map(firing).unzip();
+        let (fired, firings): (Vec<BundleIndex>, Vec<Firing>) =
+            bundles().filter_map(firing).unzip();
         if !firings.is_empty() {
             let gone = fired.into_iter().zip(shared.store.are_pending(&firings).await?);
             found.extend(
-                gone.filter(|(_, is)| !is).map(|(at, _)| (at, CommandError::Failed(TASK_IS_GONE))),
+                gone.filter(|(_, is)| !is).map(|(at, _)| (at, FiringError::TaskIsGone.encode())),
             );
         }
         for entity_type in self.snapshot.handlers.keys() {
-            let callees =
-                bundles().flat_map(|(at, bundle)| bundle.callees.iter().map(move |it| (at, it)));
-            let (callers, keys): (Vec<usize>, Vec<_>) = callees
+            let callees = bundles()
+                .flat_map(|(at, bundle)| bundle.transaction.callees.iter().map(move |it| (at, it)));
+            let (callers, keys): (Vec<BundleIndex>, Vec<_>) = callees
                 .filter(|(_, (key, _))| key.entity_type == *entity_type)
                 .map(|(at, (key, id))| (at, (key.entity_id.clone(), id.clone())))
                 .unzip();

@@ -8,14 +8,18 @@
 use super::address::{Address, Expect};
 use super::costs::Cost;
 use super::group::Group;
+use super::indices::{BundleIndex, EntityIndex, FIRST};
 use super::loaded::{Loaded, Wrong};
 use super::outcome::{GroupRun, LeftOut, Unrecorded, Write};
-use super::request::RootCommand;
+use super::request::{LatestRun, Progress, RootCommand};
 use super::supply::{MayGuess, SMALL_MAX, Supplied, Supply, state_len};
 use crate::partition::command::{BundleError, BundleResult, Command, Refusal};
-use crate::partition::job_filters::IF_MATCHING;
+use crate::partition::job_filters::is_filtered;
+use crate::partition::rare::Rare;
 use crate::partition::run::task;
+use crate::partition::sentinels::Condition;
 use crate::partition::state_encoder::EntityChange;
+use oxc_index::{IndexVec, index_vec};
 use quokka_core::patch::PatchError;
 use quokka_core::tasks::EndedTasks;
 use quokka_core::transaction::{Finished, Revisions, Root, Setup};
@@ -26,6 +30,7 @@ use quokka_handler::{HandlerSet, uses_graph};
 use quokka_platform::metrics::Discarded;
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::mem::take;
 use std::time::Duration;
 
 /// After this many rounds, and one more for each further command in the group, the accepted
@@ -71,21 +76,12 @@ struct Rounds<'g> {
     /// The unique values that were looked up, and the holders that were found.
     looked_up: HashSet<Value>,
     holders: BTreeMap<EntityType, Holders>,
-    accepted: Vec<(usize, Finished)>,
+    accepted: Vec<(BundleIndex, Finished)>,
     ended_tasks: EndedTasks,
-    left_out: BTreeMap<usize, LeftOut>,
-    /// One for each of the group's transactions.
-    progress: Vec<Progress>,
-}
-
-/// What the runs of a transaction have shown. See the fields of its `Bundle`.
-struct Progress {
-    discovered: Option<(Vec<EntityKey>, bool, Option<String>)>,
-    is_slow: bool,
-    misses: u32,
-    was_accepted: bool,
-    /// How long its latest run took.
-    time: Duration,
+    left_out: BTreeMap<BundleIndex, LeftOut>,
+    progress: IndexVec<BundleIndex, Progress>,
+    /// The latest run of each transaction that has run here, and how long it took.
+    latest: BTreeMap<BundleIndex, (LatestRun, Duration)>,
 }
 
 /// What the results of a round that are not accepted have changed, or have wrongly guessed.
@@ -123,20 +119,15 @@ impl Group {
     pub(super) async fn run_transactions(
         &mut self,
         found: Vec<LoadedEntity>,
-        left_out: BTreeMap<usize, LeftOut>,
+        left_out: BTreeMap<BundleIndex, LeftOut>,
     ) -> Result<Option<GroupRun>, StoreError> {
         let mut rounds = Rounds::new(self, found, left_out);
         let ended = rounds.run().await;
         rounds.note_accepted();
-        let progress = std::mem::take(&mut rounds.progress);
+        let (progress, latest) = (take(&mut rounds.progress), take(&mut rounds.latest));
         let finished = ended.and_then(|()| rounds.finish());
-        for (bundle, progress) in self.bundles.iter_mut().zip(progress) {
-            let Progress { discovered, is_slow, misses, was_accepted, .. } = progress;
-            (bundle.is_slow, bundle.misses, bundle.was_accepted) = (is_slow, misses, was_accepted);
-            if let Some(discovered) = discovered {
-                (bundle.discovered, bundle.has_guessed, bundle.failed_in) = discovered;
-            }
-        }
+        self.bundles.iter_mut().zip(progress).for_each(|(it, now)| it.transaction.progress = now);
+        latest.into_iter().for_each(|(at, (run, _))| self.bundles[at].transaction.latest = run);
         match finished {
             Ok((run, entities)) => {
                 self.plan.replace_entities(entities);
@@ -152,17 +143,10 @@ impl<'g> Rounds<'g> {
     fn new(
         group: &'g Group,
         found: Vec<LoadedEntity>,
-        left_out: BTreeMap<usize, LeftOut>,
+        left_out: BTreeMap<BundleIndex, LeftOut>,
     ) -> Rounds<'g> {
         let active = group.snapshot.handlers.iter();
-        let progress = group.bundles.iter().map(|bundle| Progress {
-            discovered: None,
-            is_slow: bundle.is_slow,
-            misses: bundle.misses,
-            was_accepted: bundle.was_accepted,
-            time: Duration::ZERO,
-        });
-        let (looked_up, holders, accepted, ended_tasks) = Default::default();
+        let (looked_up, holders, accepted, ended_tasks, latest) = Default::default();
         Rounds {
             group,
             handlers: active.map(|(name, it)| (name.clone(), it.handlers.clone())).collect_tree(),
@@ -172,18 +156,21 @@ impl<'g> Rounds<'g> {
             accepted,
             ended_tasks,
             left_out,
-            progress: progress.collect(),
+            progress: group.bundles.iter().map(|bundle| bundle.transaction.progress).collect(),
+            latest,
         }
     }
 
     /// The transactions that have no result and are not left out.
-    fn pending(&self) -> Vec<usize> {
-        let accepted: HashSet<usize> = self.accepted.iter().map(|(bundle, _)| *bundle).collect();
-        let is_pending = |it: &usize| !accepted.contains(it) && !self.left_out.contains_key(it);
-        let mut pending = Vec::from_iter((0..self.group.bundles.len()).filter(is_pending));
+    fn pending(&self) -> Vec<BundleIndex> {
+        let accepted: HashSet<_> = self.accepted.iter().map(|(bundle, _)| *bundle).collect();
+        let is_pending =
+            |it: &BundleIndex| !accepted.contains(it) && !self.left_out.contains_key(it);
+        let mut pending = Vec::from_iter(self.group.bundles.indices().filter(is_pending));
         // Filters see the states from before a round.
         pending.sort_by_key(|it| {
-            self.group.bundles[*it].commands[0].command.precondition != IF_MATCHING
+            let root = &self.group.bundles[*it].commands[0].command;
+            Condition::decode(&root.command_id, root.precondition) != Condition::JobFilter
         });
         pending
     }
@@ -210,7 +197,7 @@ impl<'g> Rounds<'g> {
         Ok(())
     }
 
-    async fn round(&mut self, pending: Vec<usize>) -> Result<(), Abort> {
+    async fn round(&mut self, pending: Vec<BundleIndex>) -> Result<(), Abort> {
         let metrics = &self.group.context.shared.metrics;
         let (Transacted { finished, stuck }, supplied) = self.execute(&pending).await?;
         metrics.transaction_runs.increment((finished.len() + stuck.min(1)) as u64);
@@ -219,11 +206,10 @@ impl<'g> Rounds<'g> {
         let (wrong, taken) = self.check_guesses(&finished, supplied).await?;
         let mut tainted = Tainted::default();
         for (bundle, (finished, time)) in pending.into_iter().zip(finished) {
-            let progress = &mut self.progress[bundle];
             let has_guessed = finished.is_scout || tainted.affects(&finished);
-            let discovered = (finished.used[1..].to_vec(), has_guessed, finished.failed_in.clone());
-            (progress.discovered, progress.time) = (Some(discovered), time);
-            std::mem::take(&mut progress.was_accepted)
+            let (used, failed_in) = (finished.used[1..].to_vec(), finished.failed_in.clone());
+            self.latest.insert(bundle, (LatestRun { used, has_guessed, failed_in }, time));
+            take(&mut self.progress[bundle].was_accepted)
                 .then(|| metrics.discard(Discarded::Conflict));
             let uses = |keys: &HashSet<EntityKey>| {
                 !keys.is_empty() && finished.used.iter().any(|key| keys.contains(key))
@@ -236,6 +222,7 @@ impl<'g> Rounds<'g> {
                 self.note_miss(bundle, uses(&wrong.too_large))?;
                 tainted.add(&finished);
             } else if tainted.affects(&finished) {
+                Rare::TransactionTainted.mark();
                 metrics.discard(Discarded::Dependent);
                 tainted.add(&finished);
             } else if let Some(reason) = self.must_leave_out(bundle, &finished) {
@@ -253,13 +240,13 @@ impl<'g> Rounds<'g> {
         Ok(())
     }
 
-    fn run_alone(&mut self, bundle: usize) {
+    fn run_alone(&mut self, bundle: BundleIndex) {
         self.progress[bundle].is_slow = true;
         self.left_out.insert(bundle, LeftOut::RunsAlone);
     }
 
     /// Decides where a transaction continues after a wrong guess.
-    fn note_miss(&mut self, bundle: usize, is_too_large: bool) -> Result<(), Abort> {
+    fn note_miss(&mut self, bundle: BundleIndex, is_too_large: bool) -> Result<(), Abort> {
         match (is_too_large, self.may_guess()) {
             (true, MayGuess::Nothing) => return Err(Abort::TooLarge),
             (true, _) if !self.accepted.is_empty() => {
@@ -277,11 +264,11 @@ impl<'g> Rounds<'g> {
 
     fn may_guess(&self) -> MayGuess {
         let is_suspect = || {
-            let root = &self.group.bundles[0].commands[0];
+            let root = &self.group.bundles[FIRST].commands[0];
             let code = self.handlers.get(&root.entity_type);
             code.is_some_and(|code| code.is_suspect(&root.command.entity_id, &root.command.name))
         };
-        match self.progress[..] {
+        match self.progress.raw[..] {
             [Progress { is_slow: true, misses: MISSES_MAX.., .. }] => MayGuess::Nothing,
             [Progress { is_slow, .. }] if is_slow || is_suspect() => MayGuess::New,
             _ => MayGuess::Anything,
@@ -290,11 +277,11 @@ impl<'g> Rounds<'g> {
 
     async fn execute(
         &mut self,
-        pending: &[usize],
+        pending: &[BundleIndex],
     ) -> Result<(Transacted, HashMap<EntityKey, Supplied>), Abort> {
         let (shared, bundles) = (&self.group.context.shared, &self.group.bundles);
-        let root = |bundle: &usize| {
-            let entity = self.loaded.addresses[self.group.plan.commands[*bundle].entity].key();
+        let root = |bundle: &BundleIndex| {
+            let entity = self.group.plan.address(self.group.plan.root(*bundle)).key();
             let mut invocation =
                 task(0, &bundles[*bundle].commands[0].command, bundles[*bundle].now);
             if let Some(active) = self.group.snapshot.handlers.get(&entity.entity_type) {
@@ -311,15 +298,17 @@ impl<'g> Rounds<'g> {
         for (address, entity) in self.loaded.addresses.iter().zip(&mut self.loaded.entities) {
             entities.push((address.partition.entity_type.clone(), entity.full()?));
         }
-        for root in roots.iter_mut().filter(|it| it.invocation.precondition == IF_MATCHING) {
-            let (name, entity) = &entities[self.loaded.numbers[&root.entity]];
+        for root in roots.iter_mut().filter(|it| is_filtered(&it.invocation)) {
+            let (name, entity) = &entities[self.loaded.numbers[&root.entity].index()];
             if let Some(code) = self.handlers.get(name) {
                 shared.apply_filter(&**code, entity, &mut root.invocation).await;
             }
         }
         let may_guess = self.may_guess();
         let supply = Supply::new(self.loaded.reader.clone(), may_guess, self.loaded.bytes_left);
-        for (address, expect) in pending.iter().flat_map(|bundle| &bundles[*bundle].expected) {
+        for (address, expect) in
+            pending.iter().flat_map(|bundle| &bundles[*bundle].transaction.expected)
+        {
             if *expect == Expect::New
                 && !self.loaded.numbers.contains_key(&address.key())
                 && let Some(entity) = supply.assume_new(address)
@@ -373,15 +362,10 @@ impl<'g> Rounds<'g> {
         Ok((self.loaded.add(supplied, holders).await?, taken))
     }
 
-    fn indexes(&self) -> impl Iterator<Item = UniqueIndex> {
-        let rules = &self.group.snapshot.catalog.rules;
-        self.handlers.keys().filter_map(|name| rules.get(name)?.index.clone())
-    }
-
     /// The holders of these values in the database, by type.
     async fn look_up(&self, values: &[Value]) -> Result<Vec<(EntityType, Holders)>, StoreError> {
         let mut found = Vec::new();
-        for index in self.indexes().collect::<Vec<_>>() {
+        for index in self.group.snapshot.unique_indexes().collect::<Vec<_>>() {
             let of_type = values.iter().filter(|(name, _)| *name == index.entity_type);
             let hashes: Vec<ValueHash> = of_type.map(|(_, hash)| *hash).collect();
             if !hashes.is_empty() {
@@ -400,7 +384,7 @@ impl<'g> Rounds<'g> {
     /// The unique values after the accepted transactions. Values that were claimed and rolled back
     /// are in it too, so that the append checks that they were free.
     fn ledgers(&self) -> impl Iterator<Item = (UniqueIndex, Ledger)> {
-        self.indexes().map(|index| {
+        self.group.snapshot.unique_indexes().map(|index| {
             let mut ledger =
                 self.holders.get(&index.entity_type).map(Ledger::new).unwrap_or_default();
             for Finished { claims, used, .. } in self.committing() {
@@ -412,7 +396,7 @@ impl<'g> Rounds<'g> {
         })
     }
 
-    fn must_leave_out(&self, bundle: usize, finished: &Finished) -> Option<LeftOut> {
+    fn must_leave_out(&self, bundle: BundleIndex, finished: &Finished) -> Option<LeftOut> {
         let blocked = &self.group.context.blocked;
         let is_blocked =
             |key| blocked.holds(&self.loaded.addresses[self.loaded.numbers[key]].partition);
@@ -436,7 +420,7 @@ impl<'g> Rounds<'g> {
         })
     }
 
-    fn accept(&mut self, bundle: usize, finished: Finished) {
+    fn accept(&mut self, bundle: BundleIndex, finished: Finished) {
         for write in &finished.writes {
             let key = &finished.used[write.entity];
             let shape = self.handlers.get(&key.entity_type).map_or(0, |it| it.description().shape);
@@ -482,12 +466,12 @@ impl<'g> Rounds<'g> {
     fn note_accepted(&self) {
         let (context, loaded) = (&self.group.context, &self.loaded);
         let mut costs: HashMap<RootCommand, Cost> = HashMap::new();
-        let mut is_counted = vec![false; loaded.entities.len()];
+        let mut is_counted = index_vec![false; loaded.entities.len()];
         for (bundle, Finished { used, .. }) in &self.accepted {
             let root = &self.group.bundles[*bundle];
             let cost = costs.entry(root.root_command()).or_default();
             (cost.transactions, cost.time) =
-                (cost.transactions + 1, cost.time + self.progress[*bundle].time);
+                (cost.transactions + 1, cost.time + self.latest[bundle].1);
             for number in used[1..].iter().map(|key| loaded.numbers[key]) {
                 if !std::mem::replace(&mut is_counted[number], true) {
                     cost.bytes += state_len(loaded.entities[number].loaded());
@@ -510,17 +494,17 @@ impl<'g> Rounds<'g> {
     /// The result, and its entities: those of the roots, and those that accepted transactions saw.
     fn finish(mut self) -> Result<(GroupRun, Vec<Address>), Abort> {
         let claims = self.ledgers().filter_map(|(index, ledger)| ledger.claims(index)).collect();
-        let mut kept: Vec<usize> = (0..self.group.plan.named()).collect();
-        let mut renumbered: HashMap<usize, usize> = kept.iter().map(|at| (*at, *at)).collect();
+        let named = self.loaded.addresses.indices().take(self.group.plan.named().len());
+        let mut kept: IndexVec<EntityIndex, EntityIndex> = named.collect();
+        let mut renumbered: HashMap<_, _> = kept.iter().map(|at| (*at, *at)).collect();
         let (mut writes, mut unrecorded, mut guarded) = (Vec::new(), BTreeMap::new(), Vec::new());
-        for (bundle, finished) in std::mem::take(&mut self.accepted) {
+        for (bundle, finished) in take(&mut self.accepted) {
             let renumber = |key: &EntityKey| {
-                *renumbered.entry(self.loaded.numbers[key]).or_insert_with_key(|old| {
-                    kept.push(*old);
-                    kept.len() - 1
-                })
+                *renumbered
+                    .entry(self.loaded.numbers[key])
+                    .or_insert_with_key(|old| kept.push(*old))
             };
-            let entities: Vec<usize> = finished.used.iter().map(renumber).collect();
+            let entities: Vec<EntityIndex> = finished.used.iter().map(renumber).collect();
             if let Some(outcome) = finished.unrecorded {
                 unrecorded.insert(
                     bundle,
@@ -548,7 +532,7 @@ impl<'g> Rounds<'g> {
             guarded.extend(entities);
         }
         let (mut entities, mut addresses, mut is_read) =
-            (Vec::new(), Vec::new(), vec![false; kept.len()]);
+            (IndexVec::new(), Vec::new(), index_vec![false; kept.len()]);
         guarded.into_iter().for_each(|at| is_read[at] = true);
         for old in kept {
             let entity = &mut self.loaded.entities[old];
@@ -566,12 +550,12 @@ impl<'g> Rounds<'g> {
     }
 
     /// The result of a transaction that failed or only read.
-    fn result_of(&self, bundle: usize, outcome: Outcome) -> BundleResult {
+    fn result_of(&self, bundle: BundleIndex, outcome: Outcome) -> BundleResult {
         let failure = match outcome {
             Outcome::Read { outcome, response, version } => {
                 let command = &self.group.bundles[bundle].commands[0].command;
-                let reply =
-                    command.unrecorded(self.group.partition_of(bundle), version, outcome, response);
+                let partition = self.group.partition_of(self.group.plan.root(bundle));
+                let reply = command.unrecorded(partition, version, outcome, response);
                 return Ok((vec![reply], Replay::First));
             }
             Outcome::Failed(failure) => failure,

@@ -9,7 +9,9 @@ mod runs;
 use super::tests::bundled;
 use crate::partition::fired_tests::{check as check_tasks, fired};
 use crate::partition::simulation::{account, command, node_with};
-use crate::partition::{Command, CommandError, Partitions, TASK_IS_GONE, WhenFull};
+use crate::partition::{
+    Command, CommandError, Partitions, TASK_IS_GONE, WhenFull, rare, simulation,
+};
 use futures_util::future::join_all;
 use model::{Model, Row};
 use parking_lot::Mutex;
@@ -240,4 +242,18 @@ async fn keys_decide_transactions_are_serializable_whatever_fails() {
         let count = events.iter().filter(|event| event.command.as_str() == command).count();
         assert!(count > 50, "only {count} events of {command}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_simulations_reach_every_rare_branch() {
+    // Hash maps make a simulation differ between runs, so it continues until nothing is left.
+    for seed in 0..200 {
+        simulation::simulate(seed, MANY_FAULTS).await;
+        super::tests::simulate(seed).await;
+        simulate(seed, MANY_FAULTS).await;
+        if rare::missed().is_empty() {
+            return println!("after {seed} seeds");
+        }
+    }
+    assert_eq!(rare::missed(), []);
 }

@@ -1,24 +1,25 @@
 //! The unique values of a group of bundles. One lookup before the append finds all their holders.
 
+use super::indices::{BundleIndex, CommandIndex};
 use super::plan::Plan;
+use oxc_index::IndexVec;
 use quokka_core::unique::{Claims, Ledger, UniqueIndex};
 use quokka_core::{Json, Outcome};
 use quokka_storage::log::Log;
 use quokka_storage::store::StoreError;
 
-/// Assigns unique values to these bundles in order. Returns their claims, and the rejected commands
-/// by number.
+/// Assigns unique values to these bundles in order. Returns their claims, and the rejected commands.
 pub(super) async fn claim(
     log: &Log,
     plan: &Plan,
-    outcomes: &[Option<Outcome>],
-    bundles: &[usize],
+    outcomes: &IndexVec<CommandIndex, Option<Outcome>>,
+    bundles: &[BundleIndex],
     indexes: Vec<UniqueIndex>,
-) -> Result<(Vec<Claims>, Vec<(usize, Json)>), StoreError> {
-    let changes = |bundle: usize, index: &UniqueIndex| {
+) -> Result<(Vec<Claims>, Vec<(CommandIndex, Json)>), StoreError> {
+    let changes = |bundle: BundleIndex, index: &UniqueIndex| {
         let mut changes = Vec::new();
         for number in plan.of_bundle(bundle) {
-            let entity = &plan.entities[plan.commands[number].entity];
+            let entity = plan.address(number);
             if entity.partition.entity_type == index.entity_type
                 && let Some(change) = outcomes[number].as_ref().and_then(Outcome::unique)
             {

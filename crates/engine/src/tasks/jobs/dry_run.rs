@@ -15,14 +15,14 @@ use quokka_handler::transactions::{self, Sequence, Source};
 use quokka_handler::uses_graph;
 use quokka_platform::clock::now_micros;
 use quokka_platform::task::BoxFuture;
-use quokka_storage::log::Log;
+use quokka_storage::log::{Background, Log};
 use quokka_storage::store::{StoreError, scan};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// How many documents are read at once, how many are tested between two checks of the time, and for
 /// how long one request continues.
@@ -125,8 +125,8 @@ impl Tasks {
             let (mut run, end) =
                 (DryRun { next: after, ..DryRun::default() }, Instant::now() + TIME_MAX);
             loop {
-                let (began, mut page) =
-                    (Instant::now(), selection.page(run.next.as_ref(), &last, PAGE).await?);
+                let throttle = self.partitions().log().throttle(Background::Job);
+                let mut page = selection.page(run.next.as_ref(), &last, PAGE).await?;
                 run.next = None;
                 for part in page.chunks_mut(PART) {
                     selection.decide(part).await?;
@@ -145,9 +145,7 @@ impl Tasks {
                 if run.next.is_none() || Instant::now() >= end {
                     return Ok(DryRun { warnings: selection.warnings(&mut Vec::new()), ..run });
                 }
-                if self.alarms().has_clients() {
-                    sleep(began.elapsed()).await;
-                }
+                throttle.pause().await;
             }
         })
     }

@@ -5,6 +5,7 @@
 //! a much smaller share of the time.
 
 use super::selection::{Candidate, Verdict};
+use quokka_storage::log::Background;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -20,14 +21,14 @@ const PAGE_GROWTH: usize = 16;
 pub(super) struct Pace {
     /// The most documents in a window.
     window_max: usize,
-    /// A window has more commands than this only up to [`Throttle::headroom`].
+    /// A window has more commands than this only up to [`Slice::headroom`].
     commands_free: usize,
     /// A window that takes longer shrinks.
     window_time: Duration,
     /// How many documents are read at once for windows that are smaller.
     page: usize,
-    /// The pause after a window, as a multiple of its duration.
-    rest: u32,
+    /// Whether a window is followed by a pause.
+    yields: bool,
     /// The time between pages, as a multiple of the time by which their reads exceed a commit.
     read_rest: u32,
 }
@@ -37,7 +38,7 @@ pub(super) const ALONE: Pace = Pace {
     commands_free: 2000,
     window_time: Duration::from_millis(400),
     page: 0,
-    rest: 0,
+    yields: false,
     read_rest: 0,
 };
 pub(super) const WITH_CLIENTS: Pace = Pace {
@@ -45,7 +46,7 @@ pub(super) const WITH_CLIENTS: Pace = Pace {
     commands_free: 1,
     window_time: Duration::from_millis(100),
     page: 128,
-    rest: 2,
+    yields: true,
     read_rest: 40,
 };
 
@@ -90,7 +91,7 @@ pub(super) struct WindowStats {
 }
 
 /// Adapts the windows of one slice to the clients and the database.
-pub(super) struct Throttle {
+pub(super) struct Slice {
     began: Instant,
     /// How long the commands of the last window took.
     last_run: Duration,
@@ -101,10 +102,10 @@ pub(super) struct Throttle {
     read_delay: Duration,
 }
 
-impl Throttle {
-    pub(super) fn new(commit_time: Duration) -> Throttle {
+impl Slice {
+    pub(super) fn new(commit_time: Duration) -> Slice {
         let (began, [last_run, read_delay]) = (Instant::now(), [Duration::ZERO; 2]);
-        Throttle { began, last_run, commit_time, client_commands: 0, read_delay }
+        Slice { began, last_run, commit_time, client_commands: 0, read_delay }
     }
 
     /// Whether the slice has time for another window. If not, it waits until a page may be read,
@@ -138,7 +139,7 @@ impl Throttle {
         self.client_commands = window.client_commands;
         let added = window.read.saturating_sub(self.commit_time) * pace.read_rest;
         let delay = (self.read_delay + added / self.headroom() as u32).saturating_sub(window.run);
-        let rest = (window.read + window.run) * pace.rest;
+        let rest = Background::Job.pause_after(window.read + window.run) * u32::from(pace.yields);
         let pause = if window.ends_page { rest.max(delay) } else { rest };
         self.read_delay = delay.saturating_sub(pause);
         sleep(pause.min(PAUSE_MAX)).await;
@@ -170,18 +171,18 @@ mod tests {
             (WITH_CLIENTS, 10, 900, 0, 32),
             (WITH_CLIENTS, 200, 900, 0, 1),
         ] {
-            let mut throttle = Throttle::new(MILLI * commit_millis);
-            throttle.pause(&pace, window(0, window_millis, commands)).await;
+            let mut slice = Slice::new(MILLI * commit_millis);
+            slice.pause(&pace, window(0, window_millis, commands)).await;
             let next = |size, _| pace.next(size, MILLI * window_millis);
-            assert_eq!(pace.commands((0..20).fold(16, next), throttle.headroom()), expected);
+            assert_eq!(pace.commands((0..20).fold(16, next), slice.headroom()), expected);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_window_without_commands_does_not_measure_a_commit() {
-        let mut throttle = Throttle::new(MILLI * 5);
-        throttle.pause(&WITH_CLIENTS, WindowStats { has_commands: false, ..window(0, 1, 0) }).await;
-        assert_eq!(throttle.headroom(), 8);
+        let mut slice = Slice::new(MILLI * 5);
+        slice.pause(&WITH_CLIENTS, WindowStats { has_commands: false, ..window(0, 1, 0) }).await;
+        assert_eq!(slice.headroom(), 8);
     }
 
     #[tokio::test(start_paused = true)]
@@ -197,26 +198,26 @@ mod tests {
             ("a distant database", WITH_CLIENTS, vec![15, 0, 0, 0], 10, 1, 55 * 3),
             ("a stalled read", WITH_CLIENTS, vec![900], 1, 1, 901 + 1000),
         ] {
-            let (mut throttle, began) = (Throttle::new(MILLI * commit), Instant::now());
+            let (mut slice, began) = (Slice::new(MILLI * commit), Instant::now());
             for (at, read) in reads.iter().enumerate() {
                 let ends_page = at + 1 == reads.len();
                 let window = WindowStats { ends_page, ..window(*read, commit, clients) };
                 sleep(window.read + window.run).await;
-                throttle.pause(&pace, window).await;
+                slice.pause(&pace, window).await;
             }
             assert_eq!(began.elapsed(), MILLI * expected, "{case}");
-            assert_eq!(throttle.read_delay, Duration::ZERO, "{case}");
+            assert_eq!(slice.read_delay, Duration::ZERO, "{case}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slice_that_ends_within_a_page_still_delays_the_next_page() {
         for (read, expected) in [(1, 0), (21, 20 * 40 - 1 - 22 * 2), (100, 1000)] {
-            let mut throttle = Throttle::new(MILLI);
-            throttle.pause(&WITH_CLIENTS, window(read, 1, 1)).await;
+            let mut slice = Slice::new(MILLI);
+            slice.pause(&WITH_CLIENTS, window(read, 1, 1)).await;
             sleep(SLICE).await;
             let ended = Instant::now();
-            assert!(!throttle.admit_window().await);
+            assert!(!slice.admit_window().await);
             assert_eq!(ended.elapsed(), MILLI * expected);
         }
     }
@@ -230,11 +231,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_last_window_of_a_slice_does_not_read_ahead() {
-        let (mut throttle, mut reads_ahead) = (Throttle::new(MILLI), Vec::new());
-        while throttle.admit_window().await {
-            reads_ahead.push(throttle.expects_next_window());
+        let (mut slice, mut reads_ahead) = (Slice::new(MILLI), Vec::new());
+        while slice.admit_window().await {
+            reads_ahead.push(slice.expects_next_window());
             sleep(MILLI * 200).await;
-            throttle.pause(&ALONE, window(0, 200, 0)).await;
+            slice.pause(&ALONE, window(0, 200, 0)).await;
         }
         assert_eq!(reads_ahead, [true, true, false]);
     }

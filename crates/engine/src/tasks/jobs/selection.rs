@@ -9,8 +9,9 @@ use quokka_core::{
 use quokka_handler::job_filter::{JobFilter, Subject};
 use quokka_handler::{Handlers, Targets, system_commands};
 use quokka_platform::task;
+use quokka_storage::log::DocumentScan;
 use quokka_storage::store::StoreError;
-use quokka_storage::store::scan::{self, NewestState};
+use quokka_storage::store::scan::NewestState;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -82,7 +83,7 @@ impl<'s> Selection<'s> {
         let after = after.cloned().unwrap_or_else(|| EntityId::trusted(""));
         let (store, entity_type) = (self.tasks.store(), &self.options.entity_type);
         let Some(filter) = self.filter.clone() else {
-            let ids = scan::ids_after(store, entity_type, &after, limit).await?;
+            let ids = DocumentScan::after(entity_type, after.as_str()).ids(store, limit).await?;
             return Ok(ids.into_iter().filter(|id| id <= last).map(|id| (id, None)).collect());
         };
         let (log, shape) = (self.tasks.partitions().log(), self.code.description().shape);

@@ -2,7 +2,7 @@
 //!
 //! A node runs one slice at a time, so its jobs take turns.
 
-use super::pace::{ALONE, Throttle, WITH_CLIENTS, WindowStats, cutoff};
+use super::pace::{ALONE, Slice, WITH_CLIENTS, WindowStats, cutoff};
 use super::selection::{Selection, Verdict};
 use super::window::Window;
 use crate::failures::Kind;
@@ -162,15 +162,16 @@ impl Tasks {
         progress.last = Some(last.clone());
         let room = self.partitions().spare_places().min(REQUESTS_BYTES_MAX / options.request.len());
         let others_have_clients = self.have_others_clients().await;
+        let clients = self.partitions().log().clients();
         // The documents after `progress.after` that have been read.
         let mut ahead = Vec::new();
-        let (mut throttle, mut page_length) = (Throttle::new(commit_time), None);
-        while throttle.admit_window().await {
+        let (mut slice, mut page_length) = (Slice::new(commit_time), None);
+        while slice.admit_window().await {
             self.check_shape(id, selection, shape)?;
             let has_clients = others_have_clients || self.alarms().has_clients();
             let (pace, began) = (if has_clients { WITH_CLIENTS } else { ALONE }, Instant::now());
             let size = pace.limit(progress.window.min(room));
-            let commands = pace.commands(size, throttle.headroom());
+            let commands = pace.commands(size, slice.headroom());
             progress.window = size / 2;
             if ahead.is_empty() {
                 ahead = selection
@@ -196,13 +197,13 @@ impl Tasks {
             let (command_id, report) = (id.command_id(), progress.report.clone());
             let window = Window { selection, command_id, report, deadline };
             let read_ahead = async {
-                if ahead.is_empty() && !has_clients && throttle.expects_next_window() {
+                if ahead.is_empty() && !has_clients && slice.expects_next_window() {
                     // After an error, the next window reads again, and reports it.
                     ahead = selection.page(Some(&after), &last, size).await.unwrap_or_default();
                 }
             };
             let has_commands = candidates.iter().any(|it| it.1 != Some(Verdict::Excluded));
-            let (read, clients) = (began.elapsed(), self.alarms().client_commands());
+            let (read, before) = (began.elapsed(), clients.commands());
             progress.report = join(read_ahead, window.run(candidates)).await.1?;
             (progress.after, progress.examined) = (Some(after), progress.examined + count as u64);
             progress.window = pace.next(cutoff.unwrap_or(size), began.elapsed());
@@ -210,10 +211,10 @@ impl Tasks {
                 read,
                 run: began.elapsed() - read,
                 has_commands,
-                client_commands: self.alarms().client_commands() - clients,
+                client_commands: clients.commands() - before,
                 ends_page: ahead.is_empty(),
             };
-            throttle.pause(&pace, stats).await;
+            slice.pause(&pace, stats).await;
         }
         Ok(())
     }

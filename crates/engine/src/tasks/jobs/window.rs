@@ -2,7 +2,7 @@
 
 use super::selection::{Candidate, Selection, Verdict};
 use crate::cluster::RequestSender;
-use crate::partition::{Command, CommandError, IF_MATCHING, WhenFull};
+use crate::partition::{Command, CommandError, Condition, WhenFull};
 use quokka_core::tasks::JobReport;
 use quokka_core::{CommandId, EntityId, Failure, Precondition, Replay};
 use quokka_storage::store::StoreError;
@@ -53,7 +53,9 @@ impl Window<'_> {
         self.selection.decide(&mut candidates).await?;
         for (id, verdict) in candidates {
             match verdict.unwrap_or(Verdict::Undecidable) {
-                Verdict::Matches(_) if attempt >= HOT_FROM => selected.push((id, IF_MATCHING)),
+                Verdict::Matches(_) if attempt >= HOT_FROM => {
+                    selected.push((id, Condition::JobFilter.encode()))
+                }
                 Verdict::Matches(at) => selected.push((id, Some(Precondition::Version(at)))),
                 Verdict::Excluded => excluded.push(id),
                 Verdict::Undecidable => undecidable.push(id),

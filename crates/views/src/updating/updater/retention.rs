@@ -4,15 +4,15 @@
 //! the newest event of each live entity that has no accepted event in that history. An interrupted
 //! scan for those starts again.
 
-use super::{BYTES_MAX, EVENTS_MAX, Parts, Stopped, Updater, entity_of, types_of};
+use super::{BYTES_MAX, Parts, Stopped, Updater, entity_of, types_of};
 use crate::sink::Offset;
 use crate::updating::error::NEEDS_HISTORY;
 use crate::updating::purge::Purge;
 use quokka_core::{
-    EntityId, EntityKey, EntityType, EventOutcome, Json, Partition, StoredEvent, SystemCommand,
+    EntityKey, EntityType, EventOutcome, Json, Partition, StoredEvent, SystemCommand,
 };
-use quokka_storage::log::{Catalog, Entry, Sequence};
-use quokka_storage::store::{Content, StoreError, scan};
+use quokka_storage::log::{Catalog, DocumentScan, Entry, Sequence};
+use quokka_storage::store::{Content, StoreError};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -22,9 +22,8 @@ const HISTORY_PAGE: usize = 8;
 /// The progress of that scan.
 pub(super) struct Baseline {
     catalog: Arc<Catalog>,
-    /// The types that are left, and the last id that was applied of the last one.
-    types: Vec<EntityType>,
-    after: EntityId,
+    /// One for each type that is left.
+    scans: Vec<(EntityType, DocumentScan)>,
 }
 
 impl Baseline {
@@ -32,15 +31,17 @@ impl Baseline {
         let (catalog, definition) = (parts.tail.log().catalog(), &parts.module.definition);
         let mut types = types_of(definition);
         types.retain(|it| definition.partial && offsets.is_empty() && catalog.has_dropped(it));
-        (!types.is_empty()).then(|| Baseline { catalog, types, after: EntityId::trusted("") })
+        let scans =
+            Vec::from_iter(types.iter().map(|it| (it.clone(), DocumentScan::after(it, ""))));
+        (!scans.is_empty()).then_some(Baseline { catalog, scans })
     }
 }
 
 impl Updater {
     /// Applies the next page of the baseline, or ends it.
     pub(super) async fn baseline_next(&mut self) -> Result<(), Stopped> {
-        let Some(Baseline { catalog, types, after }) = &self.baseline else { return Ok(()) };
-        let Some(entity_type) = types.last() else {
+        let Some(Baseline { catalog, scans }) = &self.baseline else { return Ok(()) };
+        let Some((entity_type, mut scan)) = scans.last().cloned() else {
             for partition in catalog.partitions().filter(|it| self.types.contains(&it.entity_type))
             {
                 if let event_id @ 1.. = catalog.dropped(partition) {
@@ -53,10 +54,9 @@ impl Updater {
             return self.save().await;
         };
         let (log, mut entries) = (self.parts.tail.log(), Vec::new());
-        let mut ids = scan::ids_after(&*self.parts.store, entity_type, after, EVENTS_MAX).await?;
-        let newest = log.entities(entity_type, &ids, BYTES_MAX).await?;
-        ids.truncate(newest.len());
-        for stored in newest.into_iter().flatten().filter(|it| it.event.state.is_some()) {
+        let page = scan.documents(&*self.parts.store, log).await?;
+        let has_ended = page.is_none();
+        for stored in page.into_iter().flatten() {
             let entity = EntityKey {
                 entity_type: entity_type.clone(),
                 entity_id: stored.event.entity_id.clone(),
@@ -69,8 +69,8 @@ impl Updater {
         let letters = self.apply(entries).await?;
         self.add_dead_letters(&letters).await?;
         if let Some(baseline) = &mut self.baseline {
-            baseline.types.truncate(baseline.types.len() - usize::from(ids.is_empty()));
-            baseline.after = ids.pop().unwrap_or_else(|| EntityId::trusted(""));
+            baseline.scans.pop();
+            baseline.scans.extend((!has_ended).then_some((entity_type, scan)));
         }
         Ok(())
     }

@@ -18,8 +18,7 @@ use quokka_core::{
     CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, EventPosition,
     HandlerVersion, Json, Partition, ShardId, StoredEvent,
 };
-use quokka_storage::log::Entry;
-use quokka_storage::store::scan;
+use quokka_storage::log::{DocumentScan, Entry};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -137,7 +136,8 @@ impl Updater {
         after: &EntityId,
     ) -> Result<Page, Stopped> {
         let (store, log) = (&*self.parts.store, self.parts.tail.log());
-        let mut ids = scan::ids_after(store, entity_type, after, EVENTS_MAX).await?;
+        let mut ids =
+            DocumentScan::after(entity_type, after.as_str()).ids(store, EVENTS_MAX).await?;
         let mut found = self.cached(entity_type, &mut ids).await?;
         let known: HashSet<&EntityId> = found.iter().map(|it| &it.event.entity_id).collect();
         let missing: Vec<EntityId> = ids.iter().filter(|id| !known.contains(id)).cloned().collect();
