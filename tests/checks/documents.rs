@@ -7,10 +7,10 @@ use std::process::Command;
 
 fn documents() -> Vec<PathBuf> {
     let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"];
-    let others = ["benches/README.md", "clients/suite/README.md", "tests/system/torture/README.md"];
+    let others = ["clients/suite/README.md", "tests/system/torture/README.md"];
     let others = others.into_iter().chain(["crates/README.md"]);
     let named = top.into_iter().chain(others).map(PathBuf::from);
-    named.chain(files("docs", ".md")).chain(files("examples", ".md")).collect()
+    named.chain(["docs", "benches", "examples"].iter().flat_map(|it| files(it, ".md"))).collect()
 }
 
 #[test]
