@@ -21,6 +21,11 @@ pub(crate) fn next_read(wanted: usize, read: usize, bytes: usize, bytes_max: usi
     (bytes_max.saturating_sub(bytes) / (bytes / read).max(1)).clamp(1, wanted * FIRST_READ)
 }
 
+/// The size of the result of a lookup.
+pub(super) fn event_weight(found: &Option<StoredEvent>) -> usize {
+    found.as_ref().map_or(0, |stored| stored.event.weight())
+}
+
 /// The columns of the first table format. They identify a table as an event table.
 pub(crate) const EVENT_COLUMNS: &[&str] = &[
     "shard",

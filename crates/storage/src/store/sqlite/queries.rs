@@ -63,15 +63,6 @@ pub(super) fn many<T>(
     Ok(found)
 }
 
-/// Fails if a read of several entities exceeds `bytes_max`. A single entity has no limit.
-pub(super) fn check_within(
-    bytes: usize,
-    bytes_max: usize,
-    entities: usize,
-) -> Result<(), StoreError> {
-    if bytes > bytes_max && entities > 1 { Err(StoreError::TooLarge) } else { Ok(()) }
-}
-
 /// Selects the largest event id of the shard `?1`, or 0 if it has no events.
 pub(super) fn select_last_id(entity_type: &EntityType) -> String {
     format!("SELECT COALESCE(MAX(event_id), 0) FROM {} WHERE shard = ?1", table(entity_type))

@@ -39,6 +39,39 @@ impl Readers {
         self.files_changed.load(Ordering::Acquire)
     }
 
+    /// Runs `read` for each key, on one connection.
+    pub(super) async fn read_each<K: Clone + Send + 'static, T: Send + 'static>(
+        &self,
+        keys: &[K],
+        read: impl Fn(&Connection, &K) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<Vec<T>, StoreError> {
+        self.read_each_within(keys, usize::MAX, |_| 0, read).await
+    }
+
+    /// Like `read_each`, but fails if there are several results and they exceed `bytes_max`.
+    pub(super) async fn read_each_within<K: Clone + Send + 'static, T: Send + 'static>(
+        &self,
+        keys: &[K],
+        bytes_max: usize,
+        weight: fn(&T) -> usize,
+        read: impl Fn(&Connection, &K) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<Vec<T>, StoreError> {
+        let keys = keys.to_vec();
+        let read_all = move |connection: &Connection| {
+            let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+            for key in &keys {
+                let result = read(connection, key)?;
+                bytes += weight(&result);
+                if bytes > bytes_max && keys.len() > 1 {
+                    return Err(StoreError::TooLarge);
+                }
+                found.push(result);
+            }
+            Ok(found)
+        };
+        self.read(read_all).await
+    }
+
     /// Runs `read` on a connection, and interrupts it on timeout.
     pub(super) async fn read<T: Send + 'static>(
         &self,

@@ -1,9 +1,7 @@
 //! The store traits for SQLite.
 
 use super::fence::fence;
-use super::queries::{
-    check_within, first_there, log_now, many, one, select_last_id, signed, table,
-};
+use super::queries::{first_there, log_now, many, one, select_last_id, signed, table};
 use super::readers::Readers;
 use super::rows::{
     SELECT_FULL, SELECT_HEAD, SELECT_POSITION, SELECT_STATE, SELECT_WITHOUT_STATE, event, head,
@@ -12,6 +10,7 @@ use super::rows::{
 use super::writer::{Part, Writer};
 use super::{connection, rows, writer};
 use crate::store::error::{AppendError, OpenError, StoreError};
+use crate::store::events::event_weight;
 use crate::store::lease::{read_member, write_member};
 use crate::store::{
     Cells, Content, Dialect, EVENT_COLUMNS, End, EventStore, Heads, Inspection, KeptState, Lease,
@@ -222,18 +221,10 @@ impl EventStore for SqliteStore {
             "{SELECT_FULL} FROM {} WHERE entity_id = ?1 ORDER BY version DESC LIMIT 1",
             table(entity_type)
         );
-        let ids = ids.to_vec();
-        let read = move |connection: &Connection| {
-            let (mut found, mut bytes) = (Vec::with_capacity(ids.len()), 0);
-            for id in &ids {
-                let newest = one(connection, &sql, [id.as_str()], event)?;
-                bytes += newest.as_ref().map_or(0, |stored| stored.event.weight());
-                check_within(bytes, bytes_max, ids.len())?;
-                found.push(newest);
-            }
-            Ok(found)
+        let read = move |connection: &Connection, id: &EntityId| {
+            one(connection, &sql, [id.as_str()], event)
         };
-        self.readers.read(read).await
+        self.readers.read_each_within(ids, bytes_max, event_weight, read).await
     }
 
     async fn newest_places(
@@ -245,12 +236,10 @@ impl EventStore for SqliteStore {
             "{SELECT_POSITION} FROM {} WHERE entity_id = ?1 ORDER BY version DESC LIMIT 1",
             table(entity_type)
         );
-        let ids = ids.to_vec();
-        self.readers
-            .read(move |connection| {
-                ids.iter().map(|id| one(connection, &sql, [id.as_str()], position)).collect()
-            })
-            .await
+        let read = move |connection: &Connection, id: &EntityId| {
+            one(connection, &sql, [id.as_str()], position)
+        };
+        self.readers.read_each(ids, read).await
     }
 
     async fn newest_since(
@@ -263,14 +252,10 @@ impl EventStore for SqliteStore {
              ORDER BY version DESC LIMIT 1",
             table(entity_type)
         );
-        let versions = versions.to_vec();
-        let read = move |connection: &Connection| {
-            let newest = |(id, version): &(EntityId, Version)| {
-                one(connection, &sql, (id.as_str(), signed(*version)), rows::timed_head)
-            };
-            versions.iter().map(newest).collect()
+        let read = move |connection: &Connection, (id, version): &(EntityId, Version)| {
+            one(connection, &sql, (id.as_str(), signed(*version)), rows::timed_head)
         };
-        self.readers.read(read).await.map(Some)
+        self.readers.read_each(versions, read).await.map(Some)
     }
 
     async fn have_begun(
@@ -282,14 +267,10 @@ impl EventStore for SqliteStore {
             "{SELECT_POSITION} FROM {} WHERE entity_id = ?1 AND version = 1",
             table(entity_type)
         );
-        let ids = ids.to_vec();
-        self.readers
-            .read(move |connection| {
-                ids.iter()
-                    .map(|id| Ok(one(connection, &sql, [id.as_str()], position)?.is_some()))
-                    .collect()
-            })
-            .await
+        let read = move |connection: &Connection, id: &EntityId| {
+            Ok(one(connection, &sql, [id.as_str()], position)?.is_some())
+        };
+        self.readers.read_each(ids, read).await
     }
 
     async fn places(
@@ -302,14 +283,11 @@ impl EventStore for SqliteStore {
             "{SELECT_POSITION} FROM {} WHERE entity_id = ?1 AND version = ?2",
             table(entity_type)
         );
-        let (id, versions) = (id.clone(), versions.to_vec());
-        let read = move |connection: &Connection| {
-            let found = versions.iter().map(|version| {
-                one(connection, &sql, params![id.as_str(), signed(*version)], position)
-            });
-            found.filter_map(Result::transpose).collect()
+        let id = id.clone();
+        let read = move |connection: &Connection, version: &Version| {
+            one(connection, &sql, (id.as_str(), signed(*version)), position)
         };
-        self.readers.read(read).await
+        Ok(self.readers.read_each(versions, read).await?.into_iter().flatten().collect())
     }
 
     async fn find(
@@ -330,18 +308,10 @@ impl EventStore for SqliteStore {
             "{SELECT_WITHOUT_STATE} FROM {} WHERE entity_id = ?1 AND command_id = ?2",
             table(entity_type)
         );
-        let commands = commands.to_vec();
-        let read = move |connection: &Connection| {
-            let (mut found, mut bytes) = (Vec::with_capacity(commands.len()), 0);
-            for (id, command) in &commands {
-                let stored = one(connection, &sql, [id.as_str(), command.as_str()], event)?;
-                bytes += stored.as_ref().map_or(0, |stored| stored.event.weight());
-                check_within(bytes, bytes_max, commands.len())?;
-                found.push(stored);
-            }
-            Ok(found)
+        let read = move |connection: &Connection, (id, command): &(EntityId, CommandId)| {
+            one(connection, &sql, [id.as_str(), command.as_str()], event)
         };
-        self.readers.read(read).await
+        self.readers.read_each_within(commands, bytes_max, event_weight, read).await
     }
 
     async fn versions(
@@ -380,20 +350,13 @@ impl EventStore for SqliteStore {
             "{SELECT_STATE} FROM {} WHERE entity_id = ?1 AND version BETWEEN ?2 AND ?3 ORDER BY version",
             table(entity_type)
         );
-        let wanted = wanted.to_vec();
-        let read = move |connection: &Connection| {
-            let (mut found, mut bytes) = (Vec::with_capacity(wanted.len()), 0);
-            for (id, versions) in &wanted {
-                let bounds =
-                    params![id.as_str(), signed(*versions.start()), signed(*versions.end())];
-                let kept = many(connection, &sql, bounds, usize::MAX, rows::state, |_| 0)?;
-                bytes += kept.iter().map(KeptState::bytes).sum::<usize>();
-                check_within(bytes, bytes_max, wanted.len())?;
-                found.push(kept);
-            }
-            Ok(found)
+        let weight = |kept: &Vec<KeptState>| kept.iter().map(KeptState::bytes).sum::<usize>();
+        let read = move |connection: &Connection,
+                         (id, versions): &(EntityId, RangeInclusive<Version>)| {
+            let bounds = (id.as_str(), signed(*versions.start()), signed(*versions.end()));
+            many(connection, &sql, bounds, usize::MAX, rows::state, |_| 0)
         };
-        self.readers.read(read).await
+        self.readers.read_each_within(wanted, bytes_max, weight, read).await
     }
 
     async fn list(

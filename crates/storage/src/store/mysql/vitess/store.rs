@@ -4,6 +4,7 @@
 use super::shards::{Layout, Shards, grouped};
 use super::{fence, vindexes};
 use crate::store::error::{AppendError, StoreError};
+use crate::store::events::event_weight;
 use crate::store::mysql::append_all::fence_of;
 use crate::store::mysql::store::MysqlStore;
 use crate::store::mysql::{cross_shard, newest};
@@ -106,10 +107,6 @@ impl VitessStore {
             outcome => outcome,
         }
     }
-}
-
-fn event_weight(found: &Option<StoredEvent>) -> usize {
-    found.as_ref().map_or(0, |stored| stored.event.weight())
 }
 
 /// No size limit, for small results.
