@@ -7,9 +7,8 @@
 use super::catalog::Catalog;
 use super::durable::Log;
 use super::sequence::Sequence;
-use crate::store::scan::Reader;
 use crate::store::summaries::{self, Holds};
-use crate::store::table::{self, IfExists, number, text};
+use crate::store::table::{self, IfExists, Reader, number, text};
 use crate::store::{Content, Dialect, Sql, SqlStore, Store, StoreError, prune};
 use futures_util::future::try_join_all;
 use quokka_core::{

@@ -2,8 +2,7 @@
 //! `quokka_delivery_claims`.
 
 use super::mysql::history_id;
-use super::scan::Reader;
-use super::table::{self, IfExists, number, text};
+use super::table::{self, IfExists, Reader, number, text};
 use super::{Dialect, Sql, SqlStore, StoreError};
 use sea_query::Value;
 use std::collections::BTreeMap;
@@ -60,11 +59,10 @@ pub async fn servers(store: &dyn SqlStore) -> Result<String, StoreError> {
 /// The claim of a delivery that has had a sender.
 pub async fn claim(store: &dyn SqlStore, name: &str) -> Result<Option<Claim>, StoreError> {
     let select = format!("SELECT servers, sender FROM {CLAIMS} WHERE name = ?");
-    let mut rows = store.select(Sql { text: select, values: vec![text(name)] }, usize::MAX).await?;
-    let Some(mut cells) = rows.pop().map(|cells| Reader(cells.into_iter())) else {
-        return Ok(None);
+    let read = |mut cells: Reader| {
+        Ok(Claim { servers: cells.text("servers")?, sender: cells.number("sender")? })
     };
-    Ok(Some(Claim { servers: cells.text("servers")?, sender: cells.number("sender")? }))
+    Ok(table::select(store, Sql { text: select, values: vec![text(name)] }, read).await?.pop())
 }
 
 /// Sets the claim, whatever it was.
@@ -77,30 +75,22 @@ pub async fn set_claim(store: &dyn SqlStore, name: &str, claim: &Claim) -> Resul
 /// The position of a delivery that has started.
 pub async fn of(store: &dyn SqlStore, name: &str) -> Result<Option<Position>, StoreError> {
     let select = format!("SELECT token, revision, resets, reason FROM {TABLE} WHERE name = ?");
-    let mut rows = store.select(Sql { text: select, values: vec![text(name)] }, usize::MAX).await?;
-    let Some(mut cells) = rows.pop().map(|cells| Reader(cells.into_iter())) else {
-        return Ok(None);
+    let read = |mut cells: Reader| {
+        Ok(Position {
+            token: cells.text("token")?,
+            revision: cells.number("revision")?,
+            resets: cells.number("resets")?,
+            reason: cells.optional("reason")?,
+        })
     };
-    Ok(Some(Position {
-        token: cells.text("token")?,
-        revision: cells.number("revision")?,
-        resets: cells.number("resets")?,
-        reason: cells.optional("reason")?,
-    }))
+    Ok(table::select(store, Sql { text: select, values: vec![text(name)] }, read).await?.pop())
 }
 
 /// The token of each delivery that has started, by its name. This needs no [`prepare`].
 pub async fn tokens(store: &dyn SqlStore) -> Result<BTreeMap<String, String>, StoreError> {
-    if !table::exists(store, TABLE).await? {
-        return Ok(BTreeMap::new());
-    }
     let select = Sql::plain(format!("SELECT name, token FROM {TABLE}"));
-    let mut all = BTreeMap::new();
-    for cells in store.select(select, usize::MAX).await? {
-        let mut cells = Reader(cells.into_iter());
-        all.insert(cells.text("name")?, cells.text("token")?);
-    }
-    Ok(all)
+    let read = |mut cells: Reader| Ok((cells.text("name")?, cells.text("token")?));
+    Ok(table::select_if_exists(store, TABLE, select, read).await?.into_iter().collect())
 }
 
 /// Removes the position and the claim of a delivery.

@@ -1,7 +1,6 @@
 //! Erases callers in event tables, and records those erasures in `quokka_erased_callers`.
 
-use super::scan::Reader;
-use super::table::{self, IfExists, name, number, of_events, text};
+use super::table::{self, IfExists, Reader, name, number, of_events, text};
 use super::{Sql, SqlStore, Store, StoreError, Whereabouts};
 use data_encoding::HEXLOWER;
 use quokka_core::json::write_string;
@@ -39,13 +38,9 @@ pub async fn finish(store: &dyn Store, subject: &str, erased_at: i64) -> Result<
 
 /// The names whose erasure is not finished, each with its heartbeat.
 pub async fn unfinished(store: &dyn SqlStore) -> Result<HashMap<String, u64>, StoreError> {
-    if !table::exists(store, TABLE).await? {
-        return Ok(HashMap::new());
-    }
     let select = format!("SELECT subject, heartbeat FROM {TABLE} WHERE erased_at = {UNFINISHED}");
     let read = |mut cells: Reader| Ok((cells.text("subject")?, cells.number("heartbeat")?));
-    let rows = store.select(Sql::plain(select), usize::MAX).await?;
-    rows.into_iter().map(|cells| read(Reader(cells.into_iter()))).collect()
+    Ok(table::select_if_exists(store, TABLE, Sql::plain(select), read).await?.into_iter().collect())
 }
 
 /// As [`super::erasures::beat`].

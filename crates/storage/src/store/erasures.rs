@@ -1,8 +1,7 @@
 //! The stored state of unfinished erasures: `quokka_erasures`. [`quokka_maintenance::erasure`] runs
 //! the steps; views and the archive read them.
 
-use super::scan::Reader;
-use super::table::{self, IfExists, number, text};
+use super::table::{self, IfExists, Reader, number, text};
 use super::{Sql, SqlStore, StoreError};
 use quokka_core::{EntityId, EntityKey, EntityType};
 use sea_query::Value;
@@ -86,11 +85,7 @@ pub async fn of(store: &dyn SqlStore, entity: &EntityKey) -> Result<Option<Erasu
 }
 
 async fn select(store: &dyn SqlStore, statement: Sql) -> Result<Vec<Erasure>, StoreError> {
-    if !table::exists(store, TABLE).await? {
-        return Ok(Vec::new());
-    }
-    let read = |cells: Vec<_>| {
-        let mut cells = Reader(cells.into_iter());
+    let read = |mut cells: Reader| {
         let entity_type = EntityType::trusted(&cells.text("entity_type")?);
         let entity_id = EntityId::trusted(&cells.text("entity_id")?);
         let step = cells.text("step")?;
@@ -103,7 +98,7 @@ async fn select(store: &dyn SqlStore, statement: Sql) -> Result<Vec<Erasure>, St
                 .map_err(|_| StoreError::unreadable("stale_views"))?,
         })
     };
-    store.select(statement, usize::MAX).await?.into_iter().map(read).collect()
+    table::select_if_exists(store, TABLE, statement, read).await
 }
 
 /// Stores the step and the stale views of `next`, unless another node has moved on from `done`.

@@ -1,7 +1,6 @@
 //! Unfinished imports: the table `quokka_imports`.
 
-use super::scan::Reader;
-use super::table::{self, IfExists, number, text};
+use super::table::{self, IfExists, Reader, number, text};
 use super::{Sql, SqlStore, StoreError};
 use quokka_core::LogIdentity;
 use std::collections::BTreeMap;
@@ -15,15 +14,9 @@ pub const ENTIRE_LOG: &str = "";
 
 /// The types being imported, each with its source log.
 pub async fn unfinished(store: &dyn SqlStore) -> Result<BTreeMap<String, String>, StoreError> {
-    let mut found = BTreeMap::new();
-    if table::exists(store, TABLE).await? {
-        let select = Sql::plain(format!("SELECT entity_type, source FROM {TABLE}"));
-        for cells in store.select(select, usize::MAX).await? {
-            let mut cells = Reader(cells.into_iter());
-            found.insert(cells.text("entity_type")?, cells.text("source")?);
-        }
-    }
-    Ok(found)
+    let select = Sql::plain(format!("SELECT entity_type, source FROM {TABLE}"));
+    let read = |mut cells: Reader| Ok((cells.text("entity_type")?, cells.text("source")?));
+    Ok(table::select_if_exists(store, TABLE, select, read).await?.into_iter().collect())
 }
 
 /// Marks these types as being imported. An existing mark is kept, whatever its source.

@@ -3,8 +3,7 @@
 //! A release is stored as a draft first. [`rules::switch`](super::rules::switch) numbers it, in the
 //! statement that moves the pointer.
 
-use super::scan::Reader;
-use super::table::{self, IfExists, number, text};
+use super::table::{self, IfExists, Reader, number, text};
 use super::{Sql, SqlStore, StoreError};
 use sea_query::Value;
 use std::ops::RangeInclusive;
@@ -97,9 +96,6 @@ pub async fn by_numbers(
 }
 
 async fn select(store: &dyn SqlStore, condition: &str) -> Result<Vec<Release>, StoreError> {
-    if !table::exists(store, TABLE).await? {
-        return Ok(Vec::new());
-    }
     let select = format!(
         "SELECT number, digest, created_at, caller, note, allowed, manifest FROM {TABLE} \
          WHERE {condition} ORDER BY number"
@@ -115,6 +111,5 @@ async fn select(store: &dyn SqlStore, condition: &str) -> Result<Vec<Release>, S
             manifest: cells.text("manifest")?,
         })
     };
-    let rows = store.select(Sql::plain(select), usize::MAX).await?;
-    rows.into_iter().map(|cells| read(Reader(cells.into_iter()))).collect()
+    table::select_if_exists(store, TABLE, Sql::plain(select), read).await
 }

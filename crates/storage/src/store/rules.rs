@@ -7,8 +7,7 @@
 
 use super::format::{COMPACT, OLDEST_SCHEMA, WITH_RELEASE};
 use super::releases::{self, Pointer};
-use super::scan::Reader;
-use super::table::{self, IfExists, number, text};
+use super::table::{self, IfExists, Reader, number, text};
 use super::{Dialect, Sql, SqlStore, StoreError};
 use quokka_core::unique::UniqueIndex;
 use quokka_core::{EntityType, HandlerVersion};

@@ -1,6 +1,7 @@
 //! Reads an event table directly. [`Table`] accepts any table format, and continues past unreadable
 //! rows.
 
+pub use super::table::Reader;
 use super::table::of_events;
 use super::{
     ADDED_COLUMNS, Cells, Dialect, EVENT_COLUMNS, KeptState, Sql, SqlStore, StoreError, Whereabouts,
@@ -11,7 +12,6 @@ use quokka_core::{
 };
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::str::FromStr;
 
 /// The size limit of one read.
 const BYTES_MAX: usize = 8 << 20;
@@ -294,28 +294,9 @@ fn row(cells: Cells) -> Result<Row, StoreError> {
     Ok((event_id, cells.event(event_id)))
 }
 
-/// The cells of a row, taken from left to right.
-pub struct Reader(pub std::vec::IntoIter<Option<String>>);
-
 impl Reader {
-    /// Takes a cell that must not be NULL.
-    pub fn text(&mut self, column: &str) -> Result<String, StoreError> {
-        self.0.next().flatten().ok_or_else(|| StoreError::unreadable(column))
-    }
-
     fn document(&mut self) -> Option<Json> {
         self.0.next().flatten().map(Json::trusted)
-    }
-
-    /// Takes and parses a cell that may be NULL.
-    pub fn optional<T: FromStr>(&mut self, column: &str) -> Result<Option<T>, StoreError> {
-        let parsed = self.0.next().flatten().map(|text| text.parse()).transpose();
-        parsed.map_err(|_| StoreError::unreadable(column))
-    }
-
-    /// Takes and parses a cell that must not be NULL.
-    pub fn number<T: FromStr>(&mut self, column: &str) -> Result<T, StoreError> {
-        self.optional(column)?.ok_or_else(|| StoreError::unreadable(column))
     }
 
     fn event(mut self, event_id: u64) -> Result<StoredEvent, StoreError> {

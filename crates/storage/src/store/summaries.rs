@@ -1,7 +1,7 @@
 //! Reads what decides whether a row of an event table can be removed, without its documents.
 
-use super::scan::{COMMIT_MICROS, Reader};
-use super::table::{of_events, text};
+use super::scan::COMMIT_MICROS;
+use super::table::{Reader, of_events, text};
 use super::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
 use quokka_core::event::ERASED;
 use quokka_core::{EntityId, Partition, Version};

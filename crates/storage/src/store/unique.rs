@@ -3,8 +3,8 @@
 //! Its statements inline their values, because there may be more than an engine's parameter limit.
 //! The values are only numbers and validated identifiers.
 
-use super::scan::Reader;
-use super::{Dialect, Sql, SqlStore, StoreError, table};
+use super::table::{self, Reader};
+use super::{Dialect, Sql, SqlStore, StoreError};
 use quokka_core::unique::{Claims, Holders, UniqueIndex, ValueHash};
 use quokka_core::{EntityId, EntityType};
 

@@ -4,9 +4,8 @@
 //! its row, and every write of the build checks the owner in the same transaction. An owner ends
 //! its build before it activates or removes the index, so nobody can take over such an index.
 
-use super::scan::Reader;
-use super::table::{self, IfExists, number, text};
-use super::{Cells, Sql, SqlStore, StoreError, unique};
+use super::table::{self, IfExists, Reader, number, text};
+use super::{Sql, SqlStore, StoreError, unique};
 use quokka_core::EntityType;
 use quokka_core::unique::{Claims, UniqueIndex};
 use quokka_platform::clock::now_micros;
@@ -38,36 +37,32 @@ pub async fn of(store: &dyn SqlStore, entity_type: &EntityType) -> Result<Build,
     let row =
         vec![text(entity_type.as_str()), number(0), number(0), number(0), number(0), text("")];
     table::insert(store, TABLE, &["entity_type"], &others, vec![row], IfExists::Keep).await?;
-    let found = select(store, &format!("entity_type = '{entity_type}'")).await?.pop();
+    let select = select_where(&format!("entity_type = '{entity_type}'"));
+    let found = table::select(store, select, read).await?.pop();
     found.ok_or_else(|| StoreError::Unavailable(format!("{TABLE} has lost a row")))
 }
 
 /// The builds that have not ended, whether or not they are still running.
 pub async fn unfinished(store: &dyn SqlStore) -> Result<Vec<Build>, StoreError> {
-    if table::exists(store, TABLE).await? {
-        select(store, "owner <> 0").await
-    } else {
-        Ok(Vec::new())
-    }
+    table::select_if_exists(store, TABLE, select_where("owner <> 0"), read).await
 }
 
-async fn select(store: &dyn SqlStore, condition: &str) -> Result<Vec<Build>, StoreError> {
-    let select = format!(
+fn select_where(condition: &str) -> Sql {
+    Sql::plain(format!(
         "SELECT entity_type, generation, owner, documents, saved_at, checkpoint FROM {TABLE} \
          WHERE {condition} ORDER BY entity_type"
-    );
-    let build = |cells: Cells| {
-        let mut cells = Reader(cells.into_iter());
-        let entity_type = EntityType::trusted(&cells.text("entity_type")?);
-        Ok(Build {
-            index: UniqueIndex { entity_type, generation: cells.number("generation")? },
-            owner: cells.number("owner")?,
-            documents: cells.number("documents")?,
-            saved_at: cells.number("saved_at")?,
-            checkpoint: cells.text("checkpoint")?,
-        })
-    };
-    store.select(Sql::plain(select), usize::MAX).await?.into_iter().map(build).collect()
+    ))
+}
+
+fn read(mut cells: Reader) -> Result<Build, StoreError> {
+    let entity_type = EntityType::trusted(&cells.text("entity_type")?);
+    Ok(Build {
+        index: UniqueIndex { entity_type, generation: cells.number("generation")? },
+        owner: cells.number("owner")?,
+        documents: cells.number("documents")?,
+        saved_at: cells.number("saved_at")?,
+        checkpoint: cells.text("checkpoint")?,
+    })
 }
 
 impl Build {

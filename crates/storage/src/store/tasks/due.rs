@@ -2,8 +2,7 @@
 //! total number of tasks.
 
 use super::row::{Row, now, select_all};
-use crate::store::scan::Reader;
-use crate::store::table::text;
+use crate::store::table::{Reader, text};
 use crate::store::{Dialect, Sql, SqlStore, StoreError};
 use quokka_core::{ShardId, expiry};
 use quokka_platform::clock::now_micros;

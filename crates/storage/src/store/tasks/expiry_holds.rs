@@ -1,8 +1,7 @@
 //! The table `quokka_expiry_holds`: for each activation of a type's code, which stored documents it
 //! may not delete until an operator allows that.
 
-use crate::store::scan::Reader;
-use crate::store::table::{self, IfExists, text};
+use crate::store::table::{self, IfExists, Reader, text};
 use crate::store::{Sql, SqlStore, StoreError};
 use quokka_core::{EntityType, HandlerVersion};
 use sea_query::Value;
@@ -49,13 +48,11 @@ impl Activation<'_> {
         table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await?;
         let text =
             format!("SELECT arrived_at, documents FROM {TABLE} WHERE entity_type = ? AND code = ?");
-        let Some(cells) = store.select(Sql { text, values: self.key() }, usize::MAX).await?.pop()
-        else {
-            return Ok(None);
+        let read = |mut cells: Reader| {
+            let arrived_at = cells.optional("arrived_at")?;
+            Ok(Hold { arrived_at, documents: cells.number("documents")? })
         };
-        let mut cells = Reader(cells.into_iter());
-        let arrived_at = cells.optional("arrived_at")?;
-        Ok(Some(Hold { arrived_at, documents: cells.number("documents")? }))
+        Ok(table::select(store, Sql { text, values: self.key() }, read).await?.pop())
     }
 
     /// Stores [`Hold::arrived_at`].

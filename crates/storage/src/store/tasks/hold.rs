@@ -2,8 +2,7 @@
 //! wait until an operator releases them. After a failover, which quokka detects automatically, they
 //! continue.
 
-use crate::store::scan::Reader;
-use crate::store::table::{self, IfExists, number};
+use crate::store::table::{self, IfExists, Reader, number};
 use crate::store::{Sql, SqlStore, StoreError};
 
 const TABLE: &str = "quokka_tasks_released";

@@ -2,9 +2,8 @@
 
 use super::row::{Row, clock, exists, select_all};
 use super::transfer::put;
-use crate::store::scan::Reader;
-use crate::store::table::{self, IfExists, number, text};
-use crate::store::{Cells, Sql, SqlStore, Store, StoreError};
+use crate::store::table::{self, IfExists, Reader, number, text};
+use crate::store::{Sql, SqlStore, Store, StoreError};
 use quokka_core::tasks::{First, JOBS, JobId, JobOptions, JobReport, JobWarning, NewTask};
 use quokka_core::{EntityId, EntityKey, EntityType, Json, Version};
 use sea_query::Value;
@@ -81,8 +80,7 @@ impl Job {
         }
     }
 
-    fn read(cells: Cells) -> Result<Job, StoreError> {
-        let mut cells = Reader(cells.into_iter());
+    fn read(mut cells: Reader) -> Result<Job, StoreError> {
         Ok(Job {
             id: JobId::parse(&cells.text("id")?).ok_or_else(|| StoreError::unreadable("id"))?,
             options: Json::trusted(cells.text("options")?),
@@ -105,12 +103,9 @@ async fn select(
     condition: &str,
     values: Vec<Value>,
 ) -> Result<Vec<Job>, StoreError> {
-    if !table::exists(store, TABLE).await? {
-        return Ok(Vec::new());
-    }
     let columns = COLUMNS.join(", ");
     let text = format!("SELECT id, {columns} FROM {TABLE} WHERE {condition} LIMIT {ROWS_MAX}");
-    store.select(Sql { text, values }, usize::MAX).await?.into_iter().map(Job::read).collect()
+    table::select_if_exists(store, TABLE, Sql { text, values }, Job::read).await
 }
 
 /// The job with this id.

@@ -1,8 +1,7 @@
 //! Creates the task table and decodes its rows.
 
 use super::hold;
-use crate::store::scan::Reader;
-use crate::store::table::{self, text};
+use crate::store::table::{self, Reader, text};
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
 use quokka_core::tasks::{Cause, Firing, JOBS, NewTask, TASK_NAME_MAX, TaskKey, Wanted};
 use quokka_core::{CommandName, EntityId, EntityKey, EntityType, Json, Version};
