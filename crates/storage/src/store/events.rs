@@ -4,8 +4,8 @@ use super::error::{AppendError, StoreError};
 use async_trait::async_trait;
 use quokka_core::tasks::Firing;
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, EventPosition, Head, Json, LogIdentity, Partition,
-    ShardCount, ShardId, StatePatch, StoredEvent, Version,
+    CommandId, EntityId, EntityType, Event, EventOutcome, EventPosition, Head, Json, LogIdentity,
+    Partition, ShardCount, ShardId, StatePatch, StoredEvent, Version,
 };
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -19,6 +19,15 @@ pub(crate) const FIRST_READ: usize = 8;
 /// that `read` events took `bytes`. `wanted` is the size of the previous read.
 pub(crate) fn next_read(wanted: usize, read: usize, bytes: usize, bytes_max: usize) -> usize {
     (bytes_max.saturating_sub(bytes) / (bytes / read).max(1)).clamp(1, wanted * FIRST_READ)
+}
+
+/// Parses the column `outcome`.
+pub(super) fn read_outcome(text: &str) -> Result<EventOutcome, StoreError> {
+    match text {
+        "accepted" => Ok(EventOutcome::Accepted),
+        "rejected" => Ok(EventOutcome::Rejected),
+        _ => Err(StoreError::unreadable("outcome")),
+    }
 }
 
 /// The size of the result of a lookup.

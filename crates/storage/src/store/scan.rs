@@ -1,14 +1,15 @@
 //! Reads an event table directly. [`Table`] accepts any table format, and continues past unreadable
 //! rows.
 
+use super::events::read_outcome;
 pub use super::table::Reader;
 use super::table::of_events;
 use super::{
     ADDED_COLUMNS, Cells, Dialect, EVENT_COLUMNS, KeptState, Sql, SqlStore, StoreError, Whereabouts,
 };
 use quokka_core::{
-    BundlePart, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, EventPosition,
-    HandlerVersion, Head, Json, Needs, Partition, ShardCount, ShardId, StoredEvent,
+    BundlePart, CommandId, CommandName, EntityId, EntityType, Event, EventPosition, HandlerVersion,
+    Head, Json, Needs, Partition, ShardCount, ShardId, StoredEvent,
 };
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -306,11 +307,7 @@ impl Reader {
             version: self.number("version")?,
             command_id: CommandId::trusted(&self.text("command_id")?),
             command: CommandName::trusted(&self.text("command_name")?),
-            outcome: match self.text("outcome")?.as_str() {
-                "accepted" => EventOutcome::Accepted,
-                "rejected" => EventOutcome::Rejected,
-                _ => return Err(StoreError::unreadable("outcome")),
-            },
+            outcome: read_outcome(&self.text("outcome")?)?,
             handler_version: HandlerVersion(self.text("handler_version")?.into()),
             request: self.document().unwrap_or_else(Json::null),
             response: Json::trusted(self.text("response")?),

@@ -2,11 +2,12 @@
 
 use crate::store::KeptState;
 use crate::store::error::StoreError;
+use crate::store::events::read_outcome;
 use bytestring::ByteString;
 use mysql_async::{Row, Value};
 use quokka_core::{
-    BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, EventPosition,
-    HandlerVersion, Head, Json, Needs, StoredEvent, Version,
+    BundlePart, CommandId, CommandName, EntityId, Event, EventPosition, HandlerVersion, Head, Json,
+    Needs, StoredEvent, Version,
 };
 use std::str::FromStr;
 
@@ -122,11 +123,7 @@ impl Cells {
         let version = self.number("version")?;
         let command_id = CommandId::trusted(&self.text("command_id")?);
         let command = CommandName::trusted(&self.text("command_name")?);
-        let outcome = match &*self.text("outcome")? {
-            "accepted" => EventOutcome::Accepted,
-            "rejected" => EventOutcome::Rejected,
-            _ => return Err(StoreError::unreadable("outcome")),
-        };
+        let outcome = read_outcome(&self.text("outcome")?)?;
         let handler_version = HandlerVersion((&*self.text("handler_version")?).into());
         let request = self.text_or_null("request")?.map_or_else(Json::null, Json::trusted);
         let response = Json::trusted(self.text("response")?);

@@ -2,9 +2,10 @@
 
 use crate::store::KeptState;
 use crate::store::error::StoreError;
+use crate::store::events::read_outcome;
 use quokka_core::{
-    BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, EventPosition,
-    HandlerVersion, Head, Json, Needs, StoredEvent, Version,
+    BundlePart, CommandId, CommandName, EntityId, Event, EventPosition, HandlerVersion, Head, Json,
+    Needs, StoredEvent, Version,
 };
 use rusqlite::Row;
 use rusqlite::types::{FromSql, ValueRef};
@@ -76,11 +77,7 @@ pub(super) fn state(row: &Row) -> Result<KeptState, StoreError> {
 /// Reads a row of [`SELECT_FULL`] or [`SELECT_WITHOUT_STATE`].
 pub(super) fn event(row: &Row) -> Result<StoredEvent, StoreError> {
     let text = |at| get::<String>(row, at);
-    let outcome = match text(5)?.as_str() {
-        "accepted" => EventOutcome::Accepted,
-        "rejected" => EventOutcome::Rejected,
-        _ => return Err(StoreError::unreadable("outcome")),
-    };
+    let outcome = read_outcome(&text(5)?)?;
     let version = integer(get(row, 2)?, "version")?;
     let KeptState { state, patch, .. } = state_of(version, get(row, 11)?, get(row, 12)?)?;
     let number =
