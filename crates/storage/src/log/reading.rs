@@ -168,9 +168,8 @@ impl Log {
         bytes_max: usize,
     ) -> Result<Vec<Option<Newest>>, StoreError> {
         let is_durable = |(StoredEvent { event, .. }, _): &Newest| {
-            let shard = self.shards().shard_of(&event.entity_id);
-            self.published()
-                .is_durable(&Partition { entity_type: entity_type.clone(), shard }, event.event_id)
+            let partition = self.store().partition(entity_type, &event.entity_id);
+            self.published().is_durable(&partition, event.event_id)
         };
         let read = || self.find_prefix(entity_type, ids, bytes_max);
         self.durably(read, |found| found.iter().flatten().all(is_durable)).await
@@ -413,10 +412,7 @@ impl Log {
         let catalog = self.catalog();
         let mut newest: HashMap<Partition, &Event> = HashMap::new();
         for StoredEvent { event, .. } in found {
-            let partition = Partition {
-                entity_type: entity_type.clone(),
-                shard: self.shards().shard_of(&event.entity_id),
-            };
+            let partition = self.store().partition(entity_type, &event.entity_id);
             let known = newest
                 .get(&partition)
                 .map_or_else(|| self.published().last_id(&partition), |newest| newest.event_id);
@@ -490,12 +486,7 @@ impl Log {
         entity_type: &EntityType,
         ids: &[EntityId],
     ) -> Result<Vec<bool>, StoreError> {
-        let is_archived = |id: &EntityId| {
-            catalog.end(&Partition {
-                entity_type: entity_type.clone(),
-                shard: self.shards().shard_of(id),
-            }) > 0
-        };
+        let is_archived = |id: &EntityId| catalog.end(&self.store().partition(entity_type, id)) > 0;
         let begun = self.store().table().have_begun(entity_type, ids).await?;
         Ok(begun.into_iter().zip(ids).map(|(has_begun, id)| has_begun || is_archived(id)).collect())
     }
