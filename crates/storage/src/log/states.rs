@@ -170,19 +170,18 @@ impl<'s> States<'s> {
             let Some(StoredEvent { event, .. }) = events.first_mut() else {
                 return Ok(StateRows::default());
             };
-            let state = self.follow(
-                &event.entity_id,
-                event.version,
-                event.state.as_ref(),
-                event.patch.as_ref(),
-            )?;
-            if event.patch.take().is_some() {
-                event.state = state;
+            let (id, version) = (&event.entity_id, event.version);
+            self.pass(id, version, event.state.as_ref(), event.patch.as_ref())?;
+            let Some(followed) = self.followed.get_mut(id) else { return Ok(StateRows::default()) };
+            if let (None, Some(draft)) = (&followed.text, &followed.draft) {
+                let text = draft.text();
+                self.bytes += text.len();
+                followed.text = Some(text);
             }
-            Ok(self
-                .followed
-                .get(&event.entity_id)
-                .map_or_else(StateRows::default, |followed| followed.rows))
+            if event.patch.take().is_some() {
+                event.state = followed.text.clone();
+            }
+            Ok(followed.rows)
         })
     }
 
@@ -256,24 +255,6 @@ impl<'s> States<'s> {
         let pass =
             |row: &KeptState| self.pass(id, row.version, row.state.as_ref(), row.patch.as_ref());
         rows.iter().try_for_each(pass)
-    }
-
-    /// Applies a row and returns the full state.
-    fn follow(
-        &mut self,
-        id: &EntityId,
-        version: Version,
-        state: Option<&Json>,
-        patch: Option<&StatePatch>,
-    ) -> Result<Option<Json>, StoreError> {
-        self.pass(id, version, state, patch)?;
-        let Some(followed) = self.followed.get_mut(id) else { return Ok(None) };
-        if let (None, Some(draft)) = (&followed.text, &followed.draft) {
-            let text = draft.text();
-            self.bytes += text.len();
-            followed.text = Some(text);
-        }
-        Ok(followed.text.clone())
     }
 
     /// Applies a row.
