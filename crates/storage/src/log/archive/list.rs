@@ -6,7 +6,7 @@ use crate::store::table::{name, number, text};
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts, restore};
 use quokka_core::{EntityType, Partition, ShardId};
 use quokka_platform::task::BoxFuture;
-use sea_query::{Condition, Expr, ExprTrait, OnConflict, Order, Query, SelectStatement};
+use sea_query::{Condition, Expr, ExprTrait, OnConflict, Order, Query};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -109,17 +109,6 @@ impl List {
     /// Creates a handle to the list in `store`.
     pub fn new(store: Arc<dyn SqlStore>) -> List {
         List(store)
-    }
-
-    /// Reads one column of a file's entry.
-    async fn cell(
-        &self,
-        file: &File,
-        select: &SelectStatement,
-    ) -> Result<Option<String>, StoreError> {
-        let (at, select) =
-            (Whereabouts::Shard(file.partition.shard), self.0.dialect().query(select));
-        Ok(self.0.select_at(at, select, BYTES_MAX).await?.into_iter().flatten().flatten().next())
     }
 
     /// Updates a file's entry. Returns the number of affected rows.
@@ -338,7 +327,10 @@ impl List {
         self.change(file, self.0.dialect().query(&insert)).await?;
         let mut select = Query::select();
         select.from(name(FILES)).column(name("name")).and_where(is(file));
-        Ok(self.cell(file, &select).await?.as_deref() == Some(&file.name))
+        let (at, select) =
+            (Whereabouts::Shard(file.partition.shard), self.0.dialect().query(&select));
+        let listed = self.0.select_at(at, select, BYTES_MAX).await?;
+        Ok(listed.into_iter().flatten().flatten().next().is_some_and(|name| name == file.name))
     }
 
     /// Records which events of a file are still in their table.
