@@ -6,9 +6,9 @@
 use super::query::relevance::{ChangedRows, Relevance};
 use super::rows::journal::{Changes, ChangesRequest, Row};
 use super::sink::query::{Field, Test};
-use super::updating::updater::types_of;
+use super::updating::updater::{known_heads, types_of};
 use super::views::{LiveView, Views};
-use quokka_core::{EntityType, Partition, ShardId};
+use quokka_core::EntityType;
 use quokka_platform::jobs::Job;
 use quokka_platform::task;
 use std::collections::hash_map::Entry;
@@ -111,7 +111,8 @@ impl Views {
                 return false;
             }
             // Any node may erase, so that is not in the journal.
-            let (heads, has_erased) = (self.heads(&types), erased.has_changed().unwrap_or(false));
+            let (heads, has_erased) =
+                (known_heads(tail, &types), erased.has_changed().unwrap_or(false));
             if notified.as_ref() == Some(&heads) && !has_erased && notified_at.elapsed() < PAUSE_MAX
             {
                 tokio::select! {
@@ -139,18 +140,5 @@ impl Views {
             sleep((notified_at.elapsed() * REST_FACTOR).clamp(pause_min, PAUSE_MAX)).await;
         }
         true
-    }
-
-    /// The newest event id of each non-empty partition.
-    fn heads(&self, types: &[EntityType]) -> Vec<(Partition, u64)> {
-        let tail = &self.0.parts.tail;
-        let mut found = Vec::new();
-        for entity_type in types {
-            let heads = tail.recent().heads(entity_type, tail.log().shards().get().into());
-            for (shard, head) in (0..).map(ShardId).zip(heads).filter(|(_, head)| *head > 0) {
-                found.push((Partition { entity_type: entity_type.clone(), shard }, head));
-            }
-        }
-        found
     }
 }

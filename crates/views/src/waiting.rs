@@ -4,7 +4,7 @@ use super::catalog::{Generation, GenerationStatus};
 use super::owners::ProgressRequest;
 use super::sink::{Sink, SinkError};
 use super::update_task::Progress;
-use super::updating::updater::types_of;
+use super::updating::updater::{known_heads, types_of};
 use super::views::{LiveView, Views};
 use futures_util::future::join_all;
 use quokka_core::{EntityType, Event, Partition, Position, ShardId};
@@ -323,16 +323,9 @@ impl Views {
         timeout_at(until.max(Instant::now() + SYNC_MAX), tail.refresh_types(types))
             .await
             .unwrap_or_else(silent)?;
-        let (recent, mut heads) = (tail.recent(), Vec::new());
-        for entity_type in types {
-            for shard in (0..tail.log().shards().get()).map(ShardId) {
-                let partition = Partition { entity_type: entity_type.clone(), shard };
-                heads.push(Position { event_id: recent.head(&partition), partition });
-            }
-        }
         // Nodes before 0.14.0 would wait for the offset of an empty partition.
-        heads.retain(|head| head.event_id > 0);
-        Ok(heads)
+        let heads = known_heads(tail, types).into_iter();
+        Ok(heads.map(|(partition, event_id)| Position { partition, event_id }).collect())
     }
 
     /// Like [`Views::wait_for_sync_views`], for a transaction that may have changed these types.

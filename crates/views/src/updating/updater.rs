@@ -29,7 +29,7 @@ use crate::rows::merge::{CROWDED, Sourced};
 use crate::sink::{self, Offset, Sink};
 use crate::views::LiveView;
 use indexing::Indexing;
-use quokka_core::{CollectTree, EntityKey, EntityType, Partition, StoredEvent, Version};
+use quokka_core::{CollectTree, EntityKey, EntityType, Partition, ShardId, StoredEvent, Version};
 use quokka_engine::partition::Partitions;
 use quokka_platform::clock::now_micros;
 use quokka_storage::log::{self, Entry, Tail};
@@ -559,6 +559,18 @@ pub(crate) fn types_of(definition: &Definition) -> Vec<EntityType> {
         .collect_tree::<BTreeSet<_>>()
         .into_iter()
         .collect()
+}
+
+/// The newest event id that the tail knows of each non-empty partition of these types.
+pub(crate) fn known_heads(tail: &Tail, types: &[EntityType]) -> Vec<(Partition, u64)> {
+    let mut found = Vec::new();
+    for entity_type in types {
+        let heads = tail.recent().heads(entity_type, tail.log().shards().get().into());
+        for (shard, head) in (0..).map(ShardId).zip(heads).filter(|(_, head)| *head > 0) {
+            found.push((Partition { entity_type: entity_type.clone(), shard }, head));
+        }
+    }
+    found
 }
 
 fn entity_of(entry: &Entry) -> EntityKey {

@@ -1,10 +1,10 @@
 //! Reads the events after an updater's offsets. While it is far behind, the next batch is read
 //! during the write of the current one.
 
-use super::{BYTES_MAX, EVENTS_MAX, Updater, fingerprint};
+use super::{BYTES_MAX, EVENTS_MAX, Updater, fingerprint, known_heads};
 use crate::sink::Offset;
 use crate::updating::error::Stopped;
-use quokka_core::{Partition, ShardId};
+use quokka_core::Partition;
 use quokka_platform::clock::now_micros;
 use quokka_storage::log::{Entry, EventRange, RangeEntries, ReadStart, Tail};
 use quokka_storage::store::StoreError;
@@ -88,17 +88,11 @@ impl Updater {
 
     /// The events after the offsets.
     pub(super) fn behind(&self) -> Vec<EventRange> {
-        let tail = &self.parts.tail;
-        let shards = usize::from(tail.log().shards().get());
         let mut behind = Vec::new();
-        for entity_type in &self.types {
-            for (shard, head) in tail.recent().heads(entity_type, shards).into_iter().enumerate() {
-                let partition =
-                    Partition { entity_type: entity_type.clone(), shard: ShardId(shard as u16) };
-                let after = self.offsets.get(&partition).map_or(0, |offset| offset.event_id);
-                if after < head {
-                    behind.push(EventRange { partition, after, until: head });
-                }
+        for (partition, head) in known_heads(&self.parts.tail, &self.types) {
+            let after = self.offsets.get(&partition).map_or(0, |offset| offset.event_id);
+            if after < head {
+                behind.push(EventRange { partition, after, until: head });
             }
         }
         behind
