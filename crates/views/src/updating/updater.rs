@@ -142,6 +142,11 @@ fn fingerprint(StoredEvent { event, committed_at }: &StoredEvent, restored: u64)
     text
 }
 
+/// The offset of a view that has applied this event.
+fn offset_of(stored: &StoredEvent, restored: u64) -> Offset {
+    Offset { event_id: stored.event.event_id, fingerprint: fingerprint(stored, restored) }
+}
+
 impl Updater {
     /// Resumes from the saved offsets. The tail must already follow the source types.
     pub(crate) async fn new(parts: Parts) -> Result<Updater, Stopped> {
@@ -289,13 +294,7 @@ impl Updater {
             self.newest_at =
                 entries.iter().map(|entry| entry.stored.committed_at).max().unwrap_or_default();
             for (partition, entry) in newest {
-                self.offsets.insert(
-                    partition.clone(),
-                    Offset {
-                        event_id: entry.event().event_id,
-                        fingerprint: fingerprint(&entry.stored, self.restored),
-                    },
-                );
+                self.offsets.insert(partition.clone(), offset_of(&entry.stored, self.restored));
                 self.unsaved.insert(partition.clone());
             }
             if started.elapsed() >= FAILOVER_MIN || self.parts.tail.log().read_start() != before {

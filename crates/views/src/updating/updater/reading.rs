@@ -1,7 +1,7 @@
 //! Reads the events after an updater's offsets. While it is far behind, the next batch is read
 //! during the write of the current one.
 
-use super::{BYTES_MAX, EVENTS_MAX, Updater, fingerprint, known_heads};
+use super::{BYTES_MAX, EVENTS_MAX, Updater, known_heads, offset_of};
 use crate::sink::Offset;
 use crate::updating::error::Stopped;
 use quokka_core::Partition;
@@ -120,9 +120,8 @@ pub(super) async fn offsets_at(
         if event_id <= catalog.end(&partition)
             && let Some(stored) = tail.log().table_row_seen(&partition, event_id).await?
         {
-            let offset = Offset { event_id, fingerprint: fingerprint(&stored, restored) };
             left.remove(&partition);
-            found.insert(partition, (offset, stored.committed_at));
+            found.insert(partition, (offset_of(&stored, restored), stored.committed_at));
         }
     }
     while !left.is_empty() {
@@ -133,9 +132,7 @@ pub(super) async fn offsets_at(
         });
         let read = tail.read_ranges(ranges.collect(), left.len(), BYTES_MAX).await?;
         for Entry { partition, stored, .. } in read.entries.iter().map(|entry| &**entry) {
-            let (event_id, fingerprint) = (stored.event.event_id, fingerprint(stored, restored));
-            found
-                .insert(partition.clone(), (Offset { event_id, fingerprint }, stored.committed_at));
+            found.insert(partition.clone(), (offset_of(stored, restored), stored.committed_at));
             left.remove(partition);
         }
         read.corrupt.iter().for_each(|(partition, _)| _ = left.remove(partition));
