@@ -107,6 +107,12 @@ struct Hits<'a> {
     hits: Vec<Hit<'a>>,
 }
 
+#[derive(Deserialize)]
+struct SearchResponse<'a> {
+    #[serde(borrow)]
+    hits: Hits<'a>,
+}
+
 /// A row's key, with the lines of a bulk request that write the row.
 struct Action<'d> {
     key: &'d str,
@@ -364,11 +370,6 @@ impl Sink for SearchSink {
     }
 
     async fn find(&self, query: &Query) -> Result<Documents, SinkError> {
-        #[derive(Deserialize)]
-        struct Hit<'a> {
-            #[serde(borrow)]
-            hits: Hits<'a>,
-        }
         let mut filter = self.filter(&query.filter);
         filter.extend(query.after.as_ref().map(|position| self.after(&query.plan.order, position)));
         let sort = |ordering: &Ordering| {
@@ -383,17 +384,10 @@ impl Sink for SearchSink {
         let (response, requested) =
             self.server.fetch_documents(&self.search_path(), query.limit + 1, request_body).await?;
         let text = response.found()?;
-        let response: Hit<'_> = parse(&text)?;
-        let documents = response
-            .hits
-            .hits
-            .iter()
-            .take(query.limit)
-            .map(|hit| self.read_document(hit).ok_or_else(unreadable));
-        Ok(Documents {
-            documents: documents.collect::<Result<_, _>>()?,
-            has_more: response.hits.hits.len() == requested,
-        })
+        let hits = parse::<SearchResponse<'_>>(&text)?.hits.hits;
+        let page = hits.iter().take(query.limit).map(|hit| self.read_document(hit));
+        let documents = page.collect::<Option<_>>().ok_or_else(unreadable)?;
+        Ok(Documents { documents, has_more: hits.len() == requested })
     }
 
     async fn group(&self, query: &GroupQuery) -> Result<Groups, SinkError> {

@@ -3,7 +3,7 @@
 
 use super::documents::{Hit, source_term, source_terms};
 use super::server::{parse, unreadable};
-use super::{Action, Hits, INDEXED_OFFSETS_ID, SearchSink, WORDS, id};
+use super::{Action, INDEXED_OFFSETS_ID, SearchResponse, SearchSink, WORDS, id};
 use crate::definition::KEY;
 use crate::rows::merge::Document;
 use crate::sink::source_index::of_other_rows;
@@ -22,11 +22,6 @@ const ATTEMPTS_MAX: usize = 100;
 impl SearchSink {
     /// The entries that the next rows after a key need, if they match a condition.
     async fn page(&self, condition: &Json, after: Option<&str>) -> Result<Scanned, SinkError> {
-        #[derive(Deserialize)]
-        struct Response<'a> {
-            #[serde(borrow)]
-            hits: Hits<'a>,
-        }
         if after.is_none() {
             self.refresh().await?;
         }
@@ -36,7 +31,7 @@ impl SearchSink {
         let (response, requested) =
             self.server.fetch_documents(&self.search_path(), ROWS_MAX, body).await?;
         let text = response.found()?;
-        let hits = parse::<Response<'_>>(&text)?.hits.hits;
+        let hits = parse::<SearchResponse<'_>>(&text)?.hits.hits;
         let (mut entries, mut last) = (Vec::new(), None);
         for hit in &hits {
             let Document { key, origin, .. } = self.read_document(hit).ok_or_else(unreadable)?;
