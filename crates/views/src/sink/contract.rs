@@ -48,6 +48,11 @@ pub(super) fn parse_partition(name: &str) -> Option<Partition> {
     Some(Partition { entity_type: EntityType::trusted(entity_type), shard })
 }
 
+/// The origin of a row, as every sink stores it.
+pub(super) fn encode_origin(document: &Document) -> Result<String, SinkError> {
+    serde_json::to_string(&document.origin).map_err(|error| SinkError::new(error.to_string()))
+}
+
 /// The result of writing rows.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Written {

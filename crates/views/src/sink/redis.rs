@@ -15,7 +15,7 @@
 
 mod source_index;
 
-use super::contract::{Contribution, SourceIndex, parse_partition};
+use super::contract::{Contribution, SourceIndex, encode_origin, parse_partition};
 use super::source_index::{of_other_rows, of_row};
 use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
 use crate::definition::value::{Kind, Value};
@@ -161,6 +161,10 @@ impl RedisSink {
         self.run(async |mut connection| command.query_async(&mut connection).await).await
     }
 
+    async fn invoke<T: FromRedisValue>(&self, call: &ScriptInvocation<'_>) -> Result<T, SinkError> {
+        self.run(async |mut connection| call.invoke_async(&mut connection).await).await
+    }
+
     fn document(&self, key: &str) -> String {
         format!("{}:document:{key}", self.prefix)
     }
@@ -210,9 +214,7 @@ impl RedisSink {
         document: &Document,
     ) -> Result<usize, SinkError> {
         call.key(self.document(&document.key)).key(self.origin(&document.key));
-        let origin = serde_json::to_string(&document.origin)
-            .map_err(|error| SinkError::new(error.to_string()))?;
-        call.arg(document.revision).arg(origin);
+        call.arg(document.revision).arg(encode_origin(document)?);
         let mut fields = Vec::new();
         if document.exists() {
             let columns = self.definition.columns.keys().zip(&document.values);
@@ -237,8 +239,7 @@ impl RedisSink {
     /// Returns whether another writer had changed any of the rows since the read.
     async fn invoke_write(&self, mut call: ScriptInvocation<'_>) -> Result<bool, SinkError> {
         call.arg(self.definition.ttl.unwrap_or(0));
-        let conflicts: u64 =
-            self.run(async |mut connection| call.invoke_async(&mut connection).await).await?;
+        let conflicts: u64 = self.invoke(&call).await?;
         Ok(conflicts > 0)
     }
 
@@ -307,8 +308,7 @@ impl Sink for RedisSink {
             call.key(self.document(key)).key(self.origin(key));
         }
         call.arg(BYTES_MAX);
-        let hashes: Vec<HashMap<String, String>> =
-            self.run(async |mut connection| call.invoke_async(&mut connection).await).await?;
+        let hashes: Vec<HashMap<String, String>> = self.invoke(&call).await?;
         let keys = &keys[..hashes.len() / 2];
         let mut hashes = hashes.into_iter();
         let mut documents = Vec::with_capacity(keys.len());
@@ -345,7 +345,7 @@ impl Sink for RedisSink {
         call.key(self.document(&document.key))
             .key(self.origin(&document.key))
             .arg(document.revision);
-        self.run(async |mut connection| call.invoke_async(&mut connection).await).await
+        self.invoke(&call).await
     }
 
     async fn offsets(&self) -> Result<HashMap<Partition, Offset>, SinkError> {

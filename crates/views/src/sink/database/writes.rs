@@ -9,6 +9,7 @@ use crate::definition::search;
 use crate::definition::value::Value;
 use crate::fence;
 use crate::rows::merge::Document;
+use crate::sink::contract::encode_origin;
 use crate::sink::source_index::of_row;
 use crate::sink::{Contribution, SinkError, Written};
 use futures_util::future::try_join_all;
@@ -179,8 +180,7 @@ impl Database {
 
     /// The values of those columns for a row.
     fn row(&self, document: &Document) -> Result<Vec<SqlValue>, SinkError> {
-        let origin = serde_json::to_string(&document.origin)
-            .map_err(|error| SinkError::new(error.to_string()))?;
+        let origin = encode_origin(document)?;
         let first = [text(&document.key), text(&origin), SqlValue::Bool(Some(!document.exists()))];
         let words = self.has_words().then(|| text(&self.words(document)));
         Ok(first

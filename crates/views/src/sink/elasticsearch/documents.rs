@@ -6,6 +6,7 @@ use crate::definition::KEY;
 use crate::definition::search;
 use crate::definition::value::{Kind, Value};
 use crate::rows::merge::{Document, Origin};
+use crate::sink::contract::encode_origin;
 use crate::sink::{Contribution, SinkError};
 use quokka_core::CollectTree;
 use quokka_core::json::write_string;
@@ -84,8 +85,7 @@ impl SearchSink {
     ) -> Result<(), SinkError> {
         out.push_str("{\"key\":");
         write_string(out, &document.key);
-        let origin = serde_json::to_string(&document.origin)
-            .map_err(|error| SinkError::new(error.to_string()))?;
+        let origin = encode_origin(document)?;
         out.push_str(&format!(",\"{DELETED}\":{},\"{ORIGIN}\":", !document.exists()));
         write_string(out, &origin);
         let columns = || self.definition.columns.keys().zip(&document.values);
