@@ -7,9 +7,10 @@
 
 use super::change::Change;
 use crate::definition::value::Value;
+use crate::definition::{Definition, search};
 use quokka_core::Version;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The approximate size of a source in bytes, excluding its name.
 const SOURCE_OVERHEAD: usize = 30;
@@ -96,6 +97,19 @@ impl Document {
     /// Whether readers see it.
     pub fn exists(&self) -> bool {
         self.origin.set_at > self.origin.deleted_at
+    }
+
+    /// The tokens under which a search finds it.
+    pub(crate) fn search_terms(&self, definition: &Definition) -> BTreeSet<String> {
+        if !self.exists() {
+            return BTreeSet::new();
+        }
+        let columns = definition.search.iter().filter_map(|name| definition.column(name));
+        let texts = columns.filter_map(|(column, _)| match &self.values[column] {
+            Value::Text(text) => Some(text.as_str()),
+            _ => None,
+        });
+        search::kept(texts, definition.matching())
     }
 
     /// Applies the changes that are new to the row. Returns false if there are none.

@@ -5,7 +5,6 @@ use super::elements::Entry;
 use super::{DELETED, Database, ORIGIN, REVISION, WORDS, source_index, sql};
 use crate::collection::documents::{self, VERSION};
 use crate::definition::KEY;
-use crate::definition::search;
 use crate::definition::value::Value;
 use crate::fence;
 use crate::rows::merge::Document;
@@ -182,7 +181,8 @@ impl Database {
     fn row(&self, document: &Document) -> Result<Vec<SqlValue>, SinkError> {
         let origin = encode_origin(document)?;
         let first = [text(&document.key), text(&origin), SqlValue::Bool(Some(!document.exists()))];
-        let words = self.has_words().then(|| text(&self.words(document)));
+        let terms = || Vec::from_iter(document.search_terms(&self.definition));
+        let words = self.has_words().then(|| text(&terms().join(" ")));
         Ok(first
             .into_iter()
             .chain(words)
@@ -329,19 +329,6 @@ impl Database {
             OnConflict::new().values(assigned).to_owned()
         };
         dialect.query(self.insert_new(rows).on_conflict(conflict))
-    }
-
-    fn words(&self, document: &Document) -> String {
-        if !document.exists() {
-            return String::new();
-        }
-        let columns =
-            self.definition.search.iter().filter_map(|column| self.definition.column(column));
-        let texts = columns.filter_map(|(column, _)| match &document.values[column] {
-            Value::Text(text) => Some(text.as_str()),
-            _ => None,
-        });
-        search::kept(texts, self.definition.matching()).into_iter().collect::<Vec<_>>().join(" ")
     }
 }
 

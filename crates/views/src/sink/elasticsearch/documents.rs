@@ -3,7 +3,6 @@
 use super::long_texts::{self, COMPARED_MAX};
 use super::{DELETED, EXACT, OFFSETS, ORIGIN, SearchSink, WORDS};
 use crate::definition::KEY;
-use crate::definition::search;
 use crate::definition::value::{Kind, Value};
 use crate::rows::merge::{Document, Origin};
 use crate::sink::contract::encode_origin;
@@ -13,7 +12,7 @@ use quokka_core::json::write_string;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 
 /// A document in a response.
 #[derive(Deserialize)]
@@ -89,15 +88,9 @@ impl SearchSink {
         out.push_str(&format!(",\"{DELETED}\":{},\"{ORIGIN}\":", !document.exists()));
         write_string(out, &origin);
         let columns = || self.definition.columns.keys().zip(&document.values);
-        let mut words = BTreeSet::from_iter(source_terms(document));
+        let mut words = document.search_terms(&self.definition);
+        words.extend(source_terms(document));
         if document.exists() {
-            let texts = columns()
-                .filter(|(name, _)| self.definition.search.contains(name))
-                .filter_map(|(_, value)| match value {
-                    Value::Text(text) => Some(text.as_str()),
-                    _ => None,
-                });
-            words.extend(search::kept(texts, self.definition.matching()));
             for (name, value) in columns() {
                 if let Value::Text(text) = value
                     && let Some(mark) = long_texts::mark(name, text)
