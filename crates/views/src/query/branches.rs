@@ -5,7 +5,7 @@ use super::fields::Fields;
 use super::predicate::{Conjunction, Predicate};
 use crate::definition::value::Value;
 use crate::rows::change::INDEXED_MAX;
-use crate::sink::query::{self, Branch, Field, Ordering, Test};
+use crate::sink::query::{self, Branch, Field, Ordering, Test, gives_order};
 
 /// The most branches of a plan, and the most values in all of them.
 const BRANCHES_MAX: usize = 50;
@@ -52,12 +52,6 @@ impl Fit {
         let is_descending = self.gives_order && wanted.first().is_some_and(|it| it.is_descending);
         fields.iter().map(|field| Ordering { field: *field, is_descending }).collect()
     }
-}
-
-fn gives_order(rest: &[Field], wanted: &[Ordering]) -> bool {
-    query::has_one_direction(wanted)
-        && wanted.len() <= rest.len()
-        && wanted.iter().zip(rest).all(|(ordering, field)| ordering.field == *field)
 }
 
 /// Index ranges that together have all the rows of a query.

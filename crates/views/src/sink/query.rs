@@ -308,7 +308,14 @@ pub(crate) fn sorted(mut order: Vec<Ordering>) -> Plan {
     Plan { order, index: None }
 }
 
-pub(crate) fn has_one_direction(wanted: &[Ordering]) -> bool {
+/// Whether entries that are sorted by these fields have the wanted order, or its reverse.
+pub(crate) fn gives_order(fields: &[Field], wanted: &[Ordering]) -> bool {
+    has_one_direction(wanted)
+        && wanted.len() <= fields.len()
+        && wanted.iter().zip(fields).all(|(ordering, field)| ordering.field == *field)
+}
+
+fn has_one_direction(wanted: &[Ordering]) -> bool {
     wanted.iter().all(|ordering| ordering.is_descending == wanted[0].is_descending)
 }
 
@@ -322,18 +329,13 @@ fn by_index(
     if compared.equal.contains(&Field::Key) {
         return Some(Plan { order: Vec::new(), index: Some(Index::Key) });
     }
-    if !has_one_direction(wanted) {
-        return None;
-    }
     let is_descending = wanted.first().is_some_and(|first| first.is_descending);
     for (index, fields) in indexes(definition) {
         let (first, rest) = fields.split_at(compared.equal.len().min(fields.len()));
         let serves_equal = compared.equal.len() == first.len()
             && first.iter().all(|field| compared.equal.contains(field));
         let serves_ranges = compared.ranges.iter().all(|field| rest.first() == Some(field));
-        let serves_order = wanted.len() <= rest.len()
-            && wanted.iter().zip(rest).all(|(ordering, field)| ordering.field == *field);
-        if serves_equal && serves_ranges && serves_order {
+        if serves_equal && serves_ranges && gives_order(rest, wanted) {
             let order =
                 rest.iter().map(|field| Ordering { field: *field, is_descending }).collect();
             return Some(Plan { order, index: Some(index) });
