@@ -5,7 +5,7 @@ use super::replay::{Expected, Replay, Stored, contributors};
 use crate::code::module::Module;
 use crate::definition::value::Value;
 use crate::rows::merge::Document;
-use crate::sink::query::{Field, Filter, Index, Ordering, Plan, Query};
+use crate::sink::query::Query;
 use crate::sink::{Read, Sink};
 use crate::updating::error::Stopped;
 use quokka_core::{CollectTree, Partition, ShardId};
@@ -132,9 +132,7 @@ impl Audit<'_> {
                 }
             }
         }
-        let order = vec![Ordering { field: Field::Key, is_descending: false }];
-        let plan = Plan { order, index: Some(Index::Key) };
-        let mut query = Query { filter: Filter::default(), plan, after: None, limit: PAGE };
+        let mut query = Query::all_by_key(PAGE);
         let mut has_more = self.sink.answers_queries();
         while has_more {
             let page = self.sink.find(&query).await?;

@@ -97,6 +97,15 @@ pub struct Query {
     pub limit: usize,
 }
 
+impl Query {
+    /// The first page of all rows, in the order of their keys.
+    pub(crate) fn all_by_key(limit: usize) -> Query {
+        let order = vec![Ordering { field: Field::Key, is_descending: false }];
+        let plan = Plan { order, index: Some(Index::Key) };
+        Query { filter: Filter::default(), plan, after: None, limit }
+    }
+}
+
 /// An aggregate function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Aggregate {

@@ -9,7 +9,7 @@ use crate::collection::paths;
 use crate::definition::KEY;
 use crate::definition::value::{Kind, Value};
 use crate::rows::merge::Document;
-use crate::sink::query::{self, Field, Index, Ordering, Query};
+use crate::sink::query::{Index, Query};
 use crate::sink::{Sink, SinkError};
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_storage::store::table::{name, text};
@@ -188,10 +188,7 @@ impl ElementTable {
     /// The number of rows whose entries differ from their columns. Rows that change meanwhile are
     /// skipped.
     async fn count_wrong_rows(&self, rows: &Database) -> Result<usize, SinkError> {
-        let mut plan = query::sorted(vec![Ordering { field: Field::Key, is_descending: false }]);
-        plan.index = Some(Index::Key);
-        let mut query =
-            Query { filter: Default::default(), plan, after: None, limit: COMPARED_MAX };
+        let mut query = Query::all_by_key(COMPARED_MAX);
         let mut count = 0;
         loop {
             let page = rows.find(&query).await?.documents;
