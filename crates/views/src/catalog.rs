@@ -334,12 +334,13 @@ impl Catalog {
         view: &EntityType,
         generation: u32,
     ) -> Result<HashSet<EntityKey>, StoreError> {
+        self.entities_where(is_waiting_in(view, generation)).await
+    }
+
+    async fn entities_where(&self, condition: Expr) -> Result<HashSet<EntityKey>, StoreError> {
         let mut select = Query::select();
-        select
-            .distinct()
-            .from(DEAD_LETTERS)
-            .columns(["entity_type", "entity_id"])
-            .and_where(is_waiting_in(view, generation));
+        select.distinct().from(DEAD_LETTERS).columns(["entity_type", "entity_id"]);
+        select.and_where(condition);
         let read = |[entity_type, entity_id]: [_; 2]| read_entity(entity_type, entity_id);
         Ok(self.select(&select, read).await?.into_iter().collect())
     }
@@ -410,10 +411,8 @@ impl Catalog {
         how: Settle,
     ) -> Result<(), StoreError> {
         let mut condition = is_waiting_in(view, generation).and(Expr::col("reason").is_not_null());
-        if let Some(EntityKey { entity_type, entity_id }) = entity {
-            condition = condition
-                .and(Expr::col("entity_type").eq(entity_type.as_str()))
-                .and(Expr::col("entity_id").eq(entity_id.as_str()));
+        if let Some(entity) = entity {
+            condition = condition.and(is_about(entity));
         }
         let reason = match how {
             Settle::Retry => None,
@@ -448,14 +447,9 @@ impl Catalog {
         &self,
         entities: &[(EntityKey, Version)],
     ) -> Result<bool, StoreError> {
-        let (mut select, is_skipped) = (Query::select(), Expr::col("reason").eq(SKIPPED));
-        select.distinct().from(DEAD_LETTERS).columns(["entity_type", "entity_id"]);
-        let read =
-            |[entity_type, id]: [Option<String>; 2]| Some(format!("{}/{}", entity_type?, id?));
-        let skipped: HashSet<String> =
-            self.select(select.and_where(is_skipped.clone()), read).await?.into_iter().collect();
-        let found =
-            Vec::from_iter(entities.iter().filter(|it| skipped.contains(&it.0.to_string())));
+        let is_skipped = Expr::col("reason").eq(SKIPPED);
+        let skipped = self.entities_where(is_skipped.clone()).await?;
+        let found = Vec::from_iter(entities.iter().filter(|(entity, _)| skipped.contains(entity)));
         for (entity, version) in &found {
             let is_earlier = is_skipped.clone().and(Expr::col("version").lte(*version));
             self.delete(DEAD_LETTERS, is_about(entity).and(is_earlier)).await?;
