@@ -5,7 +5,7 @@ use super::run::{Options, VerifyError, open, plan};
 use super::source::Source;
 use quokka_platform::task::BoxFuture;
 use quokka_storage::store::scan::Table;
-use quokka_storage::store::{self, Dialect, ServerPin, Sql, Store, StoreError, restore};
+use quokka_storage::store::{self, ServerPin, Store, StoreError, restore, table};
 use quokka_views::catalog::{Catalog, Generation, GenerationStatus};
 use std::sync::Arc;
 
@@ -55,11 +55,7 @@ async fn signal_rollback(store: &dyn Store) -> Result<u64, StoreError> {
 
 /// Rebuilds views, because one that has applied a lost version would skip its replacement.
 async fn rebuild_views(store: &Arc<dyn Store>, plans: &[&Plan]) -> Result<(), StoreError> {
-    let has_views = match store.dialect() {
-        Dialect::Sqlite => "SELECT 1 FROM sqlite_master WHERE name = 'quokka_views'",
-        Dialect::MySql | Dialect::MariaDb => "SHOW TABLES LIKE 'quokka_views'",
-    };
-    if store.select(Sql::plain(has_views), 1).await?.is_empty() {
+    if !table::exists(&**store, "quokka_views").await? {
         return Ok(());
     }
     let catalog = Catalog::new(store.clone());
