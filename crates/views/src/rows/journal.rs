@@ -60,7 +60,7 @@ fn weight(row: &Row) -> usize {
 }
 
 /// A position in one journal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Cursor {
     journal: u64,
     next: u64,
@@ -85,6 +85,7 @@ pub struct Changes {
 
 pub(crate) struct Journal(Mutex<State>);
 
+#[derive(Default)]
 struct State {
     /// The position after the last row.
     end: Cursor,
@@ -100,15 +101,7 @@ struct State {
 impl Journal {
     pub(crate) fn new() -> Journal {
         let end = Cursor { journal: rand::random(), next: 0 };
-        let (rows, unfit_at) = Default::default();
-        Journal(Mutex::new(State {
-            end,
-            rows,
-            bytes: 0,
-            read_at: None,
-            unfit_at,
-            unfit_pending: 0,
-        }))
+        Journal(Mutex::new(State { end, ..State::default() }))
     }
 
     /// Runs a write of values that do not fit these columns, and records it.
