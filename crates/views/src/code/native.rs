@@ -46,8 +46,7 @@ impl RecordedEvent<'_> {
 
     /// Who sent the command, or `None` if the server did not authenticate callers.
     pub fn caller<T: DeserializeOwned>(&self) -> Result<Option<T>, String> {
-        let caller = self.0.event().caller.as_ref();
-        caller.map(Json::parse).transpose().map_err(|error| error.to_string())
+        self.0.event().caller.as_ref().map(parse).transpose()
     }
 
     /// When it was committed, in milliseconds since 1970.
@@ -57,24 +56,22 @@ impl RecordedEvent<'_> {
 
     /// The request of the command.
     pub fn request<T: DeserializeOwned>(&self) -> Result<T, String> {
-        self.0.event().request.parse().map_err(|error| error.to_string())
+        parse(&self.0.event().request)
     }
 
     /// The response of the command.
     pub fn response<T: DeserializeOwned>(&self) -> Result<T, String> {
-        self.0.event().response.parse().map_err(|error| error.to_string())
+        parse(&self.0.event().response)
     }
 
     /// The state of the entity after the event.
     pub fn state<T: DeserializeOwned>(&self) -> Result<T, String> {
-        self.0
-            .event()
-            .state
-            .as_ref()
-            .unwrap_or(&Json::null())
-            .parse()
-            .map_err(|error| error.to_string())
+        parse(self.0.event().state.as_ref().unwrap_or(&Json::null()))
     }
+}
+
+fn parse<T: DeserializeOwned>(json: &Json) -> Result<T, String> {
+    json.parse().map_err(|error| error.to_string())
 }
 
 type Function = dyn Fn(&RecordedEvent<'_>) -> Result<String, String> + Send + Sync;
