@@ -24,6 +24,11 @@ pub struct Select {
     route: Route,
 }
 
+/// A page that needed no scan.
+fn unscanned<T>(items: Vec<T>, next: Option<Vec<Value>>) -> ScanPage<T> {
+    ScanPage { items, next, scanned: None, warnings: Vec::new() }
+}
+
 impl Select {
     /// Plans a query. The error says why it cannot run, and which index it needs.
     pub fn new(
@@ -121,7 +126,7 @@ impl Select {
         let page = self.route.sink.find_values(&Query { filter, plan, after, limit }, None).await?;
         let last = page.documents.last().filter(|_| page.has_more);
         let next = last.map(|last| scan::position(last, self.order()));
-        Ok(ScanPage { items: page.documents, next, scanned: None, warnings: Vec::new() })
+        Ok(unscanned(page.documents, next))
     }
 
     /// Returns the groups after a cursor. There are none if the query returns rows.
@@ -133,12 +138,7 @@ impl Select {
     ) -> BoxFuture<'a, Result<ScanPage<Group>, SinkError>> {
         Box::pin(async move {
             let Some(groups) = self.groups.clone() else {
-                return Ok(ScanPage {
-                    items: Vec::new(),
-                    next: None,
-                    scanned: None,
-                    warnings: Vec::new(),
-                });
+                return Ok(unscanned(Vec::new(), None));
             };
             let mut query = GroupQuery { after, limit, ..groups };
             (query.filter, query.index) = match &self.route.method {
@@ -156,7 +156,7 @@ impl Select {
             let page = self.route.sink.group(&query).await?;
             let last = page.groups.last().filter(|_| page.has_more);
             let next = last.map(|last| last.place(&query.order));
-            Ok(ScanPage { items: page.groups, next, scanned: None, warnings: Vec::new() })
+            Ok(unscanned(page.groups, next))
         })
     }
 
