@@ -220,7 +220,13 @@ impl Definition {
     /// Validates the definition, and returns all errors.
     pub fn faults(&self, known: &KnownNames) -> Vec<Fault<'_>> {
         let mut faults = self.reference_faults(known);
-        faults.extend(self.name_faults());
+        for name in self.columns.keys().filter(|name| !is_column_name(name)) {
+            let message = format!(
+                "the column {name:?} has an invalid name: use 1 to {COLUMN_MAX} characters of \
+                 a-z, 0-9 and _, starting with a letter, and not {KEY}"
+            );
+            faults.push((vec!["columns", name], message));
+        }
         faults.extend(self.layout_faults());
         faults
     }
@@ -280,18 +286,6 @@ impl Definition {
                 "ttl must be a positive number of seconds, and is only for sinks of kind redis"
                     .into(),
             ));
-        }
-        faults
-    }
-
-    fn name_faults(&self) -> Vec<Fault<'_>> {
-        let mut faults = Vec::new();
-        for name in self.columns.keys().filter(|name| !is_column_name(name)) {
-            let message = format!(
-                "the column {name:?} has an invalid name: use 1 to {COLUMN_MAX} characters of \
-                 a-z, 0-9 and _, starting with a letter, and not {KEY}"
-            );
-            faults.push((vec!["columns", name], message));
         }
         faults
     }

@@ -157,11 +157,6 @@ impl Database {
         all
     }
 
-    /// The condition for a filter, excluding deleted rows.
-    fn condition(&self, filter: &Filter) -> Condition {
-        self.matches(filter).add(Expr::col(DELETED).eq(false))
-    }
-
     /// The condition for a filter and the restrictions.
     fn matches(&self, filter: &Filter) -> Condition {
         let any = |alternatives: &Vec<Vec<_>>| {

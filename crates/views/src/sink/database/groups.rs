@@ -2,7 +2,7 @@
 
 use super::pagination::{self, CursorKey, beyond};
 use super::totals::{COUNT, TotalTable, sum_column, values_column};
-use super::{Database, read_cell};
+use super::{DELETED, Database, read_cell};
 use crate::definition::sums;
 use crate::definition::value::{Kind, Value};
 use crate::sink::query::{Aggregate, Field, Group, GroupField, GroupOrdering, GroupQuery};
@@ -44,7 +44,7 @@ impl Database {
         let total = self.total_for(query);
         let (table, mut condition) = match total {
             Some(total) => (&total.name, self.matches(&query.filter)),
-            None => (&self.table, self.condition(&query.filter)),
+            None => (&self.table, self.matches(&query.filter).add(Expr::col(DELETED).eq(false))),
         };
         select.from(name(table)).limit(query.limit as u64 + 1);
         let position =
