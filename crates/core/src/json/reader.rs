@@ -23,6 +23,11 @@ impl Reader<'_> {
         Err(JsonError { reason, offset: self.at })
     }
 
+    /// Fails for the next byte, or because there is none.
+    fn fail_at_next<T>(&self, reason: JsonErrorReason) -> Result<T, JsonError> {
+        self.fail(if self.at < self.bytes.len() { reason } else { JsonErrorReason::UnexpectedEnd })
+    }
+
     pub(super) fn space(&mut self) {
         while let Some(b' ' | b'\t' | b'\n' | b'\r') = self.bytes.get(self.at) {
             self.at += 1;
@@ -31,7 +36,6 @@ impl Reader<'_> {
 
     pub(super) fn value(&mut self) -> Result<(), JsonError> {
         match self.bytes.get(self.at) {
-            None => self.fail(JsonErrorReason::UnexpectedEnd),
             Some(b'{') => self.nested(Self::object),
             Some(b'[') => self.nested(Self::array),
             Some(b'"') => self.string().map(|key| write_string(&mut self.out, &key)),
@@ -39,7 +43,7 @@ impl Reader<'_> {
             Some(b't') => self.word("true"),
             Some(b'f') => self.word("false"),
             Some(b'n') => self.word("null"),
-            Some(_) => self.fail(JsonErrorReason::UnexpectedCharacter),
+            _ => self.fail_at_next(JsonErrorReason::UnexpectedCharacter),
         }
     }
 
@@ -64,13 +68,8 @@ impl Reader<'_> {
             self.out.push_str(word);
             return Ok(());
         }
-        let matching = rest.iter().zip(word.bytes()).take_while(|(a, b)| **a == *b).count();
-        self.at += matching;
-        self.fail(if matching == rest.len() {
-            JsonErrorReason::UnexpectedEnd
-        } else {
-            JsonErrorReason::UnexpectedCharacter
-        })
+        self.at += rest.iter().zip(word.bytes()).take_while(|(a, b)| **a == *b).count();
+        self.fail_at_next(JsonErrorReason::UnexpectedCharacter)
     }
 
     /// Skips whitespace and consumes `byte`, or fails.
@@ -81,8 +80,7 @@ impl Reader<'_> {
                 self.at += 1;
                 Ok(())
             }
-            Some(_) => self.fail(JsonErrorReason::UnexpectedCharacter),
-            None => self.fail(JsonErrorReason::UnexpectedEnd),
+            _ => self.fail_at_next(JsonErrorReason::UnexpectedCharacter),
         }
     }
 
@@ -99,8 +97,7 @@ impl Reader<'_> {
                 self.at += 1;
                 Ok(false)
             }
-            Some(_) => self.fail(JsonErrorReason::UnexpectedCharacter),
-            None => self.fail(JsonErrorReason::UnexpectedEnd),
+            _ => self.fail_at_next(JsonErrorReason::UnexpectedCharacter),
         }
     }
 
@@ -136,11 +133,7 @@ impl Reader<'_> {
             loop {
                 let key_at = self.at;
                 if self.bytes.get(self.at) != Some(&b'"') {
-                    return self.fail(if self.at < self.bytes.len() {
-                        JsonErrorReason::UnexpectedCharacter
-                    } else {
-                        JsonErrorReason::UnexpectedEnd
-                    });
+                    return self.fail_at_next(JsonErrorReason::UnexpectedCharacter);
                 }
                 let key = self.string()?;
                 if let Some(last) = members.last() {
@@ -262,11 +255,9 @@ impl Reader<'_> {
     pub(super) fn hex4(&mut self) -> Result<u32, JsonError> {
         let mut unit = 0;
         for _ in 0..4 {
-            let Some(byte) = self.bytes.get(self.at) else {
-                return self.fail(JsonErrorReason::UnexpectedEnd);
-            };
-            let Some(digit) = char::from(*byte).to_digit(16) else {
-                return self.fail(JsonErrorReason::InvalidEscape);
+            let digit = self.bytes.get(self.at).and_then(|byte| char::from(*byte).to_digit(16));
+            let Some(digit) = digit else {
+                return self.fail_at_next(JsonErrorReason::InvalidEscape);
             };
             unit = unit * 16 + digit;
             self.at += 1;
@@ -283,11 +274,7 @@ impl Reader<'_> {
         if self.at > from {
             return Ok(());
         }
-        self.fail(if self.at < self.bytes.len() {
-            JsonErrorReason::InvalidNumber
-        } else {
-            JsonErrorReason::UnexpectedEnd
-        })
+        self.fail_at_next(JsonErrorReason::InvalidNumber)
     }
 
     pub(super) fn number(&mut self) -> Result<(), JsonError> {
