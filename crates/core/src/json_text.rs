@@ -69,20 +69,22 @@ fn nested_end(bytes: &[u8], mut at: usize) -> Option<(usize, usize)> {
     }
 }
 
-/// Iterates over the array or object that starts at `at`. `part` maps the start of each element or
-/// field to its end. Returns the offset after the closing bracket.
-fn parts(text: &str, at: usize, mut part: impl FnMut(usize) -> Option<usize>) -> Option<usize> {
+/// Collects the elements or fields of the array or object that starts at `at`. `part` maps the
+/// start of each to an item and to its end.
+fn parts<T>(text: &str, at: usize, part: impl Fn(usize) -> Option<(T, usize)>) -> Option<Vec<T>> {
     let bytes = text.as_bytes();
     let close = if *bytes.get(at)? == b'{' { b'}' } else { b']' };
     let mut at = at + 1;
+    let mut found = Vec::new();
     if *bytes.get(at)? == close {
-        return Some(at + 1);
+        return Some(found);
     }
     loop {
-        at = part(at)?;
-        match *bytes.get(at)? {
-            b',' => at += 1,
-            byte if byte == close => return Some(at + 1),
+        let (item, end) = part(at)?;
+        found.push(item);
+        match *bytes.get(end)? {
+            b',' => at = end + 1,
+            byte if byte == close => return Some(found),
             _ => return None,
         }
     }
@@ -90,36 +92,25 @@ fn parts(text: &str, at: usize, mut part: impl FnMut(usize) -> Option<usize>) ->
 
 /// The ranges of the elements of the array that starts at `at`.
 pub fn elements(text: &str, at: usize) -> Option<Vec<Range<usize>>> {
-    let mut found = Vec::new();
-    let end = parts(text, at, |start| {
-        let end = value_end(text, start)?;
-        found.push(start..end);
-        Some(end)
-    });
-    end.map(|_| found)
+    parts(text, at, |start| value_end(text, start).map(|end| (start..end, end)))
 }
 
 /// The ranges of each key (with quotes) and value of the object that starts at `at`.
 pub fn members(text: &str, at: usize) -> Option<Vec<(Range<usize>, Range<usize>)>> {
-    let mut found = Vec::new();
-    let end = parts(text, at, |start| {
+    parts(text, at, |start| {
         let (key, value) = member(text, start)?;
         let end = value.end;
-        found.push((key, value));
-        Some(end)
-    });
-    end.map(|_| found)
+        Some(((key, value), end))
+    })
 }
 
 /// The offsets of the elements or fields of the array or object that starts at `at`.
 pub(super) fn starts(text: &str, at: usize) -> Option<Vec<u32>> {
     let is_object = *text.as_bytes().get(at)? == b'{';
-    let mut found = Vec::new();
-    let end = parts(text, at, |start| {
-        found.push(u32::try_from(start).ok()?);
-        if is_object { Some(member(text, start)?.1.end) } else { value_end(text, start) }
-    });
-    end.map(|_| found)
+    parts(text, at, |start| {
+        let end = if is_object { member(text, start)?.1.end } else { value_end(text, start)? };
+        Some((u32::try_from(start).ok()?, end))
+    })
 }
 
 /// The ranges of the key (with quotes) and value of the field that starts at `at`.
