@@ -6,6 +6,7 @@
 use super::json::{Json, write_string};
 use super::json_text::{compare_key, elements, member};
 use super::patch::Draft;
+use super::pointer::push_segment;
 use std::cmp::Ordering;
 use std::fmt::Write;
 use std::ops::Range;
@@ -84,14 +85,7 @@ impl Difference<'_> {
     /// Calls `run` with `name` appended to the path.
     fn at<T>(&mut self, name: &str, run: impl FnOnce(&mut Self) -> T) -> T {
         let length = self.path.len();
-        self.path.push('/');
-        for character in name.chars() {
-            match character {
-                '~' => self.path.push_str("~0"),
-                '/' => self.path.push_str("~1"),
-                character => self.path.push(character),
-            }
-        }
+        push_segment(&mut self.path, name);
         let done = run(self);
         self.path.truncate(length);
         done

@@ -13,6 +13,18 @@ pub fn names(pointer: &str) -> Option<Vec<Cow<'_, str>>> {
     }
 }
 
+/// Appends a segment to a pointer, and escapes it.
+pub fn push_segment(pointer: &mut String, name: &str) {
+    pointer.push('/');
+    for character in name.chars() {
+        match character {
+            '~' => pointer.push_str("~0"),
+            '/' => pointer.push_str("~1"),
+            character => pointer.push(character),
+        }
+    }
+}
+
 /// The value at a pointer in canonical JSON, if there is one.
 pub fn find<'t>(text: &'t str, pointer: &str) -> Option<&'t str> {
     Finder::default().find(text, pointer)

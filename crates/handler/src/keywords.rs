@@ -2,7 +2,8 @@
 //! silently.
 
 use quokka_core::execute::SchemaError;
-use serde_json::{Map, Value};
+use quokka_core::pointer::push_segment;
+use serde_json::Value;
 
 /// Keywords whose value is a schema.
 const ONE: &[&str] = &[
@@ -103,7 +104,22 @@ pub fn holds_schemas(keyword: &str) -> bool {
 
 /// Finds the first unknown keyword. Names that start with `x-` are allowed as extensions.
 pub fn unknown(schema: &Value) -> Option<SchemaError> {
-    find(schema, &mut String::new())
+    schema.as_object()?.iter().find_map(|(keyword, value)| {
+        let found = match keyword.as_str() {
+            name if ONE.contains(&name) => unknown(value),
+            name if LIST.contains(&name) => {
+                let mut schemas = value.as_array()?.iter().enumerate();
+                schemas.find_map(|(index, schema)| under(&index.to_string(), unknown(schema)))
+            }
+            name if NAMED.contains(&name) => {
+                value.as_object()?.iter().find_map(|(name, schema)| under(name, unknown(schema)))
+            }
+            name if OTHER.contains(&name) || describes(name, value) => None,
+            name if name.starts_with("x-") => None,
+            name => Some(SchemaError { pointer: String::new(), message: message(name) }),
+        };
+        under(keyword, found)
+    })
 }
 
 /// Removes annotations, so that a malformed annotation never makes a schema invalid.
@@ -132,49 +148,13 @@ fn describes(keyword: &str, value: &Value) -> bool {
     DESCRIBING.contains(&keyword) && (!has_type || keyword.starts_with("example"))
 }
 
-fn find(schema: &Value, pointer: &mut String) -> Option<SchemaError> {
-    let keywords = schema.as_object()?;
-    keywords.iter().find_map(|(keyword, value)| {
-        let before = pointer.len();
-        push(pointer, keyword);
-        let found = match keyword.as_str() {
-            name if ONE.contains(&name) => find(value, pointer),
-            name if LIST.contains(&name) => find_in_list(value, pointer),
-            name if NAMED.contains(&name) => {
-                value.as_object().and_then(|schemas| find_in_members(schemas, pointer))
-            }
-            name if OTHER.contains(&name) || describes(name, value) => None,
-            name if name.starts_with("x-") => None,
-            name => Some(SchemaError { pointer: pointer.clone(), message: message(name) }),
-        };
-        pointer.truncate(before);
-        found
-    })
-}
-
-fn find_in_list(value: &Value, pointer: &mut String) -> Option<SchemaError> {
-    value.as_array()?.iter().enumerate().find_map(|(index, schema)| {
-        let before = pointer.len();
-        push(pointer, &index.to_string());
-        let found = find(schema, pointer);
-        pointer.truncate(before);
-        found
-    })
-}
-
-fn find_in_members(schemas: &Map<String, Value>, pointer: &mut String) -> Option<SchemaError> {
-    schemas.iter().find_map(|(name, schema)| {
-        let before = pointer.len();
-        push(pointer, name);
-        let found = find(schema, pointer);
-        pointer.truncate(before);
-        found
-    })
-}
-
-fn push(pointer: &mut String, step: &str) {
-    pointer.push('/');
-    pointer.push_str(&step.replace('~', "~0").replace('/', "~1"));
+/// Prepends a segment to the pointer of an error.
+fn under(segment: &str, found: Option<SchemaError>) -> Option<SchemaError> {
+    let SchemaError { pointer: rest, message } = found?;
+    let mut pointer = String::new();
+    push_segment(&mut pointer, segment);
+    pointer.push_str(&rest);
+    Some(SchemaError { pointer, message })
 }
 
 fn message(name: &str) -> String {

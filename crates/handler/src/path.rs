@@ -1,5 +1,7 @@
 //! Paths into documents.
 
+use quokka_core::pointer::push_segment;
+
 /// One step of a path into a document.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
@@ -17,10 +19,9 @@ impl Step {
 
     /// Appends it to a JSON pointer.
     pub fn write_pointer(&self, pointer: &mut String) {
-        pointer.push('/');
         match self {
-            Step::Key(name) => pointer.push_str(&name.replace('~', "~0").replace('/', "~1")),
-            Step::Index(index) => pointer.push_str(&index.to_string()),
+            Step::Key(name) => push_segment(pointer, name),
+            Step::Index(index) => push_segment(pointer, itoa::Buffer::new().format(*index)),
         }
     }
 }

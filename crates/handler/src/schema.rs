@@ -156,29 +156,21 @@ impl Schema {
             return Descent::Anything;
         }
         let Some(container) = self.container(here, pointer) else { return Descent::Unsure };
-        let part = match step {
-            Step::Index(_) => container.get("items").map(|part| ("items", part)),
-            Step::Key(name) => {
-                match container.get("properties").and_then(|properties| properties.get(name)) {
-                    Some(part) => {
-                        pointer.push_str("/properties");
-                        step.write_pointer(pointer);
-                        return Descent::To(part);
-                    }
-                    None => container
-                        .get("additionalProperties")
-                        .map(|part| ("additionalProperties", part)),
-                }
-            }
-        };
-        match part {
-            None => Descent::Anything,
-            Some((keyword, part)) => {
-                pointer.push('/');
-                pointer.push_str(keyword);
-                Descent::To(part)
-            }
+        if let Step::Key(name) = step
+            && let Some(part) = container.get("properties").and_then(|fields| fields.get(name))
+        {
+            pointer.push_str("/properties");
+            step.write_pointer(pointer);
+            return Descent::To(part);
         }
+        let keyword = match step {
+            Step::Index(_) => "items",
+            Step::Key(_) => "additionalProperties",
+        };
+        let Some(part) = container.get(keyword) else { return Descent::Anything };
+        pointer.push('/');
+        pointer.push_str(keyword);
+        Descent::To(part)
     }
 
     /// The keywords of a schema, if each one constrains children independently or is unaffected by

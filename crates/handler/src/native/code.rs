@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use quokka_core::execute;
 use quokka_core::execute::{Decision, Execute, SchemaError};
 use quokka_core::lifetime::Lifetime;
+use quokka_core::pointer::push_segment;
 use quokka_core::transaction::{Transaction, Uses};
 use quokka_core::unique::{UniqueChange, UniqueValue};
 use quokka_core::{
@@ -98,10 +99,8 @@ fn pointer(path: &serde_path_to_error::Path) -> String {
     let mut pointer = String::new();
     for segment in path {
         match segment {
-            Segment::Seq { index } => pointer.push_str(&format!("/{index}")),
-            Segment::Map { key } => {
-                pointer.push_str(&format!("/{}", key.replace('~', "~0").replace('/', "~1")))
-            }
+            Segment::Seq { index } => push_segment(&mut pointer, &index.to_string()),
+            Segment::Map { key } => push_segment(&mut pointer, key),
             Segment::Enum { .. } | Segment::Unknown => {}
         }
     }

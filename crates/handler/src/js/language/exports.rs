@@ -455,13 +455,9 @@ impl<'js> Reader<'_, 'js> {
         match compiled {
             Ok(schema) => Some(schema),
             Err((pointer, message)) => {
-                let steps: Vec<String> = pointer
-                    .split('/')
-                    .skip(1)
-                    .map(|step| step.replace("~1", "/").replace("~0", "~"))
-                    .collect();
+                let steps = quokka_core::pointer::names(&pointer).unwrap_or_default();
                 let words: Vec<&str> =
-                    path.iter().copied().chain(steps.iter().map(String::as_str)).collect();
+                    path.iter().copied().chain(steps.iter().map(|step| &**step)).collect();
                 let at = if pointer.is_empty() { String::new() } else { format!(" at {pointer}") };
                 let message = format!("{}: invalid JSON Schema{at}: {message}", path.join("."));
                 self.problems.push(Problem {
