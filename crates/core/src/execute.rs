@@ -207,6 +207,11 @@ impl Failure {
     }
 }
 
+/// The failure of a handler that threw or was misused, without a source location.
+pub fn exception(message: String) -> Failure {
+    Failure::HandlerFailed(HandlerFault::new(HandlerFaultKind::Exception, message))
+}
+
 /// How a handler reports the new state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {

@@ -6,11 +6,9 @@ use super::contract::{HandlerSet, Handlers};
 use super::job_filter::CompileFilter;
 use super::schema::Schema;
 use parking_lot::Mutex;
-use quokka_core::execute::HandlerFaultKind;
+use quokka_core::execute::exception;
 use quokka_core::tasks::{JOBS, JobOptions, OutsideCall, Timer, Wanted, changes};
-use quokka_core::{
-    CollectTree, CommandName, Creates, EntityType, Failure, HandlerFault, Json, Outcome, expiry,
-};
+use quokka_core::{CollectTree, CommandName, Creates, EntityType, Failure, Json, Outcome, expiry};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
@@ -83,8 +81,7 @@ impl Targets {
         changes(outcome.tasks()?).into_iter().find_map(|(name, options)| {
             let wanted = Wanted::parse(&name, options?);
             let reason = wanted.and_then(|wanted| self.check(owner, &wanted)).err()?;
-            let message = format!("command {command}: task {name:?}: {reason}");
-            Some(Failure::HandlerFailed(HandlerFault::new(HandlerFaultKind::Exception, message)))
+            Some(exception(format!("command {command}: task {name:?}: {reason}")))
         })
     }
 

@@ -1,8 +1,8 @@
 //! What one command does to its entity.
 
 use super::{
-    Call, Change, Creates, Decision, Execute, Failure, HandlerFault, HandlerFaultKind, Invocation,
-    Outcome, Precondition, Work,
+    Call, Change, Creates, Decision, Execute, Failure, Invocation, Outcome, Precondition, Work,
+    exception,
 };
 use crate::event::{EventOutcome, LoadedEntity, State};
 use crate::expiry;
@@ -115,10 +115,7 @@ fn migrate(
     let Some(mut text) = state.text().filter(|_| entity.shape < shape).cloned() else {
         let message =
             format!("the state has schema version {}, but the code has {shape}", entity.shape);
-        return Err(Failure::HandlerFailed(HandlerFault::new(
-            HandlerFaultKind::Exception,
-            message,
-        )));
+        return Err(exception(message));
     };
     for from in entity.shape..shape {
         text = handlers.reshape(&entity.id, &text, from)?;
@@ -178,10 +175,9 @@ fn expire(
     let Some(state) = state.filter(|_| handlers.has_expiry()) else {
         return Ok(read(Json::null()));
     };
-    let invalid = |reason| HandlerFault::new(HandlerFaultKind::Exception, reason);
     let time = expiry::time(&handlers.expires(&state)?);
     let due = Firing::of(&task.command_id).filter(|firing| firing.cause == Cause::Due);
-    Ok(match time.map_err(|reason| Failure::HandlerFailed(invalid(reason)))? {
+    Ok(match time.map_err(|reason| exception(reason.to_owned()))? {
         Some(time) if due.is_some_and(|firing| time <= firing.planned.min(task.now)) => {
             let before = Some(handlers.unique(&state).unwrap_or_default());
             let unique = Some(Box::new(UniqueChange { before, after: Vec::new() }));

@@ -6,12 +6,12 @@ use super::limits::{CALLS_MAX, DEPTH_MAX, Limit, STATES_BYTES_MAX};
 use super::result::{Finished, Root, Write};
 use super::world::{Slot, Trust, World};
 use crate::event::ROW_OVERHEAD;
-use crate::execute::{HandlerFaultKind, SchemaError};
+use crate::execute::{SchemaError, exception};
 use crate::origin::Via;
 use crate::unique::UniqueChange;
 use crate::{
     AfterRefusal, Change, CommandName, EntityId, EntityKey, EntityType, EventOutcome, Failure,
-    HandlerFault, Invocation, Json, Outcome, State, SystemCommand, Work,
+    Invocation, Json, Outcome, State, SystemCommand, Work,
 };
 use std::collections::HashMap;
 
@@ -500,8 +500,4 @@ impl Frames {
 /// The approximate size of an outcome in a row.
 fn weight(outcome: &Outcome) -> usize {
     ROW_OVERHEAD + outcome.documents_len()
-}
-
-fn exception(message: String) -> Failure {
-    Failure::HandlerFailed(HandlerFault::new(HandlerFaultKind::Exception, message))
 }

@@ -1,6 +1,6 @@
 //! Runs the functions of an entity type that is written in Rust.
 
-use super::failure::{exception, invalid};
+use super::failure::invalid;
 use super::merge;
 use super::{Context, Handle};
 use crate::contract::NEEDS_TRANSACTION;
@@ -9,7 +9,7 @@ use crate::schema::Schema;
 use crate::{Description, Handlers, HandlersUnavailable, Ran, cpu};
 use async_trait::async_trait;
 use quokka_core::execute;
-use quokka_core::execute::{Decision, Execute, SchemaError};
+use quokka_core::execute::{Decision, Execute, SchemaError, exception};
 use quokka_core::lifetime::Lifetime;
 use quokka_core::pointer::push_segment;
 use quokka_core::transaction::{Transaction, Uses};

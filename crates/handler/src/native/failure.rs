@@ -1,7 +1,7 @@
-//! Constructors for the failures of Rust handlers.
+//! The failure of a Rust handler whose document is invalid.
 
-use quokka_core::execute::{HandlerFaultKind, SchemaError};
-use quokka_core::{Failure, HandlerFault};
+use quokka_core::Failure;
+use quokka_core::execute::SchemaError;
 
 pub(super) fn invalid(
     failure: fn(Vec<SchemaError>) -> Failure,
@@ -9,8 +9,4 @@ pub(super) fn invalid(
     message: impl std::fmt::Display,
 ) -> Failure {
     failure(vec![SchemaError { pointer: pointer.to_owned(), message: message.to_string() }])
-}
-
-pub(super) fn exception(message: String) -> Failure {
-    Failure::HandlerFailed(HandlerFault::new(HandlerFaultKind::Exception, message))
 }

@@ -1,6 +1,7 @@
 //! Rejections of Rust handlers.
 
-use super::failure::{exception, invalid};
+use super::failure::invalid;
+use quokka_core::execute::exception;
 use quokka_core::{Failure, Json};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

@@ -10,9 +10,9 @@ use crate::integers::Integers;
 use crate::js::language::host::Callees;
 use crate::js::language::module::Module;
 use crate::js::values::to_js;
-use quokka_core::execute::HandlerFaultKind;
+use quokka_core::execute::exception;
 use quokka_core::transaction::{Reply, Request, Transaction};
-use quokka_core::{CommandName, Failure, HandlerFault, Json, Outcome, Work};
+use quokka_core::{CommandName, Failure, Json, Outcome, Work};
 use rquickjs::function::Args;
 use rquickjs::{Array, Ctx, Error, Value};
 use serde::Deserialize;
@@ -124,10 +124,7 @@ impl<'js> Session<'_, 'js> {
             failure
         } else if is_halted {
             // A driver that has halted ignores this.
-            Failure::HandlerFailed(HandlerFault::new(
-                HandlerFaultKind::Exception,
-                NEEDS_TRANSACTION,
-            ))
+            exception(NEEDS_TRANSACTION.into())
         } else {
             return Ok(returned);
         };

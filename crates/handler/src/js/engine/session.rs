@@ -476,11 +476,7 @@ impl<'a, 'js> Session<'a, 'js> {
             self.module.host().complain(&format!("{message}; the command was accepted"));
             return Ok(());
         }
-        Err(Failure::HandlerFailed(self.module.fault_at(
-            HandlerFaultKind::Exception,
-            &message,
-            stack,
-        )))
+        Err(self.module.exception_at(&message, stack))
     }
 
     pub(super) fn rejection(
@@ -511,8 +507,7 @@ impl<'a, 'js> Session<'a, 'js> {
                 command.undeclared(&code, details.as_ref().unwrap_or(&Json::null()))
         {
             let message = format!("command {}: {reason}", call.command);
-            let fault = self.module.fault_at(HandlerFaultKind::Exception, &message, &text(made));
-            return Err(Failure::HandlerFailed(fault));
+            return Err(self.module.exception_at(&message, &text(made)));
         }
         Ok(Decision::Reject { rejection })
     }

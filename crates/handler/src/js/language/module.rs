@@ -20,7 +20,7 @@ use crate::js::process::protocol::{Manifest, Problem};
 use crate::schema::Schema;
 use crate::{Functions, Schemas};
 use quokka_core::execute::{HandlerFaultKind, Trace};
-use quokka_core::{CollectTree, CommandName, EntityType, HandlerFault};
+use quokka_core::{CollectTree, CommandName, EntityType, Failure, HandlerFault};
 use rquickjs::context::intrinsic;
 use rquickjs::{Array, Context, Ctx, Error, Function, Object, Persistent, Runtime, Value};
 use std::cell::{Cell, RefCell};
@@ -352,14 +352,11 @@ impl Module {
         self.files.get(file)?.lines().nth((*line as usize).checked_sub(1)?)
     }
 
-    /// Creates a fault at the position given by a stack trace.
-    pub(crate) fn fault_at(
-        &self,
-        kind: HandlerFaultKind,
-        message: &str,
-        stack: &str,
-    ) -> HandlerFault {
-        self.fault(kind, fault::location_in(stack, &self.files), message, stack.to_owned())
+    /// Creates an exception at the position given by a stack trace.
+    pub(crate) fn exception_at(&self, message: &str, stack: &str) -> Failure {
+        let location = fault::location_in(stack, &self.files);
+        let fault = self.fault(HandlerFaultKind::Exception, location, message, stack.to_owned());
+        Failure::HandlerFailed(fault)
     }
 
     fn fault(
