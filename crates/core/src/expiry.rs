@@ -5,7 +5,7 @@
 //! come. A timer that is too early or superfluous is therefore harmless, and those of existing
 //! documents can be written without events.
 
-use crate::{CommandName, Json};
+use crate::{CommandName, Json, rejection};
 use jiff::Timestamp;
 use jiff::fmt::temporal::Pieces;
 use serde_json::Value;
@@ -69,10 +69,7 @@ pub(crate) fn with_timer(
         (Ok(Some(at)), is_same) if is_displaced || !is_same => options(at),
         (_, true) => return Ok(tasks),
         (Ok(_), false) => "null".to_owned(),
-        (Err(message), false) => {
-            let rejection = format!(r#"{{"code":"{INVALID_CODE}","message":"{message}"}}"#);
-            return Err(Json::trusted(rejection));
-        }
+        (Err(message), false) => return Err(rejection::document(INVALID_CODE, message, None)),
     };
     let mut all = BTreeMap::from_iter(all.into_iter().map(|(name, it)| (name, it.get())));
     all.insert(TASK, &timer);

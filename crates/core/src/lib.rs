@@ -20,6 +20,7 @@ pub mod lifetime;
 pub mod origin;
 pub mod patch;
 pub mod pointer;
+pub mod rejection;
 pub mod response;
 pub mod shard;
 pub mod shard_map;

@@ -1,7 +1,6 @@
 //! What a handler requests from other entities, and what it gets.
 
-use crate::json::write_string;
-use crate::{CommandId, CommandName, EntityKey, Json};
+use crate::{CommandId, CommandName, EntityKey, Json, rejection};
 use serde::{Deserialize, Serialize};
 
 /// The arguments of `context.run` or `context.read`, not validated yet.
@@ -75,11 +74,8 @@ impl TargetRejection {
             TargetRejection::Erased => "was erased",
             TargetRejection::Reentrant => "is already running a command in this transaction",
         };
-        let (code, EntityKey { entity_type, entity_id }) = (self.code(), target);
-        let mut text = format!(
-            r#"{{"code":"{code}","details":{{"entity_id":"{entity_id}","entity_type":"{entity_type}"}},"message":"#
-        );
-        write_string(&mut text, &format!("{target} {reason}"));
-        Json::trusted(text + "}")
+        let EntityKey { entity_type, entity_id } = target;
+        let details = format!(r#"{{"entity_id":"{entity_id}","entity_type":"{entity_type}"}}"#);
+        rejection::document(self.code(), &format!("{target} {reason}"), Some(details.as_str()))
     }
 }

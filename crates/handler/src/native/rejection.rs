@@ -2,7 +2,7 @@
 
 use super::failure::invalid;
 use quokka_core::execute::exception;
-use quokka_core::{Failure, Json};
+use quokka_core::{Failure, Json, rejection};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -56,23 +56,14 @@ impl Rejection {
     }
 
     pub(super) fn document(&self) -> Result<Json, Failure> {
-        let rest = self.code.strip_prefix(|first: char| first.is_ascii_alphabetic());
-        let is_part =
-            |character: char| character.is_ascii_alphanumeric() || "_.:-".contains(character);
-        if !rest.is_some_and(|rest| rest.len() < 64 && rest.chars().all(is_part)) {
+        if !rejection::is_code(&self.code) {
             return Err(exception(format!("{:?} is not a valid rejection code", self.code)));
         }
         let details = self
             .details
             .as_ref()
             .map_err(|error| invalid(Failure::ResponseInvalid, "/details", error))?;
-        let details =
-            if details.is_null() { String::new() } else { format!(",\"details\":{details}") };
-        let text = |text: &str| Json::from_serialize(text).map_err(exception);
-        Ok(Json::trusted(format!(
-            "{{\"code\":{}{details},\"message\":{}}}",
-            text(&self.code)?,
-            text(&self.message)?
-        )))
+        let details = (!details.is_null()).then(|| details.as_str());
+        Ok(rejection::document(&self.code, &self.message, details))
     }
 }

@@ -602,15 +602,11 @@ impl<'a, 'js> Session<'a, 'js> {
 /// must not change.
 fn invalid_document(errors: &[SchemaError], has_null: bool) -> Json {
     let message = match has_null && errors.iter().any(|it| it.message.contains("required")) {
-        true => r#""the document would not match its schema: null in a patch removes a field""#,
-        false => r#""the document would not match its schema""#,
+        true => "the document would not match its schema: null in a patch removes a field",
+        false => "the document would not match its schema",
     };
     let details = Json::from_serialize(&errors).unwrap_or_else(|_| Json::null());
-    Json::object([
-        ("code", r#""invalid-document""#),
-        ("details", details.as_str()),
-        ("message", message),
-    ])
+    quokka_core::rejection::document("invalid-document", message, Some(details.as_str()))
 }
 
 pub(super) fn check(

@@ -8,7 +8,7 @@ use crate::CommandSchemas;
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
 use quokka_core::lifetime::{Lifetime, parse_period};
 use quokka_core::transaction::Uses;
-use quokka_core::{CollectTree, CommandName, Creates, Json};
+use quokka_core::{CollectTree, CommandName, Creates, Json, rejection};
 
 use crate::js::process::protocol::Problem;
 use crate::js::values::{WriteError, Writer};
@@ -411,7 +411,7 @@ impl<'js> Reader<'_, 'js> {
         let mut rejects = BTreeMap::new();
         for (code, details) in self.members(object, path) {
             let path = [path, &[code.as_str()]].concat();
-            if !is_rejection_code(&code) {
+            if !rejection::is_code(&code) {
                 self.problem(
                     &path,
                     "a code must be a letter followed by at most 63 letters, digits and _ . : -",
@@ -556,9 +556,4 @@ fn text_of(value: &Value<'_>) -> Option<String> {
     let is_plain =
         value.as_function()?.get_prototype()? == Function::prototype(value.ctx().clone());
     value.get::<Coerced<String>>().ok().filter(|_| is_plain).map(|text| text.0)
-}
-
-fn is_rejection_code(code: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.:-".contains(&byte);
-    code.len() <= 64 && code.starts_with(char::is_alphabetic) && code.bytes().all(is_allowed)
 }
