@@ -10,8 +10,8 @@ use super::path::Step;
 use super::{keywords, schema_errors};
 use jsonschema::{Draft, PatternOptions, Validator};
 use parking_lot::Mutex;
-use quokka_core::Json;
 use quokka_core::execute::SchemaError;
+use quokka_core::{Failure, Json};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -222,6 +222,15 @@ impl Schema {
         parts.insert(pointer, validator.clone());
         validator
     }
+}
+
+/// Validates a document if it has a schema. `failure` wraps the errors.
+pub(crate) fn check(
+    schema: Option<&Schema>,
+    document: &Json,
+    failure: fn(Vec<SchemaError>) -> Failure,
+) -> Result<(), Failure> {
+    schema.map_or(Ok(()), |schema| schema.check(document).map_err(failure))
 }
 
 /// The subschema for a path step.

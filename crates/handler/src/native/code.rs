@@ -5,7 +5,7 @@ use super::merge;
 use super::{Context, Handle};
 use crate::contract::NEEDS_TRANSACTION;
 use crate::random::RandomKey;
-use crate::schema::Schema;
+use crate::schema::{Schema, check};
 use crate::{Description, Handlers, HandlersUnavailable, Ran, cpu};
 use async_trait::async_trait;
 use quokka_core::execute;
@@ -136,9 +136,7 @@ impl Code {
         call: execute::Call<'_>,
         transaction: Option<&Transaction>,
     ) -> Result<Decision, Failure> {
-        if let Some(schema) = &command.request {
-            schema.check(call.request).map_err(Failure::InvalidRequest)?;
-        }
+        check(command.request.as_ref(), call.request, Failure::InvalidRequest)?;
         let is_halted = Cell::new(false);
         let results = |request| {
             let reply = transaction.and_then(|transaction| transaction.call(request));
@@ -175,7 +173,7 @@ impl Code {
         let tasks = context.checked_tasks(&self.entity_type, writes).map_err(exception)?;
         let mut after = Vec::new();
         if let Change::Whole(state) = &state {
-            self.check_state(state)?;
+            check(self.state.as_ref(), state, Failure::StateInvalid)?;
             after = self.values(state)?;
         }
         let before = call.state.text().filter(|_| call.exists).map(|state| self.values(state).ok());
@@ -184,13 +182,6 @@ impl Code {
         let before = before.map(Option::unwrap_or_default);
         let unique = (!is_same).then(|| Box::new(UniqueChange { before, after }));
         Ok(Decision::Accept { response, state, unique, tasks })
-    }
-
-    fn check_state(&self, state: &Json) -> Result<(), Failure> {
-        self.state
-            .as_ref()
-            .map_or(Ok(()), |schema| schema.check(state))
-            .map_err(Failure::StateInvalid)
     }
 
     fn values(&self, state: &Json) -> Result<Vec<UniqueValue>, Failure> {
@@ -232,7 +223,7 @@ impl Execute for Session<'_> {
     }
 
     fn check(&mut self, state: &Json) -> Result<(), Failure> {
-        self.code.check_state(state)
+        check(self.code.state.as_ref(), state, Failure::StateInvalid)
     }
 
     fn has_expiry(&self) -> bool {

@@ -7,7 +7,7 @@
 //! whether the state was resident.
 
 use super::limits::{Limits, Stop};
-use super::session::{Document, HandlerResult, Session, check};
+use super::session::{Document, HandlerResult, Session};
 use quokka_core::event::ROW_OVERHEAD;
 use quokka_core::execute::{Call, Decision, HandlerFaultKind};
 use quokka_core::transaction::Transaction;
@@ -19,6 +19,7 @@ use crate::js::large::record::{Changes, Recorder, Recording};
 use crate::js::large::residents::Resident;
 use crate::js::process::protocol::Keep;
 use crate::js::values::{Key, Writer, Written, to_js};
+use crate::schema::check;
 use quokka_core::{Change, EntityId, Failure, Json, Outcome, State, Work};
 use rquickjs::{Error, Object, Persistent, Value};
 

@@ -13,7 +13,7 @@ use crate::js::language::prelude::Prelude;
 use crate::js::language::runtime;
 use crate::js::process::watchdog::Shared;
 use crate::js::values::{WriteError, Writer, to_js};
-use crate::schema::Schema;
+use crate::schema::{Schema, check};
 use quokka_core::execute::{Call, Decision, Execute, HandlerFaultKind, SchemaError};
 use quokka_core::json::write_string;
 use quokka_core::tasks::{Firing, Requested};
@@ -245,9 +245,7 @@ impl<'a, 'js> Session<'a, 'js> {
         let Some(command) = self.module.command(call.command) else {
             return Err(Failure::UnknownCommand);
         };
-        if let Some(schema) = &command.request {
-            schema.check(call.request).map_err(Failure::InvalidRequest)?;
-        }
+        check(command.request.as_deref(), call.request, Failure::InvalidRequest)?;
         let plain_next = command.plain_next.get();
         command.plain_next.set(plain_next.saturating_sub(1));
         let may_record = plain_next == 0 && !call.needs_whole;
@@ -607,12 +605,4 @@ fn invalid_document(errors: &[SchemaError], has_null: bool) -> Json {
     };
     let details = Json::from_serialize(&errors).unwrap_or_else(|_| Json::null());
     quokka_core::rejection::document("invalid-document", message, Some(details.as_str()))
-}
-
-pub(super) fn check(
-    schema: Option<&Schema>,
-    document: &Json,
-    failure: fn(Vec<SchemaError>) -> Failure,
-) -> Result<(), Failure> {
-    schema.map_or(Ok(()), |schema| schema.check(document).map_err(failure))
 }
